@@ -9,7 +9,7 @@ inputs:
   version:
     description: Tag of a release of the harness to download.
   file:
-    description: "File that lists the entries of the night. Default: nightly.toml if it exists, otherwise built-in entries."
+    description: "File that lists the entries of the night. Default: nightly.toml, which `harness init` writes."
   budget:
     description: Time for the whole night, such as 90m or 2h.
     default: 1h
@@ -83,32 +83,45 @@ runs:
         MERGE: ${{ inputs.merge }}
         HISTORY: ${{ inputs.history }}
       run: |
-        artifact=nightly
         if [ "$MERGE" = true ]; then
           set -- report "$RUNNER_TEMP"/shards/*/*of*/
         else
           set -- nightly ${FILE:+"$FILE"} --allow-programs --budget "$BUDGET" --shard "$SHARD" ${NIGHT:+--night "$NIGHT"}
-          if [[ $SHARD != */1 ]]; then
-            artifact=nightly-${SHARD/\//of}
-            # The job that merges the shards writes the summary.
-            unset GITHUB_STEP_SUMMARY
-          fi
+          # The job that merges the shards writes the summary.
+          if [[ $SHARD != */1 ]]; then unset GITHUB_STEP_SUMMARY; fi
         fi
         set -- "$RUNNER_TEMP/harness/bin/harness" "$@" --history "$HISTORY"
         # As root if possible: on Ubuntu, AppArmor denies ordinary users the namespaces that packet and disk faults need.
-        has_sudo() { [ "$(id -u)" -ne 0 ] && sudo -n true 2>/dev/null; }
-        if has_sudo; then set -- sudo -E env "PATH=$PATH" "$@"; fi
+        if [ "$(id -u)" -ne 0 ] && sudo -n true 2>/dev/null; then set -- sudo -E env "PATH=$PATH" "$@"; fi
         mkdir -p results "$HISTORY"
-        status=0
-        "$@" || status=$?
-        # The next steps run as the user of the runner.
-        if has_sudo; then sudo chown -R "$(id -u)" results "$HISTORY"; fi
-        printf '%s\n' "artifact=$artifact" "status=$status" >> "$GITHUB_OUTPUT"
+        exec "$@"
+
+    # The next steps also follow a red night, a timeout and a cancellation. The harness stores each new failure
+    # at once, so the history has it even then.
+    - name: Collect the results
+      id: collect
+      if: always() && steps.run.outcome != 'skipped'
+      shell: bash
+      env:
+        SHARD: ${{ inputs.shard }}
+        HISTORY: ${{ inputs.history }}
+      run: |
+        if [[ $SHARD = */1 ]]; then artifact=nightly; else artifact=nightly-${SHARD/\//of}; fi
+        echo "artifact=$artifact" >> "$GITHUB_OUTPUT"
+        sudo -n chown -R "$(id -u)" results "$HISTORY" 2>/dev/null || true
+
+    - name: Save the history
+      if: always() && steps.collect.outputs.artifact == 'nightly'
+      uses: actions/cache/save@27d5ce7f107fe9357f9df03efb73ab90386fccae # v5.0.5
+      with:
+        path: ${{ inputs.history }}
+        key: harness-history-${{ github.run_id }}-${{ github.run_attempt }}
 
     - name: Upload the reports
+      if: always() && steps.collect.outputs.artifact != ''
       uses: actions/upload-artifact@bbbca2ddaa5d8feaa63e36b76fdaad77386f024f # v7.0.0
       with:
-        name: ${{ steps.run.outputs.artifact }}
+        name: ${{ steps.collect.outputs.artifact }}
         # A job that is run again replaces its earlier results.
         overwrite: true
         retention-days: 30
@@ -116,16 +129,3 @@ runs:
         path: |
           results/*/2???-??-??*
           !results/*/2???-??-??*/runs
-
-    - name: Save the history
-      if: steps.run.outputs.artifact == 'nightly'
-      uses: actions/cache/save@27d5ce7f107fe9357f9df03efb73ab90386fccae # v5.0.5
-      with:
-        path: ${{ inputs.history }}
-        key: harness-history-${{ github.run_id }}-${{ github.run_attempt }}
-
-    - name: Result
-      shell: bash
-      env:
-        STATUS: ${{ steps.run.outputs.status }}
-      run: exit "$STATUS"

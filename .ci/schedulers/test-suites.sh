@@ -1,9 +1,8 @@
 # `cargo test` and `go test`. One passes, and the other fails because a committed failure has returned.
 
 PATH=$PWD:$PATH
-sed -i '1i saved = "failures"' nightly.toml
 sed -i 's/runs = 6/runs = 1/' nightly.toml
-mkdir tests failures && touch failures/.gitkeep && cp "$examples/ci/faults.rs" tests
+mkdir tests && cp "$examples/ci/faults.rs" tests
 printf '%s\n' '[package]' 'name = "mykv"' 'edition = "2024"' '[workspace]' '[lib]' 'path = "/dev/null"' > Cargo.toml
 expect 0 '1 passed' cargo test --offline --test faults
 
@@ -11,5 +10,5 @@ cp "$examples/ci/faults_test.go" . && echo 'module mykv' > go.mod
 sed -i 's/\["--bug={bug}"\]/"--bug=no-fsync"/' mykv.toml
 expect 1 INVALID harness nightly --allow-programs --shrink-budget 0
 examples=(results/nightly/*/examples/*)
-harness report "${examples[0]}" --save failures/lost.toml --close 'it is fixed'
-expect 1 'it has occurred again' env --unset XDG_CACHE_HOME go test .
+harness close "$(basename "${examples[0]}")" 'it is fixed'
+expect 1 'has failed' env --unset XDG_CACHE_HOME go test .

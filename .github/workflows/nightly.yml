@@ -43,13 +43,13 @@ jobs:
         timeout-minutes: 335
 
       - name: Collect the results
-        if: ${{ !cancelled() }}
+        if: always()
         run: |
           sudo chown --recursive "$USER" results
           tar --create --gzip --file results.tgz --exclude '*-1of1/runs' results
           find results -path '*-1of1/summary.md' -exec cat {} + >> "$GITHUB_STEP_SUMMARY"
       - uses: actions/upload-artifact@bbbca2ddaa5d8feaa63e36b76fdaad77386f024f # v7.0.0
-        if: ${{ !cancelled() }}
+        if: always()
         with:
           name: ${{ matrix.name }}
           path: |
@@ -58,7 +58,7 @@ jobs:
           overwrite: true
           retention-days: 30
       - name: Save the history of the nights
-        if: ${{ !cancelled() && matrix.name == 'runs' }}
+        if: always() && matrix.name == 'runs'
         uses: actions/cache/save@27d5ce7f107fe9357f9df03efb73ab90386fccae # v5.0.5
         with:
           path: results/nightly/history

@@ -1,9 +1,9 @@
-//! Copy this file to tests/, put nightly.toml beside Cargo.toml, and add `saved = "failures"` at the top of that, with an empty failures/.gitkeep.
+//! Copy this file to tests/, and put nightly.toml beside Cargo.toml.
 //! `cargo test` builds the programs of the package first, so the description can start `./target/debug/mykv`.
 
 use std::process::Command;
 
-/// Replays the failures that `harness report --save failures/NAME.toml --close REASON` has saved, and then searches for three minutes.
+/// Replays the failures that `harness close` has saved, and then searches for three minutes.
 #[test]
 fn faults() {
     // With the results of an earlier test, the harness would continue that one. After a failure, its report stays here.

@@ -1,4 +1,4 @@
-// Copy this file beside nightly.toml, and add `saved = "failures"` at the top of that, with an empty failures/.gitkeep. `go test -short` skips it.
+// Copy this file beside nightly.toml. `go test -short` skips it.
 package mykv_test
 
 import (
@@ -7,10 +7,10 @@ import (
 	"testing"
 )
 
-// Replays the failures that `harness report --save failures/NAME.toml --close REASON` has saved, and then searches for three minutes.
+// Replays the failures that `harness close` has saved, and then searches for three minutes.
 func TestFaults(t *testing.T) {
 	if testing.Short() {
-		t.Skip("it takes a minute")
+		t.Skip("it takes three minutes")
 	}
 	// Unlike t.TempDir, this directory outlives a failure, whose report is in it.
 	results, err := os.MkdirTemp("", "harness")

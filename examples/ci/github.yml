@@ -58,9 +58,10 @@ jobs:
           shard: ${{ matrix.shard }}
 
   # Combines the four parts into one report, and fails while a failure is neither closed nor accepted.
+  # It also follows shards that have timed out, so that their failures reach the history.
   report:
     needs: runs
-    if: ${{ !cancelled() && needs.runs.result != 'skipped' }}
+    if: always() && needs.runs.result != 'skipped'
     runs-on: ubuntu-24.04
     timeout-minutes: 10
     steps:

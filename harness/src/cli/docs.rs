@@ -186,9 +186,7 @@ fn the_example_rules_name_only_known_kinds_and_faults() {
     for directory in ["examples/rules", "results/saved"] {
         let saved = Saved::read(Path::new(&in_repository(directory))).expect(directory);
         assert!(!saved.rules.is_empty(), "{directory}");
-        for (file, rule) in saved.rules {
-            assert!(rule.unknown_names().is_empty(), "{file}: {:?}", rule.unknown_names());
-        }
+        assert_eq!(saved.unknown_names(), []);
     }
 }
 

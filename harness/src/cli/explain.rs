@@ -16,7 +16,7 @@ use crate::results::record::{LATEST, Record};
 
 #[derive(clap::Args)]
 pub(super) struct ExplainArgs {
-    /// Run, series (for its first failure), or a history in any format that `check` reads
+    /// Run, name of a failure, series (for its first failure), or a history in any format that `check` reads
     #[arg(default_value = LATEST, value_name = "RUN")]
     run: PathBuf,
     /// Explain this symptom, by its number in the list of failures [default: the most harmful, or the one for which a series kept this run]

@@ -2,7 +2,7 @@
 
 use std::fs::File;
 use std::net::SocketAddr;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use nemesis::clock::stepped;
@@ -12,6 +12,7 @@ use nemesis::net::{self, Request, Sandbox};
 use crate::error::{Error, Result};
 use crate::plan::Plan;
 use crate::plan::consent::Admitted;
+use crate::results::locate::{failure_name, find_failure, ignore_in_git};
 use crate::results::run_dir::{Purpose, RunDir};
 
 #[derive(Clone, Debug, clap::Args)]
@@ -25,7 +26,16 @@ impl Locations {
     /// Returns the record that the user has named, or else that of the last test or series, and says which
     /// one it is.
     pub(super) fn or_latest(&self, named: Option<&PathBuf>) -> Result<PathBuf> {
-        super::opened(named.unwrap_or(&self.results.join("latest")))
+        let latest = self.results.join("latest");
+        let path = named.unwrap_or(&latest);
+        let example = failure_name(path).and_then(|name| find_failure(&self.results, name));
+        super::opened(example.as_ref().unwrap_or(path))
+    }
+
+    /// Returns the directory for results, which Git ignores from now on.
+    pub(super) fn prepared(&self) -> &Path {
+        ignore_in_git(&self.results);
+        &self.results
     }
 
     /// Enters the sandbox and creates the run directory, which also gets the log of the harness.

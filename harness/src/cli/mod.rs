@@ -36,6 +36,7 @@ mod locations;
 mod replay;
 mod report;
 mod series;
+mod settle;
 mod shrink;
 mod single_run;
 mod suite;
@@ -59,8 +60,13 @@ enum Command {
     /// Run two configurations with the same seeds and report the differences
     Compare(Box<compare::CompareArgs>),
     /// Run the entries of a file or of a built-in suite, and report the failures
-    #[command(visible_alias = "nightly")]
     Suite(Box<suite::SuiteArgs>),
+    /// Test a system with new seeds, and fail until a commit accepts or closes each failure
+    Nightly(Box<suite::NightlyArgs>),
+    /// Write a rule, so that nights pass although a failure occurs
+    Accept(settle::AcceptArgs),
+    /// Mark a failure as fixed, and write a regression scenario that every night replays
+    Close(settle::SettleArgs),
     /// Test whether a failure recurs, or repeat any recorded run
     Replay(Box<replay::ReplayArgs>),
     /// Find the smallest scenario that still fails, and the faults that it needs
@@ -69,7 +75,7 @@ enum Command {
     Explain(explain::ExplainArgs),
     /// Check recorded runs or history files again; starts no nodes
     Check(check::Args),
-    /// Write the reports of runs, merge the shards of a series, or save a failure
+    /// Write the reports of runs, merge the shards of a series, or save a failed run
     Report(report::ReportArgs),
     /// Run a cluster without faults until Ctrl-C, for example to send requests with curl
     Up(Box<up::UpArgs>),
@@ -138,6 +144,9 @@ fn run(command: &Command) -> Result<ExitCode> {
         Command::Compare(args) => compare::run(args),
         Command::Check(args) => check::run(args),
         Command::Suite(args) => suite::run(args),
+        Command::Nightly(args) => suite::nightly(args),
+        Command::Accept(args) => settle::accept(args),
+        Command::Close(args) => settle::close(args),
         Command::Init(args) => suite::init(args),
         Command::Replay(args) => replay::run(args),
         Command::Report(args) => report::run(args),

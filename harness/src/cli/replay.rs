@@ -41,8 +41,8 @@ const PASSES_MIN: u32 = 4;
 #[derive(clap::Args)]
 #[command(mut_args = as_recorded)]
 pub(super) struct ReplayArgs {
-    /// Run or its history, a series (for its first failure), the file of a failure, or a regression scenario
-    /// [default: the last test or series]
+    /// Name or file of a failure, a run or its history, a series (for its first failure), or a regression
+    /// scenario [default: the last test or series]
     #[arg(value_name = "RUN")]
     run: Option<PathBuf>,
     /// Number of runs, of which all but the first have new randomness [default: until the failure recurs, or enough have passed]
@@ -113,7 +113,10 @@ impl ReplayArgs {
             (None, Some(first)) => {
                 let symptoms =
                     named.failures.iter().flat_map(|failure| failure.occurrence.symptoms()).collect();
-                (first.plan.clone(), Sought { symptoms, faults: first.occurrence.faults.clone() })
+                (
+                    first.plan.clone(),
+                    Sought { symptoms, faults: first.occurrence.faults.clone(), regression: None },
+                )
             }
             (None, None) => (Plan::clone(&programs), Sought::default()),
         };
@@ -165,7 +168,7 @@ pub(super) fn run(args: &ReplayArgs) -> Result<ExitCode> {
     if let Some(step) = args.until {
         return freeze_time(named.record.as_ref(), &plans.recorded, step, &args.locations);
     }
-    let mut runner = Runner::new(args.locations.results.join("replay"), args.jobs);
+    let mut runner = Runner::new(args.locations.prepared().join("replay"), args.jobs);
     runner.keep_going = args.keep_going || !named.failures.first().is_some_and(|failure| failure.ends_early);
 
     let goal = ReplayGoal::new(&named, &plans, args.runs, changes.to_options());
@@ -465,7 +468,7 @@ fn freeze_time(
     };
     let listeners = vec![SocketAddr::from(([127, 0, 0, 1], 0)); plan.servers().into()];
     let (sandbox, run) =
-        Locations { results: locations.results.join("replay") }.enter(plan, Purpose::Test, listeners)?;
+        Locations { results: locations.prepared().join("replay") }.enter(plan, Purpose::Test, listeners)?;
     let watched = record.and_then(Record::watched);
     let options = RunOptions { keep_going: true, until: watched.as_ref(), until_step: Some(until) };
     let (ended, stop) = crate::run::on_seeded_thread(|| {

@@ -1,11 +1,9 @@
-//! The options that `test`, `compare` and `suite` have in common, and the series that they start.
+//! The options that `test`, `compare`, `suite` and `nightly` have in common, and the series that they start.
 
 use std::process::ExitCode;
-use std::time::SystemTime;
 
 use super::locations::Locations;
 use crate::error::Result;
-use crate::results::run_dir::date;
 use crate::series::suite::{Suite, SuiteCase, cases};
 use crate::series::{self, NightlyOptions, SeriesOptions, SeriesOutput, Shard};
 use crate::spec::Span;
@@ -20,7 +18,7 @@ pub(super) struct SeriesArgs {
     /// Number from which all random choices come
     ///
     /// The same seed gives the same plan. The runs of a series have successive seeds [default: a new one for a single run; 1 for
-    /// several; for a suite, as in its file, or from the date]
+    /// several, unless their suite has one; for a night, from the date]
     #[arg(long, value_name = "N")]
     pub seed: Option<u64>,
     /// Number of runs of each configuration
@@ -55,7 +53,7 @@ impl SeriesArgs {
     /// The options of a series whose programs come from the command line.
     pub(super) fn options(&self) -> SeriesOptions {
         SeriesOptions {
-            night: date(SystemTime::now()),
+            night: None,
             shard: Shard::WHOLE,
             budget: self.budget.map(Into::into),
             shrink_budget: None,
@@ -86,6 +84,7 @@ impl SeriesArgs {
                     .with_writer(std::io::stderr)
                     .init();
             }
+            self.locations.prepared();
             return print(&series::run(&suite, options)?, self.json, self.verbose);
         }
         super::refuse_unused(

@@ -25,7 +25,7 @@ use crate::spec::Span;
 
 #[derive(clap::Args)]
 pub(super) struct ShrinkArgs {
-    /// Failed run or its history, a series (for its first failure), or the file of a failure [default: the
+    /// Name or file of a failure, a failed run or its history, or a series (for its first failure) [default: the
     /// last test or series]
     #[arg(value_name = "RUN")]
     run: Option<PathBuf>,
@@ -55,7 +55,7 @@ pub(super) fn run(args: &ShrinkArgs) -> Result<ExitCode> {
     plan.commands().iter().for_each(|command| print_progress(command));
     // What an earlier search has learned holds only for its build, and for its plan: the file may have been replaced since.
     let inputs = sha256_of(json!([build_of(&plan), failure.plan]).to_string().as_bytes());
-    let directory = args.locations.results.join(format!("shrink/{}-{inputs:.6}", occurrence.name()));
+    let directory = args.locations.prepared().join(format!("shrink/{}-{inputs:.6}", occurrence.name()));
     print_progress(&format!("shrinking {}", occurrence.title()));
     cancel_on_signals()?;
     let others = Mutex::new(Vec::new());
@@ -152,7 +152,7 @@ fn failure_in(named: &Named, path: &Path, args: &ShrinkArgs) -> Result<RunFailur
     let deadline = Instant::now() + Duration::from(args.budget);
     let plans = (0..=REPLAYS).map(|nth| ((), nth_replay(&plan, nth)));
     let (mut failed, mut runs) = (None, 0);
-    let runner = Runner::new(args.locations.results.join("replay"), args.jobs);
+    let runner = Runner::new(args.locations.prepared().join("replay"), args.jobs);
     runner.run_each(&plan, plans, &|| Instant::now() > deadline, &mut |(), ran| {
         runs += 1;
         let ran = ran?;

@@ -1,25 +1,49 @@
-//! `harness suite`, also called `nightly`, and `harness init`.
+//! `harness suite`, `harness nightly` and `harness init`.
+//!
+//! Both of the first run a suite. A night always tracks failures, whatever its options, and `suite` never does.
 
 use std::fs::File;
 use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
+use std::time::SystemTime;
 
 use clap::builder::NonEmptyStringValueParser;
 
 use crate::error::{Error, Result};
-use crate::series::suite::{FILES, Suite, cases};
-use crate::series::{NightlyOptions, Shard};
+use crate::results::run_dir::date;
+use crate::series::suite::{NIGHTLY, Suite, cases};
+use crate::series::{NightlyOptions, SeriesOptions, Shard};
 use crate::spec::{ClusterSpec, Mode, RunSpec, Span};
 
-/// The file that is used if none is named.
+/// The suite of a night, unless another is named.
 const FILE: &str = "nightly.toml";
 
 #[derive(clap::Args)]
 pub(super) struct SuiteArgs {
-    /// File of a suite, or the name of a built-in one (`harness list suites`) [default: nightly.toml if it exists, or nightly]
+    /// File of a suite, or the name of a built-in one (`harness list suites`)
     #[arg(value_name = "FILE|NAME", value_parser = NonEmptyStringValueParser::new())]
-    suite: Option<String>,
+    suite: String,
+    #[command(flatten)]
+    common: CommonArgs,
+}
+
+#[derive(clap::Args)]
+pub(super) struct NightlyArgs {
+    /// File of a suite [default: nightly.toml; with --system, the tests that `harness init` writes]
+    #[arg(value_name = "FILE", value_parser = NonEmptyStringValueParser::new())]
+    file: Option<String>,
+    /// Date of this night, from which the seeds come [default: today, UTC]
+    #[arg(long, value_name = "DATE")]
+    night: Option<String>,
+    #[command(flatten)]
+    nightly: NightlyOptions,
+    #[command(flatten)]
+    common: CommonArgs,
+}
+
+#[derive(clap::Args)]
+struct CommonArgs {
     /// Run only these entries; `etcd-*` selects all that begin with `etcd-`
     #[arg(value_name = "ENTRY", value_parser = NonEmptyStringValueParser::new())]
     entries: Vec<String>,
@@ -35,9 +59,6 @@ pub(super) struct SuiteArgs {
     /// Allow the file to start programs that you have not run before
     #[arg(long)]
     allow_programs: bool,
-    /// Date of this nightly series, from which the seeds come [default: today, UTC]
-    #[arg(long, value_name = "DATE")]
-    night: Option<String>,
     /// Part of the series for this machine, such as 2/8; `harness report` merges the shards
     #[arg(long, value_name = "I/N", value_parser = Shard::parse, help_heading = super::series::HEADING)]
     shard: Option<Shard>,
@@ -48,8 +69,6 @@ pub(super) struct SuiteArgs {
     shrink_budget: Option<Span>,
     #[command(flatten)]
     cluster: ClusterSpec,
-    #[command(flatten)]
-    nightly: NightlyOptions,
     #[command(flatten)]
     series: super::series::SeriesArgs,
 }
@@ -66,45 +85,80 @@ pub(super) struct Init {
 
 impl SuiteArgs {
     pub(super) fn suite(&self) -> Result<Suite> {
-        let default = if Path::new(FILE).exists() { FILE } else { FILES[0].0 };
-        let mut suite = Suite::find(self.suite.as_deref().unwrap_or(default))?;
+        self.common.suite(&self.suite)
+    }
+}
+
+impl NightlyArgs {
+    fn suite(&self) -> Result<Suite> {
+        match (&self.file, &self.common.cluster.system) {
+            (Some(file), _) => self.common.suite(file),
+            (None, Some(_)) => self.common.suite(NIGHTLY.0),
+            (None, None) if Path::new(FILE).exists() => self.common.suite(FILE),
+            (None, None) => Err(Error::usage(format!(
+                "this directory has no {FILE}, so there is nothing to test"
+            ))
+            .help("name the file of a suite, or a system with --system; `harness init` writes a suite")),
+        }
+    }
+}
+
+impl CommonArgs {
+    /// Reads a suite, and applies the options to it.
+    fn suite(&self, name: &str) -> Result<Suite> {
+        let mut suite = Suite::find(name)?;
         suite.select(&self.entries)?;
         suite.vary(&self.vary);
         let given = RunSpec { cluster: self.cluster.clone(), mode: self.mode, ..RunSpec::default() };
-        suite.is_changed |= given != RunSpec::default() || self.series.seed.is_some();
-        for entry in &mut suite.entries {
+        // The options are meant for the user's system, and not for the self-test beside it.
+        let has_system = suite.entries.iter().any(|entry| !entry.is_self_test());
+        for entry in suite.entries.iter_mut().filter(|entry| !(has_system && entry.is_self_test())) {
             entry.run = given.over(&entry.run);
         }
         Ok(suite)
     }
+
+    fn run(&self, suite: Suite, options: SeriesOptions) -> Result<ExitCode> {
+        if self.list {
+            return list(&suite);
+        }
+        let options = SeriesOptions {
+            allows_programs: self.allow_programs || suite.is_built_in,
+            shard: self.shard.unwrap_or(Shard::WHOLE),
+            shrink_budget: self.shrink_budget.map(Into::into),
+            ..options
+        };
+        self.series.run(suite, &options)
+    }
 }
 
 pub(super) fn run(args: &SuiteArgs) -> Result<ExitCode> {
-    let suite = args.suite()?;
-    if args.list {
-        let lines = cases(&suite.entries)?.into_iter().map(|case| {
-            let (search, about) =
-                (if case.is_search() { " (as a search)" } else { "" }, &suite.entries[case.entry].about);
-            format!(
-                "  {}\n    harness test {}{search}\n    {}",
-                case.name,
-                case.spec.to_options(),
-                format!("{}; {about}", case.expect.to_text()).trim_end_matches("; ")
-            )
-        });
-        return super::print_wrapped(&(lines.collect::<Vec<_>>().join("\n") + "\n"))
-            .map(|()| ExitCode::SUCCESS);
+    args.common.run(args.suite()?, args.common.series.options())
+}
+
+pub(super) fn nightly(args: &NightlyArgs) -> Result<ExitCode> {
+    let options = SeriesOptions {
+        night: Some(args.night.clone().unwrap_or_else(|| date(SystemTime::now()))),
+        nightly: args.nightly.clone(),
+        ..args.common.series.options()
+    };
+    // All nights have one directory, so that renaming the file of the suite loses no failure.
+    args.common.run(Suite { name: NIGHTLY.0.to_owned(), ..args.suite()? }, options)
+}
+
+fn list(suite: &Suite) -> Result<ExitCode> {
+    let mut text = String::new();
+    for case in cases(&suite.entries)? {
+        let search = if case.is_search() { " (as a search)" } else { "" };
+        let expected = format!("{}; {}", case.expect.to_text(), suite.entries[case.entry].about);
+        text += &format!(
+            "  {}\n    harness test {}{search}\n    {}\n",
+            case.name,
+            case.spec.to_options(),
+            expected.trim_end_matches("; ")
+        );
     }
-    let has_seeds = args.series.seed.is_some() || suite.entries.iter().all(|entry| entry.seed.is_some());
-    super::refuse_unused("with fixed seeds", &[("--night", has_seeds && args.night.is_some())])?;
-    args.nightly.check("with fixed seeds, or for a part of a suite", suite.is_night())?;
-    let mut options = args.series.options();
-    options.night = args.night.clone().unwrap_or(options.night);
-    options.allows_programs = args.allow_programs || suite.is_built_in;
-    options.shard = args.shard.unwrap_or(Shard::WHOLE);
-    options.shrink_budget = args.shrink_budget.map(Into::into);
-    options.nightly = args.nightly.clone();
-    args.series.run(suite, &options)
+    super::print_wrapped(&text).map(|()| ExitCode::SUCCESS)
 }
 
 pub(super) fn init(args: &Init) -> Result<ExitCode> {
@@ -120,11 +174,8 @@ pub(super) fn init(args: &Init) -> Result<ExitCode> {
     if !is_new {
         systems::find_version(&args.system)?;
     }
-    create(
-        &args.file,
-        &include_str!("init/suite.toml")
-            .replace("\"mykv.toml\"", &toml::Value::from(&*args.system).to_string()),
-    )?;
+    let system = format!("{} # the system", toml::Value::from(&*args.system));
+    create(&args.file, &NIGHTLY.1.replace("\"raft-kv\" # the system", &system))?;
     if is_new {
         let name = description
             .file_stem()

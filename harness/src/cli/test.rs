@@ -74,6 +74,7 @@ impl TestArgs {
 
     fn run_plan(&self, plan: &Admitted<Plan>) -> Result<ExitCode> {
         plan.check_machine()?;
+        self.series.locations.prepared();
         let run = SingleRun::enter(plan, &self.series.locations)?;
         announce(plan, self.plan.is_some());
         print_labelled("sandbox", &run.sandbox.kind().to_string());

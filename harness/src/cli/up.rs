@@ -71,6 +71,7 @@ pub(super) fn run(args: &UpArgs) -> Result<ExitCode> {
     let plan = Admitted::plan(plan, true)?;
     plan.check_machine()?;
     let endpoints = args.endpoints(plan.servers())?;
+    args.locations.prepared();
     let (sandbox, directory) = args.locations.enter(&plan, Purpose::Up, endpoints)?;
 
     let runtime = crate::os::runtime()?;

@@ -1,22 +1,32 @@
-//! Arranges violations into the failures that a report lists.
+//! Arranges violations into the failures that a report lists, and names these.
 //!
-//! One bug fails many runs, and breaks several rules in each. Listing them together is a guess, but it cannot change a status:
-//! each violation has its state before, and joins only others with the same state.
+//! One bug fails many runs, and breaks several properties in each. Listing them together is a guess, but it
+//! cannot change tonight's status: each violation gets its state first, and joins only others with the same
+//! state.
+//!
+//! Names are stored with the violations. Failures with different names are never merged, so each needs its
+//! own commit. A failure can split, if shrinking shows that some of its violations have another cause. The
+//! part with the violation that gave the name then keeps it.
 
 use std::cmp::Reverse;
+use std::collections::BTreeSet;
 use std::iter::repeat;
 
-use super::occurrence::Occurrence;
-use super::rule::Acceptance;
-use super::saved::{Saved, State};
+use systems::names::is_plain_name;
 
-/// Occurrences with the same state, and with symptoms in common.
+use super::occurrence::{Occurrence, SavedViolation};
+use super::saved::{Saved, State};
+use super::signature::Signature;
+
+/// Violations with the same state and signature.
 #[derive(Debug)]
 pub(crate) struct Failure {
+    /// Such as `lost-write-3fa2c1`. It is safe as a file name.
+    pub name: String,
     pub state: State,
-    /// The occurrence whose cause is known best, with the violations of all others, and with the night of the last.
+    /// The occurrence whose cause is known best, with the violations of all others and the night of the last.
     pub example: Occurrence,
-    /// Its occurrences in earlier series, and in this one, each with only its violations that have this state.
+    /// Its occurrences in earlier series and in this one, each with only the violations that belong here.
     pub earlier: Vec<Occurrence>,
     pub new: Vec<Occurrence>,
 }
@@ -28,69 +38,118 @@ pub(crate) fn failures<'a>(
     new: impl Iterator<Item = &'a Occurrence>,
     tonight: &str,
 ) -> Vec<Failure> {
+    let closed = saved.closed();
     let mut parts = Vec::new();
     for (whole, is_new) in earlier.zip(repeat(false)).chain(new.zip(repeat(true))) {
         for state in [State::Open, State::Accepted, State::Closed] {
             let mut violations = whole.violations.clone();
             violations.retain(|violation| saved.state(whole, violation, tonight) == state);
-            let Some(lead) = violations.first() else { continue };
-            let shrunk = whole.shrunk.clone().filter(|shrunk| shrunk.symptom == lead.symptom);
-            parts.push((state, is_new, Occurrence { violations, shrunk, ..whole.clone() }));
+            // What outlives the closing of its failure is another failure.
+            for violation in violations.iter_mut().filter(|_| state != State::Closed) {
+                violation.failure.take_if(|name| closed.contains(name) || !is_plain_name(name));
+            }
+            if !violations.is_empty() {
+                parts.push((state, is_new, whole.with(violations)));
+            }
         }
     }
     // The first occurrence of a failure becomes its example. The order does not depend on that of the shards.
     parts.sort_by_cached_key(|(state, _, part)| {
         let untested = part.shrunk.as_ref().map_or(usize::MAX, |shrunk| shrunk.untested.len());
         (
-            *state,
-            !part.is_shrunk(),
-            untested,
-            Reverse(part.violations.len()),
-            part.faults.len(),
-            part.night.clone(),
-            part.seed,
+            (*state, !part.is_shrunk(), untested, part.fixed.len()),
+            (Reverse(part.violations.len()), part.faults.len()),
+            (part.night.clone(), part.seed),
         )
     });
     let mut failures = Vec::<Failure>::new();
-    for (state, is_new, part) in parts {
-        let position = failures.iter().position(|failure| failure.state == state && failure.takes(&part));
-        let position = position.unwrap_or_else(|| {
-            failures.push(Failure { state, example: part.clone(), earlier: Vec::new(), new: Vec::new() });
-            failures.len() - 1
-        });
-        let Failure { example, earlier, new, .. } = &mut failures[position];
-        example.add_violations(&part);
-        example.night = example.night.clone().max(part.night.clone());
-        if is_new { new.push(part) } else { earlier.push(part) }
+    for (state, is_new, mut part) in parts {
+        while let Some(lead) = part.violations.first() {
+            let fitting = (0..failures.len())
+                .filter(|&nth| failures[nth].state == state && failures[nth].takes(&part, lead));
+            let has_other_name = |&nth: &usize| lead.failure.as_ref() != Some(&failures[nth].name);
+            let position = fitting.min_by_key(has_other_name).unwrap_or_else(|| {
+                let example = part.with(vec![lead.clone()]);
+                failures.push(Failure { name: String::new(), state, example, earlier: vec![], new: vec![] });
+                failures.len() - 1
+            });
+            part = failures[position].add(&part, is_new);
+        }
     }
+    give_names(&mut failures, closed);
     failures
 }
 
-impl Failure {
-    pub(crate) fn name(&self) -> String {
-        self.example.name()
+/// Gives each failure that is not closed a name that no other has, and that is not `taken`.
+fn give_names(failures: &mut [Failure], mut taken: BTreeSet<String>) {
+    let mut listed = Vec::from_iter(failures.iter_mut().filter(|failure| failure.state != State::Closed));
+    listed.sort_by_cached_key(|failure| (failure.name.is_empty(), !failure.has_given_its_name()));
+    for Failure { name, example, earlier, new, .. } in listed {
+        let mut attempt = 0;
+        while name.is_empty() || !taken.insert(name.clone()) {
+            *name = example.name_for(example.lead(), attempt);
+            attempt += 1;
+        }
+        for occurrence in earlier.iter_mut().chain(new).chain([example]) {
+            for violation in &mut occurrence.violations {
+                violation.failure = Some(name.clone());
+            }
+        }
     }
+}
 
+impl Failure {
     pub(crate) fn occurrences(&self) -> impl Iterator<Item = &Occurrence> {
         self.new.iter().chain(&self.earlier)
     }
 
-    /// Whether an occurrence begins with one of its symptoms. If it came without a fault that the example needs, it has another
-    /// cause, and gets its own scenario and its own rule.
-    fn takes(&self, other: &Occurrence) -> bool {
-        let (example, lead) = (&self.example, other.lead());
-        example.system == other.system
-            && example.symptoms().iter().any(|symptom| symptom.is_like(&lead.symptom))
-            && (lead.is_named_by_message || example.needed().is_subset(&lead.faults))
+    /// Its occurrences without those that another one [implies](Occurrence::implies).
+    pub(crate) fn distinct(&self) -> Vec<&Occurrence> {
+        let mut distinct = Vec::<&Occurrence>::new();
+        for occurrence in self.occurrences() {
+            if !distinct.iter().any(|other| other.implies(occurrence)) {
+                distinct.push(occurrence);
+            }
+        }
+        distinct
     }
 
-    /// The number of its occurrences that would stay open under the rules that `--accept` writes for the example.
-    pub(crate) fn beyond_draft(&self) -> usize {
-        let rules = Acceptance::drafts(&self.example, "").into_iter().map(|rule| (String::new(), rule));
-        let drafted = Saved { rules: rules.collect(), ..Saved::default() };
-        let stays_open = |own: &&Occurrence| {
-            own.violations.iter().any(|violation| drafted.state(own, violation, "") == State::Open)
-        };
-        self.occurrences().filter(stays_open).count()
+    /// Whether a violation belongs to this failure.
+    fn takes(&self, occurrence: &Occurrence, violation: &SavedViolation) -> bool {
+        let was_listed_here = violation.failure.as_ref() == Some(&self.name);
+        self.admits(occurrence, violation)
+            && (was_listed_here || Signature::of(&self.example).matches(occurrence, violation))
+    }
+
+    /// Whether a violation may join it, as the consequence of another.
+    fn admits(&self, occurrence: &Occurrence, violation: &SavedViolation) -> bool {
+        let has_other_name = violation.failure.as_ref().is_some_and(|name| *name != self.name);
+        (self.name.is_empty() || !has_other_name)
+            && Signature::of(&self.example).can_explain(occurrence, violation)
+    }
+
+    /// Adds the first violation of an occurrence and its possible consequences. Returns the rest.
+    fn add(&mut self, occurrence: &Occurrence, is_new: bool) -> Occurrence {
+        let (mut taken, mut rest) = (Vec::new(), Vec::new());
+        for violation in occurrence.violations.iter().cloned() {
+            if !taken.is_empty() && !self.admits(occurrence, &violation) {
+                rest.push(violation);
+                continue;
+            }
+            if let Some(name) = &violation.failure {
+                self.name.clone_from(name);
+            }
+            taken.push(violation);
+        }
+        let part = occurrence.with(taken);
+        self.example.add_violations(&part);
+        self.example.night = self.example.night.clone().max(part.night.clone());
+        if is_new { &mut self.new } else { &mut self.earlier }.push(part);
+        occurrence.with(rest)
+    }
+
+    fn has_given_its_name(&self) -> bool {
+        self.occurrences()
+            .any(|own| own.violations.iter().any(|violation| own.name_for(violation, 0) == self.name))
     }
 }

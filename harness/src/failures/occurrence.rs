@@ -12,16 +12,18 @@ use checkers::finding::{Harm, ViolationKind};
 use checkers::history::NodeId;
 use checkers::text::joined;
 use serde::{Deserialize, Serialize};
+use systems::names::is_plain_name;
 use systems::program::sha256_of;
 
 use super::regression::Reproduction;
 use super::symptom::SavedSymptom;
+use crate::plan::SettingSet;
 
 /// The names of some faults, such as `kill`.
 pub(crate) type FaultNames = BTreeSet<String>;
 
 /// Violations of one run, of which the later ones can be consequences of the first.
-#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct Occurrence {
     /// A digest that no other occurrence has.
@@ -30,11 +32,14 @@ pub(crate) struct Occurrence {
     pub system: String,
     /// The date of its night, such as `2026-12-22`.
     pub night: String,
-    /// The [closures](super::Saved::closures) that were already committed when it happened. None of them can close it.
+    /// The failures that its checkout had already closed. None of their files can close it.
     pub despite: BTreeSet<String>,
     pub case: String,
     pub seed: u64,
     pub source: Source,
+    /// The settings of its run, and those of them that its entry fixes.
+    pub settings: SettingSet,
+    pub fixed: SettingSet,
     /// Its run, relative to the directory of the current series.
     pub run: Option<PathBuf>,
     /// The faults of the scripts during which it happened; once it is shrunk, those of the smallest scenario.
@@ -47,10 +52,14 @@ pub(crate) struct Occurrence {
 }
 
 /// A run's first violation with a given symptom. Doubts such as a failed boot count too, unless they are noise.
-#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct SavedViolation {
     pub symptom: SavedSymptom,
+    /// The name of the failure under which a night has listed it.
+    pub failure: Option<String>,
+    /// The closed failure whose regression scenario was looking for it.
+    pub regression: Option<String>,
     pub is_doubt: bool,
     /// Whether the symptom's message says more about the cause than the faults do, as that of a panic.
     pub is_named_by_message: bool,
@@ -76,7 +85,7 @@ pub(crate) enum Source {
 }
 
 /// The result of shrinking.
-#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct Shrunk {
     /// The violation that the smallest scenario has kept.
@@ -117,11 +126,49 @@ impl Occurrence {
         format!("{} · {}", self.system, self.lead().title)
     }
 
-    /// A name that is safe for files, whatever a journal or the nightly state contains.
+    /// The name of its failure. It is safe for files, whatever a journal or the nightly state contains.
     pub(crate) fn name(&self) -> String {
-        let symptom = &self.lead().symptom;
-        let kind = symptom.kind.replace(|character: char| !character.is_ascii_alphanumeric(), "-");
-        format!("{kind:.40}-{:.10}", sha256_of(format!("{} {symptom}", self.id).as_bytes()))
+        let listed = self.lead().failure.clone().filter(|name| is_plain_name(name));
+        listed.unwrap_or_else(|| self.own_name())
+    }
+
+    /// The name that it would give to a new failure.
+    pub(crate) fn own_name(&self) -> String {
+        self.name_for(self.lead(), 0)
+    }
+
+    /// A name for the failure that begins with this violation. Each `attempt` gives another.
+    pub(super) fn name_for(&self, SavedViolation { symptom, .. }: &SavedViolation, attempt: u32) -> String {
+        let words = symptom.kind.split(|character: char| !character.is_ascii_alphanumeric());
+        let kind = Vec::from_iter(words.filter(|word| !word.is_empty())).join("-");
+        let kind = if kind.is_empty() { "failure" } else { &kind };
+        format!("{kind:.40}-{:.6}", sha256_of(format!("{} {symptom} {attempt}", self.id).as_bytes()))
+    }
+
+    /// Returns a copy with only these violations.
+    pub(super) fn with(&self, violations: Vec<SavedViolation>) -> Self {
+        let lead = violations.first().map(|lead| &lead.symptom);
+        let shrunk = self.shrunk.clone().filter(|shrunk| Some(&shrunk.symptom) == lead);
+        Self { violations, shrunk, ..self.clone() }
+    }
+
+    /// Takes the names that another copy of this occurrence has for its violations.
+    pub(crate) fn take_names(&mut self, other: &Self) {
+        for own in &mut self.violations {
+            let same = other.violations.iter().find(|its| its.symptom == own.symptom);
+            own.failure = same.and_then(|its| its.failure.clone()).or(own.failure.take());
+        }
+    }
+
+    /// Whether each file that `accept` or `close` writes for this occurrence also deals with the other.
+    pub(crate) fn implies(&self, other: &Self) -> bool {
+        let covers = |own: &SavedViolation, its: &SavedViolation| {
+            (&own.symptom, &own.regression) == (&its.symptom, &its.regression)
+                && (own.is_named_by_message || own.faults.is_subset(&its.faults))
+        };
+        (&self.system, &self.fixed) == (&other.system, &other.fixed)
+            && self.despite.is_superset(&other.despite)
+            && other.violations.iter().all(|its| self.violations.iter().any(|own| covers(own, its)))
     }
 
     pub(crate) fn is_shrunk(&self) -> bool {

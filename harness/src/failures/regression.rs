@@ -2,9 +2,10 @@
 //!
 //! ```toml
 //! [regression]
+//! failure = "lost-write-3fa2c1"
 //! system = "mykv"
 //! violations = ["lost-write"]
-//! closed = "2027-01-03"
+//! faults = ["kill"]
 //! reason = "fixed in 4f2a9c1"
 //! programs = { system = "./mykv.toml" }
 //! seed = 7
@@ -17,8 +18,9 @@ use std::collections::BTreeSet;
 
 use serde::{Deserialize, Deserializer, Serialize, de};
 
+use super::occurrence::{Occurrence, SavedViolation};
 use super::rate::Rate;
-use super::symptom::SavedSymptom;
+use super::signature::Signature;
 use crate::spec::RunSpec;
 use crate::spec::scenario::REGRESSION;
 
@@ -37,42 +39,53 @@ pub(crate) struct Reproduction {
     pub excuses_disruption: bool,
     /// How often the scenario has failed with new randomness, if shrinking has measured that.
     pub rate: Option<Rate>,
+    /// Whether its system has left the suite, so that a night may pass without this scenario.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub retired: bool,
     /// The text of a scenario file, with the other options.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub scenario: String,
 }
 
-/// A committed scenario, which closes the occurrences of its violations up to one night, and runs in every later one.
+/// The fields of `[regression]`, in their order in the file.
+pub(super) const FIELDS: [&str; 12] = [
+    "failure",
+    "system",
+    "violations",
+    "faults",
+    "settings",
+    "reason",
+    "programs",
+    "seed",
+    "optional-faults",
+    "excuses-disruption",
+    "rate",
+    "retired",
+];
+
+/// A committed scenario, which closes one failure and is replayed every night.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Regression {
-    pub system: String,
-    pub violations: BTreeSet<SavedSymptom>,
-    pub closed: Date,
-    /// The ID of the occurrence from which it was made.
-    #[serde(default)]
-    pub occurrence: String,
+    /// The name of that failure. It also identifies this file, which may be renamed and edited.
+    pub failure: String,
+    #[serde(flatten)]
+    pub signature: Signature,
     pub reason: String,
     #[serde(flatten)]
     pub reproduction: Reproduction,
 }
 
 impl Regression {
+    /// Whether it closes a violation. No date decides that: the fix comes with this file, so a run that had
+    /// the file also had the fix.
+    pub(super) fn closes(&self, occurrence: &Occurrence, violation: &SavedViolation) -> bool {
+        !occurrence.despite.contains(&self.failure)
+            && violation.failure.as_ref().is_none_or(|name| *name == self.failure)
+            && self.signature.matches(occurrence, violation)
+    }
+
     pub(super) fn to_toml(&self) -> String {
-        let mut header = self.clone();
-        let scenario = std::mem::take(&mut header.reproduction.scenario);
-        let order = [
-            "system",
-            "violations",
-            "closed",
-            "occurrence",
-            "reason",
-            "programs",
-            "seed",
-            "optional-faults",
-            "excuses-disruption",
-            "rate",
-        ];
-        format!("[{REGRESSION}]\n{}\n{scenario}", lines(&header, &order))
+        format!("[{REGRESSION}]\n{}\n{}", lines(self, &FIELDS), self.reproduction.scenario)
     }
 }
 

@@ -5,10 +5,13 @@
 //! system = "mykv"
 //! kinds = ["lost-write"]
 //! faults = ["power-loss"]
+//! settings = ["unsafe-no-fsync"]
 //! reason = "issue 1234"
 //! ```
 //!
 //! A rule describes symptoms. It also hides any other bug that has them, so a draft is as narrow as the failure allows.
+
+use std::collections::BTreeSet;
 
 use nemesis::faults::FAULTS;
 use regex::Regex;
@@ -17,11 +20,14 @@ use serde::{Deserialize, Serialize};
 use super::occurrence::{FaultNames, Occurrence, SavedViolation};
 use super::regression::{Date, lines};
 use super::symptom::SavedSymptom;
+use crate::plan::{SettingSet, is_setting};
 
 /// A rule matches a violation that meets all its conditions. A misspelled field would drop one, so it is an error.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct Acceptance {
+    /// The failure for which it was written, and whose closing removes it. This is no condition.
+    pub failure: Option<String>,
     pub system: String,
     pub kinds: Vec<String>,
     /// Must be found in the symptom's message.
@@ -31,6 +37,12 @@ pub(crate) struct Acceptance {
     /// All must have taken effect before the violation.
     #[serde(default, skip_serializing_if = "FaultNames::is_empty")]
     pub faults: FaultNames,
+    /// The run must have all of them.
+    #[serde(default, skip_serializing_if = "SettingSet::is_empty")]
+    pub settings: SettingSet,
+    /// The closed failures whose return it accepts. Any other regression scenario still fails a night.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub regressions: BTreeSet<String>,
     /// The last night in which the rule holds.
     pub expires: Option<Date>,
     pub reason: String,
@@ -45,6 +57,10 @@ pub(crate) enum Mismatch {
     Log,
     /// These faults had not taken effect.
     Faults(FaultNames),
+    /// The run did not have these settings.
+    Settings(SettingSet),
+    /// The regression scenario of this failure has found the violation.
+    Regression(String),
     /// The last night of the rule.
     Expired(String),
 }
@@ -77,6 +93,11 @@ impl Acceptance {
         if !self.faults.is_subset(&violation.faults) {
             unmet.push(Mismatch::Faults(&self.faults - &violation.faults));
         }
+        if !self.settings.is_subset(&occurrence.settings) {
+            unmet.push(Mismatch::Settings(&self.settings - &occurrence.settings));
+        }
+        let returned = violation.regression.clone().filter(|name| !self.regressions.contains(name));
+        unmet.extend(returned.map(Mismatch::Regression));
         unmet.extend(self.expired(tonight).map(|date| Mismatch::Expired(date.to_owned())));
         unmet
     }
@@ -86,60 +107,71 @@ impl Acceptance {
         self.expires.as_ref().map(|date| &*date.0).filter(|date| *date < tonight)
     }
 
-    /// The kinds and faults that this build does not know. They are no error: they can only make the rule match less, and the
-    /// nightly state may have names from another version.
-    pub(crate) fn unknown_names(&self) -> Vec<&String> {
+    /// The kinds, faults and settings that this build does not know.
+    pub(super) fn unknown_names(&self) -> Vec<&String> {
         let kinds = SavedSymptom::kinds();
         let mut unknown = Vec::from_iter(self.kinds.iter().filter(|kind| !kinds.contains(kind)));
         unknown.extend(self.faults.iter().filter(|name| FAULTS.iter().all(|fault| fault.name != *name)));
+        unknown.extend(self.settings.iter().filter(|setting| !is_setting(setting)));
         unknown
     }
 
-    /// Returns rules that together match all violations of an occurrence.
-    pub(super) fn drafts(occurrence: &Occurrence, reason: &str) -> Vec<Self> {
-        let mut rules = Vec::<Self>::new();
-        for violation in &occurrence.violations {
-            let rule = Self::draft(occurrence, violation, reason);
-            match rules
-                .iter_mut()
-                .find(|known| (&known.message, &known.faults) == (&rule.message, &rule.faults))
-            {
-                Some(known) => {
-                    known.kinds.extend(rule.kinds);
-                    known.kinds.sort();
-                    known.kinds.dedup();
-                }
-                None => rules.push(rule),
-            }
-        }
-        rules
-    }
-
-    /// Returns a rule that matches one violation.
-    pub(super) fn draft(occurrence: &Occurrence, violation: &SavedViolation, reason: &str) -> Self {
+    /// Returns a rule that matches one violation of the `failure` with this name.
+    pub(super) fn draft(
+        failure: &str,
+        occurrence: &Occurrence,
+        violation: &SavedViolation,
+        reason: &str,
+    ) -> Self {
         let symptom = &violation.symptom;
-        let faults = if violation.is_named_by_message {
-            // Many faults can bring about the state in which a node panics.
-            FaultNames::new()
-        } else if occurrence.faults.is_subset(&violation.faults) {
-            occurrence.faults.clone()
-        } else {
-            violation.faults.clone()
-        };
         let exact = format!("^{}$", regex::escape(&symptom.message));
-        Self {
+        let mut rule = Self {
+            failure: Some(failure.to_owned()),
             system: occurrence.system.clone(),
             kinds: symptom.forms().into_iter().map(|form| form.kind).collect(),
             message: Pattern::try_from(exact).ok().filter(|_| !symptom.message.is_empty()),
             log: None,
-            faults,
+            faults: FaultNames::new(),
+            settings: SettingSet::new(),
+            regressions: violation.regression.iter().cloned().collect(),
             expires: None,
             reason: reason.to_owned(),
+        };
+        // Many faults and settings can bring about the state in which a node panics, so its message suffices.
+        if !violation.is_named_by_message {
+            let were_in_effect = occurrence.faults.is_subset(&violation.faults);
+            rule.faults.clone_from(if were_in_effect { &occurrence.faults } else { &violation.faults });
+            rule.settings.clone_from(&occurrence.fixed);
         }
+        rule
+    }
+
+    /// Adds this draft to others. One with the same message, faults and settings absorbs it.
+    pub(super) fn add_to(self, drafts: &mut Vec<Self>) {
+        let is_alike = |known: &&mut Self| {
+            (&known.message, &known.faults, &known.settings) == (&self.message, &self.faults, &self.settings)
+        };
+        let Some(known) = drafts.iter_mut().find(is_alike) else { return drafts.push(self) };
+        known.regressions.extend(self.regressions);
+        known.kinds.extend(self.kinds);
+        known.kinds.sort();
+        known.kinds.dedup();
     }
 
     pub(super) fn to_toml(&self) -> String {
-        format!("[[accept]]\n{}", lines(self, &["system", "kinds", "message", "faults", "reason"]))
+        let fields = [
+            "failure",
+            "system",
+            "kinds",
+            "message",
+            "log",
+            "faults",
+            "settings",
+            "regressions",
+            "expires",
+            "reason",
+        ];
+        format!("[[accept]]\n{}", lines(self, &fields))
     }
 }
 

@@ -22,8 +22,8 @@ pub(crate) enum SeriesVerdict {
 #[derive(Default)]
 pub(crate) struct Facts<'a> {
     pub failures: &'a [Failure],
-    /// The regression scenarios that have not run with their faults in effect.
-    pub untested_regressions: usize,
+    /// The committed files that have had no effect, such as a scenario that has not run with its faults.
+    pub overlooked_files: usize,
     /// The cases that have too few conclusive runs, or have missed the violation that they expect.
     pub untested_cases: usize,
     /// For a whole night, the number of its inconclusive runs and that of all.
@@ -41,8 +41,7 @@ pub(crate) fn is_too_noisy((inconclusive, runs): (u64, u64)) -> bool {
 pub(crate) fn status(facts: &Facts<'_>) -> (SeriesVerdict, u8) {
     let with = |state| facts.failures.iter().filter(move |failure| failure.state == state);
     let worst_open = with(State::Open).map(|failure| failure.example.verdict()).max();
-    let has_gap =
-        facts.untested_regressions + facts.untested_cases > 0 || facts.noise.is_some_and(is_too_noisy);
+    let has_gap = facts.overlooked_files + facts.untested_cases > 0 || facts.noise.is_some_and(is_too_noisy);
     if worst_open == Some(Verdict::Invalid) {
         (SeriesVerdict::Invalid, 1)
     } else if facts.is_incomplete {

@@ -14,6 +14,8 @@ use crate::results::symptom::{Symptom, SymptomKind};
 /// The kinds for a run that has ended with an error: before its cluster served, or later.
 const FAILED_BOOT: &str = "failed-boot";
 const FAILED_RUN: &str = "failed-run";
+/// The kind for a part of the nightly state that is missing or cannot be read.
+const LOST_HISTORY: &str = "lost-history";
 
 /// Kinds of violation between which chance decides. A register with an old value is noticed by a read or by a
 /// compare-and-set, and a later read may or may not show that the newer value is lost. A late recovery may or
@@ -58,6 +60,10 @@ impl SavedSymptom {
         Self::from(if has_booted { FAILED_RUN } else { FAILED_BOOT }.to_owned())
     }
 
+    pub(crate) fn lost_history() -> Self {
+        Self::from(LOST_HISTORY.to_owned())
+    }
+
     /// This symptom, and the one that a checker reports for the same event if no later read shows whether an old value came from
     /// a stale read or from a lost write.
     pub(crate) fn forms(&self) -> Vec<Self> {
@@ -85,7 +91,7 @@ impl SavedSymptom {
 
     /// All kinds that this build can report.
     pub(super) fn kinds() -> Vec<String> {
-        let mut kinds = vec![FAILED_BOOT.to_owned(), FAILED_RUN.to_owned()];
+        let mut kinds = Vec::from([FAILED_BOOT, FAILED_RUN, LOST_HISTORY].map(str::to_owned));
         kinds.extend(ViolationKind::ALL.iter().map(ToString::to_string));
         kinds.extend(UnknownReason::ALL.iter().map(ToString::to_string));
         kinds

@@ -1,6 +1,7 @@
 //! The states of violations under committed files, on made-up occurrences and on the runs in `tests/records`.
 
 use std::path::Path;
+use std::slice;
 
 use super::*;
 use crate::reproduce::named::Named;
@@ -40,21 +41,46 @@ fn recorded(name: &str) -> Occurrence {
 /// Returns what a directory has after its only file was written.
 fn committed<T>(write: impl FnOnce(&Path) -> crate::error::Result<T>) -> crate::error::Result<Saved> {
     let directory = tempfile::tempdir().expect("a temporary directory");
-    write(&directory.path().join("one.toml"))?;
+    write(directory.path())?;
     Saved::read(directory.path())
 }
 
 fn accepted(occurrence: &Occurrence) -> Saved {
-    committed(|file| accept(file, occurrence, "a reason", false)).expect("it has a message or a fault")
+    committed(|directory| accept(directory, slice::from_ref(occurrence), "a reason", false))
+        .expect("it has a message or a fault")
+}
+
+fn closed(example: &Occurrence) -> Saved {
+    committed(|directory| close(directory, example, "fixed")).expect("a new file")
+}
+
+fn file(text: &str) -> crate::error::Result<Saved> {
+    committed(|directory| crate::os::write(&directory.join("one.toml"), text))
 }
 
 fn rule(fields: &str) -> crate::error::Result<Saved> {
-    committed(|file| crate::os::write(file, &format!("[[accept]]\nsystem = 'mykv'\nreason = 'x'\n{fields}")))
+    file(&format!("[[accept]]\nsystem = 'mykv'\nreason = 'x'\n{fields}"))
+}
+
+/// A lost write that is shrunk to this fault.
+fn needing(fault: &str) -> Occurrence {
+    let lost = occurrence("2027-01-01", &["lost-write"], &[fault]);
+    let symptom = lost.lead().symptom.clone();
+    Occurrence { shrunk: Some(Shrunk { symptom, untested: [].into(), is_finished: true }), ..lost }
+}
+
+/// Returns the failures that a night without committed files lists.
+fn listed(occurrences: &[Occurrence]) -> Vec<Failure> {
+    failures(&Saved::default(), occurrences.iter(), [].iter(), TONIGHT)
+}
+
+/// Returns the occurrences of some failures as the nightly state has them, with their names.
+fn stored(failures: &[Failure]) -> Vec<Occurrence> {
+    failures.iter().flat_map(Failure::occurrences).cloned().collect()
 }
 
 fn exit_status(saved: &Saved, earlier: &[Occurrence], new: &[Occurrence]) -> u8 {
-    let new =
-        Vec::from_iter(new.iter().map(|own| Occurrence { despite: saved.closures(own), ..own.clone() }));
+    let new = Vec::from_iter(new.iter().map(|own| Occurrence { despite: saved.closed(), ..own.clone() }));
     let failures = &failures(saved, earlier.iter(), new.iter(), TONIGHT);
     status(&Facts { failures, ..Facts::default() }).1
 }
@@ -103,6 +129,7 @@ fn each_condition_of_a_rule_is_reported_when_it_is_not_met() {
     for (fields, expected) in [
         ("faults = ['kill']\nlog = 'torn record \\d'\nexpires = 2027-01-05", None),
         ("faults = ['kill', 'pause']", Some(Mismatch::Faults(["pause".to_owned()].into()))),
+        ("settings = ['pre-vote=off']", Some(Mismatch::Settings(["pre-vote=off".to_owned()].into()))),
         ("log = 'snapshot'", Some(Mismatch::Log)),
         ("message = 'torn'", Some(Mismatch::Message)),
         ("expires = '2027-01-04'", Some(Mismatch::Expired("2027-01-04".to_owned()))),
@@ -123,28 +150,97 @@ fn a_mistake_that_would_widen_a_rule_is_an_error() {
 #[test]
 fn a_rule_for_a_whole_kind_is_written_only_on_request() {
     let lost = occurrence(TONIGHT, &["node-crashed: panic", "lost-write"], &[]);
-    let is_written = |is_asked| committed(|file| accept(file, &lost, "a reason", is_asked)).is_ok();
+    let is_written = |is_asked| {
+        committed(|directory| accept(directory, slice::from_ref(&lost), "a reason", is_asked)).is_ok()
+    };
     assert_eq!([false, true].map(is_written), [false, true]);
 }
 
 #[test]
-fn a_regression_scenario_closes_only_its_keys_up_to_its_night() {
+fn a_file_that_would_be_read_only_in_part_is_an_error() {
+    let regression = "[regression]\nfailure = 'x'\nsystem = 'mykv'\nreason = 'x'\n";
+    for text in [
+        "[[acept]]".to_owned(),
+        "accept = []\n[regresion]".to_owned(),
+        format!("{regression}violations = []"),
+        format!("{regression}violations = ['lost-write']\nfault = ['kill']"),
+    ] {
+        assert!(file(&text).expect_err(&text).message.contains("one.toml"));
+    }
+}
+
+#[test]
+fn a_regression_scenario_closes_what_ran_without_it_whatever_the_date() {
     let lost = |night| [occurrence(night, &["lost-write"], &["kill"])];
-    let saved = committed(|file| close(file, &lost("2027-01-03")[0], "fixed")).expect("a new file");
-    assert_eq!(
-        ["2027-01-02", "2027-01-03", "2027-01-04"].map(|night| exit_status(&saved, &lost(night), &[])),
-        [0, 0, 1]
-    );
-    assert_eq!(exit_status(&saved, &[], &lost("2027-01-03")), 1, "the night was repeated after the commit");
+    let saved = closed(&lost("2027-01-03")[0]);
+    for night in ["2027-01-02", "2027-01-03", "2027-01-04"] {
+        assert_eq!([exit_status(&saved, &lost(night), &[]), exit_status(&saved, &[], &lost(night))], [0, 1]);
+    }
     assert_eq!(exit_status(&saved, &[occurrence("2027-01-02", &["stale-read"], &["kill"])], &[]), 1);
+}
+
+#[test]
+fn closing_one_of_two_failures_of_a_kind_leaves_the_other_open() {
+    // Nothing is known about the cause of the second, so its signature also matches the first.
+    let both = listed(&[needing("stop"), occurrence("2027-01-01", &["lost-write"], &["power-loss"])]);
+    assert_eq!(both.len(), 2);
+    for failure in &both {
+        assert_eq!(exit_status(&closed(&failure.example), &stored(&both), &[]), 1, "{}", failure.name);
+    }
+}
+
+#[test]
+fn a_failure_keeps_its_name_when_a_later_night_shrinks_it_and_splits_off_another() {
+    let first = listed(&["kill", "stop"].map(|fault| occurrence("2027-01-01", &["lost-write"], &[fault])));
+    assert_eq!(first.len(), 1);
+    for (fault, position) in [("kill", 0), ("stop", 1)] {
+        let replay = Occurrence { id: "a replay".to_owned(), ..needing(fault) };
+        let second = listed(&[stored(&first), vec![replay]].concat());
+        assert_eq!(second[position].name, first[0].name, "the name stays with the kill");
+        assert_ne!(second[0].name, second[1].name);
+    }
+}
+
+#[test]
+fn a_rule_requires_the_settings_that_its_entry_fixes() {
+    let with = |setting: &str| Occurrence { settings: [setting.to_owned()].into(), ..needing("kill") };
+    let unsafe_entry = Occurrence { fixed: ["param.sync=no".to_owned()].into(), ..with("param.sync=no") };
+    let saved = accepted(&unsafe_entry);
+    assert_eq!(["param.sync=no", "param.sync=yes"].map(|own| exit_status(&saved, &[], &[with(own)])), [0, 1]);
+}
+
+#[test]
+fn a_rule_accepts_a_regression_only_by_name() {
+    let mut returned = needing("kill");
+    returned.violations[0].regression = Some("lost-write-3fa2c1".to_owned());
+    let rules = [accepted(&needing("kill")), accepted(&returned)];
+    assert_eq!(rules.map(|saved| exit_status(&saved, &[], slice::from_ref(&returned))), [1, 0]);
+}
+
+#[test]
+fn a_rule_goes_with_the_last_failure_that_needs_it_and_the_rest_of_its_file_stays() {
+    let directory = tempfile::tempdir().expect("a temporary directory");
+    let (saved, lost) = (directory.path(), needing("kill"));
+    let other = Occurrence { id: "another".to_owned(), ..needing("kill") };
+    let (path, rule) = accept(saved, slice::from_ref(&lost), "a reason", false).expect("a new file");
+    let own = "# Our own.\n[[accept]]\nsystem = 'mykv'\nkinds = ['stale-read']\nreason = 'x'\n";
+    crate::os::write(&path, &format!("{rule}\n{own}")).expect("our own file");
+
+    let kept = remove_rules(saved, &lost.name(), slice::from_ref(&other), TONIGHT).expect("our own file");
+    assert_eq!(kept, [(path.clone(), Some(other.name()))]);
+    assert_eq!(
+        remove_rules(saved, &other.name(), &[], TONIGHT).expect("our own file"),
+        [(path.clone(), None)]
+    );
+    assert_eq!(std::fs::read_to_string(path).expect("it still has a rule"), own);
 }
 
 #[test]
 fn a_recorded_run_is_closed_by_a_scenario_without_paths_or_plans() {
     let mut run = recorded("zookeeper-lost-write");
     run.reproduction.programs.cluster.binary = Some("/opt/server".to_owned());
-    let saved = committed(|file| close(file, &run, "fixed")).expect("a new file");
-    let text = &saved.regressions["one.toml"].reproduction.scenario;
+    let saved = closed(&run);
+    let text = &saved.regressions[&format!("closed-{}.toml", run.name())].reproduction.scenario;
     assert!(!text.contains("\"/") && !text.contains("expectations"), "{text}");
     crate::spec::scenario::read("one.toml", text).expect(text);
 }

@@ -31,6 +31,7 @@ mod possible;
 mod random;
 mod rounds;
 mod scenarios;
+mod settings;
 #[cfg(test)]
 mod tests;
 mod validate;
@@ -60,6 +61,7 @@ use nemesis::faults::Needs;
 use nemesis::net::Tcp;
 use nemesis::script::Schedule;
 use serde::{Deserialize, Serialize};
+pub(crate) use settings::{SettingSet, is_setting, is_small_limit};
 use systems::program::Program;
 use systems::{ClientOptions, DescriptionFile, Padding, Settings, System, file, shell};
 

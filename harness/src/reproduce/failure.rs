@@ -151,6 +151,8 @@ fn occurrence(
         system: system_of(plan),
         night: date(SystemTime::now()),
         seed: plan.seed,
+        settings: plan.setting_set(),
+        fixed: plan.fixed_settings(&plan.spec.clone().unwrap_or_default()),
         reproduction: Candidate::of(plan, is_assertion).reproduction(plan, &faults),
         faults,
         violations,
@@ -182,6 +184,7 @@ fn violations(
             summary: text,
             story: stories.get(&symptom).cloned().unwrap_or_default(),
             nodes,
+            ..SavedViolation::default()
         });
     }
     violations

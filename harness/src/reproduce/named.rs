@@ -1,4 +1,4 @@
-//! Finds the failure in what a user passes to `replay`, `shrink` and `report --save`.
+//! Finds the failure in what a user passes to `replay`, `shrink`, `accept` and `close`.
 //!
 //! | argument | has a run | has a scenario |
 //! |---|---|---|
@@ -71,17 +71,16 @@ pub(crate) fn read(path: &Path) -> Result<Occurrence> {
         toml::from_str::<Versioned>(&text).map_err(damaged)?.require(FORMAT, path)?;
         return Ok(occurrence);
     }
-    let Regression { system, violations, closed, reproduction, .. } = Regression::read(path)?;
+    let Regression { failure, signature, reproduction, .. } = Regression::read(path)?;
     let violation = |symptom: SavedSymptom| SavedViolation {
         title: symptom.to_string(),
         symptom,
+        failure: Some(failure.clone()),
+        faults: signature.faults.clone(),
         ..SavedViolation::default()
     };
-    let violations = Vec::from_iter(violations.into_iter().map(violation));
-    if violations.is_empty() {
-        return Err(no_failure(path).help("`harness test --scenario` runs its scenario"));
-    }
-    Ok(Occurrence { system, violations, night: closed.0, reproduction, ..Occurrence::default() })
+    let violations = signature.violations.iter().cloned().map(violation).collect();
+    Ok(Occurrence { system: signature.system, violations, reproduction, ..Occurrence::default() })
 }
 
 /// Writes the file of an occurrence.

@@ -34,6 +34,8 @@ pub(crate) struct Sought {
     pub symptoms: BTreeSet<SavedSymptom>,
     /// The faults that must take effect.
     pub faults: FaultNames,
+    /// The closed failure whose regression scenario it replays.
+    pub regression: Option<String>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -72,7 +74,8 @@ impl Replay {
 impl Sought {
     /// Looks for these symptoms in a plan that was made from a scenario, whose expectations name the required faults.
     pub(crate) fn in_scenario(symptoms: BTreeSet<SavedSymptom>, plan: &Plan) -> Self {
-        Self { symptoms, faults: plan.expectations.faults.iter().map(|fault| fault.name.clone()).collect() }
+        let faults = plan.expectations.faults.iter().map(|fault| fault.name.clone()).collect();
+        Self { symptoms, faults, regression: None }
     }
 
     pub(crate) fn has(&self, symptom: &SavedSymptom) -> bool {

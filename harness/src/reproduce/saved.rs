@@ -10,7 +10,6 @@ use std::path::{Path, PathBuf};
 use checkers::{Budget, CHECKERS, Verdict};
 
 use crate::error::{Error, Result};
-use crate::failures::DIRECTORY;
 use crate::os::record;
 use crate::report::files::judge_run;
 use crate::results::earlier::EarlierJudgement;
@@ -30,7 +29,7 @@ pub(crate) fn save(run: &RunDir, results: &Path, name: &str) -> Result<PathBuf> 
     if verdict != Verdict::Invalid {
         return Err(Error::usage(format!("the run is {verdict}; only invalid runs can be saved")));
     }
-    let parent = results.join(DIRECTORY);
+    let parent = results.join("saved");
     fs::create_dir_all(&parent).map_err(|error| Error::io("create", &parent, &error))?;
     let place = parent.join(name);
     fs::create_dir(&place).map_err(|error| match error.kind() {
@@ -43,7 +42,7 @@ pub(crate) fn save(run: &RunDir, results: &Path, name: &str) -> Result<PathBuf> 
 }
 
 /// Fails unless a name is safe for a file.
-pub(crate) fn check_name(name: &str) -> Result<()> {
+fn check_name(name: &str) -> Result<()> {
     if systems::names::is_plain_name(name) {
         return Ok(());
     }

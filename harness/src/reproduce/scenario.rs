@@ -68,8 +68,8 @@ impl Candidate {
             seed: plan.seed,
             optional_faults: &self.faults() - required,
             excuses_disruption: plan.excuses_disruption(),
-            rate: None,
             scenario: self.to_toml(),
+            ..Reproduction::default()
         }
     }
 

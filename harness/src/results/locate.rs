@@ -5,6 +5,7 @@
 //! | a file that the harness has written into the directory of a run | that run |
 //! | a series, or one of its reports | the example of its first failure |
 //! | a results directory | its link `latest`, which leads to the last test or series |
+//! | the name of a failure, such as `lost-write-3fa2c1` | its example in the latest report below this directory |
 //! | anything else | itself |
 
 use std::fs;
@@ -27,6 +28,9 @@ pub(crate) const SCENARIO: &str = "scenario.toml";
 pub(crate) const JOURNAL: &str = "journal.jsonl";
 pub(crate) const SUMMARY: &str = "summary.json";
 pub(crate) const EXAMPLES: &str = "examples";
+
+/// How many directories deep a report may be, as in `Downloads/artifact/nightly/2026-12-22`.
+const SEARCH_DEPTH: usize = 5;
 
 /// The files directly in the directory of a run. Any other one is the user's, such as an exported history.
 const FILES_OF_RUN: [&str; 15] = [
@@ -51,8 +55,15 @@ const FILES_OF_RUN: [&str; 15] = [
 ///
 /// # Errors
 ///
-/// Fails if it is a series without a failure.
+/// Fails if it is a series without a failure, or the name of a failure that no report has.
 pub(crate) fn locate(path: &Path) -> Result<PathBuf> {
+    if let Some(name) = failure_name(path) {
+        let example = find_failure(Path::new("results"), name).or_else(|| find_failure(Path::new("."), name));
+        return example.ok_or_else(|| {
+            Error::usage(format!("no report below this directory lists the failure {name}"))
+                .help("if the night ran in CI, download its results first; --results names their directory")
+        });
+    }
     if !path.exists() || is_run(path) {
         return Ok(path.to_owned());
     }
@@ -74,6 +85,50 @@ pub(crate) fn locate(path: &Path) -> Result<PathBuf> {
     }
     let nodes = path.ancestors().find(|nodes| nodes.ends_with("nodes") && nodes.join("n1").exists());
     Ok(nodes.map_or(path, directory_of).to_owned())
+}
+
+/// Returns the argument if it is no path, and has the form of the name of a failure.
+pub(crate) fn failure_name(argument: &Path) -> Option<&str> {
+    let name = argument.to_str().filter(|name| is_plain_name(name) && !argument.exists())?;
+    let (_, digest) = name.rsplit_once('-')?;
+    (digest.len() == 6 && digest.bytes().all(|digit| digit.is_ascii_hexdigit())).then_some(name)
+}
+
+/// Returns the example of a failure in the latest report below a directory.
+pub(crate) fn find_failure(root: &Path, name: &str) -> Option<PathBuf> {
+    let mut found = Vec::new();
+    let mut level = vec![root.to_owned()];
+    for _ in 0..=SEARCH_DEPTH {
+        let (series, others): (Vec<_>, Vec<_>) = level.into_iter().partition(|folder| is_series(folder));
+        found.extend(series.into_iter().filter(|own| own.join(EXAMPLES).join(name).join(FAILURE).exists()));
+        level = others.into_iter().filter(|folder| !is_run(folder)).flat_map(folders).collect();
+        level.retain(|folder| !folder.file_name().unwrap_or_default().as_encoded_bytes().starts_with(b"."));
+    }
+    // A report that was repeated or merged has a newer file than those that it replaces.
+    let written = |series: &Path| series.join(SUMMARY).metadata().and_then(|file| file.modified()).ok();
+    let latest = found.into_iter().max_by_key(|series| (whole_night(series), written(series)))?;
+    Some(latest.strip_prefix(".").unwrap_or(&latest).join(EXAMPLES).join(name))
+}
+
+/// Returns the reports of whole nights in a directory, oldest first.
+pub(crate) fn nights_in(directory: &Path) -> Vec<PathBuf> {
+    let mut nights = Vec::from_iter(folders(directory.to_owned()));
+    nights.retain(|night| whole_night(night).is_some() && night.join(SUMMARY).exists());
+    nights.sort();
+    nights
+}
+
+/// The date in the name of a directory that has a whole night, and not only a shard.
+fn whole_night(directory: &Path) -> Option<String> {
+    let name = directory.file_name()?.to_str()?;
+    let date = name.strip_suffix("-1of1").unwrap_or(name);
+    super::run_dir::start_of_day(date).map(|_| date.to_owned())
+}
+
+/// The subdirectories of a directory, without symbolic links.
+pub(crate) fn folders(path: PathBuf) -> impl Iterator<Item = PathBuf> {
+    let entries = fs::read_dir(path).into_iter().flatten().flatten();
+    entries.filter(|entry| entry.file_type().is_ok_and(|kind| kind.is_dir())).map(|entry| entry.path())
 }
 
 /// Whether a directory belongs to a run. One that has lost its plan is damaged, and must not pass for a lone
@@ -143,4 +198,16 @@ pub fn make_latest(results: &Path, directory: &Path) -> Result<()> {
         let _ = fs::remove_file(&temporary);
     }
     linked.map_err(|error| Error::io("link", &latest, &error))
+}
+
+/// Makes Git ignore a directory of results, except for the files to commit. A directory that already has
+/// other files may be the user's own, such as `.`, and is left alone.
+pub(crate) fn ignore_in_git(results: &Path) {
+    const PATTERNS: &str =
+        "# Written by harness. Only saved/ is worth committing.\n/*\n!/saved/\n/saved/*/report.html\n";
+    let is_ours = |path: &PathBuf| ["saved", "README.md", ".gitkeep"].iter().any(|name| path.ends_with(name));
+    if record::list(results).is_ok_and(|paths| paths.iter().all(is_ours)) {
+        // If the directory is not writable, the command reports that when it writes its results.
+        let _ = crate::os::write(&results.join(".gitignore"), PATTERNS);
+    }
 }

@@ -31,12 +31,14 @@ pub(super) fn linked(series: &Path, name: &str) -> Option<String> {
 
 /// Writes the example of a failure into the directory of a series. It has no run if the failure has only occurred earlier.
 pub(super) fn write(shards: &[PathBuf], failure: &Failure, series: &Path) -> Result<()> {
-    let place = series.join(path(&failure.name()));
+    let place = series.join(path(&failure.name));
     named::write(&place.join(named::FILE), &failure.example)?;
-    scenario::write(&place, &failure.example.reproduction)?;
+    if !failure.example.reproduction.scenario.is_empty() {
+        scenario::write(&place, &failure.example.reproduction)?;
+    }
     for occurrence in failure.occurrences() {
         // Prefer the original run. A shard that was copied from another machine may have only its examples.
-        for source in occurrence.run.iter().chain([&path(&occurrence.name())]) {
+        for source in occurrence.run.iter().chain([&path(&occurrence.own_name()), &path(&failure.name)]) {
             gather(shards, source, &occurrence.lead().symptom, &place)?;
         }
     }

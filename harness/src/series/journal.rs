@@ -37,7 +37,7 @@ use crate::search::Grid;
 pub(super) const FILE: &str = locate::JOURNAL;
 
 /// The version of the format of journals and of `summary.json`.
-pub(super) const FORMAT: u32 = 3;
+pub(super) const FORMAT: u32 = 4;
 
 /// The reports beside a journal whose series has ended. `report::write` produces their texts in this order.
 pub(super) const REPORTS: [&str; 4] = ["summary.md", "junit.xml", "index.html", locate::SUMMARY];
@@ -244,21 +244,17 @@ impl SeriesJournal {
 
     /// Copies the occurrences of a replaced journal and their examples into this one, unless a report has shown them already.
     ///
-    /// A rare bug may not occur again, and a new build is no evidence that it is fixed. The report of a single shard does not
-    /// count, because its machine may not keep the nightly state.
+    /// A rare bug may not occur again, and a new build is no evidence that it is fixed. A night keeps even
+    /// those, because its machine may not keep the nightly state.
     fn take_over(&mut self, replaced: &Path) -> Result<()> {
+        if self.header.night().is_none() && is_reported(replaced) {
+            return Ok(());
+        }
         // The journal may be damaged or come from another build of the harness, so use whichever lines can be parsed.
         let bytes = record::read(replaced, &replaced.join(FILE)).unwrap_or_default();
         let lines = Vec::from_iter(
             bytes.split(|byte| *byte == b'\n').flat_map(serde_json::from_slice::<JournalLine>),
         );
-        let is_night = self.header.night().is_some();
-        let has_ended = matches!(lines.last(), Some(JournalLine::End(end)) if !end.is_interrupted);
-        let was_shown = is_reported(replaced) && (has_ended || !is_night);
-        let awaits_merge = is_night && self.header.shard != Shard::WHOLE;
-        if was_shown && !awaits_merge {
-            return Ok(());
-        }
         self.replaced.push(replaced.to_owned());
         let mut earlier = Observations::default();
         for line in lines {

@@ -14,8 +14,8 @@
 //! ```
 //!
 //! - A **shard** is one machine's part of a series: with n shards, every nth run of each case.
-//! - A **night** is a series whose seeds come from the date. It passes its failures and its coverage on to the next night
-//!   through the **nightly state**, in the directory of `--history`.
+//! - A **night** is the series of `harness nightly`. Its seeds come from the date, and it passes its failures
+//!   and its coverage on to the next night through the **nightly state**, in the directory of `--history`.
 //! - The **journal** is the append-only log of one shard: a line per finished run, and a line per observation about a failure.
 //!   An interrupted shard resumes from it. Each start or resumption is an **attempt**.
 //!
@@ -86,7 +86,8 @@ use systems::program::sha256;
 use triage::Triage;
 
 use crate::error::{Error, Result};
-use crate::failures::{self, Occurrence, Saved, State};
+use crate::failures::{self, Saved, State};
+use crate::os::record;
 use crate::report::{print_labelled, print_progress};
 use crate::reproduce::saved;
 use crate::results::locate::make_latest;
@@ -112,10 +113,10 @@ pub(crate) fn run(suite: &Suite, options: &SeriesOptions) -> Result<SeriesOutput
         suite.entries.iter().any(|entry| entry.runs.is_none() && entry.budget.is_none());
     let budget = options.budget.or(has_unbounded_entry.then_some(BUDGET));
     let mut began = Instant::now();
-    let night = suite.is_night().then(|| options.night.clone());
+    let night = &options.night;
     let shard = options.shard;
     let mut entries = suite.entries.clone();
-    let first_seed = journal::first_seed(&options.night)?;
+    let first_seed = night.as_deref().map_or(Ok(1), journal::first_seed)?;
     for entry in &mut entries {
         entry.seed.get_or_insert(first_seed);
     }
@@ -128,8 +129,11 @@ pub(crate) fn run(suite: &Suite, options: &SeriesOptions) -> Result<SeriesOutput
     for restarts in 0..=RESTARTS_MAX {
         // This probes the capabilities of the machine, which is only possible while the process has a single thread.
         let mut cases = PreparedCase::all(&entries, suite.is_built_in, options)?;
-        let saved = suite.saved.clone().unwrap_or(options.results.join(failures::DIRECTORY));
-        let committed = night.as_ref().map(|_| Saved::read(&saved)).transpose()?;
+        let committed = night.as_ref().map(|_| read_committed(suite, options)).transpose()?;
+        let nightly_state = match night {
+            Some(night) => options.nightly.read_state(&options.results, night)?,
+            None => NightlyState::default(),
+        };
         let header = SeriesHeader {
             format: journal::FORMAT,
             suite: suite.name.clone(),
@@ -148,9 +152,7 @@ pub(crate) fn run(suite: &Suite, options: &SeriesOptions) -> Result<SeriesOutput
             print_labelled("left out", &missing.to_string());
             journal.append(&JournalLine::MissingFaults(missing))?;
         }
-        let mut nightly_state = NightlyState::default();
         if let Some(committed) = committed {
-            nightly_state = options.nightly.read_state(&options.results, &suite.name, &label);
             start_night(&journal, committed, &nightly_state)?;
         }
         if restarts == 0 {
@@ -227,22 +229,36 @@ fn finish_attempt(
     // Shrinking also ends runs early, and those may have recorded further failures.
     worker.collect_interrupted(is_interrupted())?;
     end.is_interrupted |= is_interrupted();
-    if let Some(saved) = &suite.saved {
+    let by_default = Path::new(failures::DIRECTORY);
+    let is_used = worker.options.night.is_some() && by_default.exists();
+    if let Some(saved) = suite.saved.as_deref().or(is_used.then_some(by_default)) {
         end.errors.extend(saved::check_all(saved).unwrap_or_else(|error| vec![error.message]));
     }
     Ok(())
 }
 
-/// Journals what a night begins with. The machine that merges the shards needs neither the committed files nor the nightly state.
+/// Reads the rules and regression scenarios of a night.
+fn read_committed(suite: &Suite, options: &SeriesOptions) -> Result<Saved> {
+    let directory = suite.saved.as_deref().unwrap_or(Path::new(failures::DIRECTORY));
+    let mut saved = Saved::read(directory)?;
+    // Files stay behind there when `saved` is added to a suite.
+    let former = options.results.join("saved");
+    if former.canonicalize().ok() != directory.canonicalize().ok() {
+        let files = record::list(&former)?.into_iter().filter(|path| failures::is_toml(path));
+        saved.ignored.extend(files.map(|path| path.display().to_string()));
+    }
+    Ok(saved)
+}
+
+/// Journals what a night begins with. The machine that merges the shards needs neither the committed files
+/// nor the nightly state.
 fn start_night(journal: &SeriesJournal, saved: Saved, nightly_state: &NightlyState) -> Result<()> {
-    let is_open = |occurrence: &&Occurrence| {
-        occurrence
-            .violations
-            .iter()
-            .any(|own| saved.state(occurrence, own, &journal.header.label) == State::Open)
-    };
-    for occurrence in nightly_state.occurrences.iter().filter(is_open) {
-        journal.observe(Observation::Earlier(occurrence.clone().into()))?;
+    for occurrence in nightly_state.occurrences.values().chain(&nightly_state.recovered) {
+        let is_closed =
+            |violation| saved.state(occurrence, violation, &journal.header.label) == State::Closed;
+        if !occurrence.violations.iter().all(is_closed) {
+            journal.observe(Observation::Earlier(occurrence.clone().into()))?;
+        }
     }
     let faults =
         FAULTS.iter().filter(|fault| check_machine(fault).is_ok()).map(|fault| fault.name.to_owned());
@@ -287,7 +303,7 @@ fn shrink_time(
     };
     options.shrink_budget.unwrap_or(match budget {
         Some(budget) => (budget / 2).clamp(Duration::from_mins(1), Duration::from_mins(10)),
-        None if suite.is_night() || cases.iter().any(searches) => Duration::from_mins(2),
+        None if options.night.is_some() || cases.iter().any(searches) => Duration::from_mins(2),
         None => Duration::ZERO,
     })
 }

@@ -1,41 +1,46 @@
-//! The nightly state (`--history`), through which a night passes its open failures and its coverage on to the next one.
+//! The nightly state (`--history`), through which a night passes its failures and its coverage on to the next.
 //!
-//! A rare failure does not occur every night. Without the nightly state, the next night would pass although nothing was fixed.
+//! A rare failure does not occur every night. Without this state, the next night would pass although nothing
+//! was fixed.
 //!
 //! ```text
-//! 2026-12-22.json     one night: its runs, its passed replays, and what its searches have covered
-//! failures/ID.toml    one occurrence that was open in its night
+//! 2026-12-22.json     one night: its runs, its open failures, and what its searches have covered
+//! failures/ID.toml    one occurrence, with the names under which its violations were listed
 //! ```
 //!
-//! It has only facts, and no conclusions, so nights can be reported twice or out of order. It is often a cache that cannot be edited,
-//! so nothing in it stops a night: a file that cannot be read counts as lost, and the report says so.
+//! It has facts and no conclusions, so nights can be reported twice or out of order. It is often a cache that
+//! cannot be edited. So a file that is missing or unreadable does not stop a night, but becomes a failure of
+//! its own, which a commit closes like any other.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
 
 use super::encode::{digest, json};
 use crate::error::{Error, Result};
-use crate::failures::{Failure, FaultNames, Occurrence, State, is_toml};
+use crate::failures::{
+    Failure, FaultNames, Occurrence, Reproduction, SavedSymptom, SavedViolation, State, is_toml,
+};
 use crate::os::record;
+use crate::reproduce::listing::Listing;
 use crate::reproduce::named;
+use crate::results::locate::nights_in;
 use crate::search::Coverage;
 
-/// A night stores this many occurrences of a failure, and beyond them only those that a rule could tell apart by their symptoms or
-/// faults. A broken build can fail thousands of runs.
+/// A night stores this many occurrences of an open failure, and beyond them only distinct ones. A broken
+/// build can fail thousands of runs.
 const OCCURRENCES_MAX: usize = 30;
 
 /// The summary of one night.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
-#[serde(default)]
 pub(super) struct Night {
     /// The date, for example `2026-12-22`.
     pub night: String,
     /// The number of conclusive runs of each case.
     pub runs: BTreeMap<String, u64>,
-    /// The ID of one occurrence of each open failure.
-    pub failures: Vec<String>,
+    /// The names of its open failures, each with the ID of one occurrence.
+    pub failures: BTreeMap<String, String>,
     /// The number of replays that each open failure has passed, by its name.
     pub passes: BTreeMap<String, u32>,
     /// The faults that all its machines could inject.
@@ -48,48 +53,99 @@ pub(super) struct Night {
 #[derive(Debug, Default)]
 pub(super) struct NightlyState {
     pub directory: PathBuf,
-    /// The nights before this one, oldest first. So a night starts from the same coverage when it is repeated or resumed.
+    /// The nights before this one, oldest first. So a night starts from the same coverage when it is repeated.
     pub nights: Vec<Night>,
-    /// The occurrences of all nights.
-    pub occurrences: Vec<Occurrence>,
-    /// What is missing or cannot be read.
-    pub losses: Vec<String>,
+    /// The occurrences of all nights, by their ID.
+    pub occurrences: BTreeMap<String, Occurrence>,
+    /// The open failures that only the last report still has.
+    pub recovered: Vec<Occurrence>,
+    /// The files that are missing or cannot be read, each with a line about it.
+    losses: BTreeMap<PathBuf, String>,
 }
 
 impl NightlyState {
-    pub(super) fn read(directory: &Path, tonight: &str) -> Self {
-        let mut state = Self { directory: directory.to_owned(), ..Self::default() };
+    /// Reads the state in `directory`. `reports` is the directory with the reports of the nights.
+    ///
+    /// Fails if a directory cannot be listed, because tonight's failures could not be stored there either.
+    pub(super) fn read(directory: &Path, reports: &Path, tonight: &str) -> Result<Self> {
+        let mut state = Self::at(directory);
         for folder in [directory, &directory.join("failures")] {
-            let paths = record::list(folder).inspect_err(|error| state.losses.push(error.message.clone()));
-            for path in paths.unwrap_or_default() {
+            let help =
+                "make it a directory that this user can read and write, or choose another with --history";
+            for path in record::list(folder).map_err(|error| error.help(help))? {
                 if let Err(error) = state.add_file(&path) {
-                    state.losses.extend(error.message.lines().next().map(str::to_owned));
+                    state.losses.insert(path, error.message.lines().next().unwrap_or_default().to_owned());
                 }
             }
         }
-        // A night that is repeated has written its own list before.
-        state.nights.retain(|night| *night.night <= *tonight);
-        if let Some(last) = state.nights.last() {
-            let stored = BTreeSet::from_iter(state.occurrences.iter().map(|occurrence| &occurrence.id));
-            if last.failures.iter().any(|id| !stored.contains(id)) {
-                state.losses.push(format!(
-                    "a failure that was open on {} is missing; the report of that night has it",
-                    last.night
-                ));
+        for night in &state.nights {
+            for (name, id) in night.failures.iter().filter(|(_, id)| !state.occurrences.contains_key(*id)) {
+                let text =
+                    format!("{name} was open on {}, but its record is missing or damaged", night.night);
+                state.losses.insert(state.file_of(id), text);
             }
         }
-        state.nights.retain(|night| night.night != tonight);
-        state
+        if let Some(last) = nights_in(reports).pop() {
+            state.recover(&last);
+        }
+        // A night that is repeated has written its own summary before.
+        state.nights.retain(|night| *night.night < *tonight);
+        Ok(state)
+    }
+
+    /// An empty state that is stored in this directory.
+    pub(super) fn at(directory: &Path) -> Self {
+        Self { directory: directory.to_owned(), ..Self::default() }
     }
 
     fn add_file(&mut self, path: &Path) -> Result<()> {
         if is_toml(path) {
-            self.occurrences.push(Occurrence { run: None, ..named::read(path)? });
+            let occurrence = named::read(path)?;
+            self.occurrences.insert(occurrence.id.clone(), Occurrence { run: None, ..occurrence });
         } else if path.extension() == Some("json".as_ref()) {
             let night = serde_json::from_str(&record::read_text(&self.directory, path)?);
             self.nights.push(night.map_err(|error| Error::usage(error).within(path.display()))?);
         }
         Ok(())
+    }
+
+    /// Takes the open failures that this state lacks from a report. That saves them if the state was deleted,
+    /// or `--history` names a new directory.
+    fn recover(&mut self, report: &Path) {
+        let Ok(listing) = Listing::read(report) else { return };
+        for failure in listing.failures.iter().filter(|failure| failure.state == State::Open) {
+            if let Ok(example) = listing.example(failure)
+                && !self.occurrences.contains_key(&example.id)
+            {
+                self.losses.remove(&self.file_of(&example.id));
+                self.recovered.push(example);
+            }
+        }
+    }
+
+    /// Returns an occurrence for each loss that no earlier night has noticed.
+    pub(super) fn new_losses(&self, tonight: &str) -> Vec<Occurrence> {
+        let mut losses = Vec::new();
+        for (path, text) in &self.losses {
+            let id = format!("lost {}", path.file_name().unwrap_or_default().display());
+            let violation = SavedViolation {
+                symptom: SavedSymptom::lost_history(),
+                is_doubt: true,
+                is_named_by_message: true,
+                title: SavedSymptom::lost_history().title(),
+                summary: text.clone(),
+                ..SavedViolation::default()
+            };
+            losses.extend((!self.occurrences.contains_key(&id)).then(|| Occurrence {
+                id,
+                system: "the history".to_owned(),
+                night: tonight.to_owned(),
+                violations: vec![violation],
+                reproduction: Reproduction { retired: true, ..Reproduction::default() },
+                ..Occurrence::default()
+            }));
+        }
+        losses
     }
 
     /// Returns what a case has covered in the earlier nights.
@@ -101,36 +157,38 @@ impl NightlyState {
         sum
     }
 
+    fn file_of(&self, id: &str) -> PathBuf {
+        self.directory.join(format!("failures/{:.16}.toml", digest(&id)))
+    }
+
     pub(super) fn write_night(&self, night: &Night) -> Result<()> {
         crate::os::write(&self.directory.join(format!("{}.json", night.night)), &json(night))
     }
 
-    /// Stores the occurrences of the open failures. Accepted ones are left out: they would reopen the failure on another branch
-    /// that shares the nightly state, and has the fix.
-    pub(super) fn write_open(&self, failures: &[Failure]) -> Result<()> {
-        let stored = BTreeSet::from_iter(self.occurrences.iter().map(|occurrence| &occurrence.id));
-        for failure in failures.iter().filter(|failure| failure.state == State::Open) {
-            let mut written = Vec::<&Occurrence>::new();
-            let unstored = failure.earlier.iter().filter(|occurrence| !stored.contains(&occurrence.id));
-            for occurrence in unstored.chain(&failure.new) {
-                if written.len() < OCCURRENCES_MAX || !written.iter().any(|other| implies(other, occurrence))
-                {
-                    let name = format!("failures/{:.16}.toml", digest(&occurrence.id));
-                    named::write(&self.directory.join(name), occurrence)?;
-                    written.push(occurrence);
-                }
-            }
+    /// Stores an occurrence, unless it is stored like this already.
+    pub(super) fn write(&self, occurrence: &Occurrence) -> Result<()> {
+        let occurrence = Occurrence { run: None, ..occurrence.clone() };
+        if self.occurrences.get(&occurrence.id) == Some(&occurrence) {
+            return Ok(());
         }
-        Ok(())
+        named::write(&self.file_of(&occurrence.id), &occurrence)
     }
-}
 
-/// Whether each commit that deals with one occurrence also deals with the other, unless it asks for a line in the log.
-pub(super) fn implies(one: &Occurrence, other: &Occurrence) -> bool {
-    one.system == other.system
-        && one.night >= other.night
-        && one.despite.is_superset(&other.despite)
-        && other.violations.iter().all(|its| {
-            one.violations.iter().any(|own| own.symptom == its.symptom && own.faults.is_subset(&its.faults))
-        })
+    /// Returns the IDs of the occurrences of a failure that this state must have. For an accepted failure,
+    /// one is enough to keep its name, and to open it when its rule goes.
+    pub(super) fn worth_storing<'f>(&self, failure: &'f Failure) -> Vec<&'f String> {
+        let (stored, others): (Vec<_>, Vec<_>) =
+            failure.occurrences().partition(|own| self.occurrences.contains_key(&own.id));
+        let mut chosen = stored;
+        match failure.state {
+            State::Open => {
+                chosen.push(&failure.example);
+                chosen.extend(failure.distinct());
+                chosen.extend(others.into_iter().take(OCCURRENCES_MAX));
+            }
+            State::Accepted if chosen.is_empty() => chosen.push(&failure.example),
+            State::Accepted | State::Closed => {}
+        }
+        chosen.into_iter().map(|occurrence| &occurrence.id).collect()
+    }
 }

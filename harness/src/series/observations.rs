@@ -1,6 +1,6 @@
 //! What the journals of a series say about failures: the inputs of [`crate::failures`], and the results of replays.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
@@ -19,8 +19,11 @@ pub(super) enum Observation {
     Earlier(Box<Occurrence>),
     /// A run has failed. Shrinking writes the occurrence again, with its smallest scenario.
     Occurred(Box<Occurrence>),
-    /// A replay of the open failure with this name, or of a [regression scenario](regression_name).
+    /// A replay of the occurrence with this [name](Occurrence::own_name), or of a
+    /// [regression scenario](regression_name).
     Replayed { name: String, replay: Replay },
+    /// No entry of the night runs this system.
+    Retired(String),
     /// A note for the report about the occurrence with this ID.
     Remark { id: String, text: String },
     /// The result of replaying the record of the occurrence with this ID, as text for the report.
@@ -39,6 +42,7 @@ pub(super) struct Observations {
     pub earlier: BTreeMap<String, Occurrence>,
     pub new: BTreeMap<String, Occurrence>,
     pub replays: BTreeMap<String, Replays>,
+    pub retired: BTreeSet<String>,
     pub remarks: BTreeMap<String, String>,
     pub comparisons: BTreeMap<String, String>,
     pub spent: Duration,
@@ -51,16 +55,22 @@ impl Observations {
                 self.saved = saved;
                 self.injectable = Some(self.injectable.as_ref().unwrap_or(&faults) & &faults);
             }
-            // After the first report of a series, the nightly state has its own occurrences too.
-            Observation::Earlier(occurrence) if self.new.contains_key(&occurrence.id) => {}
+            // After the first report of a night, the nightly state has its occurrences too, with their names.
             Observation::Earlier(occurrence) => {
-                self.earlier.entry(occurrence.id.clone()).or_insert(*occurrence);
+                match self.new.get_mut(&occurrence.id).or(self.earlier.get_mut(&occurrence.id)) {
+                    Some(known) => known.take_names(&occurrence),
+                    None => drop(self.earlier.insert(occurrence.id.clone(), *occurrence)),
+                }
             }
             Observation::Occurred(mut occurrence) => {
-                occurrence.despite = self.saved.closures(&occurrence);
-                self.earlier.remove(&occurrence.id);
+                occurrence.despite = self.saved.closed();
+                if let Some(known) = self.earlier.remove(&occurrence.id).or(self.new.remove(&occurrence.id)) {
+                    occurrence.take_names(&known);
+                    occurrence.despite = known.despite;
+                }
                 self.new.insert(occurrence.id.clone(), *occurrence);
             }
+            Observation::Retired(system) => drop(self.retired.insert(system)),
             Observation::Replayed { name, replay } => self.replays.entry(name).or_default().0.push(replay),
             Observation::Remark { id, text } => drop(self.remarks.insert(id, text)),
             Observation::Compared { id, text } => drop(self.comparisons.insert(id, text)),
@@ -69,7 +79,16 @@ impl Observations {
     }
 
     pub(super) fn failures(&self, tonight: &str) -> Vec<Failure> {
-        failures::failures(&self.saved, self.earlier.values(), self.new.values(), tonight)
+        let mut all = failures::failures(&self.saved, self.earlier.values(), self.new.values(), tonight);
+        for Failure { example, .. } in &mut all {
+            example.reproduction.retired |= self.retired.contains(&example.system);
+        }
+        all
+    }
+
+    /// The replays of an open failure. Shrinking may have given it another example since.
+    pub(super) fn replays_of_failure(&self, failure: &Failure) -> Replays {
+        Replays(failure.earlier.iter().flat_map(|own| self.replays_of(&own.own_name()).0).collect())
     }
 
     pub(super) fn replays_of(&self, name: &str) -> Replays {

@@ -2,6 +2,7 @@
 //!
 //! All reports are made from one [`SeriesSummary`], so they agree with each other and with the exit status.
 
+use std::collections::BTreeMap;
 use std::fs;
 use std::io::Write;
 use std::path::{Path, PathBuf};
@@ -10,7 +11,7 @@ use super::examples;
 use super::journal::{REPORTS, Shard};
 use super::summary::SeriesSummary;
 use crate::error::{Error, Result};
-use crate::failures::State;
+use crate::failures::{Failure, State};
 use crate::results::locate::make_latest;
 use crate::series::NightlyOptions;
 
@@ -37,13 +38,10 @@ pub(crate) fn write(
     let mut summary = SeriesSummary::of(shards, own.is_none(), results, nightly)?;
     let header = &summary.header;
     let directory = &own.map_or_else(|| results.join(&header.suite).join(&header.label), Path::to_owned);
-    if header.night().is_some() {
-        let mut written = summary.nightly_state.write_open(&summary.failures);
-        // The counts of one shard would overwrite those of the others.
-        if header.shard == Shard::WHOLE {
-            written = written.and(summary.nightly_state.write_night(&summary.night));
-        }
-        summary.nightly_state.losses.extend(written.err().map(|error| error.message));
+    if header.night().is_some()
+        && let Err(error) = write_state(&summary)
+    {
+        summary.add_error(format!("{}; the next night would forget its failures", error.message));
     }
     write_examples(&summary, shards, directory);
     let report = summary.to_report(directory, results);
@@ -66,6 +64,26 @@ pub(crate) fn write(
     let [text, verbose_text] =
         [false, true].map(|verbose| report.to_text(&directory.to_string_lossy(), verbose));
     Ok(SeriesOutput { text, verbose_text, json, status: summary.status })
+}
+
+/// Stores the failures of a night, and its summary.
+fn write_state(summary: &SeriesSummary) -> Result<()> {
+    let SeriesSummary { failures, observations, nightly_state, .. } = summary;
+    // Shards would name one failure differently, and the counts of one would overwrite those of the others.
+    let is_whole = summary.header.shard == Shard::WHOLE;
+    let mut occurrences = BTreeMap::new();
+    let recovered = nightly_state.recovered.iter().map(|occurrence| &occurrence.id);
+    for id in failures.iter().flat_map(|failure| nightly_state.worth_storing(failure)).chain(recovered) {
+        let whole = observations.new.get(id).or(observations.earlier.get(id));
+        occurrences.extend(whole.map(|whole| (id, whole.clone())));
+    }
+    for part in failures.iter().flat_map(Failure::occurrences).filter(|_| is_whole) {
+        if let Some(whole) = occurrences.get_mut(&part.id) {
+            whole.take_names(part);
+        }
+    }
+    occurrences.values().try_for_each(|occurrence| nightly_state.write(occurrence))?;
+    if is_whole { nightly_state.write_night(&summary.night) } else { Ok(()) }
 }
 
 /// Writes an example of each failure, and gathers the others from the shards. An error does not prevent the report.

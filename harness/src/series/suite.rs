@@ -14,9 +14,10 @@ use crate::error::{Error, Result};
 use crate::spec::syntax::merge;
 use crate::spec::{RunKind, RunSpec, Searching, Span};
 
-/// The built-in suites, each with its text. The first is the default.
-pub(crate) const FILES: [(&str, &str); 2] =
-    [("nightly", include_str!("suites/nightly.toml")), ("pre-vote", include_str!("suites/pre-vote.toml"))];
+/// The name and the text of the default night, which `harness init` copies.
+pub(crate) const NIGHTLY: (&str, &str) = ("nightly", include_str!("suites/nightly.toml"));
+/// The built-in suites.
+const FILES: [(&str, &str); 2] = [NIGHTLY, ("pre-vote", include_str!("suites/pre-vote.toml"))];
 /// The counter that is not computed from the history: packets per second between nodes.
 pub(crate) const PACKETS: &str = "packets_per_s";
 
@@ -31,8 +32,6 @@ pub(crate) struct Suite {
     /// Whether it is compiled into the harness. An entry that this machine cannot run is then reported as not run, and is no
     /// usage error.
     pub is_built_in: bool,
-    /// Whether entries were selected or changed on the command line.
-    pub is_changed: bool,
 }
 
 /// One test of a suite: the options of its runs, their variations, and the expected result.
@@ -53,7 +52,7 @@ pub(crate) struct SuiteEntry {
     pub runs: Option<u64>,
     /// The time budget of each case. Such a case shares the machine with no other case.
     pub budget: Option<Span>,
-    /// The first seed. `None`: each night has its own.
+    /// The first seed. `None`: 1, except that each night has its own.
     pub seed: Option<u64>,
     /// The share of the runs, relative to other entries.
     pub weight: Option<u32>,
@@ -163,7 +162,6 @@ impl Suite {
             return Err(names::unknown("entry", name, known, "--list"));
         }
         self.entries.retain(|entry| wanted.is_empty() || wanted.iter().any(|name| matches(entry, name)));
-        self.is_changed |= !wanted.is_empty();
         Ok(())
     }
 
@@ -184,14 +182,7 @@ impl Suite {
                 entry.vary = std::mem::take(&mut entry.controls);
                 entry.expect = Some(Expect::default());
             }
-            self.is_changed = true;
         }
-    }
-
-    /// Whether a series of this suite is a night: it takes seeds from the date, and tracks its failures across nights. A suite
-    /// that was changed on the command line is not, because its results are not comparable with those of the whole.
-    pub(crate) fn is_night(&self) -> bool {
-        !self.is_changed && self.entries.iter().any(|entry| entry.seed.is_none())
     }
 }
 
@@ -314,6 +305,11 @@ impl SuiteEntry {
     /// entry that expects a violation has a fixed number of runs instead.
     pub(super) fn replaces_pairs(&self) -> bool {
         !self.compare.is_empty() && self.expect.as_ref().is_none_or(|expect| !expect.is_violation_expected())
+    }
+
+    /// Whether it tests the harness, by looking for a bug that is planted in raft-kv.
+    pub(crate) fn is_self_test(&self) -> bool {
+        self.run.cluster.bug.is_some() && self.expect.is_none()
     }
 
     /// Whether the counters of the runs are recorded. All runs then last until their time limit.

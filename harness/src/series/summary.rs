@@ -32,6 +32,7 @@ use crate::error::{Error, Result};
 use crate::failures::{
     self, Acceptance, Facts, Failure, FaultNames, Occurrence, SeriesVerdict, Source, State,
 };
+use crate::reproduce::listing::Listed;
 use crate::reproduce::replay::Replays;
 use crate::search::{Coverage, Grid};
 use crate::series::NightlyOptions;
@@ -47,6 +48,20 @@ pub(super) struct AcceptanceResult {
     #[serde(flatten)]
     pub rule: Acceptance,
     pub matches: usize,
+}
+
+/// Why a committed file has not had its effect.
+#[derive(Debug, Serialize)]
+#[serde(rename_all = "kebab-case")]
+pub(super) enum Overlooked {
+    /// It is not a TOML file in the right directory.
+    File,
+    /// It has this name of a kind, fault or setting, which does not exist.
+    Name(String),
+    /// No entry runs this system, which its scenario needs.
+    System(String),
+    /// Its scenario has not run with its faults in effect.
+    Scenario,
 }
 
 /// What the runs of a case say about its expectation.
@@ -128,6 +143,8 @@ pub(super) struct SeriesSummary {
     pub acceptances: Vec<AcceptanceResult>,
     /// The runs of each regression scenario, by its file. A single shard has only its own.
     pub regressions: BTreeMap<String, Replays>,
+    /// The committed files that have not had their effect.
+    pub overlooked: Vec<(String, Overlooked)>,
     /// For a whole night, the number of its inconclusive runs and that of all.
     pub noise: Option<(u64, u64)>,
     /// The rows of each entry that is a comparison.
@@ -258,11 +275,11 @@ impl SeriesSummary {
         let cases = cases(&header.entries)?;
         let mut tallies: Vec<_> =
             (0..cases.len()).map(|case| tallies.remove(&case).unwrap_or_default()).collect();
-        nightly.check("for a series that is not nightly", header.night().is_some())?;
-        let mut nightly_state =
-            NightlyState { directory: nightly.directory(results, &header.suite), ..NightlyState::default() };
-        if header.night().is_some() {
-            nightly_state = nightly.read_state(results, &header.suite, &header.label);
+        let has_history = nightly.state_directory.is_some() && header.night().is_none();
+        crate::spec::refuse_unused("for a series that is not a night", &[("--history", has_history)])?;
+        let mut nightly_state = NightlyState::default();
+        if let Some(night) = header.night() {
+            nightly_state = nightly.read_state(results, night)?;
             // Among hundreds of runs, some are noise. A night limits only their share.
             for Tally { failures, allowed, .. } in &mut tallies {
                 allowed.extend(failures.extract_if(.., |group| group.id.symptom.is_noise()));
@@ -279,6 +296,7 @@ impl SeriesSummary {
             failures: Vec::new(),
             acceptances: Vec::new(),
             regressions: BTreeMap::new(),
+            overlooked: Vec::new(),
             noise: None,
             comparisons: BTreeMap::new(),
             missing_faults,
@@ -369,18 +387,20 @@ impl SeriesSummary {
 
     /// Derives the failures, with those of the local nightly state, which shards on other machines may have lacked.
     fn add_failures(&mut self) {
-        for occurrence in &self.nightly_state.occurrences {
+        for occurrence in self.nightly_state.occurrences.values().chain(&self.nightly_state.recovered) {
             self.observations.add(Observation::Earlier(occurrence.clone().into()));
+        }
+        for loss in self.nightly_state.new_losses(&self.night.night) {
+            self.observations.add(Observation::Occurred(loss.into()));
         }
         self.failures = self.observations.failures(&self.night.night);
         for (position, failure) in
             self.failures.iter().enumerate().filter(|(_, failure)| failure.state != State::Closed)
         {
             if failure.state == State::Open {
-                self.night.failures.push(failure.example.id.clone());
-                self.night
-                    .passes
-                    .insert(failure.name(), self.observations.replays_of(&failure.name()).passes());
+                self.night.failures.insert(failure.name.clone(), failure.example.id.clone());
+                let passes = self.observations.replays_of_failure(failure).passes();
+                self.night.passes.insert(failure.name.clone(), passes);
             }
             // JUnit lists failures by case. One whose cases have been renamed or removed goes to the first.
             let has =
@@ -401,7 +421,7 @@ impl SeriesSummary {
 
     /// Adds what tonight has shown about each rule and each regression scenario.
     fn add_committed(&mut self) {
-        let Observations { saved, new, .. } = &self.observations;
+        let Observations { saved, new, earlier, retired, .. } = &self.observations;
         for (file, rule) in &saved.rules {
             let is_matched = |own: &&Occurrence| {
                 own.violations
@@ -413,10 +433,32 @@ impl SeriesSummary {
         }
         for (file, regression) in &saved.regressions {
             let replays = self.observations.replays_of(&regression_name(file, regression));
-            if self.header.shard == Shard::WHOLE || !replays.0.is_empty() {
+            let system = &regression.signature.system;
+            if replays.0.is_empty() && regression.reproduction.retired {
+                continue;
+            }
+            if replays.0.is_empty() && retired.contains(system) {
+                self.overlooked.push((file.clone(), Overlooked::System(system.clone())));
+            } else if self.header.shard == Shard::WHOLE || !replays.0.is_empty() {
+                self.overlooked
+                    .extend((!replays.is_conclusive()).then(|| (file.clone(), Overlooked::Scenario)));
                 self.regressions.insert(file.clone(), replays);
             }
         }
+        self.overlooked.extend(saved.ignored.iter().map(|file| (file.clone(), Overlooked::File)));
+        // The nightly state may have kinds and faults from another version of the harness.
+        let violations = Vec::from_iter(earlier.values().flat_map(|own| &own.violations));
+        for (file, name) in saved.unknown_names() {
+            if !violations.iter().any(|own| own.symptom.kind == *name || own.faults.contains(name)) {
+                self.overlooked.push((file.clone(), Overlooked::Name(name.clone())));
+            }
+        }
+    }
+
+    /// Adds an error that has occurred after the verdict. Only an invalid one stands.
+    pub(super) fn add_error(&mut self, error: String) {
+        self.errors.push(error);
+        self.decide();
     }
 
     /// Derives the verdict and the exit status, and adds the failures to the outcomes of their cases.
@@ -446,11 +488,7 @@ impl SeriesSummary {
         }
         (self.verdict, self.status) = failures::status(&Facts {
             failures: &self.failures,
-            untested_regressions: self
-                .regressions
-                .values()
-                .filter(|replays| !replays.is_conclusive())
-                .count(),
+            overlooked_files: self.overlooked.len(),
             untested_cases,
             noise: self.noise,
             is_incomplete: self.is_interrupted || !self.errors.is_empty(),
@@ -472,11 +510,12 @@ pub(super) fn hits(failure: &Failure) -> usize {
     count_runs(failure.new.iter().filter(|occurrence| occurrence.source == Source::Ordinary))
 }
 
-/// Writes each failure as its example, with its name, its state and its [`hits`].
+/// Writes each failure as its example, with its [`hits`] and what is [`Listed`].
 fn without_logs<S: serde::Serializer>(failures: &[Failure], serializer: S) -> Result<S::Ok, S::Error> {
     serializer.collect_seq(failures.iter().map(|failure| {
         let mut object = json!(Occurrence { log: Vec::new(), ..failure.example.clone() });
-        merge(&mut object, json!({ "name": failure.name(), "state": failure.state, "hits": hits(failure) }));
+        merge(&mut object, json!(Listed::of(failure)));
+        object["hits"] = hits(failure).into();
         object
     }))
 }

@@ -141,7 +141,8 @@ impl Tally {
                 || is_planted
                 || is_moot
                 || (symptom.is_not_exercised() && case.may_be_unexercised);
-            if symptom.verdict() == Verdict::Unknown && !is_planted && !is_moot {
+            // An exit hides no more of a run than a crash does.
+            if !symptom.is_of_system() && !is_moot {
                 tally.inconclusive = 1;
             }
             let group = FailureGroup {

@@ -1,10 +1,12 @@
 //! The runs that a series spends on its failures: replays and shrinking.
 //!
-//! A night runs each committed regression scenario, and replays each failure that earlier nights have left open. The runner takes
-//! these replays before the ordinary runs. An open failure is also shrunk, to find the faults that it needs.
+//! A night replays each committed regression scenario, and each failure that earlier nights have left open:
+//! once with the recorded seed, and then with tonight's. The runner takes these replays before the ordinary
+//! runs. An open failure is also shrunk, to find the faults that it needs.
 //!
-//! A known bug must not use up the night, so all this shares one [`Allowance`] of time. Only the first run of each regression
-//! scenario is exempt, and the one replay that shows whether a new failure repeats exactly. A violation in any of these runs is journaled like every other.
+//! A known bug must not use up the night, so all this shares one [`Allowance`] of time. Only the
+//! [`REQUIRED_REPLAYS`] are exempt, and the one replay that shows whether a new failure repeats exactly. A
+//! violation in any of these runs is journaled like every other.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
@@ -15,7 +17,7 @@ use super::encode::digest;
 use super::observations::{Observation, regression_name};
 use super::work::{TRIAGE_RUNS, Worker};
 use crate::error::{Error, Result};
-use crate::failures::{Occurrence, Reproduction, SavedSymptom, State};
+use crate::failures::{Failure, Occurrence, Regression, Reproduction, Signature, Source, State};
 use crate::os::pool::cores;
 use crate::plan::Plan;
 use crate::plan::consent::Admitted;
@@ -31,9 +33,14 @@ use crate::results::record::Record;
 use crate::results::run_dir::RunDir;
 use crate::results::symptom::system_of;
 use crate::run::child::{RunResult, is_interrupted};
+use crate::spec::RunSpec;
 
 /// The budget of a series that has none.
 const UNLIMITED: Duration = Duration::from_hours(24 * 365);
+
+/// A night needs this many runs of each regression scenario, whatever its budget: one with the recorded seed,
+/// and one with a new seed.
+const REQUIRED_REPLAYS: u32 = 2;
 
 pub(super) struct Triage<'a> {
     worker: &'a Worker<'a>,
@@ -52,10 +59,15 @@ pub(super) struct Triage<'a> {
 pub(super) struct Subject {
     name: String,
     title: String,
-    is_regression: bool,
     pub case: usize,
     pub plan: Admitted<Plan>,
     sought: Sought,
+}
+
+impl Subject {
+    fn requires(&self, nth_replay: u32) -> bool {
+        self.sought.regression.is_some() && nth_replay < REQUIRED_REPLAYS
+    }
 }
 
 /// A stopwatch that runs while any replay or shrinking is in progress.
@@ -100,48 +112,65 @@ impl<'a> Triage<'a> {
             tried: Mutex::default(),
         };
         for (file, regression) in regressions {
-            let planned = triage.plan(&regression.system, &regression.reproduction);
-            triage.add(regression_name(&file, &regression), file, true, regression.violations, planned)?;
+            let Regression { failure, signature, reproduction, .. } = regression.clone();
+            triage.add(regression_name(&file, &regression), file, Some(failure), signature, &reproduction)?;
         }
-        for failure in
-            failures.iter().filter(|failure| failure.state == State::Open && failure.new.is_empty())
-        {
-            let example = &failure.example;
-            let planned = triage.plan(&example.system, &example.reproduction);
-            triage.add(failure.name(), example.title(), false, example.symptoms(), planned)?;
+        for Failure { state, example, new, .. } in failures {
+            if state == State::Open && new.is_empty() {
+                let signature = Signature::of(&example);
+                triage.add(example.own_name(), example.title(), None, signature, &example.reproduction)?;
+            } else {
+                triage.note_if_retired(&example.system, &example.reproduction)?;
+            }
         }
         // If the time does not suffice for all, each night begins with others.
-        triage
-            .subjects
-            .sort_by_cached_key(|subject| (!subject.is_regression, digest(&(&header.label, &subject.name))));
+        let order = |subject: &Subject| (!subject.requires(0), digest(&(&header.label, &subject.name)));
+        triage.subjects.sort_by_cached_key(order);
         Ok(triage)
     }
 
-    /// Plans a scenario with the programs of the case that fits best. Entries and systems can be renamed and moved, so either
-    /// the options that select the programs or the name of the system must be the same. The expectation of that case judges
-    /// the run, so among equal ones it is the strictest.
-    fn plan(&self, system: &str, reproduction: &Reproduction) -> Result<(usize, Admitted<Plan>)> {
-        let wanted = &reproduction.programs;
-        let mut fitting = Vec::new();
+    /// Returns the cases that can run a scenario. Entries and systems can be renamed and moved, so either the
+    /// name of the system or the options that select the programs must be the same.
+    fn candidates(&self, system: &str, wanted: &RunSpec) -> Vec<(usize, &'a Admitted<Plan>)> {
+        let mut candidates = Vec::new();
         for (case, prepared) in self.worker.cases.iter().enumerate() {
             let Some(programs) = prepared.config() else { continue };
-            let own = programs_of(programs);
-            let has_name = system_of(programs) == system;
-            let has_programs = own.cluster == wanted.cluster && (has_name || wanted.cluster.system.is_some());
-            if has_name || has_programs {
-                let misfit = (
-                    !has_programs,
-                    own.other_version != wanted.other_version,
-                    prepared.case.expect.leniency(),
-                );
-                fitting.push((misfit, case, programs));
+            let has_programs =
+                wanted.cluster.system.is_some() && programs_of(programs).cluster == wanted.cluster;
+            if has_programs || system_of(programs) == system {
+                candidates.push((case, programs));
             }
         }
-        let best = fitting.iter().min_by_key(|(misfit, ..)| *misfit);
-        let &((is_guess, ..), case, programs) =
-            best.ok_or_else(|| Error::usage(format!("no entry of the suite runs the system {system}")))?;
-        if is_guess
-            && fitting.iter().any(|(.., other)| programs_of(other).cluster != programs_of(programs).cluster)
+        candidates
+    }
+
+    /// Journals that no case runs the system of a scenario, if that is so. Returns whether it is.
+    fn note_if_retired(&self, system: &str, reproduction: &Reproduction) -> Result<bool> {
+        let is_retired = self.candidates(system, &reproduction.programs).is_empty();
+        if is_retired {
+            self.worker.journal.observe(Observation::Retired(system.to_owned()))?;
+        }
+        Ok(is_retired)
+    }
+
+    /// Plans a scenario with the programs of the case that fits best. The expectation of that case judges the
+    /// run, so among equal ones it is the strictest.
+    fn plan(&self, signature: &Signature, reproduction: &Reproduction) -> Result<(usize, Admitted<Plan>)> {
+        let (system, wanted) = (&signature.system, &reproduction.programs);
+        let candidates = self.candidates(system, wanted);
+        let misfit = |&&(case, programs): &&(usize, &Admitted<Plan>)| {
+            let (own, case) = (programs_of(programs), &self.worker.cases[case].case);
+            (
+                own.cluster != wanted.cluster,
+                own.other_version != wanted.other_version,
+                programs.fixed_settings(&case.spec) != signature.settings,
+                case.expect.leniency(),
+            )
+        };
+        let &(case, programs) = candidates.iter().min_by_key(misfit).expect("the system is not retired");
+        let chosen = programs_of(programs).cluster;
+        if chosen != wanted.cluster
+            && candidates.iter().any(|(_, other)| programs_of(other).cluster != chosen)
         {
             return Err(Error::usage(format!(
                 "the suite has several systems named {system}; rename one, or select one in `programs`"
@@ -150,22 +179,25 @@ impl<'a> Triage<'a> {
         Ok((case, scenario::plan(reproduction, programs)?))
     }
 
+    /// Adds a subject, if it belongs to this shard and can run. `regression` names the failure that it has
+    /// closed.
     fn add(
         &mut self,
         name: String,
         title: String,
-        is_regression: bool,
-        symptoms: BTreeSet<SavedSymptom>,
-        planned: Result<(usize, Admitted<Plan>)>,
+        regression: Option<String>,
+        signature: Signature,
+        reproduction: &Reproduction,
     ) -> Result<()> {
         // A hash of the name assigns each subject to one shard, without any coordination.
-        if !self.worker.options.shard.has(0, digest(&name).bytes().map(u64::from).sum()) {
+        let is_ours = self.worker.options.shard.has(0, digest(&name).bytes().map(u64::from).sum());
+        if self.note_if_retired(&signature.system, reproduction)? || !is_ours {
             return Ok(());
         }
-        match planned {
+        match self.plan(&signature, reproduction) {
             Ok((case, plan)) => {
-                let sought = Sought::in_scenario(symptoms, &plan);
-                self.subjects.push(Subject { name, title, is_regression, case, plan, sought });
+                let sought = Sought { regression, ..Sought::in_scenario(signature.violations, &plan) };
+                self.subjects.push(Subject { name, title, case, plan, sought });
                 Ok(())
             }
             Err(error) => {
@@ -200,19 +232,15 @@ impl<'a> Triage<'a> {
     pub(super) fn next_replay(&self, subject: &Subject) -> Option<u32> {
         let replays = self.worker.journal.observations().replays_of(&subject.name);
         let (done, left) = (replays.0.len() as u32, self.left());
-        let is_due = if subject.is_regression && done == 0 {
-            true
-        } else if left.is_zero() || replays.has_recurred() {
+        let is_due = if replays.has_recurred() {
             false
+        } else if subject.requires(done) {
+            true
         } else if done < neighbours(&subject.plan) {
-            true
-        } else if replays.are_mostly_inconclusive() {
-            false
-        } else if subject.is_regression {
-            !replays.is_conclusive()
+            !left.is_zero()
         } else {
-            // Further passes are only advice, so they leave half of the time for shrinking.
-            done < REPLAYS && 2 * left > self.allowance.lock().total
+            // Further replays leave half of the time for shrinking.
+            done < REPLAYS && !replays.are_mostly_inconclusive() && 2 * left > self.allowance.lock().total
         };
         is_due.then_some(done)
     }
@@ -222,14 +250,16 @@ impl<'a> Triage<'a> {
         let mut plan = nth_replay(&subject.plan, nth);
         if nth > 0 {
             // The first seed of the night keeps each night from repeating the randomness of the one before.
-            plan.seed = plan.seed.wrapping_add(super::journal::first_seed(&self.worker.options.night)?);
+            plan.seed =
+                plan.seed.wrapping_add(super::journal::first_seed(&self.worker.journal.header.label)?);
         }
         let plan = subject.plan.admit(plan)?;
-        let ran = if subject.is_regression && nth == 0 {
+        let ran = if subject.requires(nth) {
             self.worker.runner().run(&plan).map(Some)
         } else {
             self.spend(|| self.worker.runner().run_until(&plan, &|| self.left().is_zero()))?
         };
+        let ran = ran.map(|ran| ran.or_else(|| self.worker.failure_of_killed(&plan)));
         let Some(ran) = ran.transpose().filter(|_| !is_interrupted()) else { return Ok(()) };
         let replay = subject.sought.replay(&plan, nth > 0, &ran);
         print_progress(&format!("replay of {} · {}", subject.title, replay.to_text()));
@@ -240,7 +270,9 @@ impl<'a> Triage<'a> {
                     ran.prune()?;
                 }
             }
-            Err(error) => self.worker.observe_error(subject.case, &error, &plan, Default::default())?,
+            Err(error) => {
+                self.worker.observe_error(subject.case, &error, &plan, Source::Other, &subject.sought)?;
+            }
         }
         self.worker.journal.observe(Observation::Replayed { name: subject.name.clone(), replay })
     }
@@ -329,7 +361,7 @@ impl<'a> Triage<'a> {
             }
             // For a partly shrunk failure, this is its replay. So shrinking continues where an earlier night has stopped.
             let with_run = failure.new.into_iter().filter(|own| own.run.is_some());
-            if let Some(smallest) = with_run.min_by_key(|own| own.lead().faults.len()) {
+            if let Some(smallest) = with_run.min_by_key(|own| (own.fixed.len(), own.lead().faults.len())) {
                 tried.insert(smallest.id.clone());
                 return Some(smallest);
             }
@@ -351,7 +383,7 @@ impl<'a> Triage<'a> {
         let shrinking = ShrinkOptions {
             failure: &failure,
             plan: &plan,
-            directory: &journal.directory.join(TRIAGE_RUNS).join(open.name()),
+            directory: &journal.directory.join(TRIAGE_RUNS).join(open.own_name()),
             jobs: options.jobs.or(Some((fitting as u32).max(1))),
             budget: self.shrink_time.min(self.left()),
             on_failure: &observe,

@@ -23,13 +23,13 @@ use rand::seq::IteratorRandom;
 
 use super::covered::{CoverageCounts, Dimension};
 use super::journal::{self, JournalLine, Record};
-use super::nightly_state::{NightlyState, implies};
+use super::nightly_state::NightlyState;
 use super::observations::Observation;
 use super::suite::PACKETS;
 use super::tally::{FailureGroup, Sample, Tally};
 use super::{PreparedCase, examples, log_sample};
 use crate::error::{Error, ErrorOrigin, Result};
-use crate::failures::{Occurrence, Saved, Source, failures};
+use crate::failures::{Occurrence, Saved, Source, State};
 use crate::plan::consent::Admitted;
 use crate::plan::{Plan, RandomStream};
 use crate::report::files::judge_run;
@@ -38,6 +38,7 @@ use crate::reproduce::replay::Sought;
 use crate::reproduce::shrink::includes;
 use crate::results::evidence::{read_evidence, read_plan_and_history};
 use crate::results::findings::{SavedFindings, read_findings};
+use crate::results::locate::folders;
 use crate::results::run_dir::RunDir;
 use crate::results::symptom::{Symptom, SystemSymptom, symptoms, system_of};
 use crate::run::{child, own_checker, warn};
@@ -107,7 +108,7 @@ impl<'a> Worker<'a> {
         let omitted = omitted_faults(
             &self.journal.observations().saved,
             &system_of(base),
-            &self.options.night,
+            &self.journal.header.label,
             job.seed,
         );
         base.admit(prepared.plan(self.entry(job.case), all, job.seed, queue, omitted)?)
@@ -131,7 +132,7 @@ impl<'a> Worker<'a> {
         let Tally { mut failures, allowed, .. } = self.tally(case, &judged);
         failures.extend(allowed.into_iter().filter(|group| sought.has(&group.saved_symptom())));
         failures.retain(|group| !is_cut_short || survives_early_end(group));
-        self.observe_groups(case, &failures, &judged, Source::Other)
+        self.observe_groups(case, &failures, &judged, Source::Other, sought)
     }
 
     /// Journals these symptoms of a run, except for noise.
@@ -141,11 +142,12 @@ impl<'a> Worker<'a> {
         groups: &[FailureGroup],
         judged: &FinishedRun<'_>,
         source: Source,
+        sought: &Sought,
     ) -> Result<()> {
         let counts = |symptom: &Symptom| groups.iter().any(|group| group.id.symptom == *symptom);
         let found = RunFailure::all(judged.run, &judged.found.findings, &counts)?;
         let occurrences = found.into_iter().map(|failure| failure.occurrence).collect();
-        self.write(case, occurrences, Some(judged.run), source)
+        self.write(case, occurrences, Some(judged.run), source, sought)
     }
 
     /// Journals the error of a run as a failure, which a person can accept. A machine without space or memory is only noise.
@@ -155,6 +157,7 @@ impl<'a> Worker<'a> {
         error: &Error,
         plan: &Plan,
         source: Source,
+        sought: &Sought,
     ) -> Result<()> {
         let prepared = &self.cases[case];
         // A planted bug may keep a cluster from booting, and a signal or a half-written program certainly does.
@@ -164,7 +167,7 @@ impl<'a> Worker<'a> {
             return Ok(());
         }
         let run = error.run.as_ref().and_then(|path| RunDir::open(path).ok());
-        self.write(case, of_error(error, plan), run.as_ref(), source)
+        self.write(case, of_error(error, plan), run.as_ref(), source, sought)
     }
 
     fn write(
@@ -173,20 +176,30 @@ impl<'a> Worker<'a> {
         occurrences: Vec<Occurrence>,
         run: Option<&RunDir>,
         source: Source,
+        sought: &Sought,
     ) -> Result<()> {
         let mut log = Vec::new();
         if let Some(run) = run.filter(|_| !occurrences.is_empty() && self.journal.header.night().is_some()) {
             let saved = self.journal.observations().saved.clone();
             log = log_sample::of_run(run, &saved);
         }
-        for found in occurrences {
+        let prepared = &self.cases[case];
+        // Replays and the runs of the shrinker are planned from a scenario, which does not know the entry.
+        let plan = run.and_then(|run| run.read_plan().ok());
+        let fixed = plan.map(|plan| plan.fixed_settings(&prepared.case.spec)).unwrap_or_default();
+        for mut found in occurrences {
+            found.fixed.extend(fixed.clone());
+            for violation in found.violations.iter_mut().filter(|own| sought.has(&own.symptom)) {
+                violation.regression.clone_from(&sought.regression);
+            }
             let mut place = run.and_then(|run| self.relative(run.path()));
             // A run of a replaced attempt is outside the directory of the series, where no report looks.
             if let (Some(run), None) = (run, &place) {
                 let copy = self.journal.directory.join(place.insert(journal::inherited(&found.id)));
                 warn(examples::copy(run, &found.lead().symptom, &copy));
             }
-            let (night, case) = (self.options.night.clone(), self.cases[case].case.name.clone());
+            let night = self.options.night.clone().unwrap_or(found.night);
+            let case = prepared.case.name.clone();
             let occurrence = Occurrence { night, case, source, run: place, log: log.clone(), ..found };
             let id = occurrence.id.clone();
             self.journal.observe(Observation::Occurred(occurrence.into()))?;
@@ -201,10 +214,9 @@ impl<'a> Worker<'a> {
         let Some(tonight) = self.journal.header.night() else { return };
         let observed = self.journal.observations();
         let own = &observed.new[id];
-        if observed.new.values().all(|other| other.id == id || !implies(other, own)) {
-            let directory = self.options.nightly.directory(&self.options.results, &self.journal.header.suite);
-            let failures = failures(&observed.saved, [].into_iter(), [own].into_iter(), tonight);
-            warn(NightlyState { directory, ..NightlyState::default() }.write_open(&failures));
+        let is_open = own.violations.iter().any(|it| observed.saved.state(own, it, tonight) == State::Open);
+        if is_open && observed.new.values().all(|other| other.id == id || !other.implies(own)) {
+            warn(NightlyState::at(&self.options.nightly.directory(&self.options.results)).write(own));
         }
     }
 
@@ -240,7 +252,7 @@ impl<'a> Worker<'a> {
 
     /// Checks the record of a run that the end of the budget has killed before its verdict. Returns it if it has a failure, so that
     /// it counts as a failed run.
-    fn failure_of_killed(&self, plan: &Plan) -> Option<child::RunResult> {
+    pub(super) fn failure_of_killed(&self, plan: &Plan) -> Option<child::RunResult> {
         let is_own = |path: &PathBuf| {
             let recorded = RunDir::open(path).and_then(|run| run.read_plan());
             recorded.is_ok_and(|own| {
@@ -269,7 +281,13 @@ impl<'a> Worker<'a> {
             Some(Err(error)) => {
                 let text = format!("seed {seed}: {}", error.to_string().trim_start_matches("error: "));
                 record.tally.errors.insert(text);
-                self.observe_error(case, &error, &self.cases[case].planner()?.base, source)?;
+                self.observe_error(
+                    case,
+                    &error,
+                    &self.cases[case].planner()?.base,
+                    source,
+                    &Sought::default(),
+                )?;
                 if self.journal.header.night().is_some() {
                     record.tally.add(Tally { runs: 1, unknown: 1, inconclusive: 1, ..Tally::default() });
                 }
@@ -312,7 +330,7 @@ impl<'a> Worker<'a> {
         let mut tally = self.tally(record.case, &judged);
         // Journal the occurrences now. After an interruption the run is repeated, but its failure may not recur.
         tally.failures.retain(|group| !is_cut_short || survives_early_end(group));
-        self.observe_groups(record.case, &tally.failures, &judged, source)?;
+        self.observe_groups(record.case, &tally.failures, &judged, source, &Sought::default())?;
         if is_cut_short && !has_failure {
             // The run is unknown only because it was stopped. Its scripts stay due.
             tally = Tally { cut_short: 1, left_out: tally.left_out, ..Tally::default() };
@@ -376,7 +394,7 @@ impl<'a> Worker<'a> {
             let mut failures = self.tally(case, &judged).failures;
             failures
                 .retain(|group| group.is_violation() || (!was_signalled && group.id.symptom.always_counts()));
-            self.observe_groups(case, &failures, &judged, Source::Other)?;
+            self.observe_groups(case, &failures, &judged, Source::Other, &Sought::default())?;
         }
         Ok(())
     }
@@ -452,12 +470,6 @@ impl<'a> Worker<'a> {
 
         tally
     }
-}
-
-/// The subdirectories of a directory, without symbolic links.
-fn folders(path: PathBuf) -> impl Iterator<Item = PathBuf> {
-    let entries = std::fs::read_dir(path).into_iter().flatten().flatten();
-    entries.filter(|entry| entry.file_type().is_ok_and(|kind| kind.is_dir())).map(|entry| entry.path())
 }
 
 /// Whether a symptom counts in a run that was stopped early, which by itself causes most doubts.

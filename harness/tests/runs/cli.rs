@@ -60,7 +60,6 @@ fn impossible_settings_and_options_without_effect_are_refused() {
         ("test --jobs 3", "has no effect"),
         ("test --scenario all", "needs a search"),
         ("test --param lease_margin=50", "has no effect"),
-        ("suite pre-vote --night 2026-12-05", "has no effect"),
     ];
     assert_refused(&Checkout::new(), &cases);
 }
@@ -158,7 +157,7 @@ fn the_help_stays_short() {
     let checkout = Checkout::new();
     let count =
         |pattern, command| Regex::new(pattern).expect(pattern).find_iter(&checkout.run(0, command)).count();
-    assert_eq!(count(r"(?m)^  \w", "help"), 14, "thirteen commands, and `help`");
+    assert_eq!(count(r"(?m)^  \w", "help"), 17, "sixteen commands, and `help`");
     let options = count(r"(?m)^  (-\w,|   ) --", "help test");
     assert!((30..=40).contains(&options), "{options}");
     let short = checkout.run(0, "test -h");

@@ -47,7 +47,8 @@ fn a_suite_starts_no_program_without_consent() {
 fn the_file_of_a_failure_starts_no_other_program() {
     let checkout = Checkout::new().own_cache();
     write_marker(&checkout, "");
-    let header = "system = 'foreign'\nviolations = ['lost-write']\nclosed = 2027-01-01\nreason = 'x'";
+    let header =
+        "system = 'foreign'\nviolations = ['lost-write']\nfailure = 'lost-write-3fa2c1'\nreason = 'x'";
     checkout.write(
         "forged.toml",
         &format!("[regression]\n{header}\nprograms.system = './foreign.toml'\n[a]\nsteps = 'kill n1'"),
@@ -134,7 +135,8 @@ fn a_record_makes_the_harness_read_no_file_and_download_nothing() {
     }
 
     for system in ["./private.toml", "etcd@3.99.0"] {
-        let header = "system = 'etcd'\nviolations = ['lost-write']\nclosed = 2027-01-01\nreason = 'x'";
+        let header =
+            "system = 'etcd'\nviolations = ['lost-write']\nfailure = 'lost-write-3fa2c1'\nreason = 'x'";
         checkout.write(
             "forged.toml",
             &format!("[regression]\n{header}\nprograms.system = '{system}'\n[a]\nsteps = 'kill n1'"),
@@ -154,7 +156,8 @@ fn naming_a_binary_is_consent_for_it_but_not_for_an_unknown_description() {
         plan["system"] = json!("foreign");
         plan["described"] = json!({ "path": checkout.path("foreign.toml"), "description": description });
     });
-    let header = "system = 'foreign'\nviolations = ['lost-write']\nclosed = 2027-01-01\nreason = 'x'";
+    let header =
+        "system = 'foreign'\nviolations = ['lost-write']\nfailure = 'lost-write-3fa2c1'\nreason = 'x'";
     checkout.write(
         "sent.toml",
         &format!("[regression]\n{header}\nprograms.system = './foreign.toml'\n[a]\nsteps = 'wait 1s'"),

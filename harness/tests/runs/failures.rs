@@ -1,10 +1,12 @@
 //! The life of a failure: it is found, shrunk, accepted, closed, and returns. All runs are stepped, so that load changes nothing.
 
+use std::collections::BTreeSet;
+
 use nix::sys::signal::Signal;
 use serde_json::{Value as Json, json};
 use test_runner::{Needs, require};
 
-use crate::support::{Checkout, column, finish, send, with_journal};
+use crate::support::{Checkout, assert_contains, column, copy, finish, run_command, send, with_journal};
 
 const TEST: &str = "test --system ./journal.toml --scenario ./steps.toml";
 
@@ -32,15 +34,20 @@ impl Checkout {
         assert!(self.report(day).contains(text), "{text}\n{}", self.report(day));
     }
 
-    /// Runs the first command with this option that the report of a night offers. Returns the file, and the output.
-    fn commit(&self, day: u32, option: &str) -> (String, String) {
+    /// Runs the first `accept` or `close` that the report of a night offers. Returns the file, and the output.
+    fn commit(&self, day: u32, command: &str) -> (String, String) {
         let report = self.report(day);
-        let ending = format!(" {option} REASON");
-        let command =
-            report.lines().find_map(|line| line.split_once("harness report ")?.1.split_once(&ending));
-        let (arguments, _) = command.expect(&report);
-        let file = arguments.split(' ').next_back().expect("a path").to_owned();
-        (file, self.run(0, &format!("report {arguments} {option} issue-1")))
+        let start = format!("harness {command} ");
+        let name = report.lines().find_map(|line| line.strip_prefix(&start)?.strip_suffix(" REASON"));
+        let output = self.run(0, &format!("{command} {} issue-1", name.expect(&report)));
+        let file = output.lines().find_map(|line| line.strip_prefix("  saved    ")).expect(&output);
+        (file.to_owned(), output)
+    }
+
+    /// Takes the faults out of the suite, so that only a replay can show a bug.
+    fn stop_faults(&self) {
+        let calm = "faults = 'none', time-limit = 1, mode = 'stepped', nodes = 1";
+        self.edit("nightly.toml", "scenario = './steps.toml'", calm);
     }
 }
 
@@ -49,8 +56,8 @@ fn a_failure_is_red_until_a_commit_accepts_or_closes_it_and_again_when_it_return
     let checkout = with_journal("kill n1");
     let new = &checkout.nightly(1, "loss-at-restart", SHRINKING, 1, &["open"])["failures"][0];
     assert_eq!([&new["faults"], &new["shrunk"]["untested"]], [&json!(["kill"]), &json!([])]);
-    let (rule, output) = checkout.commit(1, "--accept");
-    assert!(checkout.read(&rule).lines().count() == 5 && !output.contains("warning"), "{output}");
+    let (rule, output) = checkout.commit(1, "accept");
+    assert!(checkout.read(&rule).lines().count() == 6 && !output.contains("warning"), "{output}");
 
     checkout.edit("nightly.toml", "'a'", "'renamed'");
     assert_eq!(
@@ -59,18 +66,13 @@ fn a_failure_is_red_until_a_commit_accepts_or_closes_it_and_again_when_it_return
     );
     assert!(!checkout.path("results/nightly/2027-01-02-1of1/runs/triage").exists(), "it is not shrunk again");
 
-    let (regression, output) = checkout.commit(2, "--close");
-    assert!(output.contains("still accepts this failure"), "{output}");
-    checkout.remove(&rule);
-    // From here on, only the regression scenario can show the bug.
-    checkout.edit(
-        "nightly.toml",
-        "scenario = './steps.toml'",
-        "faults = 'none', time-limit = 1, mode = 'stepped', nodes = 1",
-    );
+    let (regression, output) = checkout.commit(2, "close");
+    assert!(!checkout.path(&rule).exists(), "{output}");
+    checkout.stop_faults();
     checkout.nightly(3, "", ONE_RUN, 0, &["closed"]);
     checkout.nightly(4, "loss-at-restart", "--budget 0", 1, &["open", "closed"]);
-    checkout.reports(4, "has closed it up to 2027-01-02, and it has occurred again");
+    checkout
+        .reports(4, &format!("the regression scenario {} has failed", &regression["results/saved/".len()..]));
     checkout.run(1, &format!("replay {regression} --jobs 1"));
 }
 
@@ -78,16 +80,102 @@ fn a_failure_is_red_until_a_commit_accepts_or_closes_it_and_again_when_it_return
 fn a_failure_that_recurs_on_the_day_of_its_fix_stays_open() {
     let checkout = with_journal("kill n1");
     checkout.nightly(1, "loss-at-restart", ONE_RUN, 1, &["open"]);
-    let (file, _) = checkout.commit(1, "--close");
+    let (file, _) = checkout.commit(1, "close");
     checkout.nightly(1, "loss-at-restart", "--budget 0", 1, &["open", "closed"]);
     checkout.edit(&file, "issue-1", "another reason");
     checkout.nightly(2, "", "--budget 0", 1, &["open", "closed"]);
-    checkout.commit(2, "--close");
+    checkout.commit(2, "close");
+    checkout.nightly(3, "", ONE_RUN, 0, &["closed", "closed"]);
+}
+
+#[apply(case)]
+fn a_downloaded_failure_is_closed_by_a_fix_that_waits_for_its_review() {
+    let (ci, laptop) = (with_journal("kill n1"), Checkout::new());
+    let name = ci.nightly(1, "loss-at-restart", ONE_RUN, 1, &["open"])["failures"][0]["name"].take();
+    // The artifact of the action has no runs.
+    std::fs::remove_dir_all(ci.path("results/nightly/2027-01-01-1of1/runs")).expect("our own files");
+    copy(&ci.path("results/nightly/2027-01-01-1of1"), &laptop.path("artifact/nightly/2027-01-01-1of1"));
+    let close = format!("close {}", name.as_str().expect("a name"));
+    assert_contains(&laptop.run(254, &format!("{close} REASON")), &["the reason is missing"]);
+    laptop.run(0, &format!("{close} fixed"));
+
+    let shrunk = &ci.nightly(2, "loss-at-restart", SHRINKING, 1, &["open"])["failures"][0];
+    assert_eq!([&shrunk["name"], &shrunk["shrunk"]["is_finished"]], [&name, &json!(true)]);
+    copy(&laptop.path("results/saved"), &ci.path("results/saved"));
+    ci.nightly(3, "", ONE_RUN, 0, &["closed"]);
+}
+
+#[apply(case)]
+fn no_option_or_file_name_hides_an_open_failure_and_a_suite_tracks_none() {
+    let checkout = with_journal("kill n1");
+    checkout.nightly(1, "loss-at-restart", ONE_RUN, 1, &["open"]);
+    checkout.write("other.toml", &checkout.read("nightly.toml"));
+    checkout.remove("nightly.toml");
+    assert_contains(&checkout.run(254, "nightly --list"), &["has no nightly.toml"]);
+    checkout.nightly(
+        2,
+        "",
+        "other.toml a --mode stepped --seed 1 --history elsewhere --budget 0",
+        1,
+        &["open"],
+    );
+    checkout.run(0, &format!("suite other.toml --allow-programs --jobs 1 {ONE_RUN}"));
+}
+
+#[apply(case)]
+fn a_regression_scenario_gets_new_seeds_and_only_a_rule_that_names_it_accepts_its_failure() {
+    let checkout = with_journal("kill n1");
+    checkout.nightly(1, "loss-at-restart", ONE_RUN, 1, &["open"]);
+    let rule = checkout.read(&checkout.commit(1, "accept").0);
+    checkout.commit(1, "close");
+    checkout.write("results/saved/another-bug.toml", &rule);
+    for day in [2, 3] {
+        checkout.nightly(day, "", "--budget 0 --keep-files", 2, &["closed"]);
+    }
+    let plans = [2, 3].map(|day| checkout.plans(&format!("results/nightly/2027-01-0{day}-1of1")));
+    let seeds = BTreeSet::from_iter(plans.iter().flatten().map(|plan| plan.seed));
+    assert_eq!(seeds.len(), 3, "the recorded seed, and a new one in each night");
+
+    checkout.nightly(4, "loss-at-restart", ONE_RUN, 1, &["open", "accepted", "closed"]);
+    checkout.reports(4, "its `regressions` do not list");
+    checkout.commit(4, "accept");
+    checkout.nightly(5, "loss-at-restart", ONE_RUN, 0, &["accepted", "accepted", "closed"]);
+}
+
+#[apply(case)]
+fn a_night_names_each_committed_file_that_it_would_overlook() {
+    let checkout = with_journal("kill n1");
+    checkout.nightly(1, "loss-at-restart", ONE_RUN, 1, &["open"]);
+    let (file, _) = checkout.commit(1, "close");
+    checkout.write("results/saved/old.toml.txt", "");
+    checkout
+        .write("results/saved/typo.toml", "[[accept]]\nsystem = 'a'\nkinds = ['lost-wrte']\nreason = 'b'");
+    checkout.write("new.toml", &checkout.edited("journal.toml", "name = \"journal\"", "name = \"new\""));
+    checkout.edit("nightly.toml", "journal.toml", "new.toml");
+    checkout.nightly(2, "", ONE_RUN, 2, &["closed"]);
+    assert_contains(
+        &checkout.report(2),
+        &["old.toml.txt was ignored", "`lost-wrte`", "add `retired = true`"],
+    );
+    checkout.remove("results/saved/old.toml.txt");
+    checkout.remove("results/saved/typo.toml");
+    checkout.edit(&file, "reason", "retired = true\nreason");
     checkout.nightly(3, "", ONE_RUN, 0, &["closed"]);
 }
 
 #[apply(case)]
-fn the_history_alone_has_the_failure_of_a_killed_night_and_never_stops_a_night() {
+fn git_adds_only_the_saved_files() {
+    test_runner::require_program("git");
+    let checkout = with_journal("kill n1");
+    checkout.nightly(1, "loss-at-restart", ONE_RUN, 1, &["open"]);
+    let (rule, _) = checkout.commit(1, "accept");
+    run_command(0, &mut checkout.program("git", "init --quiet"));
+    let added = run_command(0, &mut checkout.program("git", "add --dry-run results"));
+    assert_eq!(added.trim(), format!("add '{rule}'"));
+}
+
+#[apply(case)]
+fn the_history_alone_has_the_failure_of_a_killed_night() {
     let checkout = with_journal("kill n1");
     checkout.write("build", "loss-at-restart");
     let mut night =
@@ -97,18 +185,17 @@ fn the_history_alone_has_the_failure_of_a_killed_night_and_never_stops_a_night()
     night.kill().and_then(|()| night.wait()).expect("it is our child");
     checkout.remove(journal);
     checkout.nightly(2, "", "--budget 0", 1, &["open"]);
-    checkout.nightly(3, "", "--runs 1 --history journal.py", 0, &[]);
-    checkout.reports(3, "part of the history is lost");
+    assert_contains(&checkout.run(254, "nightly --history journal.py"), &["make it a directory"]);
 }
 
 #[apply(case)]
 fn an_accepted_crash_does_not_pass_the_regression_scenario_that_it_ends() {
     let checkout = with_journal("kill n1");
     checkout.nightly(1, "loss-at-restart", ONE_RUN, 1, &["open"]);
-    checkout.commit(1, "--close");
+    checkout.commit(1, "close");
     checkout.edit("journal.py", "is_unlucky = ", "if journal.tell(): raise KeyError('known')\nis_unlucky = ");
     checkout.nightly(2, "", "--budget 0", 1, &["open", "closed"]);
-    checkout.commit(2, "--accept");
+    checkout.commit(2, "accept");
     checkout.nightly(3, "loss-at-restart", "--budget 0", 2, &["accepted", "closed"]);
     checkout.reports(3, "another failure has ended its test");
 }
@@ -135,7 +222,7 @@ fn passed_replays_are_only_advice_and_a_regression_scenario_must_take_effect() {
     checkout.edit("journal.toml", "name = \"journal\"", "name = \"renamed\"");
     checkout.nightly(2, "", ONE_RUN, 1, &["open"]);
     checkout.reports(2, "passed 10 replays since 2027-01-01");
-    let (file, _) = checkout.commit(2, "--close");
+    let (file, _) = checkout.commit(2, "close");
     let text = checkout.run(0, &format!("replay {file} --runs 2"));
     assert!(text.contains("did not recur in 2 replays") && text.contains("never measured"), "{text}");
 
@@ -153,7 +240,7 @@ fn a_replay_finds_a_crash_point_that_a_harmless_sync_has_moved() {
         "down = kill n1; disk-crash:operation=fsync:nth=1:unsynced=kept n1; heal down; until injected";
     let checkout = with_journal(crash);
     checkout.nightly(1, "rewrites-in-place", ONE_RUN, 1, &["open"]);
-    let (file, _) = checkout.commit(1, "--close");
+    let (file, _) = checkout.commit(1, "close");
     let summary = checkout.nightly(2, "rewrites-in-place writes-pid-file", ONE_RUN, 1, &["open", "closed"]);
     let replays = &summary["regressions"][file.trim_start_matches("results/saved/")];
     assert_eq!([&replays[0]["outcome"], &replays[1]["outcome"]], ["passed", "recurred"]);
@@ -164,7 +251,7 @@ fn a_replay_finds_a_crash_point_that_a_harmless_sync_has_moved() {
 fn an_accepted_failure_to_boot_counts_towards_the_share_of_inconclusive_runs() {
     let checkout = with_journal("kill n1");
     checkout.nightly(1, "one-bad-boot", "--runs 2 --shrink-budget 0", 2, &["open"]);
-    let (rule, _) = checkout.commit(1, "--accept");
+    let (rule, _) = checkout.commit(1, "accept");
     // The occurrence of the first night must match too, although this pattern is newer.
     checkout.edit(&rule, "reason", "log = 'unknown opt'\nreason");
     assert_eq!(checkout.nightly(2, "one-bad-boot", "--runs 3", 0, &["accepted"])["noise"], json!([1, 3]));
@@ -175,17 +262,12 @@ fn an_accepted_failure_to_boot_counts_towards_the_share_of_inconclusive_runs() {
 fn a_rule_covers_neither_a_violation_before_its_fault_nor_a_crash_after_its_violation() {
     let checkout = with_journal("kill n1; heal; wait 3");
     checkout.nightly(1, "loss-at-restart", ONE_RUN, 1, &["open"]);
-    assert!(checkout.commit(1, "--accept").1.contains("shrinking has not finished"));
-    checkout.nightly(
-        2,
-        "loss-at-restart crash-at-a-loss",
-        &format!("{ONE_RUN} --history other"),
-        1,
-        &["open", "accepted"],
-    );
+    assert!(checkout.commit(1, "accept").1.contains("shrinking has not finished"));
+    checkout.nightly(2, "loss-at-restart crash-at-a-loss", ONE_RUN, 1, &["open", "accepted"]);
     checkout.reports(2, "KeyError");
+    checkout.commit(2, "accept");
     checkout.edit("steps.toml", "kill n1\nheal\nwait 3", "pause n1\nwait 1.5\nheal\nwait 3\nkill n1");
     checkout.edit("steps.toml", "fresh-register", "register");
-    checkout.nightly(3, "loss-at-pause", ONE_RUN, 1, &["open", "accepted"]);
+    checkout.nightly(3, "loss-at-pause", ONE_RUN, 1, &["open", "accepted", "accepted"]);
     checkout.reports(3, "does not match: kill had not taken effect before");
 }

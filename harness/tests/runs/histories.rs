@@ -153,8 +153,10 @@ fn missing_logs_cause_neither_an_alarm_nor_a_claim() {
         &checkout.run(2, "check bug.gz --verbose"),
         &["its run reported", "no update succeeded", "a log could excuse that"],
     );
-    checkout.run(0, "report bug.gz --save outage --close fixed");
-    assert_contains(&checkout.read("results/saved/outage.toml"), &["no-service-by-a-connected-majority"]);
+    checkout.run(0, "close bug.gz fixed --saved closed");
+    let file = std::fs::read_dir(checkout.path("closed")).into_iter().flatten().flatten().next();
+    let file = std::fs::read_to_string(file.expect("a regression scenario").path()).expect("text");
+    assert_contains(&file, &["no-service-by-a-connected-majority"]);
 }
 
 #[apply(case)]

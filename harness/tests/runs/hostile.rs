@@ -102,7 +102,7 @@ const CALLS: &[Call] = &[
     (&["compare", "--a", "nodes=3", "--b", "nodes=5", "--jobs", MAX], USAGE, "--jobs"),
     (&["compare", "--a", "nodes=3", "--b", "plan=valid/plan.json"], USAGE, "--plan"),
     (&["suite", "pre-vote", "--seed", MAX], USAGE, "--seed"),
-    (&["suite", "--night", "../up"], USAGE, "--night"),
+    (&["nightly", "--system", "raft-kv", "--night", "../up"], USAGE, "--night"),
     (&["suite", "--shard", "3/2"], USAGE, "--shard"),
     (&["test", "--election-timeout", "500"], USAGE, "with a unit"),
     (&["replay", "invalid", "--runs", "0"], USAGE, "--runs"),

@@ -136,7 +136,7 @@ fn a_replay_needs_a_compare_and_set_only_for_a_lost_update() {
     );
     checkout.write("flaws", "none");
     for (kind, status) in [("stale-read", 0), ("lost-update", 125)] {
-        let header = format!("system = 'store'\nviolations = ['{kind}']\nclosed = 2027-01-01\nreason = 'x'");
+        let header = format!("system = 'store'\nviolations = ['{kind}']\nfailure = 'short'\nreason = 'x'");
         let scenario = "nodes = [1]\nprefers = 'mode=stepped,rate=4,concurrency=2'\nsteps = 'wait 1s'";
         checkout.write("short.toml", &format!("[regression]\n{header}\n[short]\n{scenario}"));
         checkout.run(status, "replay short.toml --runs 1 --system store.toml");

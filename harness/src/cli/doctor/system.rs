@@ -42,8 +42,11 @@ pub(super) fn examine(name: &str, locations: &Locations) -> Result<ExitCode> {
     let mut config = Plan::clone(&Planner::faultless(&Admitted::spec(spec.clone(), true)?)?.base);
     // The probe forks, so it must precede the threads of the trial.
     machine()?;
-    let runner =
-        Runner { keep_going: true, keep_files: true, ..Runner::new(locations.results.join("doctor"), None) };
+    let runner = Runner {
+        keep_going: true,
+        keep_files: true,
+        ..Runner::new(locations.prepared().join("doctor"), None)
+    };
     let (mut plan, mut ran) = trial(&config, &spec, &runner)?;
 
     let is_blind = !plan.system().shows_leader;

@@ -8,7 +8,7 @@ use super::{Item, Labelled, SeriesReport, Table};
 use crate::os::wrap;
 
 /// Without `--verbose`, a failure has this many commands, and the report this many notices.
-const COMMANDS_SHOWN: usize = 2;
+const COMMANDS_SHOWN: usize = 3;
 const NOTICES_SHOWN: usize = 12;
 
 impl SeriesReport<'_> {

@@ -10,6 +10,7 @@ use nemesis::target::Target;
 use serde::{Deserialize, Serialize};
 use systems::System;
 
+use crate::plan::is_small_limit;
 use crate::reproduce::scenario::Candidate;
 
 /// The minimum for a halved wait, and for the length of a scenario that waits for no event. A shorter run would test too little
@@ -206,13 +207,6 @@ impl EditList<'_> {
             }
         }
     }
-}
-
-/// Whether an option such as `param.batch=1` is one that a search tries, so that the system promises the same without it.
-fn is_small_limit(option: &str, system: &System) -> bool {
-    let Some((name, value)) = option.split_once('=') else { return false };
-    let parameter = name.strip_prefix("param.").and_then(|name| system.parameters.get(name));
-    name == "snapshot-entries" || parameter.is_some_and(|own| own.tries.iter().any(|tried| tried.0 == value))
 }
 
 /// Returns the simpler fault that this one includes, as a power loss includes a kill. This only chooses which

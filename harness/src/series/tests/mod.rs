@@ -178,7 +178,7 @@ impl GreenSeries {
         let mut directories = Vec::new();
         for number in 1..=self.shards {
             let shard = Shard { number, of: self.shards };
-            let directory = results.join(format!("suite/{date}-{shard}"));
+            let directory = results.join(format!("nightly/{date}-{shard}"));
             let attempt = |build: &str, seeds: &[u64], addition| {
                 let journal = nights::open(results, date, shard, build, self.entry.clone());
                 for line in seeds.iter().flat_map(|seed| self.work(date, *seed, addition)) {
@@ -204,7 +204,7 @@ impl GreenSeries {
         let own = (self.shards == 1).then(|| directories[0].clone());
         let finished = write_report(&directories, own.as_deref(), results, &NightlyOptions::default())
             .expect("a report");
-        (finished, own.unwrap_or_else(|| results.join("suite").join(date)))
+        (finished, own.unwrap_or_else(|| results.join("nightly").join(date)))
     }
 }
 
@@ -258,13 +258,8 @@ fn no_series_stays_green_after_one_more_violation_or_exit() {
 
         let (_, first) = series.night(&results, "2027-01-01", None);
         for example in crate::os::record::list(&first.join("examples")).expect("our own files") {
-            failures::accept(
-                &results.join("saved/usual.toml"),
-                &nights::example(&example),
-                "as usual",
-                false,
-            )
-            .expect(&context);
+            failures::accept(&results.join("saved"), &[nights::example(&example)], "as usual", false)
+                .expect(&context);
         }
         require(0, &series.night(&results, "2027-01-02", None), &context);
         require(status, &series.night(&results, "2027-01-03", Some((seed, &added))), &context);
@@ -275,16 +270,23 @@ fn no_series_stays_green_after_one_more_violation_or_exit() {
 }
 
 #[test]
-fn a_night_says_that_the_record_of_an_open_failure_is_lost() {
+fn no_night_passes_after_the_record_of_an_open_failure_is_lost_until_a_commit_closes_the_loss() {
     let scratch = tempfile::tempdir().expect("a temporary directory");
+    let results = scratch.path();
     let kind = violations().next().expect("a kind");
     let symptom = Symptom { checker: "linearizable".to_owned(), kind, identity: String::new() };
     let entry = SuiteEntry { name: "a".to_owned(), ..SuiteEntry::default() };
     let series = GreenSeries { entry, usual: None, shards: 1, interruption: Interruption::None };
-    series.night(scratch.path(), "2027-01-01", Some((1, &symptom)));
-    fs::remove_dir_all(scratch.path().join("suite/history/failures")).expect("the directory is ours");
-    let (SeriesOutput { text, .. }, _) = series.night(scratch.path(), "2027-01-02", None);
-    assert!(text.contains("part of the history is lost: a failure that was open on 2027-01-01"), "{text}");
+    let (_, first) = series.night(results, "2027-01-01", Some((1, &symptom)));
+    for directory in [first, results.join("nightly/history/failures")] {
+        fs::remove_dir_all(directory).expect("the directory is ours");
+    }
+    let (SeriesOutput { text, status, .. }, second) = series.night(results, "2027-01-02", None);
+    assert!(status == 2 && text.contains("was open on 2027-01-01, but its record is missing"), "{text}");
+    assert_eq!(series.night(results, "2027-01-03", None).0.status, 2);
+    let examples = crate::os::record::list(&second.join("examples")).expect("our own files");
+    failures::close(&results.join("saved"), &nights::example(&examples[0]), "seen").expect("a new file");
+    assert_eq!(series.night(results, "2027-01-04", None).0.status, 0);
 }
 
 #[test]

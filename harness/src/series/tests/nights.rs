@@ -1,8 +1,10 @@
-//! A generated test over sequences of nights. Bugs come and go, people accept and close failures and delete their files, entries
-//! are renamed, and histories and shards are lost. Only the runs are made up; journals, histories, saved files and reports are
-//! real.
+//! A generated test over sequences of nights. It checks one property: a night passes only if a commit has
+//! dealt with every failure that was ever listed.
 //!
-//! The oracle keeps its own lists of what has happened and what is committed, and predicts the exit status of every night.
+//! Bugs come and go, often two of one kind, and only some are shrunk. People accept and close failures, merge
+//! that nights later, and rename or delete the files. Entries are renamed, the options `--shard` and
+//! `--history` change, and shards and parts of the history are lost. Only the runs are made up; journals,
+//! histories, saved files and reports are real.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -11,26 +13,26 @@ use std::path::{Path, PathBuf};
 use rand::seq::{IndexedRandom, IteratorRandom};
 use rand::{RngExt, SeedableRng};
 use rand_pcg::Pcg64Mcg;
-use serde_json::Value as Json;
 
 use crate::failures::tests::occurrence;
-use crate::failures::{self, Occurrence, Saved};
+use crate::failures::{self, Occurrence, Saved, Shrunk, State};
+use crate::os::record;
+use crate::reproduce::listing::{Listed, Listing};
 use crate::reproduce::named::Named;
 use crate::reproduce::replay::{Replay, ReplayOutcome};
 use crate::series::journal::{JournalLine, Record, SeriesEnd, SeriesHeader, SeriesJournal, Shard};
-use crate::series::nightly_state::NightlyState;
 use crate::series::observations::{Observation, regression_name};
 use crate::series::suite::SuiteEntry;
 use crate::series::tally::Tally;
 use crate::series::{NightlyOptions, write_report};
 
-const KEYS: [&str; 3] = ["lost-write", "aborted-read", "node-crashed: panic"];
+const SYMPTOMS: [&str; 4] = ["lost-write", "lost-write", "aborted-read", "node-crashed: panic"];
 const FAULTS: [&str; 2] = ["pause", "power-loss"];
 /// The runs of each shard.
 const RUNS: u64 = 3;
 
 /// A symptom and the fault that it needs, so two bugs can share either.
-type Bug = (&'static str, &'static str);
+type Bug = (String, String);
 
 /// Opens the journal of a shard, and begins its night.
 pub(super) fn open(
@@ -42,7 +44,7 @@ pub(super) fn open(
 ) -> SeriesJournal {
     let header = SeriesHeader {
         format: crate::series::journal::FORMAT,
-        suite: "suite".to_owned(),
+        suite: "nightly".to_owned(),
         label: date.to_owned(),
         shard,
         harness: build.to_owned(),
@@ -51,15 +53,10 @@ pub(super) fn open(
         entries: vec![entry],
         saved: None,
     };
-    let directory = results.join(format!("suite/{date}-{shard}"));
+    let directory = results.join(format!("nightly/{date}-{shard}"));
     let (journal, _) = SeriesJournal::open(&directory, header, None).expect("a journal");
-    let saved = Saved::read(&results.join(failures::DIRECTORY)).expect("our own files");
-    // The second shard runs on a machine without the history.
-    let history =
-        NightlyState::read(&results.join(if shard.number == 2 { "none" } else { "suite/history" }), date);
-    for occurrence in history.occurrences {
-        journal.observe(Observation::Earlier(occurrence.into())).expect("a line");
-    }
+    let saved = Saved::read(&results.join("saved")).expect("our own files");
+    // The shard runs on a machine without the history, which only its report or the merge has.
     journal.observe(Observation::Start { saved, faults: [].into() }).expect("a line");
     journal
 }
@@ -68,20 +65,24 @@ pub(super) fn example(place: &Path) -> Occurrence {
     Named::open(place).expect("an example").stored.expect("it has its file")
 }
 
+/// What the file of a commit does.
+#[derive(Clone)]
 enum Commit {
-    /// The symptom and the fault of a rule.
-    Accepted(String, String),
-    /// The symptom and the night of a regression scenario.
-    Closed(String, String),
+    Accepts(BTreeSet<Bug>),
+    /// The name of the failure.
+    Closes(String),
 }
 
 struct World {
     rng: Pcg64Mcg,
     results: PathBuf,
+    options: NightlyOptions,
     bugs: BTreeSet<Bug>,
-    /// The occurrences that were open in their nights, since the history was last lost.
-    happened: Vec<(Bug, String)>,
-    commits: BTreeMap<PathBuf, Commit>,
+    /// Each failure that was ever listed as open, with the bugs that were last listed under its name.
+    listed: BTreeMap<String, BTreeSet<Bug>>,
+    /// The files that wait for their review, and those in the checkout.
+    pending: BTreeMap<PathBuf, Commit>,
+    merged: BTreeMap<PathBuf, Commit>,
 }
 
 /// What the shards that reach the merge have done.
@@ -92,12 +93,25 @@ struct Witnessed {
     has_untested_regression: bool,
 }
 
+fn bugs_of(failure: &Listed) -> BTreeSet<Bug> {
+    let bug = |own: &Occurrence| (own.lead().symptom.to_string(), own.faults.iter().cloned().collect());
+    failure.occurrences.iter().map(bug).collect()
+}
+
 impl World {
-    fn is_open(&self, (symptom, fault): Bug, night: &str) -> bool {
-        !self.commits.values().any(|commit| match commit {
-            Commit::Accepted(own, needed) => own == symptom && (needed == fault || symptom.contains("panic")),
-            Commit::Closed(own, closed) => own == symptom && *night <= **closed,
-        })
+    fn is_accepted(&self, (symptom, fault): &Bug) -> bool {
+        let matches = |(own, needed): &Bug| own == symptom && (needed == fault || symptom.contains("panic"));
+        self.merged.values().any(|commit| matches!(commit, Commit::Accepts(bugs) if bugs.iter().any(matches)))
+    }
+
+    /// The listed failures that no merged commit has dealt with.
+    fn unsettled(&self) -> BTreeSet<String> {
+        let mut listed = self.listed.clone();
+        listed.retain(|name, bugs| {
+            let closes = |commit: &Commit| matches!(commit, Commit::Closes(own) if own == name);
+            !self.merged.values().any(closes) && !bugs.iter().all(|bug| self.is_accepted(bug))
+        });
+        listed.into_keys().collect()
     }
 
     fn shard(&mut self, date: &str, shard: Shard, seen: &mut Witnessed) -> PathBuf {
@@ -105,28 +119,27 @@ impl World {
         let entry = SuiteEntry { name: date.to_owned(), ..SuiteEntry::default() };
         let journal = open(&self.results, date, shard, "", entry);
         let observe = |observation| journal.observe(observation).expect("a line");
-        let replayed = |name, outcome| {
-            observe(Observation::Replayed { name, replay: Replay { is_varied: true, outcome, run: None } });
-        };
-        let earlier = journal.observations().failures(date);
-        for failure in earlier {
-            replayed(failure.name(), ReplayOutcome::Passed);
-        }
         let regressions = journal.observations().saved.regressions.clone();
         for (file, regression) in regressions.iter().filter(|_| shard.number == 1) {
-            let (name, fate) = (regression_name(file, regression), self.rng.random_range(0..20));
-            seen.has_untested_regression |= fate < 2;
-            match fate {
-                0 => {}
-                1 => replayed(name, ReplayOutcome::Inconclusive("its fault did not take effect".to_owned())),
-                _ => replayed(name, ReplayOutcome::Passed),
+            let mut outcome = ReplayOutcome::Passed;
+            if self.rng.random_bool(0.05) {
+                seen.has_untested_regression = true;
+                outcome = ReplayOutcome::Inconclusive("its fault did not take effect".to_owned());
             }
+            let replay = Replay { is_varied: true, outcome, run: None };
+            observe(Observation::Replayed { name: regression_name(file, regression), replay });
         }
-        for &(symptom, fault) in self.bugs.iter().filter(|_| self.rng.random()) {
-            seen.bugs.insert((symptom, fault));
-            observe(Observation::Occurred(
-                Occurrence { case: date.to_owned(), ..occurrence(date, &[symptom], &[fault]) }.into(),
-            ));
+        for (symptom, fault) in &self.bugs {
+            if self.rng.random() {
+                continue;
+            }
+            seen.bugs.insert((symptom.clone(), fault.clone()));
+            let mut found = Occurrence { case: date.to_owned(), ..occurrence(date, &[symptom], &[fault]) };
+            found.id += &shard.to_string();
+            let symptom = found.lead().symptom.clone();
+            let shrunk = Shrunk { symptom, untested: [].into(), is_finished: true };
+            found.shrunk = self.rng.random_bool(0.4).then_some(shrunk);
+            observe(Observation::Occurred(found.into()));
         }
         let inconclusive = *[0, 0, 0, 1, 1, RUNS].choose(&mut self.rng).expect("a number");
         seen.inconclusive += inconclusive;
@@ -138,109 +151,130 @@ impl World {
         journal.directory.clone()
     }
 
-    fn day(&mut self) {
-        let history = self.results.join("suite/history");
-        match self.rng.random_range(0..12) {
-            0..=2 => self.bugs.clear(),
-            3..=6 => {
-                self.bugs.extend([(KEYS[self.rng.random_range(0..3)], FAULTS[self.rng.random_range(0..2)])]);
+    fn day(&mut self, date: &str) {
+        let history = self.options.directory(&self.results);
+        let file = self.merged.keys().choose(&mut self.rng).cloned();
+        match (self.rng.random_range(0..16), file) {
+            (0..=3, _) => self.bugs.clear(),
+            (4..=9, _) => {
+                let [symptom, fault] = [&SYMPTOMS[..], &FAULTS].map(|all| all.choose(&mut self.rng));
+                self.bugs.extend(symptom.zip(fault).map(|(own, fault)| (own.to_string(), fault.to_string())));
             }
-            7 if history.exists() => {
-                fs::remove_dir_all(history).expect("our own files");
-                self.happened.clear();
+            (10, _) => {
+                self.options.state_directory = Some(self.results.join(date));
+                self.forget_settled();
             }
-            8 if history.exists() => {
-                crate::os::write(&history.join("failures/old.toml"), "format = 0").expect("our own files");
-            }
-            9 => {
-                if let Some(file) = self.commits.keys().choose(&mut self.rng).cloned() {
-                    self.commits.remove(&file);
-                    fs::remove_file(file).expect("our own file");
+            (11, _) => {
+                let files = record::list(&history.join("failures")).expect("our own files");
+                if let Some(file) = files.choose(&mut self.rng) {
+                    fs::write(file, "").expect("our own file");
+                    self.forget_settled();
                 }
+            }
+            (12, Some(file)) => {
+                self.merged.remove(&file);
+                fs::remove_file(file).expect("our own file");
+            }
+            (13, Some(file)) => {
+                let renamed = file.with_file_name(format!("{date}.toml"));
+                fs::rename(&file, &renamed).expect("our own file");
+                let commit = self.merged.remove(&file).expect("it was chosen");
+                self.merged.insert(renamed, commit);
             }
             _ => {}
         }
+        for (file, commit) in Vec::from_iter(self.pending.extract_if(.., |_, _| self.rng.random())) {
+            let name = format!("{date}-{}", file.file_name().expect("a name").display());
+            let merged = self.results.join("saved").join(name);
+            crate::os::write(&merged, &fs::read_to_string(file).expect("our own file")).expect("a new file");
+            self.merged.insert(merged, commit);
+        }
     }
 
-    /// Runs and checks a night. Returns the states of its failures, and its verdict.
-    fn night(&mut self, date: &str) -> Vec<String> {
-        let has_history = self.results.join("suite/history").exists();
+    /// A settled failure reopens when its file is deleted, but only if the history still has it.
+    fn forget_settled(&mut self) {
+        let (unsettled, last) = (self.unsettled(), self.last_open());
+        self.listed.retain(|name, _| unsettled.contains(name) && last.contains(name));
+    }
+
+    fn last_open(&self) -> BTreeSet<String> {
+        let last = crate::results::locate::nights_in(&self.results.join("nightly")).pop();
+        let mut failures =
+            last.map(|last| Listing::read(&last).expect("a report")).unwrap_or_default().failures;
+        failures.retain(|failure| failure.state == State::Open);
+        failures.into_iter().map(|failure| failure.name).collect()
+    }
+
+    /// Runs and checks a night, and returns its exit status.
+    fn night(&mut self, date: &str) -> u8 {
         let of = self.rng.random_range(1..=3);
         let arrived = if of > 1 && self.rng.random_bool(0.15) { of - 1 } else { of };
         let mut seen = Witnessed::default();
         let shards =
             Vec::from_iter((1..=arrived).map(|number| self.shard(date, Shard { number, of }, &mut seen)));
-        let report =
-            || write_report(&shards, None, &self.results, &NightlyOptions::default()).expect("a report");
-        let (finished, again) = (report(), report());
-        shards.iter().for_each(|shard| fs::remove_dir_all(shard).expect("our own files"));
-        assert_eq!(finished.text, again.text, "a second report of the night is the same");
-        let printed = &finished.text;
-        assert_eq!(printed.contains("no history"), !has_history, "{printed}");
-
-        seen.bugs.retain(|&bug| self.is_open(bug, date));
-        self.happened.extend(seen.bugs.iter().map(|&bug| (bug, date.to_owned())));
-        let expected = if self.happened.iter().any(|(bug, night)| self.is_open(*bug, night)) {
-            1
-        } else if arrived < of {
-            255
-        } else if seen.has_untested_regression || seen.inconclusive > arrived * RUNS / 3 {
-            2
-        } else {
-            0
+        let report = || {
+            let finished = write_report(&shards, None, &self.results, &self.options).expect("a report");
+            (finished, self.last_open())
         };
-        assert_eq!(finished.status, expected, "{}", finished.text);
+        let ((finished, open), (again, open_again)) = (report(), report());
+        shards.iter().for_each(|shard| fs::remove_dir_all(shard).expect("our own files"));
+        let (status, text) = (finished.status, &finished.text);
+        assert_eq!((status, &open), (again.status, &open_again), "a second report is the same\n{text}");
 
-        let summary: Json = serde_json::from_str(&finished.json).expect("JSON");
-        let word = |value: &Json| value.as_str().expect("a string").to_owned();
-        let mut words = vec![word(&summary["verdict"])];
-        for failure in summary["failures"].as_array().expect("a list") {
-            words.push(word(&failure["state"]));
-            if failure["state"] == "open" && self.rng.random() {
-                self.commit(date, &word(&failure["name"]));
+        let listing = Listing::read(&self.results.join("nightly").join(date)).expect("a report");
+        for failure in &listing.failures {
+            if failure.state == State::Open || self.listed.contains_key(&failure.name) {
+                self.listed.insert(failure.name.clone(), bugs_of(failure));
             }
         }
-        words
+        assert_eq!(open, self.unsettled(), "{text}");
+        let has_new_failure = seen.bugs.iter().any(|bug| !self.is_accepted(bug));
+        assert!(!has_new_failure || status == 1, "{text}");
+        let is_tested = arrived == of && !seen.has_untested_regression && seen.inconclusive <= of * RUNS / 3;
+        assert_eq!(status == 0, open.is_empty() && is_tested, "{text}");
+
+        for failure in listing.failures.iter().filter(|failure| failure.state == State::Open) {
+            if self.rng.random() {
+                self.commit(date, listing.example(failure).expect("an example"), failure);
+            }
+        }
+        status
     }
 
-    /// A person accepts or closes a failure, from its example.
-    fn commit(&mut self, date: &str, name: &str) {
-        let failure = example(&self.results.join(format!("suite/{date}/examples/{name}")));
-        let file = self.results.join(format!("saved/{date}-{name}.toml"));
-        let symptom = failure.lead().symptom.to_string();
-        if self.rng.random() {
-            failures::accept(&file, &failure, "a reason", false).expect("it is saved");
-            self.commits
-                .insert(file, Commit::Accepted(symptom, failure.faults.first().cloned().expect("a fault")));
+    /// A person accepts or closes a failure, on a branch.
+    fn commit(&mut self, date: &str, example: Occurrence, failure: &Listed) {
+        let branch = self.results.join("branches").join(date);
+        if self.rng.random() && !example.lead().is_doubt {
+            let occurrences = [&[example][..], &failure.occurrences].concat();
+            let (file, _) = failures::accept(&branch, &occurrences, "a reason", false).expect("a new file");
+            self.pending.insert(file, Commit::Accepts(bugs_of(failure)));
         } else {
-            failures::close(&file, &failure, "a reason").expect("it is saved");
-            self.commits.insert(file, Commit::Closed(symptom.clone(), failure.night));
-            assert!(
-                self.happened.iter().all(|(bug, night)| bug.0 != symptom || !self.is_open(*bug, night)),
-                "one commit closes it"
-            );
+            let file = failures::close(&branch, &example, "a reason").expect("a new file");
+            self.pending.insert(file, Commit::Closes(failure.name.clone()));
         }
     }
 }
 
 #[test]
-fn the_status_of_each_night_follows_from_what_has_happened_and_what_is_committed() {
-    let mut reached = BTreeSet::new();
+fn a_night_passes_only_if_a_commit_has_dealt_with_every_failure_that_was_ever_listed() {
+    let mut statuses = BTreeSet::new();
     for seed in 0..if std::env::var_os("THOROUGH").is_some() { 300 } else { 12 } {
         let scratch = tempfile::tempdir().expect("a temporary directory");
         let mut world = World {
             rng: Pcg64Mcg::seed_from_u64(seed),
             results: scratch.path().to_owned(),
+            options: NightlyOptions::default(),
             bugs: BTreeSet::new(),
-            happened: Vec::new(),
-            commits: BTreeMap::new(),
+            listed: BTreeMap::new(),
+            pending: BTreeMap::new(),
+            merged: BTreeMap::new(),
         };
         for day in 10..26 {
             println!("seed {seed}, day {day}");
-            world.day();
-            reached.extend(world.night(&format!("2027-01-{day}")));
+            let date = format!("2027-01-{day}");
+            world.day(&date);
+            statuses.insert(world.night(&date));
         }
     }
-    let all = "accepted closed invalid known open unknown valid";
-    assert_eq!(Vec::from_iter(reached).join(" "), all, "the sequences reach every state and verdict");
+    assert_eq!(Vec::from_iter(statuses), [0, 1, 2, 255], "the sequences reach every status");
 }

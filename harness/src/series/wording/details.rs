@@ -53,12 +53,15 @@ impl SeriesSummary {
                 .push(list(title, groups.iter().map(|group| self.group_item(directory, group)).collect()));
         }
         sections.push(list("Committed files", self.committed_items()));
-        let tested = self.cases.iter().map(|case| match self.header.inapplicable.get(&case.name) {
+        let mut tested = Vec::new();
+        if self.cases.len() > 1 && !self.gaps().is_empty() {
+            tested.push(Item::new("gaps of the whole series", self.gaps()));
+        }
+        tested.extend(self.cases.iter().map(|case| match self.header.inapplicable.get(&case.name) {
             Some(reason) => Item::new(&case.name, vec![format!("does not apply: {reason}")]),
             None => Item::new(&case.name, case.details()),
-        });
-        sections
-            .extend([list("What was tested, and all gaps", tested.collect()), table("Nights", self.trend())]);
+        }));
+        sections.extend([list("What was tested, and all gaps", tested), table("Nights", self.trend())]);
         sections.retain(|section| section.table.is_some() || !section.items.is_empty());
         sections
     }

@@ -7,8 +7,9 @@ use checkers::Verdict;
 use checkers::text::{count, joined};
 use systems::shell::quoted;
 
-use crate::failures::{self, Failure, Mismatch, SeriesVerdict, Source, State};
+use crate::failures::{Failure, Mismatch, SavedSymptom, SeriesVerdict, Source, State};
 use crate::report::series::{Item, Labelled};
+use crate::reproduce::listing::is_in_checkout;
 use crate::series::examples;
 use crate::series::summary::{SeriesSummary, count_runs, hits};
 
@@ -20,6 +21,9 @@ impl SeriesSummary {
         let (example, lead) = (&failure.example, failure.example.lead());
         let caption =
             if example.is_shrunk() { "Smallest scenario" } else { "All steps that may have led to it" };
+        if lead.symptom == SavedSymptom::lost_history() {
+            return self.loss_item(failure, results);
+        }
         let mut item = Item {
             verdict: Some(match (failure.state, example.verdict()) {
                 (State::Open, Verdict::Invalid) => SeriesVerdict::Invalid,
@@ -33,12 +37,23 @@ impl SeriesSummary {
             scenario: Some((caption, example.reproduction.scenario.clone()))
                 .filter(|(_, text)| !text.is_empty()),
             nights: Vec::new(),
-            example: examples::linked(directory, &failure.name()),
+            example: examples::linked(directory, &failure.name),
         };
         if self.header.night().is_some() && failure.state == State::Open {
             self.add_nights(failure, &mut item);
         }
         item
+    }
+
+    /// Describes what is lost of the history. There is no run to replay, and no rule may accept it.
+    fn loss_item(&self, failure: &Failure, results: &Path) -> Item {
+        let losses = failure.occurrences().map(|own| own.lead().summary.clone());
+        let advice = "a failure may be forgotten: look for it in the earlier reports, and then close this";
+        Item {
+            verdict: Some(SeriesVerdict::Unknown),
+            commands: vec![self.settle("close", failure, results)],
+            ..Item::new("part of the history is lost", losses.take(3).chain([advice.to_owned()]).collect())
+        }
     }
 
     /// One line: what has failed, why, and how often.
@@ -47,6 +62,8 @@ impl SeriesSummary {
         let on =
             if lead.nodes.is_empty() { String::new() } else { format!(" on {}", joined(&lead.nodes, ", ")) };
         let seen = match hits(failure) {
+            // The history has only the first occurrence of an accepted failure.
+            0 if failure.new.is_empty() && failure.state == State::Accepted => "not seen tonight".to_owned(),
             0 if failure.new.is_empty() => format!("last seen on {}", example.night),
             0 if example.source == Source::Calibration => "seen in a calibration run".to_owned(),
             0 => "seen only in replays, shrinking or stopped runs".to_owned(),
@@ -75,6 +92,9 @@ impl SeriesSummary {
             lines.push(format!("also: {}", violation.title));
         }
         lines.push(format!("symptom: {}", lead.symptom));
+        if !example.fixed.is_empty() {
+            lines.push(format!("settings: {}", joined(&Vec::from_iter(&example.fixed), ", ")));
+        }
         lines.push(format!("seed {} of {}", example.seed, example.case));
         if let Some(calibration) = failure.new.iter().find(|own| own.source == Source::Calibration) {
             lines.push(format!("it has occurred in a calibration run of {}", calibration.case));
@@ -96,23 +116,20 @@ impl SeriesSummary {
         } else if !self.nightly_state.nights.is_empty() {
             item.title += " · new tonight";
         }
-        // Shrinking may have given the failure another example since its replays.
-        let replays =
-            failure.earlier.iter().flat_map(|own| self.observations.replays_of(&own.name()).lines());
-        let replays = Vec::from_iter(replays.map(|line| format!("replay {line}")));
+        let replays = self.observations.replays_of_failure(failure).lines();
+        let replays = Vec::from_iter(replays.iter().map(|line| format!("replay {line}")));
         if failure.new.is_empty() {
-            let without_replay =
-                "not replayed: there was no time left, or another shard replays it".to_owned();
+            let without_replay = if failure.example.reproduction.retired {
+                format!("not replayed: no entry runs {}", failure.example.system)
+            } else {
+                "not replayed: there was no time left, or another shard replays it".to_owned()
+            };
             item.lines.push(self.passes(failure).or(replays.last().cloned()).unwrap_or(without_replay));
         }
         item.lines
             .extend(failure.new.iter().filter_map(|own| self.observations.comparisons.get(&own.id).cloned()));
         item.more.extend(replays.into_iter().filter(|line| !item.lines.contains(line)));
         item.lines.extend(self.near_misses(failure));
-        if let others @ 1.. = failure.beyond_draft() {
-            let others = count(others, "occurrence");
-            item.lines.push(format!("{others} had other faults, and perhaps another cause: --accept does not cover them, but --close does"));
-        }
         let mut nights =
             BTreeSet::from_iter(self.nightly_state.nights.iter().chain([&self.night]).map(|own| &own.night));
         nights.extend(failure.occurrences().map(|own| &own.night));
@@ -130,7 +147,7 @@ impl SeriesSummary {
     fn passes(&self, failure: &Failure) -> Option<String> {
         let last = &failure.example.night;
         let since = self.nightly_state.nights.iter().filter(|night| night.night > *last).chain([&self.night]);
-        let passes: u32 = since.filter_map(|night| night.passes.get(&failure.name())).sum();
+        let passes: u32 = since.filter_map(|night| night.passes.get(&failure.name)).sum();
         let caveat = if failure.example.reproduction.rate.is_none() {
             ", but its failure rate was never measured"
         } else {
@@ -140,19 +157,18 @@ impl SeriesSummary {
         (passes > 0).then(|| format!("passed {replays} since {last}{caveat}; if you have fixed it, close it"))
     }
 
-    /// In a night, the second command is the one that makes the next night pass.
+    /// In a night, the second command is the likely way to make the next night pass.
     fn commands(&self, failure: &Failure, directory: &Path, results: &Path) -> Vec<Labelled> {
-        let name = failure.name();
-        let example = quoted(directory.join(examples::path(&name)));
+        let is_night = self.header.night().is_some();
+        let example = if is_night && results == Path::new("results") {
+            failure.name.clone()
+        } else {
+            quoted(directory.join(examples::path(&failure.name)))
+        };
         let plain = |command| (command, format!("harness {command} {example}"));
         let mut commands = vec![plain("replay")];
-        if self.header.night().is_some() {
-            let saved = self.header.saved.clone().unwrap_or(results.join(failures::DIRECTORY));
-            let save = |option, state| {
-                let file = quoted(saved.join(format!("{state}-{name}.toml")));
-                (option, format!("harness report {example} --save {file} --{option} REASON"))
-            };
-            let (accept, close) = (save("accept", "accepted"), save("close", "closed"));
+        if is_night {
+            let [accept, close] = ["accept", "close"].map(|command| self.settle(command, failure, results));
             commands.extend(match failure.state {
                 State::Open if failure.new.is_empty() => vec![close, accept],
                 State::Open => vec![accept, close],
@@ -162,8 +178,20 @@ impl SeriesSummary {
         commands.extend(
             (!failure.example.is_shrunk() && !failure.example.lead().is_doubt).then(|| plain("shrink")),
         );
-        commands.extend(examples::linked(directory, &name).map(|_| plain("explain")));
+        commands.extend(examples::linked(directory, &failure.name).map(|_| plain("explain")));
         commands
+    }
+
+    /// The command `accept` or `close` for a failure.
+    fn settle(&self, command: &'static str, failure: &Failure, results: &Path) -> Labelled {
+        let mut text = format!("harness {command} {} REASON", failure.name);
+        if results != Path::new("results") {
+            text += &format!(" --results {}", quoted(results));
+        }
+        if !is_in_checkout(self.saved()) {
+            text += &format!(" --saved {}", quoted(self.saved()));
+        }
+        (command, text)
     }
 
     /// Says why the committed files that nearly apply to an open failure do not.
@@ -173,11 +201,18 @@ impl SeriesSummary {
         for occurrence in failure.occurrences() {
             for violation in &occurrence.violations {
                 let symptom = &violation.symptom;
-                for (file, regression) in saved.regressions_of(occurrence, violation) {
-                    lines.insert(format!(
-                        "{file} has closed it up to {}, and it has occurred again",
-                        regression.closed.0
-                    ));
+                for (file, regression) in &saved.regressions {
+                    let has_recurred = violation.regression.as_ref() == Some(&regression.failure);
+                    let is_alike = regression.signature.matches(occurrence, violation);
+                    if has_recurred {
+                        lines.insert(format!("the regression scenario {file} has failed"));
+                    } else if is_alike && occurrence.despite.contains(&regression.failure) {
+                        lines.insert(format!(
+                            "{file} has closed a failure like this, which has occurred again"
+                        ));
+                    } else if is_alike {
+                        lines.insert(format!("{file} closes only {}", regression.failure));
+                    }
                 }
                 for (file, rule) in &saved.rules {
                     let reason = match &rule.mismatches(occurrence, violation, &self.night.night)[..] {
@@ -192,6 +227,10 @@ impl SeriesSummary {
                             "{} had not taken effect before",
                             joined(&Vec::from_iter(missing), " and ")
                         ),
+                        [Mismatch::Settings(missing), ..] => {
+                            format!("the run did not have {}", joined(&Vec::from_iter(missing), " and "))
+                        }
+                        [Mismatch::Regression(name), ..] => format!("its `regressions` do not list {name}"),
                         [Mismatch::Expired(date), ..] => format!("it expired on {date}"),
                     };
                     lines.insert(format!("the rule in {file} does not match: {reason}"));

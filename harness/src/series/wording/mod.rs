@@ -3,7 +3,8 @@
 //! The [parent module](super) defines the terms, and [`super::summary`] contrasts the kinds of results.
 //!
 //! A fact has one place. The headline has the system, the result, and the count of the rules. Whatever makes the exit status nonzero is a failure or a
-//! notice. What limits the worth of a pass is a gap. Everything else is a detail. Do not add clauses to the headline.
+//! notice. The facts below them must be true of the whole series. What only one case has
+//! tested or missed is a detail. Do not add clauses to the headline.
 
 mod details;
 mod failure;
@@ -19,7 +20,7 @@ use super::compare;
 use super::covered::Dimension;
 use super::journal::Shard;
 use super::rules::RuleState;
-use super::summary::{CaseOutcome, CaseResult, SeriesSummary};
+use super::summary::{CaseOutcome, CaseResult, Overlooked, SeriesSummary};
 use crate::failures::{Failure, SeriesVerdict, State, is_too_noisy};
 use crate::report::series::{Labelled, SeriesReport, TestCase};
 use crate::results::run_dir::start_of_day;
@@ -28,7 +29,7 @@ use crate::results::run_dir::start_of_day;
 const SYSTEMS_NAMED: usize = 3;
 
 impl SeriesSummary {
-    /// `directory` has the examples, and `results` by default the committed files.
+    /// `directory` has the examples, and is inside `results`.
     pub(super) fn to_report(&self, directory: &Path, results: &Path) -> SeriesReport<'_> {
         let header = &self.header;
         let shard = (header.shard != Shard::WHOLE).then(|| format!("shard {}", header.shard));
@@ -53,6 +54,11 @@ impl SeriesSummary {
             details: self.details(directory),
             tests: self.tests(),
         }
+    }
+
+    /// The directory of the committed files.
+    fn saved(&self) -> &Path {
+        self.header.saved.as_deref().unwrap_or(Path::new(crate::failures::DIRECTORY))
     }
 
     fn with_state(&self, state: State) -> Vec<&Failure> {
@@ -184,9 +190,28 @@ impl SeriesSummary {
     /// The reasons, apart from its failures and its cases, why a night cannot be green.
     fn untested(&self) -> Vec<String> {
         let mut gaps = Vec::new();
-        for (file, replays) in self.regressions.iter().filter(|(_, replays)| !replays.is_conclusive()) {
-            let reason = replays.lines().into_iter().next().unwrap_or("it has not run".to_owned());
-            gaps.push(format!("the regression scenario {file} has tested nothing ({reason}); edit it, or replace it by a rule"));
+        for (file, reason) in &self.overlooked {
+            gaps.push(match reason {
+                Overlooked::File => format!(
+                    "{file} was ignored, because a night reads only {}/*.toml; move, rename or delete it",
+                    self.saved().display()
+                ),
+                Overlooked::Name(name) => {
+                    format!("{file} names `{name}`, which is no kind, fault or setting; correct or remove it")
+                }
+                Overlooked::System(system) => format!(
+                    "the regression scenario {file} has not run, because no entry runs {system}; \
+                     add an entry, or add `retired = true` below [regression]"
+                ),
+                Overlooked::Scenario => {
+                    let reason = self.regressions[file].lines().into_iter().next();
+                    format!(
+                        "the regression scenario {file} has tested nothing ({}); edit it until \
+                         `harness replay` passes it",
+                        reason.as_deref().unwrap_or("it has not run")
+                    )
+                }
+            });
         }
         match self.noise.filter(|noise| is_too_noisy(*noise)) {
             Some((_, 0)) => gaps.push("no run has ended; raise --budget, or shorten the runs".to_owned()),
@@ -199,15 +224,7 @@ impl SeriesSummary {
 
     /// What a reader of a night must know, although it does not change the status.
     fn warnings(&self) -> Vec<String> {
-        let mut lines = Vec::from_iter(
-            self.nightly_state.losses.iter().map(|loss| format!("part of the history is lost: {loss}")),
-        );
-        let header = &self.header;
-        if header.night().is_none()
-            && (header.suite == "nightly" || header.saved.is_some() || self.nightly_state.directory.exists())
-        {
-            lines.push("fixed seeds or options that change the suite make this no night: it has ignored open failures, rules and regression scenarios".to_owned());
-        }
+        let mut lines = Vec::new();
         if let Some(last) = self.nightly_state.nights.last()
             && start_of_day(&last.night).map(|day| day + Duration::from_hours(24))
                 < start_of_day(&self.night.night)
@@ -222,11 +239,6 @@ impl SeriesSummary {
             lines.push(format!(
                 "earlier nights could inject {faults}; `harness doctor` says why this machine cannot"
             ));
-        }
-        for (file, rule) in &self.observations.saved.rules {
-            lines.extend(
-                rule.unknown_names().iter().map(|name| format!("{file}: there is no kind or fault `{name}`")),
-            );
         }
         lines
     }

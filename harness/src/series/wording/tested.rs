@@ -29,13 +29,11 @@ impl SeriesSummary {
             facts.extend(answer.map(|answer| ("compared", format!("{}: {answer}", entry.name))));
         }
         facts.extend(self.expected().into_iter().map(|text| ("found", text)));
-        let mut sum = Tally::default();
-        for case in self.subjects() {
-            sum.add(case.tally.clone());
-        }
-        facts.push(("tested", self.amount(&sum)));
+        facts.push(("tested", self.amount(&self.sum())));
         facts.extend(self.missing_faults.iter().map(|missing| ("left out", missing.to_string())));
-        if let Some((largest, others)) = self.gaps(&sum).split_first().filter(|_| !self.is_interrupted) {
+        // A night or a search always leaves many gaps, and no single one stands for them. Its page has all.
+        let shows_gap = self.header.night().is_none() && self.searches().is_empty() && !self.is_interrupted;
+        if let Some((largest, others)) = self.gaps().split_first().filter(|_| shows_gap) {
             let more = if others.is_empty() {
                 String::new()
             } else {
@@ -53,6 +51,15 @@ impl SeriesSummary {
             ));
         }
         facts
+    }
+
+    /// The runs of all cases, without those of self-tests.
+    fn sum(&self) -> Tally {
+        let mut sum = Tally::default();
+        for case in self.subjects() {
+            sum.add(case.tally.clone());
+        }
+        sum
     }
 
     /// The violations that are no failures, because the suite expects or allows them.
@@ -105,19 +112,17 @@ impl SeriesSummary {
         });
         // Without logs, the leaders are unknown.
         parts.extend((sum.leader_changes > 0).then(|| count(sum.leader_changes as usize, "leader change")));
-        parts.extend(
-            (!self.regressions.is_empty()).then(|| count(self.regressions.len(), "regression scenario")),
-        );
-        parts.extend(coverage(&self.searches()));
+        let replayed = self.regressions.values().filter(|replays| replays.is_conclusive()).count();
+        parts.extend((replayed > 0).then(|| count(replayed, "regression scenario")));
         parts.join(" · ")
     }
 
-    /// What the runs have not tested, the largest gap first.
-    fn gaps(&self, sum: &Tally) -> Vec<String> {
-        let mut gaps = Vec::from_iter(self.searches().iter().flat_map(|case| case.search_gaps(false)));
+    /// What no run of the series has tested, the largest gap first.
+    pub(super) fn gaps(&self) -> Vec<String> {
         let waived = self.cases.iter().flat_map(|case| &case.rules).filter(|rule| rule.is_waived);
-        gaps.extend(waived.map(|rule| format!("not checked: {} ({})", rule.about, rule.evidence)));
-        gaps.extend(sum.gaps());
+        let mut gaps =
+            Vec::from_iter(waived.map(|rule| format!("not checked: {} ({})", rule.about, rule.evidence)));
+        gaps.extend(self.sum().gaps());
         gaps.extend(
             self.header.inapplicable.iter().map(|(case, reason)| format!("{case} does not apply: {reason}")),
         );
@@ -136,8 +141,8 @@ impl SeriesSummary {
     pub(super) fn grids(&self) -> Vec<SearchGrid<'_>> {
         let mut grids = Vec::new();
         for case in self.searches() {
-            let name = if self.searches().len() > 1 { format!(" by {}", case.name) } else { String::new() };
-            let title = format!("Tested{name}: {}", coverage(&[case]).unwrap_or_default());
+            let name = if self.cases.len() > 1 { format!(" by {}", case.name) } else { String::new() };
+            let title = format!("Tested{name}: {}", coverage(case).unwrap_or_default());
             grids.extend(case.grid.as_ref().map(|(grid, earlier)| SearchGrid {
                 title,
                 grid,
@@ -149,42 +154,31 @@ impl SeriesSummary {
     }
 }
 
-/// Says how many combinations these cases have covered; `None` if none is a search.
-fn coverage(cases: &[&CaseResult]) -> Option<String> {
-    let (mut covered, mut ever, mut all) = (0, 0, 0);
-    for case in cases {
-        let (grid, mut with_earlier) = case.grid.clone()?;
-        with_earlier.add(&case.tally.search);
-        let (own, possible) = grid.count(&case.tally.search);
-        covered += own;
-        all += possible;
-        ever += grid.count(&with_earlier).0;
-    }
+/// Says how many combinations a case has covered; `None` if it is no search.
+fn coverage(case: &CaseResult) -> Option<String> {
+    let (grid, mut with_earlier) = case.grid.clone()?;
+    with_earlier.add(&case.tally.search);
+    let (covered, all) = grid.count(&case.tally.search);
+    let (ever, _) = grid.count(&with_earlier);
     let earlier = if ever > covered { format!(" ({ever} in all nights)") } else { String::new() };
     (all > 0)
         .then(|| format!("{covered} of {} of phase and fault{earlier}", count(all as usize, "combination")))
 }
 
 impl CaseResult {
-    /// Names the rows of its grid that are empty: all of them, or one example for each reason.
-    ///
-    /// These sentences speak of the scripts of the search. The same phase may well have occurred by chance during another.
-    fn search_gaps(&self, names_all: bool) -> Vec<String> {
+    /// Names the rows of its grid that are empty. These sentences speak only of this search: another case may
+    /// have tested the same phase.
+    fn search_gaps(&self) -> Vec<String> {
         let mut gaps = Vec::new();
         for (reason, rows) in self.grid.iter().flat_map(|(grid, _)| grid.gaps(&self.tally.search)) {
             let number = count(rows.len(), "phase");
             let sentence = match reason {
-                Gap::Untried => {
-                    format!("a higher --budget would test {}", count(rows.len(), "more phase"))
-                }
+                Gap::Untried => format!("this search needs a higher --budget to try {number}"),
                 Gap::Missed => format!("the search has no proof that its faults hit {number}"),
                 Gap::Invisible(fields) => format!("the description needs {fields} to show {number}"),
             };
-            gaps.push(if names_all {
-                format!("{sentence}: {}", Vec::from_iter(rows.iter().map(|row| &*row.name)).join(", "))
-            } else {
-                format!("{sentence}, such as “{}”", rows[0].about())
-            });
+            let names = Vec::from_iter(rows.iter().map(|row| &*row.name));
+            gaps.push(format!("{sentence}: {}", names.join(", ")));
         }
         gaps
     }
@@ -212,7 +206,7 @@ impl CaseResult {
         let first_error = tally.errors.first().and_then(|error| error.lines().next());
         let lines = [
             ("options", self.options.clone()),
-            ("search", coverage(&[self]).unwrap_or_default()),
+            ("search", coverage(self).unwrap_or_default()),
             ("faults that took effect", named(Dimension::Faults)),
             ("counters", named(Dimension::Counters)),
             ("observed", counts(Dimension::Counters, &event)),
@@ -243,7 +237,7 @@ impl CaseResult {
                 details.push(format!("{label}: {text}"));
             }
         }
-        details.extend(self.search_gaps(true));
+        details.extend(self.search_gaps());
         details.extend(tally.gaps());
         details
     }

@@ -1,0 +1,136 @@
+//! `harness accept` and `harness close`: the two ways to settle a failure. Both only write files to commit.
+
+use std::path::{Path, PathBuf};
+use std::process::ExitCode;
+
+use super::locations::Locations;
+use super::path_argument;
+use crate::error::{Error, Result};
+use crate::failures::{self, Occurrence, Saved, SavedSymptom};
+use crate::report::labelled;
+use crate::reproduce::listing::{Listing, is_in_checkout};
+use crate::reproduce::named::{Named, no_failure};
+use crate::results::locate::{EXAMPLES, find_failure};
+
+#[derive(clap::Args)]
+pub(super) struct AcceptArgs {
+    #[command(flatten)]
+    common: SettleArgs,
+    /// Allow a rule that neither a message nor a fault limits
+    #[arg(long)]
+    whole_kind: bool,
+}
+
+#[derive(clap::Args)]
+pub(super) struct SettleArgs {
+    /// Name of the failure, as in the report; or a failed run, its history, or the result of `shrink`
+    ///
+    /// A night that you have downloaded is found anywhere below the current directory, or with --results
+    #[arg(value_name = "NAME")]
+    failure: PathBuf,
+    /// Why, such as 'issue 1234' or 'fixed in 4f2a9c1'
+    reason: String,
+    /// Directory for the files to commit [default: as in the night's suite, or results/saved]
+    #[arg(long, value_name = "DIR", value_parser = super::directory)]
+    saved: Option<PathBuf>,
+    #[command(flatten)]
+    locations: Locations,
+}
+
+/// A failure, as far as its latest report knows it.
+struct Subject {
+    /// Its example, and then its other occurrences.
+    occurrences: Vec<Occurrence>,
+    /// The occurrences of the other failures in that report.
+    others: Vec<Occurrence>,
+    /// The directory of the committed files.
+    saved: PathBuf,
+}
+
+impl SettleArgs {
+    fn subject(&self) -> Result<Subject> {
+        // The report prints its commands with this placeholder.
+        if ["", "REASON"].contains(&self.reason.trim()) {
+            return Err(Error::usage("the reason is missing")
+                .help("say why, as in 'issue 1234' or 'fixed in 4f2a9c1'"));
+        }
+        let path = self.locations.or_latest(Some(&self.failure))?;
+        let example = Named::open(&path)?.occurrence().ok_or_else(|| no_failure(&path))?.clone();
+        let name = example.name();
+        let is_example = |path: &PathBuf| path.parent().is_some_and(|parent| parent.ends_with(EXAMPLES));
+        let listed = Some(path).filter(is_example).or_else(|| find_failure(&self.locations.results, &name));
+        let series = listed.as_ref().and_then(|example| example.parent()?.parent());
+        let listing = series.map(Listing::read).transpose()?.unwrap_or_default();
+
+        let saved = match (&self.saved, listing.saved) {
+            (Some(chosen), _) => chosen.clone(),
+            (None, Some(recorded)) if is_in_checkout(&recorded) => recorded,
+            (None, Some(recorded)) => {
+                let message = format!("that night read {}, outside this directory", recorded.display());
+                return Err(Error::usage(message).help("choose the directory for the file with --saved"));
+            }
+            (None, None) => failures::DIRECTORY.into(),
+        };
+        let mut subject = Subject { occurrences: vec![example], others: Vec::new(), saved };
+        for failure in listing.failures {
+            let list = if failure.name == name { &mut subject.occurrences } else { &mut subject.others };
+            list.extend(failure.occurrences);
+        }
+        Ok(subject)
+    }
+}
+
+pub(super) fn accept(args: &AcceptArgs) -> Result<ExitCode> {
+    let Subject { occurrences, saved, .. } = args.common.subject()?;
+    let example = &occurrences[0];
+    if example.lead().symptom == SavedSymptom::lost_history() {
+        return Err(Error::usage("a rule would accept every later loss of the history too")
+            .help("use `harness close`, which settles only this one"));
+    }
+    let (file, rules) = failures::accept(&saved, &occurrences, &args.common.reason, args.whole_kind)?;
+    let mut text = labelled("rule", 9, &Vec::from_iter(rules.lines().map(str::to_owned)));
+    let names_faults = example.violations.iter().any(|own| !own.is_named_by_message && !own.is_doubt);
+    if names_faults && !example.is_shrunk() {
+        let warning = [
+            "shrinking has not finished, so the same bug may occur without some of these faults;",
+            "remove those that it does not need, or accept the result of `harness shrink`",
+        ];
+        text += &labelled("warning", 9, &warning.map(str::to_owned));
+    }
+    conclude(&text, &file, &saved)
+}
+
+pub(super) fn close(args: &SettleArgs) -> Result<ExitCode> {
+    let Subject { occurrences, others, saved } = args.subject()?;
+    let example = &occurrences[0];
+    // A mistake in another file must show before anything has changed.
+    Saved::read(&saved)?;
+    let file = failures::close(&saved, example, &args.reason)?;
+    let mut text = labelled("closes", 9, &[format!("{}: {}", example.name(), example.harms().join(", "))]);
+    for (file, heir) in failures::remove_rules(&saved, &example.name(), &others, &example.night)? {
+        let file = path_argument(&file);
+        text += &match heir {
+            Some(other) => labelled("kept", 9, &[format!("its rule in {file}, because {other} needs it")]),
+            None => labelled("removed", 9, &[format!("its rule in {file}")]),
+        };
+    }
+    let mut warnings = Vec::new();
+    if example.reproduction.retired {
+        warnings.push(format!("no entry runs {}, so nights do not replay this", example.system));
+    } else if example.reproduction.rate.is_none() {
+        warnings
+            .push("this scenario may miss a regression: how often it fails was never measured".to_owned());
+    }
+    for (file, rule) in Saved::read(&saved)?.rules {
+        if example.violations.iter().any(|own| rule.mismatches(example, own, &example.night).is_empty()) {
+            warnings.push(format!("a rule in {file} still accepts this failure outside its scenario"));
+        }
+    }
+    conclude(&(text + &labelled("warning", 9, &warnings)), &file, &saved)
+}
+
+fn conclude(details: &str, file: &Path, saved: &Path) -> Result<ExitCode> {
+    let (file, saved) = (path_argument(file), path_argument(saved));
+    super::print(&format!("  saved    {file}\n{details}  next     git add {saved}\n"))?;
+    Ok(ExitCode::SUCCESS)
+}

@@ -1,0 +1,137 @@
+//! Writes the files with which a person accepts or closes a failure.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use super::occurrence::Occurrence;
+use super::regression::Regression;
+use super::rule::Acceptance;
+use super::saved::{Saved, SavedFile, State};
+use super::signature::Signature;
+use crate::error::{Error, Result};
+
+/// Writes rules that match all violations of a failure, whose example is the first of its `occurrences`.
+/// Returns their file and their text.
+///
+/// Fails if neither a message nor a fault would limit a rule, unless the user `allows_whole_kind`.
+pub(crate) fn accept(
+    directory: &Path,
+    occurrences: &[Occurrence],
+    reason: &str,
+    allows_whole_kind: bool,
+) -> Result<(PathBuf, String)> {
+    let name = occurrences[0].name();
+    let mut rules = Vec::<Acceptance>::new();
+    for occurrence in occurrences {
+        for violation in &occurrence.violations {
+            if rules.iter().any(|rule| rule.mismatches(occurrence, violation, "").is_empty()) {
+                continue;
+            }
+            let rule = Acceptance::draft(&name, occurrence, violation, reason);
+            // An accepted doubt cannot hide much: its runs stay inconclusive.
+            if rule.faults.is_empty()
+                && !(violation.is_named_by_message || violation.is_doubt || allows_whole_kind)
+            {
+                let message = format!(
+                    "no fault limits this failure, so its rule would accept every `{}` of {}",
+                    violation.symptom, occurrence.system
+                );
+                return Err(Error::usage(message).help(
+                    "if you want that, add --whole-kind; `log` or `expires` in the file can then limit the rule",
+                ));
+            }
+            rule.add_to(&mut rules);
+        }
+    }
+    let path = directory.join(format!("accepted-{name}.toml"));
+    let mut file = SavedFile::read_if_exists(&path)?;
+    if file.regression.is_some() {
+        return Err(is_taken(&path));
+    }
+    for rule in rules.iter().filter(|rule| !file.accept.contains(rule)) {
+        file.text += &format!("\n{}", rule.to_toml());
+    }
+    crate::os::write(&path, file.text.trim_start())?;
+    Ok((path, Vec::from_iter(rules.iter().map(Acceptance::to_toml)).join("\n")))
+}
+
+/// Writes the regression scenario that closes the failure with this example, and returns its file.
+pub(crate) fn close(directory: &Path, example: &Occurrence, reason: &str) -> Result<PathBuf> {
+    let mut regression = Regression {
+        failure: example.name(),
+        signature: Signature::of(example),
+        reason: reason.to_owned(),
+        reproduction: example.reproduction.clone(),
+    };
+    // A program outside the checkout is elsewhere on the next machine. A night then takes the entry with the
+    // same system.
+    let programs = &mut regression.reproduction.programs;
+    for option in [&mut programs.cluster.system, &mut programs.cluster.binary, &mut programs.other_version] {
+        option.take_if(|path| Path::new(path).is_absolute());
+    }
+    let path = directory.join(format!("closed-{}.toml", regression.failure));
+    let file = SavedFile::read_if_exists(&path)?;
+    if !file.accept.is_empty() || file.regression.is_some_and(|old| old.failure != regression.failure) {
+        return Err(is_taken(&path));
+    }
+    crate::os::write(&path, &regression.to_toml()).map(|()| path)
+}
+
+/// Removes the rules that were written for the failure `name`. One that any of the `others` needs passes to
+/// that failure instead, and goes when that is closed.
+///
+/// Returns the file of each of these rules, with the failure that has kept it.
+pub(crate) fn remove_rules(
+    directory: &Path,
+    name: &str,
+    others: &[Occurrence],
+    tonight: &str,
+) -> Result<Vec<(PathBuf, Option<String>)>> {
+    let mut saved = Saved::read(directory)?;
+    let mut changes = Vec::new();
+    while let Some(position) = saved.rules.iter().position(|(_, rule)| rule.failure.as_deref() == Some(name))
+    {
+        let with_rule = saved.clone();
+        let (file, rule) = saved.rules.remove(position);
+        let needs_rule = |other: &&Occurrence| {
+            let is_open = |saved: &Saved, violation| saved.state(other, violation, tonight) == State::Open;
+            other.violations.iter().any(|own| is_open(&saved, own) && !is_open(&with_rule, own))
+        };
+        let heir = others.iter().find(needs_rule).map(Occurrence::name);
+        let kept = heir.as_ref().map(|_| Acceptance { failure: heir.clone(), ..rule.clone() });
+        let path = directory.join(&file);
+        replace_rule(&path, &rule, kept.as_ref())?;
+        saved.rules.extend(kept.map(|rule| (file, rule)));
+        changes.push((path, heir));
+    }
+    Ok(changes)
+}
+
+/// Replaces or removes one rule in the text of a file, so that the others keep their comments. Deletes the
+/// file with its last rule.
+fn replace_rule(path: &Path, old: &Acceptance, new: Option<&Acceptance>) -> Result<()> {
+    let mut file = SavedFile::read(path)?;
+    if new.is_none() && file.accept == [old.clone()] {
+        return fs::remove_file(path).map_err(|error| Error::io("delete", path, &error));
+    }
+    let lines = Vec::from_iter(file.text.split_inclusive('\n'));
+    let starts = Vec::from_iter((0..lines.len()).filter(|&nth| lines[nth].starts_with("[[accept]]")));
+    let position = file.accept.iter().position(|rule| rule == old);
+    let Some(position) = position.filter(|_| starts.len() == file.accept.len()) else {
+        let message =
+            format!("the failure is closed, but its rule cannot be removed from {}", path.display());
+        return Err(Error::usage(message).help("delete the rule by hand"));
+    };
+    // The comments and blank lines at its end introduce the next rule.
+    let mut end = starts.get(position + 1).copied().unwrap_or(lines.len());
+    while lines[end - 1].trim().is_empty() || lines[end - 1].starts_with('#') {
+        end -= 1;
+    }
+    let new = new.map(Acceptance::to_toml).unwrap_or_default();
+    file.text = [lines[..starts[position]].concat(), new, lines[end..].concat()].concat();
+    crate::os::write(path, file.text.trim_start())
+}
+
+fn is_taken(path: &Path) -> Error {
+    Error::usage(format!("{} exists, and has another purpose", path.display())).help("rename or delete it")
+}

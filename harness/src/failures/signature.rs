@@ -1,0 +1,49 @@
+//! The test of whether a violation belongs to a failure. Reports list failures apart by it, and a regression
+//! scenario closes only what passes it.
+
+use std::collections::BTreeSet;
+
+use serde::{Deserialize, Serialize};
+
+use super::occurrence::{FaultNames, Occurrence, SavedViolation};
+use super::symptom::SavedSymptom;
+use crate::plan::SettingSet;
+
+/// What is known about a failure that sets it apart from others.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub(crate) struct Signature {
+    pub system: String,
+    pub violations: BTreeSet<SavedSymptom>,
+    /// The faults that shrinking has shown to be necessary.
+    #[serde(default, skip_serializing_if = "FaultNames::is_empty")]
+    pub faults: FaultNames,
+    /// The settings that its entry fixes.
+    #[serde(default, skip_serializing_if = "SettingSet::is_empty")]
+    pub settings: SettingSet,
+}
+
+impl Signature {
+    /// Returns the signature of the failure that has this example.
+    pub(crate) fn of(example: &Occurrence) -> Self {
+        Self {
+            system: example.system.clone(),
+            violations: example.symptoms(),
+            // Shrinking may have replaced a fault by a simpler one, which the original run did not have.
+            faults: &example.needed() & &example.lead().faults,
+            settings: example.fixed.clone(),
+        }
+    }
+
+    pub(crate) fn matches(&self, occurrence: &Occurrence, violation: &SavedViolation) -> bool {
+        self.violations.iter().any(|symptom| symptom.is_like(&violation.symptom))
+            && self.can_explain(occurrence, violation)
+    }
+
+    /// Whether a violation can have the same cause, whatever its symptom. A lost write that came without a
+    /// necessary fault, or with other settings, is another bug. A panic is known by its message instead.
+    pub(super) fn can_explain(&self, occurrence: &Occurrence, violation: &SavedViolation) -> bool {
+        let has_conditions =
+            self.faults.is_subset(&violation.faults) && self.settings.is_subset(&occurrence.settings);
+        self.system == occurrence.system && (violation.is_named_by_message || has_conditions)
+    }
+}

@@ -1,0 +1,70 @@
+//! The settings of a run as text, in the form in which rules require them.
+
+use std::collections::BTreeSet;
+
+use systems::System;
+
+use super::Plan;
+use crate::spec::{ClusterSpec, RunSpec};
+
+/// Settings in the notation of `vary`, such as `pre-vote=off`, `param.sync=no` or `unsafe-no-fsync`. The
+/// release of a downloaded system is `version=3.7.4`.
+pub(crate) type SettingSet = BTreeSet<String>;
+
+const VERSION: &str = "version";
+
+impl Plan {
+    /// Returns the options of its cluster and its clients, including the defaults.
+    pub(crate) fn setting_set(&self) -> SettingSet {
+        let release = self.program.iter().filter(|program| program.package.is_some());
+        let version = release.map(|program| format!("{VERSION}={}", program.version));
+        self.options().to_settings().into_iter().chain(version).collect()
+    }
+
+    /// Returns the settings on which the promises of its system may rest: those that the user has `chosen`,
+    /// and the parameters that differ from their defaults, perhaps because a scenario has set them.
+    ///
+    /// The load is not among them, nor is what shrinking reduces: the number of nodes and the small limits.
+    pub(crate) fn fixed_settings(&self, chosen: &RunSpec) -> SettingSet {
+        let promises = RunSpec {
+            cluster: ClusterSpec {
+                nodes: None,
+                unsafe_no_fsync: self.settings.unsafe_no_fsync,
+                ..chosen.cluster.clone()
+            },
+            consistency: chosen.consistency.clone(),
+            recovery_limit: chosen.recovery_limit,
+            unavailable_max: chosen.unavailable_max,
+            ..RunSpec::default()
+        };
+        let mut names = BTreeSet::from_iter(promises.to_settings().iter().map(|own| name_of(own).to_owned()));
+        if chosen.cluster.system.as_ref().is_some_and(|system| system.contains('@')) {
+            names.insert(VERSION.to_owned());
+        }
+        let defaults = ClusterSpec::default().settings(self.system()).parameters;
+        for (name, value) in &self.settings.parameters.0 {
+            names.extend((defaults.0.get(name) != Some(value)).then(|| format!("param.{name}")));
+        }
+        let mut fixed = self.setting_set();
+        fixed.retain(|setting| names.contains(name_of(setting)) && !is_small_limit(setting, self.system()));
+        fixed
+    }
+}
+
+fn name_of(setting: &str) -> &str {
+    setting.split('=').next().unwrap_or_default()
+}
+
+/// Whether a text names a setting that a run can have.
+pub(crate) fn is_setting(text: &str) -> bool {
+    let option = name_of(text).split('.').next().unwrap_or_default();
+    option == VERSION || RunSpec::names().iter().any(|name| name == option)
+}
+
+/// Whether a setting such as `param.batch=1` is one that a search tries, so that the system promises the same
+/// without it.
+pub(crate) fn is_small_limit(setting: &str, system: &System) -> bool {
+    let Some((name, value)) = setting.split_once('=') else { return false };
+    let parameter = name.strip_prefix("param.").and_then(|name| system.parameters.get(name));
+    name == "snapshot-entries" || parameter.is_some_and(|own| own.tries.iter().any(|tried| tried.0 == value))
+}
