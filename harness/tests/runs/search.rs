@@ -56,7 +56,7 @@ fn a_combination_is_covered_only_if_its_phase_and_its_fault_have_occurred() {
         assert!(visits(name, "attempts") > 0 && visits(name, "covered") == 0, "{case}");
     }
     for report in ["summary.md", "junit.xml", "index.html"] {
-        let text = checkout.read(&format!("results/search/2027-01-01-1of1/{report}"));
+        let text = checkout.read(&format!("results/nightly/2027-01-01-1of1/{report}"));
         assert!(
             text.contains("1 of 3 combinations") && text.contains("to show 1 phase: truncating"),
             "{text}"
@@ -72,7 +72,7 @@ fn a_night_continues_the_visits_of_the_one_before() {
     let mut visits = Vec::new();
     for day in 1..=2 {
         night(&checkout, 0, day, "--runs 1 --keep-files");
-        let plans = checkout.plans(&format!("results/search/2027-01-0{day}-1of1"));
+        let plans = checkout.plans(&format!("results/nightly/2027-01-0{day}-1of1"));
         visits.extend(plans[0].search.iter().map(|goal| serde_json::json!(goal)["visit"].as_u64()));
     }
     assert!(
@@ -88,7 +88,7 @@ fn a_phase_that_no_log_shows_does_not_raise_the_load() {
     write_search(&checkout, "./mine.toml", "snapshotting+kill", SHORT);
     let summary = night(&checkout, 0, 1, "--runs 1");
     assert_eq!(summary["cases"][0]["search"]["by_load_level"], Json::Null, "{summary}");
-    assert!(checkout.read("results/search/2027-01-01-1of1/summary.md").contains("leader.snapshot_taken"));
+    assert!(checkout.read("results/nightly/2027-01-01-1of1/summary.md").contains("leader.snapshot_taken"));
 }
 
 #[apply(case)]
