@@ -1,0 +1,111 @@
+//! Sends the extra requests that a script asks for, such as a write just before a fault.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use checkers::history::{Completion, NodeId, Op, Reply};
+use nemesis::cluster::Request;
+use parking_lot::Mutex;
+use rand::{RngExt, SeedableRng};
+use rand_pcg::Pcg64Mcg;
+use tokio::task::JoinSet;
+
+use super::clients::ClientProcess;
+use super::{DRAWS_MAX, Driver, MAIN};
+use crate::plan::RandomStream;
+use crate::workload::{ClientSlot, has_written};
+
+/// For each node, a client process that is free for an extra request (see `Driver::send`).
+type IdleProcesses = Arc<Mutex<BTreeMap<NodeId, ClientProcess>>>;
+
+impl Driver {
+    /// Sends the extra requests that a step command, a fault or an election calls for, until the caller drops this future.
+    ///
+    /// Two windows for stale reads are too short for the ordinary clients to hit:
+    ///
+    /// - A new leader may not yet know the last commit (Raft paper, §8). So it is asked at once for the last acknowledged key.
+    /// - A deposed leader can serve a stale read only until it steps down. So its successor gets a write, and the old leader is
+    ///   then asked for the same key.
+    ///
+    /// A script with step commands sends such requests itself, with `write` and `read`.
+    pub(super) async fn send_on_request(self: &Arc<Self>, clients: &mut JoinSet<()>) {
+        let mut rng = Pcg64Mcg::seed_from_u64(!self.plan.seed_of(RandomStream::Operations));
+        let idle = IdleProcesses::default();
+        let mut written = None;
+        let is_plain = self.plan.main_workload().is_plain();
+        let asks_leaders = is_plain && !self.plan.schedule.needs(nemesis::faults::Needs::Steps);
+        let next_request = async || match self.cluster.step_controller() {
+            Some(step_controller) => step_controller.next_request().await,
+            None => std::future::pending().await,
+        };
+        loop {
+            let (node, request, old_leader) = tokio::select! {
+                biased;
+                (node, request) = next_request() => (node, request, None),
+                () = self.cluster.next_fault(), if is_plain => {
+                    // A follower that forwards a request can lose or repeat it in other ways than a leader.
+                    let any = self.cluster.server_ids()[usize::from(rng.random_range(0..self.plan.servers()))];
+                    let leader = self.cluster.observer().leader().filter(|_| rng.random());
+                    (leader.map_or(any, |(node, _)| node), Request::Write, None)
+                }
+                (new, old) = self.cluster.observer().next_leader(), if asks_leaders => {
+                    let key = self.last_acknowledged.lock().clone();
+                    if let Some(read) = key.and_then(|key| self.read_of(Some(&key))).filter(Op::is_read) {
+                        let (driver, idle) = (Arc::clone(self), Arc::clone(&idle));
+                        clients.spawn(async move { _ = driver.send(new, &read, &idle).await });
+                    }
+                    if old.is_none() {
+                        continue;
+                    }
+                    (new, Request::Write, old)
+                }
+            };
+            let op = match request {
+                Request::Write => {
+                    let slot = ClientSlot::probe(self.plan.concurrency, node);
+                    let is_write = |op: &Op| has_written(op, &Completion::Ok(Reply::Write));
+                    let write = std::iter::repeat_with(|| self.next_op(MAIN, slot, &mut rng))
+                        .take(DRAWS_MAX)
+                        .find(is_write);
+                    written = write.as_ref().and_then(Op::key).map(str::to_owned);
+                    write
+                }
+                Request::Read => self.read_of(written.as_deref()),
+            };
+            let Some(op) = op else { continue };
+            let (driver, idle) = (Arc::clone(self), Arc::clone(&idle));
+            clients.spawn(async move {
+                if driver.send(node, &op, &idle).await
+                    && let Some((old, read)) =
+                        old_leader.zip(op.key().and_then(|key| driver.read_of(Some(key))))
+                {
+                    driver.send(old, &read, &idle).await;
+                }
+            });
+        }
+    }
+
+    /// Sends one operation, and returns whether it has succeeded. Idle processes are reused, because a new one may have to
+    /// start a client program.
+    pub(super) async fn send(self: &Arc<Self>, node: NodeId, op: &Op, idle: &IdleProcesses) -> bool {
+        // A leader without clients of its own gets the request through a server.
+        let servers = self.cluster.server_ids();
+        let node = if servers.contains(&node) { node } else { servers[usize::from(node.0) % servers.len()] };
+        let slot = ClientSlot::probe(self.plan.concurrency, node);
+        let process = idle.lock().remove(&node);
+        let mut process =
+            process.unwrap_or_else(|| self.process(MAIN, node, slot, self.plan.operation_timeout_ms));
+        let is_ok = matches!(process.perform(op).await, Completion::Ok(_));
+        idle.lock().insert(node, process);
+        is_ok
+    }
+
+    /// The operation that reads this key; without a key, the one that reads the newest key.
+    pub(super) fn read_of(&self, key: Option<&str>) -> Option<Op> {
+        self.generators[MAIN]
+            .lock()
+            .final_reads()
+            .into_iter()
+            .rfind(|read| key.is_none() || read.key() == key)
+    }
+}
