@@ -9,7 +9,7 @@ inputs:
   version:
     description: Tag of a release of the harness to download.
   file:
-    description: "File that lists the entries of the night. Default: nightly.toml, which `harness init` writes."
+    description: "File that lists the entries of the night. Default: nightly.toml, which `harness init` writes. `nightly` names the built-in night of raft-kv."
   budget:
     description: Time for the whole night, such as 90m or 2h.
     default: 1h

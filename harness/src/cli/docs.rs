@@ -44,7 +44,12 @@ fn commands(page: &str) -> Vec<Vec<&str>> {
     let commands = shells.chain(inline).filter_map(|command| {
         let command = command.split(" #").next()?.split(" | ").next()?;
         let arguments = ["harness ", "cargo run -- "].iter().find_map(|start| command.strip_prefix(start))?;
-        let words = arguments.split_whitespace().map(|word| word.trim_matches('\'')).collect::<Vec<_>>();
+        // Every second part is in quotes, and is one word.
+        let parts = arguments.split('\'').enumerate();
+        let words = Vec::from_iter(parts.flat_map(|(position, part)| match position % 2 {
+            0 => part.split_whitespace().collect(),
+            _ => vec![part],
+        }));
         let is_placeholder = |word: &&str| {
             word.contains('…') || word.chars().all(|c| c.is_ascii_uppercase() || "_@|".contains(c))
         };

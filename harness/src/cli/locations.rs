@@ -8,6 +8,9 @@ use std::sync::Arc;
 use nemesis::clock::stepped;
 use nemesis::faults::Needs;
 use nemesis::net::{self, Request, Sandbox};
+use tracing_subscriber::filter::Targets;
+use tracing_subscriber::fmt::MakeWriter;
+use tracing_subscriber::prelude::*;
 
 use crate::error::{Error, Result};
 use crate::plan::Plan;
@@ -48,17 +51,10 @@ impl Locations {
         let request = Request { tun: crate::spec::faults::tun(), host_listeners };
         let refused = |error: net::SandboxError| Error::harness(&error).help(error.help());
         let enter_sandbox = net::prepare(&request).map_err(refused)?;
-        let level = std::env::var("RUST_LOG")
-            .ok()
-            .and_then(|level| level.parse().ok())
-            .unwrap_or(tracing::Level::INFO);
-        // The logger would report a closed standard error on standard error, and panic.
-        let logger =
-            || tracing_subscriber::fmt().with_max_level(level).with_ansi(false).log_internal_errors(false);
         if plan.stepped {
             // This process becomes the stepper, and never returns from the call. The run directory does not exist yet, so the
             // stepper logs to stderr. The run continues in a child, which gets its own subscriber below.
-            tracing::subscriber::with_default(logger().with_writer(std::io::stderr).finish(), || {
+            tracing::subscriber::with_default(logger(std::io::stderr), || {
                 stepped::enter(plan.node_ids().len(), plan.seed, plan.date, plan.has_faulty_disks())
             })
             .map_err(|error| {
@@ -75,7 +71,22 @@ impl Locations {
         }
         let run = RunDir::create(&self.results, plan, purpose)?;
         let file = File::create(run.log()).map_err(|error| Error::io("create", &run.log(), &error))?;
-        logger().with_writer(Arc::new(file)).init();
+        logger(Arc::new(file)).init();
         Ok((sandbox, run))
     }
+}
+
+/// Returns a logger for what `RUST_LOG` selects, such as `debug` or `harness::search=trace`; by default `info`.
+pub(super) fn logger<W>(writer: W) -> impl tracing::Subscriber + Send + Sync
+where
+    W: for<'a> MakeWriter<'a> + Send + Sync + 'static,
+{
+    let chosen = std::env::var("RUST_LOG").ok().and_then(|text| text.parse::<Targets>().ok());
+    let mut filter = chosen.unwrap_or_default();
+    if filter.default_level().is_none() {
+        filter = filter.with_default(tracing::Level::INFO);
+    }
+    // The logger would report a closed standard error on standard error, and panic.
+    let format = tracing_subscriber::fmt().with_ansi(false).log_internal_errors(false);
+    format.with_max_level(tracing::Level::TRACE).with_writer(writer).finish().with(filter)
 }

@@ -2,7 +2,9 @@
 
 use std::process::ExitCode;
 
-use super::locations::Locations;
+use tracing_subscriber::util::SubscriberInitExt;
+
+use super::locations::{Locations, logger};
 use crate::error::Result;
 use crate::series::suite::{Suite, SuiteCase, cases};
 use crate::series::{self, NightlyOptions, SeriesOptions, SeriesOutput, Shard};
@@ -74,15 +76,8 @@ impl SeriesArgs {
         let cases = cases(&suite.entries)?;
         if !self.print_spec {
             // Each run logs into its own directory. This process has only the decisions of the series, which appear on request.
-            if let Some(level) =
-                std::env::var("RUST_LOG").ok().and_then(|text| text.parse::<tracing::Level>().ok())
-            {
-                tracing_subscriber::fmt()
-                    .with_max_level(level)
-                    .with_ansi(false)
-                    .log_internal_errors(false)
-                    .with_writer(std::io::stderr)
-                    .init();
+            if std::env::var_os("RUST_LOG").is_some() {
+                logger(std::io::stderr).init();
             }
             self.locations.prepared();
             return print(&series::run(&suite, options)?, self.json, self.verbose);

@@ -61,6 +61,10 @@ impl SettleArgs {
         let listed = Some(path).filter(is_example).or_else(|| find_failure(&self.locations.results, &name));
         let series = listed.as_ref().and_then(|example| example.parent()?.parent());
         let listing = series.map(Listing::read).transpose()?.unwrap_or_default();
+        if listing.shard.of > 1 {
+            return Err(Error::usage("only one shard has listed this failure, so its name is not final")
+                .help("merge the shards with `harness report`, and take the name from that report"));
+        }
 
         let saved = match (&self.saved, listing.saved) {
             (Some(chosen), _) => chosen.clone(),
@@ -116,7 +120,10 @@ pub(super) fn close(args: &SettleArgs) -> Result<ExitCode> {
     }
     let mut warnings = Vec::new();
     if example.reproduction.retired {
-        warnings.push(format!("no entry runs {}, so nights do not replay this", example.system));
+        let has_scenario = !example.reproduction.scenario.is_empty();
+        warnings.extend(
+            has_scenario.then(|| format!("no entry runs {}, so no night replays this", example.system)),
+        );
     } else if example.reproduction.rate.is_none() {
         warnings
             .push("this scenario may miss a regression: how often it fails was never measured".to_owned());

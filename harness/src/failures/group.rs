@@ -4,9 +4,10 @@
 //! cannot change tonight's status: each violation gets its state first, and joins only others with the same
 //! state.
 //!
-//! Names are stored with the violations. Failures with different names are never merged, so each needs its
-//! own commit. A failure can split, if shrinking shows that some of its violations have another cause. The
-//! part with the violation that gave the name then keeps it.
+//! Names are stored with the violations, and what a name means never grows. A later violation gets it only if
+//! it matches the failure's signature by itself, and failures with different names are never merged. But a
+//! failure can split, if shrinking shows that some of its violations have another cause. The part with the
+//! violation that gave the name then keeps it.
 
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
@@ -49,34 +50,82 @@ pub(crate) fn failures<'a>(
                 violation.failure.take_if(|name| closed.contains(name) || !is_plain_name(name));
             }
             if !violations.is_empty() {
-                parts.push((state, is_new, whole.with(violations)));
+                parts.push(Part { state, is_new, occurrence: whole.with(violations) });
             }
         }
     }
-    // The first occurrence of a failure becomes its example. The order does not depend on that of the shards.
-    parts.sort_by_cached_key(|(state, _, part)| {
-        let untested = part.shrunk.as_ref().map_or(usize::MAX, |shrunk| shrunk.untested.len());
+    let listed = group(parts.iter().filter_map(Part::listed).collect());
+    for part in parts.iter_mut().filter(|part| part.state != State::Closed) {
+        part.join(&listed);
+    }
+    let mut failures = group(parts);
+    give_names(&mut failures, closed);
+    failures
+}
+
+/// The violations of one occurrence that have the same state.
+struct Part {
+    state: State,
+    is_new: bool,
+    occurrence: Occurrence,
+}
+
+impl Part {
+    /// Returns its violations that have a name, if there are any.
+    fn listed(&self) -> Option<Self> {
+        let mut violations = self.occurrence.violations.clone();
+        violations.retain(|violation| violation.failure.is_some());
+        (!violations.is_empty()).then(|| Self { occurrence: self.occurrence.with(violations), ..*self })
+    }
+
+    /// Gives each violation without a name that of the first `listed` failure which it matches.
+    fn join(&mut self, listed: &[Failure]) {
+        let Self { state, occurrence, .. } = self;
+        for position in 0..occurrence.violations.len() {
+            let violation = &occurrence.violations[position];
+            let matches =
+                |failure: &&Failure| failure.state == *state && failure.matches(occurrence, violation);
+            if violation.failure.is_none()
+                && let Some(failure) = listed.iter().find(matches)
+            {
+                // Whichever entry has found it, the failure keeps the settings with which it was listed.
+                if !violation.is_named_by_message {
+                    occurrence.fixed.clone_from(&failure.example.fixed);
+                }
+                occurrence.violations[position].failure = Some(failure.name.clone());
+            }
+        }
+    }
+}
+
+/// Groups violations that have the same name, or none. The first occurrence of a failure becomes its example.
+fn group(mut parts: Vec<Part>) -> Vec<Failure> {
+    // The order does not depend on that of the shards.
+    parts.sort_by_cached_key(|Part { state, occurrence: own, .. }| {
+        let untested = own.shrunk.as_ref().map_or(usize::MAX, |shrunk| shrunk.untested.len());
         (
-            (*state, !part.is_shrunk(), untested, part.fixed.len()),
-            (Reverse(part.violations.len()), part.faults.len()),
-            (part.night.clone(), part.seed),
+            (*state, !own.is_shrunk(), untested, own.fixed.len(), own.lead().regression.is_none()),
+            (Reverse(own.violations.len()), own.faults.len()),
+            (own.night.clone(), own.seed),
         )
     });
     let mut failures = Vec::<Failure>::new();
-    for (state, is_new, mut part) in parts {
-        while let Some(lead) = part.violations.first() {
-            let fitting = (0..failures.len())
-                .filter(|&nth| failures[nth].state == state && failures[nth].takes(&part, lead));
-            let has_other_name = |&nth: &usize| lead.failure.as_ref() != Some(&failures[nth].name);
-            let position = fitting.min_by_key(has_other_name).unwrap_or_else(|| {
-                let example = part.with(vec![lead.clone()]);
-                failures.push(Failure { name: String::new(), state, example, earlier: vec![], new: vec![] });
+    for Part { state, is_new, occurrence: mut rest } in parts {
+        while let Some(lead) = rest.violations.first() {
+            let takes = |failure: &Failure| {
+                failure.state == state
+                    && failure.admits(&rest, lead)
+                    && (lead.failure.is_some() || failure.matches(&rest, lead))
+            };
+            let position = failures.iter().position(takes).unwrap_or_else(|| {
+                let (name, example) =
+                    (lead.failure.clone().unwrap_or_default(), rest.with(vec![lead.clone()]));
+                failures.push(Failure { name, state, example, earlier: Vec::new(), new: Vec::new() });
                 failures.len() - 1
             });
-            part = failures[position].add(&part, is_new);
+            rest = failures[position].add(&rest, is_new);
         }
     }
-    give_names(&mut failures, closed);
     failures
 }
 
@@ -106,7 +155,7 @@ impl Failure {
     /// Its occurrences without those that another one [implies](Occurrence::implies).
     pub(crate) fn distinct(&self) -> Vec<&Occurrence> {
         let mut distinct = Vec::<&Occurrence>::new();
-        for occurrence in self.occurrences() {
+        for occurrence in self.earlier.iter().chain(&self.new) {
             if !distinct.iter().any(|other| other.implies(occurrence)) {
                 distinct.push(occurrence);
             }
@@ -114,33 +163,31 @@ impl Failure {
         distinct
     }
 
-    /// Whether a violation belongs to this failure.
-    fn takes(&self, occurrence: &Occurrence, violation: &SavedViolation) -> bool {
-        let was_listed_here = violation.failure.as_ref() == Some(&self.name);
-        self.admits(occurrence, violation)
-            && (was_listed_here || Signature::of(&self.example).matches(occurrence, violation))
+    /// Whether a violation looks like this failure, whatever name it has.
+    fn matches(&self, occurrence: &Occurrence, violation: &SavedViolation) -> bool {
+        Signature::of(&self.example).matches(occurrence, violation) && self.has_regression_of(violation)
     }
 
-    /// Whether a violation may join it, as the consequence of another.
+    /// The return of a closed failure must not hide among the violations of another.
+    fn has_regression_of(&self, violation: &SavedViolation) -> bool {
+        let mut known = self.occurrences().flat_map(|own| &own.violations);
+        violation.regression.is_none() || known.any(|own| own.regression == violation.regression)
+    }
+
+    /// Whether a violation may join it, perhaps as the consequence of another.
     fn admits(&self, occurrence: &Occurrence, violation: &SavedViolation) -> bool {
-        let has_other_name = violation.failure.as_ref().is_some_and(|name| *name != self.name);
-        (self.name.is_empty() || !has_other_name)
+        let is_known = violation.failure.is_some() || occurrence.id == self.example.id;
+        violation.failure.as_deref().unwrap_or_default() == self.name
             && Signature::of(&self.example).can_explain(occurrence, violation)
+            && (is_known || self.has_regression_of(violation))
     }
 
     /// Adds the first violation of an occurrence and its possible consequences. Returns the rest.
     fn add(&mut self, occurrence: &Occurrence, is_new: bool) -> Occurrence {
-        let (mut taken, mut rest) = (Vec::new(), Vec::new());
-        for violation in occurrence.violations.iter().cloned() {
-            if !taken.is_empty() && !self.admits(occurrence, &violation) {
-                rest.push(violation);
-                continue;
-            }
-            if let Some(name) = &violation.failure {
-                self.name.clone_from(name);
-            }
-            taken.push(violation);
-        }
+        let (lead, others) = occurrence.violations.split_at(1);
+        let (consequences, rest): (Vec<_>, _) =
+            others.iter().cloned().partition(|own| self.admits(occurrence, own));
+        let taken = [lead, &consequences].concat();
         let part = occurrence.with(taken);
         self.example.add_violations(&part);
         self.example.night = self.example.night.clone().max(part.night.clone());

@@ -152,8 +152,11 @@ impl Occurrence {
         Self { violations, shrunk, ..self.clone() }
     }
 
-    /// Takes the names that another copy of this occurrence has for its violations.
+    /// Takes the names under which another copy of this occurrence was listed, and the settings of those.
     pub(crate) fn take_names(&mut self, other: &Self) {
+        if other.violations.iter().any(|its| its.failure.is_some() && !its.is_named_by_message) {
+            self.fixed.clone_from(&other.fixed);
+        }
         for own in &mut self.violations {
             let same = other.violations.iter().find(|its| its.symptom == own.symptom);
             own.failure = same.and_then(|its| its.failure.clone()).or(own.failure.take());

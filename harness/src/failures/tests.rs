@@ -202,6 +202,25 @@ fn a_failure_keeps_its_name_when_a_later_night_shrinks_it_and_splits_off_another
 }
 
 #[test]
+fn a_name_never_grows_by_another_symptom_other_settings_or_a_regression() {
+    let off = ["pre-vote=off".to_owned()];
+    let first = Occurrence { settings: off.clone().into(), fixed: off.into(), ..needing("kill") };
+    let mut returned = Occurrence { id: "returned".to_owned(), ..first.clone() };
+    returned.violations[0].regression = Some("lost-write-3fa2c1".to_owned());
+    let with_panic = occurrence(TONIGHT, &["lost-write", "node-crashed: panic"], &["kill"]);
+    let with_panic = Occurrence { settings: first.settings.clone(), ..with_panic };
+    let with_pre_vote = Occurrence { id: "on".to_owned(), ..needing("kill") };
+
+    let before = listed(&[first]);
+    for later in [returned, with_panic, with_pre_vote] {
+        let after = listed(&[stored(&before), vec![later.clone()]].concat());
+        let same = after.iter().find(|failure| failure.name == before[0].name).expect("the name stays");
+        assert_eq!(after.len(), 2, "{}", later.id);
+        assert_eq!(Signature::of(&same.example), Signature::of(&before[0].example), "{}", later.id);
+    }
+}
+
+#[test]
 fn a_rule_requires_the_settings_that_its_entry_fixes() {
     let with = |setting: &str| Occurrence { settings: [setting.to_owned()].into(), ..needing("kill") };
     let unsafe_entry = Occurrence { fixed: ["param.sync=no".to_owned()].into(), ..with("param.sync=no") };

@@ -22,7 +22,7 @@ impl Plan {
     }
 
     /// Returns the settings on which the promises of its system may rest: those that the user has `chosen`,
-    /// and the parameters that differ from their defaults, perhaps because a scenario has set them.
+    /// and the parameters that no search varies. Their default may well be the unsafe value.
     ///
     /// The load is not among them, nor is what shrinking reduces: the number of nodes and the small limits.
     pub(crate) fn fixed_settings(&self, chosen: &RunSpec) -> SettingSet {
@@ -41,9 +41,8 @@ impl Plan {
         if chosen.cluster.system.as_ref().is_some_and(|system| system.contains('@')) {
             names.insert(VERSION.to_owned());
         }
-        let defaults = ClusterSpec::default().settings(self.system()).parameters;
-        for (name, value) in &self.settings.parameters.0 {
-            names.extend((defaults.0.get(name) != Some(value)).then(|| format!("param.{name}")));
+        for (name, parameter) in &self.system().parameters {
+            names.extend(parameter.tries.is_empty().then(|| format!("param.{name}")));
         }
         let mut fixed = self.setting_set();
         fixed.retain(|setting| names.contains(name_of(setting)) && !is_small_limit(setting, self.system()));

@@ -18,7 +18,14 @@ pub(crate) struct Listing {
     directory: PathBuf,
     /// The directory of the committed files, if the suite names one.
     pub saved: Option<PathBuf>,
+    pub shard: ShardCount,
     pub failures: Vec<Listed>,
+}
+
+/// The number of shards in the series of a report; 1 once they are merged.
+#[derive(Default, Deserialize)]
+pub(crate) struct ShardCount {
+    pub of: u64,
 }
 
 /// One failure of a report.

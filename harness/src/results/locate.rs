@@ -106,23 +106,26 @@ pub(crate) fn find_failure(root: &Path, name: &str) -> Option<PathBuf> {
     }
     // A report that was repeated or merged has a newer file than those that it replaces.
     let written = |series: &Path| series.join(SUMMARY).metadata().and_then(|file| file.modified()).ok();
-    let latest = found.into_iter().max_by_key(|series| (whole_night(series), written(series)))?;
+    let latest =
+        found.into_iter().max_by_key(|series| (night_of(series).filter(|own| own.1), written(series)))?;
     Some(latest.strip_prefix(".").unwrap_or(&latest).join(EXAMPLES).join(name))
 }
 
-/// Returns the reports of whole nights in a directory, oldest first.
-pub(crate) fn nights_in(directory: &Path) -> Vec<PathBuf> {
-    let mut nights = Vec::from_iter(folders(directory.to_owned()));
-    nights.retain(|night| whole_night(night).is_some() && night.join(SUMMARY).exists());
-    nights.sort();
-    nights
+/// Returns the directories of nights and shards that have a report, oldest first. Each comes with its date, and
+/// whether it has the whole night.
+pub(crate) fn reports_in(directory: &Path) -> Vec<(PathBuf, String, bool)> {
+    let mut reports = Vec::new();
+    for report in folders(directory.to_owned()).filter(|report| report.join(SUMMARY).exists()) {
+        reports.extend(night_of(&report).map(|(night, is_whole)| (report, night, is_whole)));
+    }
+    reports.sort();
+    reports
 }
 
-/// The date in the name of a directory that has a whole night, and not only a shard.
-fn whole_night(directory: &Path) -> Option<String> {
-    let name = directory.file_name()?.to_str()?;
-    let date = name.strip_suffix("-1of1").unwrap_or(name);
-    super::run_dir::start_of_day(date).map(|_| date.to_owned())
+/// The date in the name of a directory, and whether that has the whole night and not only a shard.
+fn night_of(directory: &Path) -> Option<(String, bool)> {
+    let (date, shard) = directory.file_name()?.to_str()?.split_at_checked("2026-12-22".len())?;
+    super::run_dir::start_of_day(date).map(|_| (date.to_owned(), ["", "-1of1"].contains(&shard)))
 }
 
 /// The subdirectories of a directory, without symbolic links.
@@ -203,9 +206,16 @@ pub fn make_latest(results: &Path, directory: &Path) -> Result<()> {
 /// Makes Git ignore a directory of results, except for the files to commit. A directory that already has
 /// other files may be the user's own, such as `.`, and is left alone.
 pub(crate) fn ignore_in_git(results: &Path) {
-    const PATTERNS: &str =
-        "# Written by harness. Only saved/ is worth committing.\n/*\n!/saved/\n/saved/*/report.html\n";
-    let is_ours = |path: &PathBuf| ["saved", "README.md", ".gitkeep"].iter().any(|name| path.ends_with(name));
+    // A suite may keep its rules in any subdirectory. The TOML files of the harness are all deeper.
+    const PATTERNS: &str = "# Written by harness. Only rules, regression scenarios and saved runs are for Git.\n\
+        /*\n!/*/\n/*/*\n!/*/*.toml\n!/*/.gitkeep\n!/saved/*\n/saved/*/report.html\n";
+    // CI restores the history into a fresh checkout.
+    let is_ours = |path: &PathBuf| {
+        let has_rules = record::list(path).is_ok_and(|files| {
+            files.iter().all(|file| file.extension() == Some("toml".as_ref()) || file.ends_with(".gitkeep"))
+        });
+        has_rules || ["saved", "nightly", "README.md", ".gitkeep"].iter().any(|name| path.ends_with(name))
+    };
     if record::list(results).is_ok_and(|paths| paths.iter().all(is_ours)) {
         // If the directory is not writable, the command reports that when it writes its results.
         let _ = crate::os::write(&results.join(".gitignore"), PATTERNS);

@@ -221,15 +221,19 @@ impl SeriesJournal {
         Ok(done)
     }
 
-    /// Returns the directories of earlier nights of this shard that neither have a report nor are still running.
+    /// Returns the directories of earlier nights that neither have a report nor are still running. If the
+    /// number of shards has changed, each old one still falls to exactly one new one.
     fn killed_nights(&self) -> Vec<PathBuf> {
         let Some(tonight) = self.header.night() else { return Vec::new() };
-        let suffix = format!("-{}", self.header.shard);
         let mut killed = Vec::new();
         for entry in fs::read_dir(self.directory.with_file_name("")).into_iter().flatten().flatten() {
             let name = entry.file_name().to_string_lossy().into_owned();
-            let is_earlier =
-                name.strip_suffix(&suffix).is_some_and(|night| first_seed(night).is_ok() && night < tonight);
+            let is_earlier = name.rsplit_once('-').is_some_and(|(night, shard)| {
+                let shard = Shard::parse(&shard.replace("of", "/"));
+                first_seed(night).is_ok()
+                    && night < tonight
+                    && shard.is_ok_and(|old| self.header.shard.has(0, old.number - 1))
+            });
             let is_idle = |file: File| !matches!(file.try_lock(), Err(TryLockError::WouldBlock));
             if is_earlier
                 && !is_reported(&entry.path())

@@ -153,6 +153,10 @@ pub(crate) fn run(suite: &Suite, options: &SeriesOptions) -> Result<SeriesOutput
             journal.append(&JournalLine::MissingFaults(missing))?;
         }
         if let Some(committed) = committed {
+            // `--history` may name a place in the checkout that Git does not ignore yet.
+            if !nightly_state.directory.exists() {
+                crate::os::write(&nightly_state.directory.join(".gitignore"), "*\n")?;
+            }
             start_night(&journal, committed, &nightly_state)?;
         }
         if restarts == 0 {

@@ -25,7 +25,7 @@ use crate::failures::{
 use crate::os::record;
 use crate::reproduce::listing::Listing;
 use crate::reproduce::named;
-use crate::results::locate::nights_in;
+use crate::results::locate::reports_in;
 use crate::search::Coverage;
 
 /// A night stores this many occurrences of an open failure, and beyond them only distinct ones. A broken
@@ -57,7 +57,7 @@ pub(super) struct NightlyState {
     pub nights: Vec<Night>,
     /// The occurrences of all nights, by their ID.
     pub occurrences: BTreeMap<String, Occurrence>,
-    /// The open failures that only the last report still has.
+    /// The failures that only a report still has.
     pub recovered: Vec<Occurrence>,
     /// The files that are missing or cannot be read, each with a line about it.
     losses: BTreeMap<PathBuf, String>,
@@ -73,8 +73,8 @@ impl NightlyState {
             let help =
                 "make it a directory that this user can read and write, or choose another with --history";
             for path in record::list(folder).map_err(|error| error.help(help))? {
-                if let Err(error) = state.add_file(&path) {
-                    state.losses.insert(path, error.message.lines().next().unwrap_or_default().to_owned());
+                if state.add_file(&path).is_err() {
+                    state.losses.insert(path.clone(), format!("{} is damaged or unreadable", path.display()));
                 }
             }
         }
@@ -85,8 +85,11 @@ impl NightlyState {
                 state.losses.insert(state.file_of(id), text);
             }
         }
-        if let Some(last) = nights_in(reports).pop() {
-            state.recover(&last);
+        // The report of a night that this state does not know may have failures that it lacks.
+        for (report, night, is_whole) in reports_in(reports) {
+            if !state.losses.is_empty() || state.nights.iter().all(|known| known.night != night) {
+                state.recover(&report, is_whole);
+            }
         }
         // A night that is repeated has written its own summary before.
         state.nights.retain(|night| *night.night < *tonight);
@@ -109,18 +112,25 @@ impl NightlyState {
         Ok(())
     }
 
-    /// Takes the open failures that this state lacks from a report. That saves them if the state was deleted,
-    /// or `--history` names a new directory.
-    fn recover(&mut self, report: &Path) {
+    /// Takes the failures that this state lacks from a report. That saves them if the state was deleted, or
+    /// `--history` names a new directory.
+    fn recover(&mut self, report: &Path, is_whole: bool) {
         let Ok(listing) = Listing::read(report) else { return };
-        for failure in listing.failures.iter().filter(|failure| failure.state == State::Open) {
-            if let Ok(example) = listing.example(failure)
-                && !self.occurrences.contains_key(&example.id)
-            {
-                self.losses.remove(&self.file_of(&example.id));
-                self.recovered.push(example);
+        for mut example in listing.failures.iter().flat_map(|failure| listing.example(failure)) {
+            if self.occurrences.contains_key(&example.id) {
+                continue;
             }
+            // Only the names of a whole night count.
+            for violation in example.violations.iter_mut().filter(|_| !is_whole) {
+                violation.failure = None;
+            }
+            self.losses.remove(&self.file_of(&example.id));
+            self.recovered.push(example);
         }
+    }
+
+    pub(super) fn has_losses(&self) -> bool {
+        !self.losses.is_empty()
     }
 
     /// Returns an occurrence for each loss that no earlier night has noticed.
@@ -174,8 +184,8 @@ impl NightlyState {
         named::write(&self.file_of(&occurrence.id), &occurrence)
     }
 
-    /// Returns the IDs of the occurrences of a failure that this state must have. For an accepted failure,
-    /// one is enough to keep its name, and to open it when its rule goes.
+    /// Returns the IDs of the occurrences of a failure that this state must have. An accepted failure keeps
+    /// its name that way, and opens when its rule goes.
     pub(super) fn worth_storing<'f>(&self, failure: &'f Failure) -> Vec<&'f String> {
         let (stored, others): (Vec<_>, Vec<_>) =
             failure.occurrences().partition(|own| self.occurrences.contains_key(&own.id));
@@ -186,7 +196,11 @@ impl NightlyState {
                 chosen.extend(failure.distinct());
                 chosen.extend(others.into_iter().take(OCCURRENCES_MAX));
             }
-            State::Accepted if chosen.is_empty() => chosen.push(&failure.example),
+            // It may recur every night, so its limit is for all nights together.
+            State::Accepted if chosen.len() < OCCURRENCES_MAX => {
+                chosen.push(&failure.example);
+                chosen.extend(failure.distinct().into_iter().take(OCCURRENCES_MAX));
+            }
             State::Accepted | State::Closed => {}
         }
         chosen.into_iter().map(|occurrence| &occurrence.id).collect()

@@ -198,9 +198,9 @@ impl World {
     }
 
     fn last_open(&self) -> BTreeSet<String> {
-        let last = crate::results::locate::nights_in(&self.results.join("nightly")).pop();
+        let last = crate::results::locate::reports_in(&self.results.join("nightly")).pop();
         let mut failures =
-            last.map(|last| Listing::read(&last).expect("a report")).unwrap_or_default().failures;
+            last.map(|(last, ..)| Listing::read(&last).expect("a report")).unwrap_or_default().failures;
         failures.retain(|failure| failure.state == State::Open);
         failures.into_iter().map(|failure| failure.name).collect()
     }
