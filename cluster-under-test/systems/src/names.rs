@@ -3,7 +3,7 @@
 
 use crate::error::{Error, Result};
 
-/// Our commands, options, workloads and bugs, each with what Jepsen, Maelstrom or a new user calls it.
+/// Our commands, options, workloads, scenarios and bugs, each with what Jepsen, Maelstrom or a new user calls it.
 const SYNONYMS: &[(&str, &[&str])] = &[
     ("test", &["run", "fuzz", "search"]),
     ("suite", &["test-all"]),
@@ -23,6 +23,7 @@ const SYNONYMS: &[(&str, &[&str])] = &[
     ("--workload", &["-w"]),
     ("register", &["lin-kv", "cas-register"]),
     ("txn", &["list-append", "txn-list-append"]),
+    ("returning-leader", &["old-leader", "stale-leader", "zombie-leader"]),
     ("half-quorum", &["two-leaders", "split-brain"]),
     ("ack-before-commit", &["lost-write", "lost-writes", "data-loss"]),
 ];

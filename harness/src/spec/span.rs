@@ -1,4 +1,4 @@
-//! The syntax of durations in options and suites: a whole number with one of the units `ms`, `s`, `m` and `h`.
+//! Durations in options and suites, in the syntax of `humantime`: `500ms`, `30s` or `1h30m`.
 
 use std::fmt;
 use std::str::FromStr;
@@ -8,7 +8,6 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value as Json;
 
 const UNITS: [(&str, u64); 4] = [("h", 3_600_000), ("m", 60_000), ("s", 1000), ("ms", 1)];
-const WEEK_MS: u64 = 7 * 24 * 3_600_000;
 
 /// A duration of at most a week, in milliseconds. A number without a unit means seconds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -22,12 +21,19 @@ impl<const NEEDS_UNIT: bool> FromStr for Span<NEEDS_UNIT> {
     type Err = &'static str;
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
-        const EXPECTED: &str = "write a whole number with a unit, such as 500ms, 30s, 10m or 2h";
-        let (number, unit) = text.split_at(text.find(|c: char| !c.is_ascii_digit()).unwrap_or(text.len()));
-        let unit = if unit.is_empty() && !NEEDS_UNIT { "s" } else { unit };
-        let (_, unit_ms) = UNITS.into_iter().find(|(name, _)| *name == unit).ok_or(EXPECTED)?;
-        let ms = number.parse::<u64>().map_err(|_| EXPECTED)?.saturating_mul(unit_ms);
-        if ms > WEEK_MS { Err("choose at most a week") } else { Ok(Self(ms)) }
+        const EXPECTED: &str = "write a number with a unit, such as 500ms, 30s, 10m or 1h30m";
+        let duration = match text.parse() {
+            Ok(_) if NEEDS_UNIT => return Err(EXPECTED),
+            Ok(seconds) => Duration::from_secs(seconds),
+            Err(_) => humantime::parse_duration(text).map_err(|_| EXPECTED)?,
+        };
+        if duration > Duration::from_hours(7 * 24) {
+            return Err("choose at most a week");
+        }
+        if !duration.subsec_nanos().is_multiple_of(1_000_000) {
+            return Err("choose whole milliseconds");
+        }
+        Ok(Self(duration.as_millis() as u64))
     }
 }
 
@@ -101,7 +107,8 @@ mod tests {
             assert_eq!((text.parse(), Span::<true>(ms).to_string()), (Ok(Span::<true>(ms)), text.to_owned()));
         }
         assert_eq!("30".parse(), Ok(Span::<false>(30_000)));
-        for wrong in ["", "500", "s", "-1s", "1.5s", "1 s", "169h", "99999999999999999999s", "é"] {
+        assert_eq!(["1h30m", "1.5s"].map(str::parse), [5_400_000, 1500].map(|ms| Ok(Span::<true>(ms))));
+        for wrong in ["", "500", "s", "-1s", "5us", "169h", "99999999999999999999s", "é"] {
             assert!(wrong.parse::<Timeout>().is_err(), "{wrong}");
         }
     }
