@@ -54,6 +54,7 @@ jobs:
       - run: cargo install --locked cargo-deny --version 0.19.0
       - run: .ci/dependencies
       - run: .ci/packages
+      - run: RUSTDOCFLAGS='--deny warnings' cargo doc --locked --workspace --no-deps --lib
 
   # The action of this repository, which builds the harness and runs a short night on raft-kv.
   action:
@@ -66,4 +67,5 @@ jobs:
           persist-credentials: false
       - uses: ./
         with:
+          file: nightly
           budget: 10m

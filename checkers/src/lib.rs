@@ -1,34 +1,38 @@
-//! Checks recorded histories and traces.
+//! Checks whether the recorded history of a database, queue or lock is consistent.
 //!
-//! A checker is a function from [`Evidence`] to a [`Finding`]. A checker reads no clock and does no I/O, so the same
-//! evidence and the same [`Budget`] always give the same finding. `HISTORY.md` specifies the formats of histories and
-//! traces.
+//! The crate reads no clock and does no I/O, so the same input and the same [`Budget`] always give the same
+//! result. `HISTORY.md` specifies the format of a [`History`].
 //!
 //! ```
-//! use history_checker::{Budget, CHECKERS, Evidence, History, Verdict, check, verdict};
+//! use history_checker::{Budget, History, Verdict, check_history, verdict};
 //!
-//! // The write of 7 is acknowledged, and a later read does not see it.
+//! // One client writes 7, and another then reads it.
 //! let text = r#"{"format":2,"kind":"history","origin_ns":0,"system":"example","workload":"register","seed":1}
 //! {"time":1,"type":"invoke","process":0,"node":"n1","f":"write","key":"x","value":7}
 //! {"time":2,"type":"ok","process":0,"reply":"write"}
 //! {"time":3,"type":"invoke","process":1,"node":"n2","f":"read","key":"x"}
-//! {"time":4,"type":"ok","process":1,"reply":"read","value":null}
+//! {"time":4,"type":"ok","process":1,"reply":"read","value":7}
 //! "#;
 //! let (history, _warnings) = History::parse(text, "history.jsonl")?;
-//! let findings = check(CHECKERS, &Evidence::from(history), Budget::default());
+//! assert_eq!(verdict(&check_history(history, Budget::default())), Verdict::Valid);
+//!
+//! // If the read misses the write, the history is not linearizable.
+//! let stale = text.replace(r#""read","value":7"#, r#""read","value":null"#);
+//! let (history, _warnings) = History::parse(&stale, "history.jsonl")?;
+//! let findings = check_history(history, Budget::default());
 //! assert_eq!(verdict(&findings), Verdict::Invalid);
+//! println!("{}", findings[0]);
 //! # Ok::<(), history_checker::Malformed>(())
 //! ```
 //!
 //! # Your own model
 //!
-//! To check the linearizability of another kind of object, describe how it behaves with a single client: implement stateright's
-//! [`SequentialSpec`](model::SequentialSpec), and wrap it in [`SpecModel`](model::SpecModel). This service hands out consecutive IDs:
+//! To check the linearizability of another kind of object, describe how it behaves with a single client:
+//! implement stateright's [`SequentialSpec`], and pass it to [`check_calls`]. This service hands out
+//! consecutive IDs:
 //!
 //! ```
-//! use history_checker::Budget;
-//! use history_checker::linearizable::{Call, ObjectJudgement, judge};
-//! use history_checker::model::{SequentialSpec, SpecModel};
+//! use history_checker::{Budget, Call, Linearizability, SequentialSpec, check_calls};
 //!
 //! #[derive(Clone, PartialEq, Hash)]
 //! struct IdService {
@@ -45,62 +49,82 @@
 //!     }
 //! }
 //!
-//! fn call(id: usize, invoked: u64, returned: u64, reply: u64) -> Call<SpecModel<IdService>> {
-//!     Call { id, op: (), ret: Some(reply), invoked, returned: Some(returned) }
-//! }
-//!
-//! let model = SpecModel(IdService { last: 0 });
+//! let check = |calls: &[Call<IdService>]| check_calls(&IdService { last: 0 }, calls, Budget::default());
 //!
 //! // Calls that overlap may take effect in either order.
-//! let overlapping = [call(0, 10, 40, 2), call(1, 20, 30, 1)];
-//! assert!(matches!(judge(&model, &overlapping, Budget::default()), ObjectJudgement::Linearizable));
+//! let overlapping = [Call::answered((), 10, 2, 40)?, Call::answered((), 20, 1, 30)?];
+//! assert_eq!(check(&overlapping), Linearizability::Holds);
+//!
+//! // A call that has timed out may have used up an ID.
+//! assert_eq!(check(&[Call::unanswered((), 10), Call::answered((), 30, 2, 40)?]), Linearizability::Holds);
 //!
 //! // Here, the ID 2 was returned before the ID 1 was requested.
-//! let consecutive = [call(0, 10, 20, 2), call(1, 30, 40, 1)];
-//! assert!(matches!(judge(&model, &consecutive, Budget::default()), ObjectJudgement::NotLinearizable(_)));
+//! let consecutive = [Call::answered((), 10, 2, 20)?, Call::answered((), 30, 1, 40)?];
+//! assert!(matches!(check(&consecutive), Linearizability::Violated { .. }));
+//! # Ok::<(), history_checker::ReversedTimes>(())
 //! ```
+//!
+//! # Stability
+//!
+//! Semantic versioning applies to the items on this page. The crate also has the checkers for Raft traces,
+//! liveness and reports, which need the plan of a run. They are hidden here, serve only the program
+//! `harness`, and may change in any release.
 
+mod calls;
 mod check;
-pub mod client;
 mod coverage;
+mod liveness;
+
+pub use calls::{Call, Linearizability, ReversedTimes, check_calls};
+pub use check::check_history;
+#[doc(inline)]
+pub use finding::{
+    Budget, Doubt, Finding, NotChecked, Stop, UnknownReason, Verdict, Violation, ViolationKind, verdict,
+};
+#[doc(inline)]
+pub use history::History;
+#[doc(inline)]
+pub use history::json::{Malformed, Warning};
+pub use stateright::semantics::SequentialSpec;
+
+// Everything below is internal to the harness.
+#[doc(hidden)]
+pub mod client;
 #[doc(hidden)]
 pub mod explain;
+#[doc(hidden)]
 pub mod finding;
+#[doc(hidden)]
 pub mod linearizable;
-mod liveness;
+#[doc(hidden)]
 pub mod model;
+#[doc(hidden)]
 pub mod raft;
 
-pub use check::{CHECKERS, check, completed, survive};
-pub use client::sequential::CHECKER as SEQUENTIAL;
-pub use client::staleness::CHECKER as STALENESS;
-pub use client::transactions::{self, CHECKER as TRANSACTIONS};
-pub use coverage::CHECKER as COVERAGE;
-pub use evidence::summary::Summary;
-pub use evidence::timeline::{self, COUNTERS, Counter, Timeline};
-pub use evidence::{
-    Bound, CheckerOutput, Consistency, Evidence, Exception, Expectations, ExpectedFault, MajorityService,
-    NO_LOGS, NodeGroup, Observable, Observables, Quirk, RaftSettings, ServiceTimes, TimeLimit, Tolerance,
-    Topology, disturbance, history, overload,
-};
-pub use finding::{Budget, Checker, Finding, NotChecked, UnknownReason, Verdict, verdict};
-pub use history::History;
-pub use history::json::{Malformed, Warning};
-pub use history::trace::{self, Trace};
-pub use linearizable::CHECKER as LINEARIZABLE;
-pub use liveness::STOP_LIMIT;
-pub use liveness::bounds::counters;
-
-// For the reports of the harness. Like the module `explain`, these are not part of the stable interface.
 #[doc(hidden)]
-pub use client::lost_writes::final_reads_lack_writes;
-#[doc(hidden)]
-pub use evidence::text::{self, log_lines, plain};
-#[doc(hidden)]
-pub use explain::{
-    counterexample::Counterexample,
-    diagnosis::{Diagnosis, completed_at, diagnose, headline},
-    picture,
+pub use {
+    check::{CHECKERS, check, check_without_plan, completed, survive},
+    client::lost_writes::final_reads_lack_writes,
+    client::sequential::CHECKER as SEQUENTIAL,
+    client::staleness::CHECKER as STALENESS,
+    client::transactions::{self, CHECKER as TRANSACTIONS},
+    coverage::CHECKER as COVERAGE,
+    evidence::summary::Summary,
+    evidence::text::{self, log_lines, plain},
+    evidence::timeline::{self, COUNTERS, Counter, Timeline},
+    evidence::{
+        Bound, CheckerOutput, Consistency, Evidence, Exception, Expectations, ExpectedFault, MajorityService,
+        NO_LOGS, NodeGroup, Observable, Observables, Quirk, RaftSettings, ServiceTimes, TimeLimit, Tolerance,
+        Topology, disturbance, history, overload,
+    },
+    explain::counterexample::Counterexample,
+    explain::diagnosis::{Diagnosis, completed_at, diagnose, headline},
+    explain::picture,
+    finding::Checker,
+    history::trace::{self, Trace},
+    linearizable::CHECKER as LINEARIZABLE,
+    liveness::STOP_LIMIT,
+    liveness::bounds::counters,
 };
 
 /// The number of random cases of a unit test: all of them in the second tier, which sets `THOROUGH`, and otherwise a twentieth.

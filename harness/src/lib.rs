@@ -1,5 +1,8 @@
 //! Boots a Raft cluster as OS processes, injects faults while clients use it, records all events and judges the run.
 //!
+//! This library is internal to the program `harness`, and its interface may change in any release. To test a
+//! cluster from your own tests, start the program: a run needs a process of its own for its sandbox.
+//!
 //! The data passes through these modules:
 //!
 //! 1. [`spec`] contains the options that the user sets, and the scenarios.

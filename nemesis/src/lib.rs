@@ -1,5 +1,7 @@
 //! Injects faults into clusters, and provides the sandbox in which the clusters run.
 //!
+//! This crate is internal to the program `harness`, and its interface may change in any release.
+//!
 //! This example draws an instruction from a line of a scenario. [`actor::run`] executes such instructions on a
 //! [`cluster::Cluster`].
 //!

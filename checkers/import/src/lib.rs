@@ -1,9 +1,10 @@
 //! Reads the histories that other tools record, and converts them to the [`History`](checkers::History) that all checkers
 //! judge.
 //!
+//! This crate is internal to the program `harness`, and its interface may change in any release.
+//!
 //! ```
-//! use checkers::Verdict;
-//! use history_import::{CheckOptions, Recording, judge};
+//! use history_import::{CheckOptions, Recording, Verdict, judge};
 //!
 //! let text = "{:process 0, :type :invoke, :f :write, :value 5}
 //!             {:process 0, :type :ok, :f :write, :value 5}
@@ -24,6 +25,7 @@ mod export;
 mod read;
 
 pub use check::{CheckOptions, CheckOutcome, InitialValue, InvalidCheckOptions, judge};
+pub use checkers::Verdict;
 pub use convert::model::{MODELS, ModelName};
 pub use export::to_edn;
 pub use read::{Format, Recording};

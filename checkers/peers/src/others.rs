@@ -5,7 +5,7 @@
 //! The type [`Step`] is small and can be copied, so that our types do not slow the two checkers down.
 
 use history_checker::history::{Op, Reply};
-use history_checker::linearizable::Call;
+use history_checker::linearizable::ModelCall;
 use history_checker::model::Register;
 use todc_utils::linearizability::WGLChecker;
 use todc_utils::linearizability::history::{Action, History};
@@ -46,7 +46,7 @@ impl Step {
         }
     }
 
-    fn of(call: &Call<Register>) -> Option<Step> {
+    fn of(call: &ModelCall<Register>) -> Option<Step> {
         match (&call.op, &call.ret) {
             (Op::Cas { from, .. }, Some(Reply::NotSwapped { seen })) if *seen == Some(*from) => {
                 Some(Step::Impossible)
@@ -69,7 +69,7 @@ pub struct Returning {
     step: Step,
 }
 
-pub fn returning(calls: &[Call<Register>]) -> Vec<Returning> {
+pub fn returning(calls: &[ModelCall<Register>]) -> Vec<Returning> {
     let mut end = calls.iter().map(|call| call.returned.unwrap_or(call.invoked)).max().unwrap_or(0);
     let steps = calls.iter().filter_map(|call| Some((call, Step::of(call)?)));
     steps

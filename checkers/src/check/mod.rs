@@ -2,12 +2,14 @@
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
-use evidence::Evidence;
+use evidence::history::{History, RunStage};
 use evidence::receipts::failed_heal;
+use evidence::{Evidence, NO_LOGS};
 
 use crate::explain::{cause, diagnosis};
 use crate::finding::{
-    Budget, Checker, Doubt, Finding, UnknownReason, Verdict, Violation, ViolationForm, Workloads, exceptions,
+    Budget, Checker, Doubt, Finding, NotChecked, UnknownReason, Verdict, Violation, ViolationForm, Workloads,
+    exceptions,
 };
 
 use crate::{client, coverage, linearizable, liveness, raft};
@@ -107,6 +109,31 @@ pub fn check(checkers: &[&Checker], evidence: &Evidence, budget: Budget) -> Vec<
     completed(evidence, findings)
 }
 
+/// Checks the responses in a history, with the checkers that fit its workload and its operations.
+///
+/// Returns one finding for each checker that had something to check. [`verdict`](crate::verdict) combines them.
+pub fn check_history(history: History, budget: Budget) -> Vec<Finding> {
+    check_without_plan(&Evidence::from(history), budget)
+}
+
+/// Without a plan, the checkers have no expectations for the run, and can judge only the responses to clients.
+pub fn check_without_plan(evidence: &Evidence, budget: Budget) -> Vec<Finding> {
+    let checkers = Vec::from_iter(CHECKERS.iter().copied().filter(|checker| !checker.needs_plan));
+    let mut findings = check(&checkers, evidence, budget);
+    // The history of another program need not record crashes.
+    findings.retain(|finding| finding.checker != "crashes" || finding.verdict() != Verdict::Valid);
+    if let Some(last) =
+        findings.last_mut().filter(|_| evidence.history.stage_start(RunStage::Drive).is_some())
+    {
+        last.not_checked.push(NotChecked {
+            checker: "coverage".to_owned(),
+            promise: "the rules of Raft, recovery and availability".to_owned(),
+            missing: format!("{NO_LOGS}, and without its plan"),
+        });
+    }
+    findings
+}
+
 /// Makes the texts of a finding say which workload they are about.
 fn name_workload(finding: &mut Finding, workload: &str) {
     for text in finding.doubts.iter_mut().map(|doubt| &mut doubt.text).chain([&mut finding.summary]) {
@@ -199,8 +226,8 @@ fn discount_outages(evidence: &Evidence, findings: &mut [Finding]) {
 mod tests {
     use super::*;
     use crate::finding::{Violation, ViolationKind};
+    use evidence::history::Header;
     use evidence::history::{Event, FaultAction, Outcome, Receipt, Source};
-    use evidence::history::{Header, History};
 
     fn verdicts_after_an_unproven_heal(source: Source) -> [Verdict; 2] {
         let evidence = vec![source.saw("nothing")];

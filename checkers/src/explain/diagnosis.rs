@@ -9,7 +9,6 @@ use serde::Serialize;
 
 use crate::explain::ViolationCase;
 use crate::explain::circumstances::Circumstances;
-use crate::explain::narrative::capitalized;
 use crate::finding::{Finding, Harm, Symptom, Violation, ViolationForm, ViolationKind, failures};
 
 /// What the evidence shows about one symptom.
@@ -196,4 +195,13 @@ pub fn completed_at(evidence: &Evidence, violation: &Violation) -> Option<Time> 
 /// colon.
 fn sentence(headline: &str) -> String {
     format!("{}.", capitalized(headline.trim_end_matches('.')))
+}
+
+/// Capitalizes the first word, unless it is a name such as `n1` or `clock-step`.
+fn capitalized(text: &str) -> String {
+    let first = text.split(' ').next().unwrap_or_default();
+    if first.is_empty() || !first.chars().all(|letter| letter.is_ascii_lowercase()) {
+        return text.to_owned();
+    }
+    text[..1].to_ascii_uppercase() + &text[1..]
 }

@@ -63,12 +63,14 @@ pub fn explain(checkers: &[&Checker], evidence: &Evidence, findings: &[Finding],
             text.push('\n');
         }
     };
+    let first = failures.first().map_or(&[][..], Vec::as_slice);
+    let happened = Vec::from_iter(narrative::all(evidence, first).iter().map(ToString::to_string));
     let Some(diagnosis) = failures.iter().flatten().nth(shown) else {
         let undecided = findings.iter().filter(|finding| finding.verdict() == Verdict::Unknown);
         let undecided =
             undecided.map(|finding| format!("Not decided by {}: {}", finding.checker, finding.summary));
         section("Result", std::iter::once("No violation was found.".to_owned()).chain(undecided).collect());
-        section("What happened", narrative::long(evidence));
+        section("What happened", happened);
         return text;
     };
     section(&format!("Symptom: {}", diagnosis.heading()), diagnosis.sentences().cloned().collect());
@@ -80,7 +82,7 @@ pub fn explain(checkers: &[&Checker], evidence: &Evidence, findings: &[Finding],
     if list.len() > 1 {
         section("Failures, and what followed from each (select one with --symptom NUMBER)", list);
     }
-    section("What happened", narrative::long(evidence));
+    section("What happened", happened);
     let (violation, name) = (diagnosis.violation(), &diagnosis.checker);
     let case = ViolationCase::new(evidence, violation);
     // The first line of a crash has its message and its place. The rest is mostly a stack, which would hide the events.

@@ -12,6 +12,7 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, strum::VariantArray)]
 #[serde(rename_all = "kebab-case")]
 #[expect(missing_docs, reason = "the name of each variant is its description")]
+#[non_exhaustive]
 pub enum ViolationKind {
     // Damaged state: the rules of Raft, which the traces of the nodes show.
     RequestAppliedTwice,

@@ -165,7 +165,7 @@ impl Budget {
 ///
 /// ```
 /// use std::sync::atomic::{AtomicBool, Ordering};
-/// use history_checker::finding::{Budget, Stop};
+/// use history_checker::{Budget, Stop};
 ///
 /// static INTERRUPTED: AtomicBool = AtomicBool::new(false);
 /// let budget = Budget { stop: Some(Stop(&INTERRUPTED)), ..Budget::default() };
@@ -189,6 +189,12 @@ impl Default for Budget {
     /// a thousandth of this budget.
     fn default() -> Self {
         Budget { configurations: 4_000_000, bytes: 256 << 20, stop: None }
+    }
+}
+
+impl std::fmt::Display for Finding {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "{} ({}): {}", self.checker, self.verdict(), self.summary)
     }
 }
 

@@ -53,6 +53,7 @@ impl<'a> Opportunities<'a> {
 )]
 #[serde(rename_all = "kebab-case")]
 #[strum(serialize_all = "kebab-case")]
+#[non_exhaustive]
 pub enum UnknownReason {
     /// A node ended by itself, and nothing shows a crash.
     UnexpectedExit,

@@ -9,14 +9,14 @@ use super::search::{Engine, SearchOutcome, SearchResult, search, search_by};
 use super::shrink::{shrink, shrink_from};
 use super::zones::{Zones, zones};
 use crate::finding::Budget;
-use crate::model::{Call, Model, ObjectJudgement};
+use crate::model::{Model, ModelCall, ObjectJudgement};
 
 /// The maximum size of a core of the fast check that [`judge`] tries to reduce further, in calls. Larger cores are long
 /// chains of compare-and-sets. A chain cannot be reduced, because each compare-and-set depends on the one before it.
 const SHRUNK_MAX: usize = 64;
 
 /// Judges the calls of one object.
-pub fn judge<M: Model>(initial: &M, calls: &[Call<M>], budget: Budget) -> ObjectJudgement<M> {
+pub fn judge<M: Model>(initial: &M, calls: &[ModelCall<M>], budget: Budget) -> ObjectJudgement<M> {
     if budget.is_stopped() {
         return ObjectJudgement::Unknown { configurations: 0, ordered: Vec::new() };
     }
@@ -68,7 +68,7 @@ pub fn judge<M: Model>(initial: &M, calls: &[Call<M>], budget: Budget) -> Object
 
 /// Returns only whether the calls have a valid order, without a proof. Returns `None` if the search uses up its budget
 /// before it has a result.
-pub fn has_order<M: Model>(initial: &M, calls: &[Call<M>], budget: Budget) -> Option<bool> {
+pub fn has_order<M: Model>(initial: &M, calls: &[ModelCall<M>], budget: Budget) -> Option<bool> {
     if let Some(judgement) = initial.judge_without_search(calls, None) {
         return Some(matches!(judgement, ObjectJudgement::Linearizable));
     }
@@ -91,7 +91,7 @@ fn core_budget() -> Budget {
 
 /// Checks a core again, with a search engine that uses neither hashes nor reductions. Panics if this engine finds a
 /// valid order.
-fn confirm<M: Model>(initial: &M, core: &[Call<M>]) {
+fn confirm<M: Model>(initial: &M, core: &[ModelCall<M>]) {
     let second = search_by(Engine::Sets, initial, core, core_budget(), Reductions::NONE).outcome;
     assert!(
         !matches!(second, SearchOutcome::Linearizable(_)),
@@ -100,7 +100,7 @@ fn confirm<M: Model>(initial: &M, core: &[Call<M>]) {
 }
 
 /// Returns the longest valid order of a part of a core, as positions in the core, and the state after it.
-pub(super) fn longest_order<M: Model>(mut state: M, core: &[Call<M>]) -> (Vec<usize>, M) {
+pub(super) fn longest_order<M: Model>(mut state: M, core: &[ModelCall<M>]) -> (Vec<usize>, M) {
     let (SearchOutcome::NotLinearizable(order)
     | SearchOutcome::OutOfBudget(order)
     | SearchOutcome::Linearizable(order)) = search(&state, core, core_budget(), Reductions::NONE).outcome;

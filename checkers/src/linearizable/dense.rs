@@ -8,7 +8,7 @@ use std::cell::RefCell;
 use std::collections::HashMap;
 
 use super::reductions::{Reduction, Reductions};
-use crate::model::{Call, Held, Model, RegisterView};
+use crate::model::{Held, Model, ModelCall, RegisterView};
 use rustc_hash::FxBuildHasher;
 
 /// The effect of a call on the register; `Opaque` if only the model can determine it.
@@ -72,14 +72,14 @@ pub(super) struct Dense<'a, M: Model> {
     /// that the register does *not* hold the expected value.
     pub(super) has_differs: bool,
     /// The caller's list of calls, to which [`DenseCall::position`] refers.
-    originals: &'a [Call<M>],
+    originals: &'a [ModelCall<M>],
     states: RefCell<States<M>>,
 }
 
 impl<'a, M: Model> Dense<'a, M> {
-    pub(super) fn new(initial: &M, originals: &'a [Call<M>], reductions: Reductions) -> Self {
+    pub(super) fn new(initial: &M, originals: &'a [ModelCall<M>], reductions: Reductions) -> Self {
         // Leave out calls that never returned and change nothing, because they do not restrict the order.
-        let matters = |call: &Call<M>| call.returned.is_some() || !M::is_pure(&call.op, None);
+        let matters = |call: &ModelCall<M>| call.returned.is_some() || !M::is_pure(&call.op, None);
         let mut kept: Vec<u32> = (0..u32::try_from(originals.len())
             .expect("the number of calls fits in 32 bits"))
             .filter(|&position| matters(&originals[position as usize]))
@@ -248,7 +248,7 @@ impl<M: Model> States<M> {
         id
     }
 
-    fn after(&mut self, state: u32, call: &Call<M>) -> Option<u32> {
+    fn after(&mut self, state: u32, call: &ModelCall<M>) -> Option<u32> {
         let mut after = self.all[state as usize].clone();
         match &call.ret {
             Some(ret) if !after.is_valid_step(&call.op, ret) => return None,

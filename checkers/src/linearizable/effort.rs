@@ -6,7 +6,7 @@ use stateright::semantics::SequentialSpec;
 
 use super::reductions::Reductions;
 use super::search::{SearchOutcome, search};
-use super::{Call, ObjectJudgement, judge};
+use super::{ModelCall, ObjectJudgement, judge};
 use crate::finding::Budget;
 use crate::model::Register;
 
@@ -32,7 +32,7 @@ fn key_load(
     clients: usize,
     info_percent: u64,
     values: Option<u64>,
-) -> Vec<Call<Register>> {
+) -> Vec<ModelCall<Register>> {
     let mut rng = SeededRng(seed);
     let mut register = Register::default();
     // The time at which the last operation of each client returned.
@@ -59,14 +59,14 @@ fn key_load(
         let takes_effect = !lost || rng.below(2) == 0;
         let reply = if takes_effect { Some(register.invoke(&op)) } else { None };
         let (ret, returned) = if lost { (None, None) } else { (reply, Some(returned)) };
-        calls.push(Call { id, op, ret, invoked, returned });
+        calls.push(ModelCall { id, op, ret, invoked, returned });
     }
     calls
 }
 
 /// Inserts a stale read. The function changes the last read in the first `percent` percent of the history to return a
 /// value that was overwritten long before.
-fn plant_stale_read(calls: &mut [Call<Register>], percent: usize) {
+fn plant_stale_read(calls: &mut [ModelCall<Register>], percent: usize) {
     let position = calls.len() * percent / 100;
     let stale = calls[..position / 2].iter().rev().find_map(|call| match (&call.op, &call.ret) {
         (&Op::Write { value, .. }, Some(_)) => Some(value),
@@ -80,7 +80,7 @@ fn plant_stale_read(calls: &mut [Call<Register>], percent: usize) {
     read.ret = Some(Reply::Read { value: stale });
 }
 
-fn configurations(calls: &[Call<Register>]) -> (bool, u64) {
+fn configurations(calls: &[ModelCall<Register>]) -> (bool, u64) {
     let searched = search(&Register::default(), calls, Budget::default(), Reductions::ALL);
     match searched.outcome {
         SearchOutcome::Linearizable(_) => (true, searched.configurations),
@@ -156,7 +156,7 @@ fn every_engine_and_reduction_halves_the_work_on_some_history() {
         let (key, value, time) = (String::new(), id as u64 % 2, 2 * id as u64);
         let ret = (id >= 12).then_some(Reply::Read { value: Some(value) });
         let op = if ret.is_some() { Op::Read { key } } else { Op::Write { key, value } };
-        Call { id, op, returned: ret.is_some().then_some(time + 1), ret, invoked: time }
+        ModelCall { id, op, returned: ret.is_some().then_some(time + 1), ret, invoked: time }
     };
     let (few, many) = (stale(600, 10, 10, None), stale(300, 8, 10, Some(30)));
     let all = Reductions::ALL;

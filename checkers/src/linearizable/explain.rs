@@ -15,7 +15,7 @@ use evidence::history::{History, Op, Operation, Reply, RunStage};
 
 use super::decide::longest_order;
 use crate::finding::{Violation, ViolationKind};
-use crate::model::{Call, Held, Model, Register, RegisterView, SequentialSpec};
+use crate::model::{Held, Model, ModelCall, Register, RegisterView, SequentialSpec};
 
 /// The maximum number of operations that the text of a violation lists. With this limit, the text has at most 15 lines,
 /// including the reasons.
@@ -26,7 +26,7 @@ pub(super) fn explain(
     history: &History,
     key: &str,
     operations: &[&Operation],
-    core: &[Call<Register>],
+    core: &[ModelCall<Register>],
 ) -> Violation {
     let explanation = Explanation { history, key, operations, core, initial: history.initial() };
     let CoreReasons { kind, headline, reasons } = explanation
@@ -56,12 +56,12 @@ struct Explanation<'a> {
     key: &'a str,
     /// All operations of the key. The ids of the calls in `core` are positions in this slice.
     operations: &'a [&'a Operation],
-    core: &'a [Call<Register>],
+    core: &'a [ModelCall<Register>],
     /// The value of the register at the beginning.
     initial: Held,
 }
 
-fn view(call: &Call<Register>) -> RegisterView {
+fn view(call: &ModelCall<Register>) -> RegisterView {
     Register::register_view(&call.op, call.ret.as_ref())
 }
 
@@ -116,7 +116,7 @@ impl Explanation<'_> {
     /// write of another value began. The write of the other value had returned before the observing operation began.
     fn overwritten(
         &self,
-        observer: &Call<Register>,
+        observer: &ModelCall<Register>,
         value: u64,
         writers: &[&Operation],
     ) -> Option<CoreReasons> {
@@ -157,7 +157,7 @@ impl Explanation<'_> {
     /// Finds two compare-and-sets that both succeeded on a value that was written once.
     fn lost_update(&self) -> Option<CoreReasons> {
         let writers = self.writers()?;
-        let mut swaps: BTreeMap<u64, &Call<Register>> = BTreeMap::new();
+        let mut swaps: BTreeMap<u64, &ModelCall<Register>> = BTreeMap::new();
         for call in self.core.iter().filter(|call| call.returned.is_some()) {
             let RegisterView::Swap { from, .. } = view(call) else { continue };
             let Some(first) = swaps.insert(from, call) else { continue };
@@ -187,7 +187,7 @@ impl Explanation<'_> {
     /// the values.
     fn contradicting_blocks(&self) -> Option<CoreReasons> {
         // The operations form blocks only if every value has one writer and no operation deletes the register.
-        let is_plain = |call: &Call<Register>| {
+        let is_plain = |call: &ModelCall<Register>| {
             !matches!(view(call), RegisterView::Differs(_) | RegisterView::Clear | RegisterView::Opaque)
         };
         if !self.core.iter().all(is_plain) {
@@ -265,7 +265,7 @@ impl Explanation<'_> {
         self.real_time(&labels, early, late)
     }
 
-    fn real_time(&self, labels: &str, early: &Call<Register>, late: &Call<Register>) -> String {
+    fn real_time(&self, labels: &str, early: &ModelCall<Register>, late: &ModelCall<Register>) -> String {
         let (early, late) = (self.operations[early.id], self.operations[late.id]);
         let (returned, began) = (self.history.end(early), self.history.start(late));
         let (early_is, late_is) = (self.history.phrase(early), self.history.phrase(late));
@@ -377,7 +377,7 @@ impl Explanation<'_> {
 
     /// Returns the kind for a read that returned an overwritten value. `newer` is the value that the read should have
     /// returned.
-    fn read_kind(&self, newer: Option<u64>, read: &Call<Register>) -> ViolationKind {
+    fn read_kind(&self, newer: Option<u64>, read: &ModelCall<Register>) -> ViolationKind {
         if self.is_observed_after(newer, read) {
             ViolationKind::StaleRead
         } else if newer.is_some_and(|value| self.is_lost(value)) {
@@ -388,7 +388,7 @@ impl Explanation<'_> {
     }
 
     /// Returns whether an operation that began after `read` observed the value.
-    fn is_observed_after(&self, value: Option<u64>, read: &Call<Register>) -> bool {
+    fn is_observed_after(&self, value: Option<u64>, read: &ModelCall<Register>) -> bool {
         let observed = |operation: &&&Operation| needs(operation) == Some(value);
         value.is_some()
             && self.operations.iter().filter(observed).any(|other| other.invoked_at > read.invoked)
@@ -420,7 +420,7 @@ impl Explanation<'_> {
     }
 
     /// Returns the writer of each value; `None` if a value has two writers.
-    fn writers(&self) -> Option<BTreeMap<u64, &Call<Register>>> {
+    fn writers(&self) -> Option<BTreeMap<u64, &ModelCall<Register>>> {
         let mut writers = BTreeMap::new();
         for call in self.core {
             if let Some(value) = view(call).writes()
@@ -467,9 +467,9 @@ impl Explanation<'_> {
         Some(blocks)
     }
 
-    fn stage<'s>(&'s self, value: Held, writers: &BTreeMap<u64, &'s Call<Register>>) -> ValueStage<'s> {
+    fn stage<'s>(&'s self, value: Held, writers: &BTreeMap<u64, &'s ModelCall<Register>>) -> ValueStage<'s> {
         let writer = value.and_then(|value| writers.get(&value).copied());
-        let belongs = |call: &&Call<Register>| match view(call) {
+        let belongs = |call: &&ModelCall<Register>| match view(call) {
             RegisterView::Read(held) => held == value,
             RegisterView::Write(written) | RegisterView::Swap { to: written, .. } => Some(written) == value,
             RegisterView::Differs(_) | RegisterView::Clear | RegisterView::Opaque => false,
@@ -494,7 +494,7 @@ impl Explanation<'_> {
         values.collect::<Vec<_>>().join("→")
     }
 
-    fn through(&self, call: &Call<Register>) -> String {
+    fn through(&self, call: &ModelCall<Register>) -> String {
         self.operations[call.id].node.map_or_else(String::new, |node| format!(" through {node}"))
     }
 }
@@ -504,27 +504,27 @@ struct Block<'a> {
     is_initial: bool,
     stages: Vec<ValueStage<'a>>,
     /// The operation of the block that returned first.
-    first_return: Option<&'a Call<Register>>,
+    first_return: Option<&'a ModelCall<Register>>,
     /// The operation of the block that was invoked last.
-    last_call: Option<&'a Call<Register>>,
+    last_call: Option<&'a ModelCall<Register>>,
 }
 
 /// A value, its writer and all operations that observed it.
 struct ValueStage<'a> {
     value: Held,
-    writer: Option<&'a Call<Register>>,
-    calls: Vec<&'a Call<Register>>,
+    writer: Option<&'a ModelCall<Register>>,
+    calls: Vec<&'a ModelCall<Register>>,
 }
 
-fn first_return<'a>(calls: impl Iterator<Item = &'a Call<Register>>) -> Option<&'a Call<Register>> {
+fn first_return<'a>(calls: impl Iterator<Item = &'a ModelCall<Register>>) -> Option<&'a ModelCall<Register>> {
     calls.filter(|call| call.returned.is_some()).min_by_key(|call| call.returned)
 }
 
-fn last_call<'a>(calls: impl Iterator<Item = &'a Call<Register>>) -> Option<&'a Call<Register>> {
+fn last_call<'a>(calls: impl Iterator<Item = &'a ModelCall<Register>>) -> Option<&'a ModelCall<Register>> {
     calls.max_by_key(|call| call.invoked)
 }
 
-fn precedes(early: Option<&Call<Register>>, late: Option<&Call<Register>>) -> bool {
+fn precedes(early: Option<&ModelCall<Register>>, late: Option<&ModelCall<Register>>) -> bool {
     match (early.and_then(|call| call.returned), late) {
         (Some(returned), Some(late)) => returned < late.invoked,
         _ => false,

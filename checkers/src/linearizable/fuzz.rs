@@ -8,7 +8,7 @@ use super::reductions::{REDUCTIONS, Reduction, Reductions};
 use super::replay::replay;
 use super::search::{Engine, SearchOutcome, search_by};
 use super::zones::{Zones, zones};
-use super::{Call, ObjectJudgement, judge};
+use super::{ModelCall, ObjectJudgement, judge};
 use crate::finding::Budget;
 use crate::linearizable::hash::scatter;
 use crate::model::{Held, Model, RegisterView};
@@ -89,7 +89,7 @@ impl SeededRng {
 
 /// Generates a random history of a few concurrent clients. The function first generates a linearizable history and then
 /// changes up to two replies.
-fn history(seed: u64, operations_max: u64) -> Vec<Call<Cell>> {
+fn history(seed: u64, operations_max: u64) -> Vec<ModelCall<Cell>> {
     let mut rng = SeededRng(seed << 16);
     let clients = 2 + rng.below(4) as usize;
     let operations = 3 + rng.below(operations_max - 2) as usize;
@@ -99,7 +99,7 @@ fn history(seed: u64, operations_max: u64) -> Vec<Call<Cell>> {
     let returns_value = rng.below(2) == 0;
     let deletes = rng.below(4) == 0;
     let mut cell = Cell::default();
-    let mut calls: Vec<Call<Cell>> = Vec::new();
+    let mut calls: Vec<ModelCall<Cell>> = Vec::new();
     // For each client, its open call, and the reply if the call has taken effect.
     let mut open: Vec<Option<(usize, Option<CellReply>)>> = vec![None; clients];
     let mut lost: Vec<usize> = Vec::new();
@@ -127,7 +127,7 @@ fn history(seed: u64, operations_max: u64) -> Vec<Call<Cell>> {
                     _ => CellOp::Swap(cell.0.filter(|_| rng.below(3) > 0).unwrap_or(first), second),
                 };
                 open[client] = Some((calls.len(), None));
-                calls.push(Call { id: calls.len(), op, ret: None, invoked: time, returned: None });
+                calls.push(ModelCall { id: calls.len(), op, ret: None, invoked: time, returned: None });
             }
             None => {}
             Some((call, None)) if rng.below(100) < info_percent => {
@@ -157,7 +157,7 @@ fn history(seed: u64, operations_max: u64) -> Vec<Call<Cell>> {
     calls
 }
 
-fn falsify(calls: &mut [Call<Cell>], rng: &mut SeededRng, returns_value: bool) {
+fn falsify(calls: &mut [ModelCall<Cell>], rng: &mut SeededRng, returns_value: bool) {
     let other = match calls[rng.below(calls.len() as u64) as usize].op {
         CellOp::Write(value) | CellOp::Swap(_, value) => Some(value),
         CellOp::Read | CellOp::Clear => None,
@@ -174,8 +174,8 @@ fn falsify(calls: &mut [Call<Cell>], rng: &mut SeededRng, returns_value: bool) {
 }
 
 /// Returns whether the calls have a valid order that starts in the given state. Tries every order.
-pub(super) fn brute_force<M: Model>(state: &M, left: &[Call<M>]) -> bool {
-    let may_be_next = |call: &Call<M>| {
+pub(super) fn brute_force<M: Model>(state: &M, left: &[ModelCall<M>]) -> bool {
+    let may_be_next = |call: &ModelCall<M>| {
         left.iter().all(|other| other.returned.is_none_or(|returned| returned >= call.invoked))
     };
     left.iter().all(|call| call.returned.is_none())
@@ -196,15 +196,15 @@ pub(super) fn brute_force<M: Model>(state: &M, left: &[Call<M>]) -> bool {
 
 /// Returns whether a core proves that the calls have no valid order. The core itself must have no valid order. If any
 /// single other call is added to the core, the result must not have a valid order either.
-fn proves(core: &[Call<Cell>], calls: &[Call<Cell>]) -> bool {
-    let is_legal = |calls: &[Call<Cell>]| brute_force(&Cell::default(), calls);
+fn proves(core: &[ModelCall<Cell>], calls: &[ModelCall<Cell>]) -> bool {
+    let is_legal = |calls: &[ModelCall<Cell>]| brute_force(&Cell::default(), calls);
     let mut not_applicable = calls.iter().filter(|call| core.iter().all(|kept| kept.id != call.id));
     !is_legal(core) && not_applicable.all(|call| !is_legal(&[core, std::slice::from_ref(call)].concat()))
 }
 
 /// Returns whether the engine finds the calls linearizable. If the engine returns an order, this function also replays
 /// the order.
-fn judge_by(engine: Engine, calls: &[Call<Cell>], reductions: Reductions) -> bool {
+fn judge_by(engine: Engine, calls: &[ModelCall<Cell>], reductions: Reductions) -> bool {
     let searched = search_by(engine, &Cell::default(), calls, Budget::default(), reductions);
     match searched.outcome {
         SearchOutcome::Linearizable(order) => replay(&Cell::default(), calls, &order),

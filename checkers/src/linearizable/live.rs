@@ -10,7 +10,7 @@ use evidence::history::{Completion, Event, Op, ProcessId, Time};
 
 use super::has_order;
 use crate::finding::Budget;
-use crate::model::{Call, Register};
+use crate::model::{ModelCall, Register};
 
 /// The time between two checks of a key, for each of its operations. A check takes about a twentieth of this time.
 const INTERVAL_PER_CALL_NS: Time = 3_000;
@@ -32,7 +32,7 @@ pub struct LiveCheck {
 #[derive(Default)]
 struct KeyCalls {
     /// `None` for an operation that failed.
-    calls: Vec<Option<Call<Register>>>,
+    calls: Vec<Option<ModelCall<Register>>>,
     /// The earliest time of the next check; [`Time::MAX`] if the key is too expensive.
     due: Time,
 }
@@ -46,7 +46,7 @@ impl LiveCheck {
             let KeyCalls { calls, .. } = self.keys.entry(key.clone()).or_default();
             if calls.len() < CALLS_MAX {
                 self.open.insert(process, (key.clone(), calls.len()));
-                calls.push(Some(Call {
+                calls.push(Some(ModelCall {
                     id: calls.len(),
                     op: op.clone(),
                     ret: None,

@@ -36,7 +36,7 @@ pub(crate) mod set;
 mod shrink;
 mod zones;
 
-pub use crate::model::{Call, ObjectJudgement};
+pub use crate::model::{ModelCall, ObjectJudgement};
 pub use decide::{has_order, judge};
 pub use live::LiveCheck;
 

@@ -7,7 +7,7 @@ use evidence::text::count;
 use super::decide::{judge, longest_order};
 use super::{KeyResult, undecided};
 use crate::finding::{Budget, Violation, ViolationKind};
-use crate::model::{Call, ObjectJudgement, ObjectModel};
+use crate::model::{ModelCall, ObjectJudgement, ObjectModel};
 
 /// The maximum number of operations that the text of a counterexample lists. With this limit, the text has at most 15
 /// lines, including the reasons.
@@ -23,7 +23,7 @@ pub(super) fn judge_key<M: ObjectModel>(
 }
 
 /// A function that describes the core of a key.
-type Explain<M> = fn(&History, &str, &[&Operation], &[Call<M>]) -> Violation;
+type Explain<M> = fn(&History, &str, &[&Operation], &[ModelCall<M>]) -> Violation;
 
 /// Judges the operations of one key from an initial state.
 pub(super) fn judge_from<M: ObjectModel>(
@@ -45,10 +45,10 @@ pub(super) fn judge_from<M: ObjectModel>(
 
 /// Converts operations to calls for the search. The id of a call is the position of its operation in `operations`.
 /// Failed operations are left out, because they had no effect.
-pub(super) fn calls<M: ObjectModel>(operations: &[&Operation]) -> Vec<Call<M>> {
+pub(super) fn calls<M: ObjectModel>(operations: &[&Operation]) -> Vec<ModelCall<M>> {
     let call = |(id, operation): (usize, &&Operation)| {
         let (ret, returned) = (operation.reply().cloned(), operation.returned());
-        Call { id, op: M::op(operation), ret, invoked: operation.invoked_at, returned }
+        ModelCall { id, op: M::op(operation), ret, invoked: operation.invoked_at, returned }
     };
     operations.iter().enumerate().filter(|(_, operation)| !operation.failed()).map(call).collect()
 }
@@ -57,7 +57,7 @@ fn explain<M: ObjectModel>(
     history: &History,
     key: &str,
     operations: &[&Operation],
-    core: &[Call<M>],
+    core: &[ModelCall<M>],
 ) -> Violation {
     let (longest, state) = longest_order(M::default(), core);
     let object = history.object().name();

@@ -16,7 +16,7 @@
 
 use std::collections::HashMap;
 
-use crate::model::{Call, Held, Model, RegisterView};
+use crate::model::{Held, Model, ModelCall, RegisterView};
 use rustc_hash::FxBuildHasher;
 
 /// A time before every invocation. The initial value counts as written at this time.
@@ -36,7 +36,7 @@ fn at(time: u64) -> u64 {
 ///
 /// The returned calls are a sufficient core: in every order of all calls, u comes before r, and no write of v can come
 /// between them.
-pub(super) fn overwritten<M: Model>(held: Held, calls: &[Call<M>]) -> Option<Vec<usize>> {
+pub(super) fn overwritten<M: Model>(held: Held, calls: &[ModelCall<M>]) -> Option<Vec<usize>> {
     let mut writes = Vec::new();
     let mut writers: HashMap<Held, Vec<ValueWriter>, FxBuildHasher> = HashMap::default();
     writers.insert(held, vec![ValueWriter { invoked: BEGINNING, returned: BEGINNING }]);

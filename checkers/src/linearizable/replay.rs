@@ -1,11 +1,11 @@
 //! The replay that confirms every valid verdict.
 
-use crate::model::{Call, Model};
+use crate::model::{Model, ModelCall};
 
 /// Returns whether `order` is a linearization of the calls. The order must contain every call that returned and no call
 /// twice. It must respect real time, and the model must allow each call. This function shares no code with the search
 /// except the model, so it checks the search independently.
-pub(crate) fn replay<M: Model>(initial: &M, calls: &[Call<M>], order: &[usize]) -> bool {
+pub(crate) fn replay<M: Model>(initial: &M, calls: &[ModelCall<M>], order: &[usize]) -> bool {
     let mut used = vec![false; calls.len()];
     let mut state = initial.clone();
     let mut latest_invocation = 0;

@@ -11,7 +11,7 @@ use super::dense::Dense;
 use super::depth_first::{DepthFirst, TurnResult};
 use super::reductions::Reductions;
 use crate::finding::Budget;
-use crate::model::{Call, Model};
+use crate::model::{Model, ModelCall};
 
 /// The result of a search.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -53,7 +53,7 @@ pub(crate) enum Engine {
 /// Searches for an order of `calls` that starts in state `initial` and contains every call that returned.
 pub(crate) fn search<M: Model>(
     initial: &M,
-    calls: &[Call<M>],
+    calls: &[ModelCall<M>],
     budget: Budget,
     reductions: Reductions,
 ) -> SearchResult {
@@ -74,7 +74,7 @@ const DELAYED_TURN: u64 = 512;
 pub(crate) fn search_by<M: Model>(
     engine: Engine,
     initial: &M,
-    calls: &[Call<M>],
+    calls: &[ModelCall<M>],
     budget: Budget,
     reductions: Reductions,
 ) -> SearchResult {
@@ -151,12 +151,18 @@ mod tests {
     use crate::model::Register;
     use evidence::history::{Op, Reply};
 
-    fn call(id: usize, op: Op, ret: Option<Reply>, invoked: u64, returned: Option<u64>) -> Call<Register> {
-        Call { id, op, ret, invoked, returned }
+    fn call(
+        id: usize,
+        op: Op,
+        ret: Option<Reply>,
+        invoked: u64,
+        returned: Option<u64>,
+    ) -> ModelCall<Register> {
+        ModelCall { id, op, ret, invoked, returned }
     }
 
     /// Returns a write of 1 and two later calls that are concurrent: a read of 1 and a write of 2 that never returns.
-    fn calls() -> Vec<Call<Register>> {
+    fn calls() -> Vec<ModelCall<Register>> {
         let key = || "x".to_owned();
         vec![
             call(0, Op::Write { key: key(), value: 1 }, Some(Reply::Write), 1, Some(2)),

@@ -9,7 +9,7 @@ use super::reductions::Reductions;
 use super::search::{SearchOutcome, SearchResult, search};
 use super::zones::{Zones, zones};
 use crate::finding::Budget;
-use crate::model::{Call, Held, Model, RegisterView};
+use crate::model::{Held, Model, ModelCall, RegisterView};
 
 /// The maximum work to reduce a counterexample, in configurations. A check of [`CALLS_PER_CONFIGURATION`] calls without a
 /// search counts as one configuration.
@@ -20,7 +20,7 @@ const CALLS_PER_CONFIGURATION: u64 = 4;
 ///
 /// `calls` must not be linearizable. If the reduction needs too much work, it returns the smallest core that it has found
 /// so far. This core may be larger than necessary, but it still proves the violation.
-pub(crate) fn shrink<M: Model>(initial: &M, calls: &[Call<M>], budget: Budget) -> Vec<Call<M>> {
+pub(crate) fn shrink<M: Model>(initial: &M, calls: &[ModelCall<M>], budget: Budget) -> Vec<ModelCall<M>> {
     shrink_from(initial, calls, None, budget)
 }
 
@@ -28,16 +28,19 @@ pub(crate) fn shrink<M: Model>(initial: &M, calls: &[Call<M>], budget: Budget) -
 /// has a valid order.
 pub(super) fn shrink_from<M: Model>(
     initial: &M,
-    calls: &[Call<M>],
+    calls: &[ModelCall<M>],
     earliest: Option<u64>,
     budget: Budget,
-) -> Vec<Call<M>> {
+) -> Vec<ModelCall<M>> {
     let mut probe = SubsetSearch { initial, budget, left: budget.configurations.min(WORK_MAX) };
     let core = shortest_prefix(&mut probe, calls, earliest);
     drop_all_units(&mut probe, core)
 }
 
-fn drop_all_units<M: Model>(probe: &mut SubsetSearch<'_, M>, mut core: Vec<Call<M>>) -> Vec<Call<M>> {
+fn drop_all_units<M: Model>(
+    probe: &mut SubsetSearch<'_, M>,
+    mut core: Vec<ModelCall<M>>,
+) -> Vec<ModelCall<M>> {
     let mut size = core.len().div_ceil(2).max(1);
     loop {
         let before = core.len();
@@ -62,7 +65,7 @@ struct SubsetSearch<'a, M> {
 
 impl<M: Model> SubsetSearch<'_, M> {
     /// Returns the calls if they are still not linearizable; `None` if they are linearizable or the budget is used up.
-    fn still_illegal(&mut self, calls: Vec<Call<M>>) -> Option<Vec<Call<M>>> {
+    fn still_illegal(&mut self, calls: Vec<ModelCall<M>>) -> Option<Vec<ModelCall<M>>> {
         self.left = self.left.saturating_sub(1 + calls.len() as u64 / CALLS_PER_CONFIGURATION);
         if self.left == 0 || self.budget.is_stopped() {
             return None;
@@ -79,7 +82,7 @@ impl<M: Model> SubsetSearch<'_, M> {
         }
     }
 
-    fn search(&mut self, calls: &[Call<M>]) -> SearchResult {
+    fn search(&mut self, calls: &[ModelCall<M>]) -> SearchResult {
         let budget = Budget { configurations: self.left, ..self.budget };
         let searched = search(self.initial, calls, budget, Reductions::ALL);
         self.left = self.left.saturating_sub(searched.configurations);
@@ -93,9 +96,9 @@ impl<M: Model> SubsetSearch<'_, M> {
 /// Calls that had not returned by the end of the prefix count as never returned.
 fn shortest_prefix<M: Model>(
     probe: &mut SubsetSearch<'_, M>,
-    calls: &[Call<M>],
+    calls: &[ModelCall<M>],
     earliest: Option<u64>,
-) -> Vec<Call<M>> {
+) -> Vec<ModelCall<M>> {
     if let Some(core) = earliest.and_then(|end| probe.still_illegal(prefix(calls, end))) {
         return core;
     }
@@ -120,8 +123,8 @@ fn shortest_prefix<M: Model>(
 
 /// Returns the calls that were invoked up to the time `end`. Calls that had not returned by the time `end` count as
 /// never returned. A call that never returned is removed if it changes nothing.
-fn prefix<M: Model>(calls: &[Call<M>], end: u64) -> Vec<Call<M>> {
-    let mut prefix: Vec<Call<M>> = calls.iter().filter(|call| call.invoked <= end).cloned().collect();
+fn prefix<M: Model>(calls: &[ModelCall<M>], end: u64) -> Vec<ModelCall<M>> {
+    let mut prefix: Vec<ModelCall<M>> = calls.iter().filter(|call| call.invoked <= end).cloned().collect();
     for call in &mut prefix {
         if call.returned.is_some_and(|returned| returned > end) {
             call.returned = None;
@@ -135,12 +138,13 @@ fn prefix<M: Model>(calls: &[Call<M>], end: u64) -> Vec<Call<M>> {
 /// Tries to drop `size` units at a time, in one pass over all units.
 fn drop_units<M: Model>(
     probe: &mut SubsetSearch<'_, M>,
-    mut core: Vec<Call<M>>,
+    mut core: Vec<ModelCall<M>>,
     size: usize,
-) -> Vec<Call<M>> {
+) -> Vec<ModelCall<M>> {
     for chunk in units(&core).chunks(size) {
         let dropped: HashSet<usize> = chunk.iter().flatten().copied().collect();
-        let rest: Vec<Call<M>> = core.iter().filter(|call| !dropped.contains(&call.id)).cloned().collect();
+        let rest: Vec<ModelCall<M>> =
+            core.iter().filter(|call| !dropped.contains(&call.id)).cloned().collect();
         if rest.len() < core.len()
             && let Some(smaller) = probe.still_illegal(rest)
         {
@@ -159,7 +163,7 @@ fn drop_units<M: Model>(
 /// A valid order remains valid without such a unit. In every valid order, all calls on a chain of values lie between
 /// two writes of other values, and no other call depends on them. If a failed compare-and-set did not return the
 /// current value, only single calls are units. The compare-and-set may have found one of the dropped values.
-fn units<M: Model>(calls: &[Call<M>]) -> Vec<Vec<usize>> {
+fn units<M: Model>(calls: &[ModelCall<M>]) -> Vec<Vec<usize>> {
     let views: Vec<RegisterView> =
         calls.iter().map(|call| M::register_view(&call.op, call.ret.as_ref())).collect();
     let mut units = Vec::new();
@@ -177,7 +181,7 @@ fn units<M: Model>(calls: &[Call<M>]) -> Vec<Vec<usize>> {
     units
 }
 
-fn value_unit<M: Model>(calls: &[Call<M>], views: &[RegisterView], value: u64) -> Vec<usize> {
+fn value_unit<M: Model>(calls: &[ModelCall<M>], views: &[RegisterView], value: u64) -> Vec<usize> {
     let mut values: HashSet<Held> = HashSet::from([Some(value)]);
     let mut unexplored = vec![value];
     while let Some(value) = unexplored.pop() {

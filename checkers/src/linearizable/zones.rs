@@ -36,7 +36,7 @@ use std::collections::HashMap;
 use super::overwritten::overwritten;
 use super::replay::replay;
 use crate::linearizable::hash::BuildSequentialHasher;
-use crate::model::{Call, Held, Model, RegisterView};
+use crate::model::{Held, Model, ModelCall, RegisterView};
 
 /// The result of the fast check.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -58,7 +58,7 @@ pub(crate) enum Zones {
 
 /// Judges the calls of a register whose values are unique. If values repeat, reports only the violations that
 /// [`overwritten`] finds.
-pub(crate) fn zones<M: Model>(initial: &M, calls: &[Call<M>]) -> Zones {
+pub(crate) fn zones<M: Model>(initial: &M, calls: &[ModelCall<M>]) -> Zones {
     let Some(held) = initial.register_value() else { return Zones::NotApplicable };
     let mut blocks = ZoneBlocks::new(held, calls);
     if blocks.read(u64::MAX).is_none() {
@@ -161,7 +161,7 @@ impl ZoneStage {
 
 struct ZoneBlocks<'a, M: Model> {
     held: Held,
-    calls: &'a [Call<M>],
+    calls: &'a [ModelCall<M>],
     stages: Vec<ZoneStage>,
     stage_of: HashMap<u64, u32, BuildSequentialHasher>,
     /// Reads, and failed compare-and-sets that returned the current value. Each entry is a pair of the stage and the
@@ -196,7 +196,7 @@ fn at(time: u64) -> u64 {
 
 impl<'a, M: Model> ZoneBlocks<'a, M> {
     /// Allocates memory for the data about the calls, but does not read the calls yet.
-    fn new(held: Held, calls: &'a [Call<M>]) -> Self {
+    fn new(held: Held, calls: &'a [ModelCall<M>]) -> Self {
         // Usually, about half of the calls are writes. Reserve slightly more memory than for half of the calls, because
         // a table doubles its size when it is full.
         let half = calls.len() / 2 + calls.len() / 16 + 1;

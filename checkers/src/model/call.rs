@@ -4,7 +4,7 @@ use super::Model;
 
 /// One operation of an object, in the form that the search engines use.
 #[derive(Debug)]
-pub struct Call<M: Model> {
+pub struct ModelCall<M: Model> {
     /// An identifier that the caller chooses. The search does not interpret this identifier.
     pub id: usize,
     /// The request.
@@ -19,9 +19,9 @@ pub struct Call<M: Model> {
     pub returned: Option<u64>,
 }
 
-impl<M: Model> Clone for Call<M> {
+impl<M: Model> Clone for ModelCall<M> {
     fn clone(&self) -> Self {
-        Call {
+        ModelCall {
             id: self.id,
             op: self.op.clone(),
             ret: self.ret.clone(),
@@ -38,7 +38,7 @@ pub enum ObjectJudgement<M: Model> {
     Linearizable,
     /// The calls have no valid order. The variant contains the core: a small set of calls that proves this. The replies
     /// in the core of a list contain only the elements that the violation concerns.
-    NotLinearizable(Vec<Call<M>>),
+    NotLinearizable(Vec<ModelCall<M>>),
     /// The search used up its budget before it had a result.
     Unknown {
         /// The number of configurations that the search tried.

@@ -20,7 +20,7 @@ use evidence::history::{Op, Operation, Reply, Values};
 
 use crate::finding::Budget;
 
-pub use call::{Call, ObjectJudgement};
+pub use call::{ModelCall, ObjectJudgement};
 pub(crate) use counter::Counter;
 pub(crate) use election::Election;
 pub use evidence::history::Object;
@@ -54,7 +54,7 @@ pub trait Model:
     /// the caller needs no core.
     fn judge_without_search(
         &self,
-        calls: &[Call<Self>],
+        calls: &[ModelCall<Self>],
         budget: Option<Budget>,
     ) -> Option<ObjectJudgement<Self>> {
         let _ = (calls, budget);

@@ -4,13 +4,13 @@ use std::collections::HashSet;
 
 use history_checker::History;
 use history_checker::history::{Operation, Reply};
-use history_checker::linearizable::Call;
+use history_checker::linearizable::ModelCall;
 use history_checker::model::{Register, SequentialSpec};
 
 /// Converts the operations of a history to calls, as the checker does for its search.
-pub(crate) fn calls(history: &History) -> Vec<Call<Register>> {
+pub(crate) fn calls(history: &History) -> Vec<ModelCall<Register>> {
     let not_failed = history.operations().iter().filter(|operation| !operation.failed());
-    let call = |operation: &Operation| Call {
+    let call = |operation: &Operation| ModelCall {
         id: operation.index,
         op: operation.op.clone(),
         ret: operation.reply().cloned(),
@@ -22,7 +22,7 @@ pub(crate) fn calls(history: &History) -> Vec<Call<Register>> {
 
 /// Returns whether the calls are linearizable. Tries every order, with every subset of the operations that never
 /// returned.
-pub(crate) fn brute_force(calls: &[Call<Register>]) -> bool {
+pub(crate) fn brute_force(calls: &[ModelCall<Register>]) -> bool {
     assert!(calls.len() < 64, "the set of positions has 64 bits");
     has_order(calls, (1 << calls.len()) - 1, &Register::default(), &mut HashSet::new())
 }
@@ -30,7 +30,7 @@ pub(crate) fn brute_force(calls: &[Call<Register>]) -> bool {
 /// Returns whether the remaining calls have a valid order that starts in the given state. The result depends only on
 /// the remaining calls and the state, so the search tries each combination of the two only once.
 fn has_order(
-    calls: &[Call<Register>],
+    calls: &[ModelCall<Register>],
     left: u64,
     state: &Register,
     tried: &mut HashSet<(u64, Register)>,
@@ -52,7 +52,7 @@ fn has_order(
 
 /// Returns whether a core proves that the calls have no valid order. The core itself must have no valid order. If any
 /// single other call is added to the core, the result must not have a valid order either.
-pub(crate) fn proves(core: &[Call<Register>], calls: &[Call<Register>]) -> bool {
+pub(crate) fn proves(core: &[ModelCall<Register>], calls: &[ModelCall<Register>]) -> bool {
     let mut not_applicable = calls.iter().filter(|call| core.iter().all(|kept| kept.id != call.id));
     !brute_force(core)
         && not_applicable.all(|call| !brute_force(&[core, std::slice::from_ref(call)].concat()))

@@ -4,7 +4,7 @@ use std::cell::Cell;
 use std::collections::BTreeSet;
 
 use history_checker::history::{Completion, Event, Header, History, Op, ProcessId, Reply};
-use history_checker::linearizable::{Call, ObjectJudgement, judge};
+use history_checker::linearizable::{ModelCall, ObjectJudgement, judge};
 use history_checker::model::{Register, SpecModel};
 use history_checker::{Budget, Evidence, Expectations, LINEARIZABLE, Verdict};
 use stateright::semantics::register::{Register as PlainRegister, RegisterOp, RegisterRet};
@@ -15,7 +15,7 @@ use crate::histories::load::{Load, perform, perform_for};
 use crate::random::{Shape, cases, for_all};
 use crate::tester::stateright;
 
-fn is_linearizable(calls: &[Call<Register>]) -> bool {
+fn is_linearizable(calls: &[ModelCall<Register>]) -> bool {
     match judge(&Register::default(), calls, Budget::default()) {
         ObjectJudgement::Linearizable => true,
         ObjectJudgement::NotLinearizable(core) => {
@@ -207,7 +207,7 @@ fn a_counterexample_that_stays_large_has_a_short_text() {
 #[test]
 fn any_stateright_specification_works_unchanged() {
     let read = RegisterOp::Read;
-    let call = |id, op: &RegisterOp<char>, ret: Option<RegisterRet<char>>, invoked, returned| Call {
+    let call = |id, op: &RegisterOp<char>, ret: Option<RegisterRet<char>>, invoked, returned| ModelCall {
         id,
         op: op.clone(),
         ret,
@@ -215,7 +215,7 @@ fn any_stateright_specification_works_unchanged() {
         returned,
     };
     let write = RegisterOp::Write('B');
-    let mut calls: Vec<Call<SpecModel<PlainRegister<char>>>> = vec![
+    let mut calls: Vec<ModelCall<SpecModel<PlainRegister<char>>>> = vec![
         call(0, &write, None, 0, None),
         call(1, &read, Some(RegisterRet::ReadOk('A')), 1, Some(2)),
         call(2, &read, Some(RegisterRet::ReadOk('B')), 3, Some(4)),
@@ -228,14 +228,14 @@ fn any_stateright_specification_works_unchanged() {
 
 #[test]
 fn a_long_history_does_not_overflow_the_stack() {
-    let read = |id: usize, value| Call {
+    let read = |id: usize, value| ModelCall {
         id,
         op: Op::Read { key: "x".into() },
         ret: Some(Reply::Read { value }),
         invoked: 2 * id as u64,
         returned: Some(2 * id as u64 + 1),
     };
-    let mut calls: Vec<Call<Register>> = (0..200_000).map(|id| read(id, None)).collect();
+    let mut calls: Vec<ModelCall<Register>> = (0..200_000).map(|id| read(id, None)).collect();
     assert!(is_linearizable(&calls));
     calls.push(read(200_000, Some(1)));
     assert!(!is_linearizable(&calls));

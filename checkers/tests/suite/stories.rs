@@ -83,10 +83,13 @@ fn failures(story: &Story) -> String {
     text
 }
 
-/// The short and the long version.
+/// All lines, and the selection if it has fewer.
 fn narratives(story: &Story) -> String {
-    let versions = [narrative::short(&story.evidence, None), narrative::long(&story.evidence)];
-    versions.map(|lines| lines.join("\n") + "\n").join("\n")
+    let mut versions = vec![narrative::all(&story.evidence, &[]), narrative::story(&story.evidence, &[])];
+    versions.dedup();
+    let text =
+        |lines: &Vec<narrative::Line>| lines.iter().map(|line| format!("{line}\n")).collect::<String>();
+    Vec::from_iter(versions.iter().map(text)).join("\n")
 }
 
 fn count(story: &Story) -> String {

@@ -1,12 +1,12 @@
 //! Runs stateright's tester on the calls of one register, for the tests and for the package `checkers/peers`.
 
-use history_checker::linearizable::Call;
+use history_checker::linearizable::ModelCall;
 use history_checker::model::Register;
 use stateright::semantics::{ConsistencyTester, LinearizabilityTester};
 
 /// Returns true if stateright's tester finds the calls linearizable. The tester does not remember the states that it
 /// has tried and recurses over the whole history, so it is suitable only for tiny histories.
-pub fn stateright(calls: &[Call<Register>]) -> bool {
+pub fn stateright(calls: &[ModelCall<Register>]) -> bool {
     let mut events: Vec<(u64, bool, usize)> = Vec::new();
     for (position, call) in calls.iter().enumerate() {
         events.push((call.invoked, false, position));

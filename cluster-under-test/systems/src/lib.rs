@@ -1,5 +1,7 @@
 //! The systems under test: how each system is downloaded, started, accessed by clients and observed.
 //!
+//! This crate is internal to the program `harness`, and its interface may change in any release.
+//!
 //! ```
 //! let (system, version) = systems::find_version("etcd@3.5.16")?;
 //! assert_eq!((&*system.name, version), ("etcd", Some("3.5.16")));

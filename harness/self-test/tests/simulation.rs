@@ -6,8 +6,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::process::Command;
 
-use checkers::timeline::{COUNTERS, Counter};
-use checkers::{Finding, Verdict};
+use checkers::disturbance::until_healed;
+use checkers::explain::narrative::{self, Line, Topic};
+use checkers::history::{NodeId, RunStage};
+use checkers::timeline::{COUNTERS, Counter, leadership_intervals};
+use checkers::{Evidence, Finding, Verdict};
 use harness::os::pool::sweep;
 use harness::plan::Plan;
 use harness::report::files::judge_run;
@@ -217,5 +220,67 @@ fn the_search_causes_no_alarm_and_covers_every_phase_and_aim() {
     let aims = COUNTERS.iter().filter(|counter| counter.phrase.is_some()).map(|counter| counter.name);
     for name in rows.map(String::as_str).chain(aims) {
         assert!(reached.values().any(|times| times.get(name) > Some(&0)), "{name} was never reached");
+    }
+}
+
+/// Compares the lines about a run with its record.
+fn check_story(evidence: &Evidence, findings: &[Finding]) {
+    let failures = checkers::diagnose(evidence, findings);
+    let failure = failures.first().map_or(&[][..], Vec::as_slice);
+    let (all, mut story) = (narrative::all(evidence, failure), narrative::story(evidence, failure));
+    let text = Vec::from_iter(all.iter().map(ToString::to_string)).join("\n");
+    story.retain(|line| line.topic != Topic::Omission);
+    let mut rest = all.iter();
+    assert!(story.iter().all(|line| rest.any(|own| own == line)), "the story is no selection of\n{text}");
+    assert!(all.is_sorted_by_key(|line| line.at), "{text}");
+
+    // Each heal that the history records has its line, also in a story that has its fault.
+    let mut faults = until_healed(evidence);
+    faults.retain(|fault| !fault.is_unexpected_exit());
+    let count = |wanted: fn(Topic) -> bool| all.iter().filter(|line| wanted(line.topic)).count();
+    let lasting = faults.iter().filter(|fault| fault.ended.is_some() && !fault.effect.is_empty());
+    assert_eq!(count(|topic| matches!(topic, Topic::Fault(_))), faults.len(), "{text}");
+    assert_eq!(count(|topic| matches!(topic, Topic::Heal(_))), lasting.count(), "{text}");
+    let at = |lines: &[Line], topic| lines.iter().find(|line| line.topic == topic).map(|line| line.at);
+    for number in (0..faults.len()).filter(|&number| at(&story, Topic::Fault(number)).is_some()) {
+        assert_eq!(at(&story, Topic::Heal(number)), at(&all, Topic::Heal(number)), "{text}");
+    }
+
+    // A reader who follows the lines never sees a node act while it is down.
+    let mut down = BTreeSet::new();
+    let start = evidence.history.stage_start(RunStage::Drive).unwrap_or(0);
+    for line in &all {
+        let nodes = || line.text.split([' ', ',']).filter(|word| word.parse::<NodeId>().is_ok());
+        match line.topic {
+            Topic::Fault(_) if line.text.contains(" killed") && !line.text.contains("repeatedly") => {
+                down.extend(nodes().filter(|_| !line.text.contains("not confirmed")));
+            }
+            Topic::Heal(_) if line.text.starts_with("all nodes were restarted") => down.clear(),
+            Topic::Heal(_) if line.text.contains("restarted") => {
+                down.retain(|own| nodes().all(|node| node != *own))
+            }
+            Topic::Election | Topic::Detail => {
+                assert!(!down.contains(nodes().next().expect("a subject")), "{line}\n{text}");
+            }
+            _ => {}
+        }
+    }
+    // Each election in the traces has one line, with its time, its winner and its term.
+    for leader in leadership_intervals(evidence).iter().filter(|leader| leader.from >= start) {
+        let won = format!("{} won term {}", leader.node, leader.term);
+        let is_in_story = all.iter().any(|line| line.at == leader.from && line.text.starts_with(&won));
+        assert!(is_in_story || leader.from > evidence.history.last_time(), "{won}\n{text}");
+    }
+}
+
+#[test]
+fn the_lines_about_a_run_agree_with_its_record() {
+    let seeds = if std::env::var_os("THOROUGH").is_some() { 100 } else { 3 };
+    for options in ["--rate 10 --faults all", "--rate 10 --faults kill,partition --nodes 3 --bug stale-read"]
+    {
+        sweep(1..seeds, |seed| {
+            let recording = draw(options, seed).run().expect("the plan is valid");
+            check_story(&recording.evidence, &recording.judge());
+        });
     }
 }

@@ -65,10 +65,11 @@ pub(crate) struct SavedViolation {
     pub is_named_by_message: bool,
     /// The faults that had taken effect before the history proved it.
     pub faults: FaultNames,
-    /// Its symptom in words, one line on what happened, and what had led to it, the most telling line first.
+    /// Its symptom in words, one line on what happened, the timed lines that led to it, and more evidence.
     pub title: String,
     pub summary: String,
     pub story: Vec<String>,
+    pub circumstances: Vec<String>,
     pub nodes: Vec<NodeId>,
 }
 

@@ -77,8 +77,8 @@ pub(crate) fn outcome(judgement: &Judgement, next: &NextSteps, verbose: bool) ->
     }
     text.push('\n');
     verdict(&mut text, judgement, next);
-    for (position, paragraph) in judgement.narrative.iter().enumerate() {
-        line(&mut text, if position == 0 { "story" } else { "" }, paragraph);
+    for (position, event) in judgement.narrative.iter().enumerate() {
+        line(&mut text, if position == 0 { "story" } else { "" }, &event.to_string());
     }
     let mut text = wrap::for_stream(&text, std::io::stdout());
     commands(&mut text, judgement, next);
@@ -162,8 +162,8 @@ pub(super) fn excused(findings: &[Finding]) -> Option<String> {
     counts.reduce(|all, next| format!("{all} · {next}"))
 }
 
-/// Appends a valid verdict: what held, with its evidence, and what was not checked.
-fn held(text: &mut String, findings: &[Finding]) {
+/// Says what has held in a valid run, with its evidence.
+pub(super) fn promises_held(findings: &[Finding]) -> Vec<String> {
     let checked = Vec::from_iter(findings.iter().filter(|finding| finding.opportunities > 0));
     let with_evidence = |(checker, promise, unit)| {
         checked
@@ -182,6 +182,12 @@ fn held(text: &mut String, findings: &[Finding]) {
         let noun = if lines.is_empty() { "checker" } else { "more checker" };
         lines.push(format!("{} found no violation", count(checked.len() - lines.len(), noun)));
     }
+    lines
+}
+
+/// Appends a valid verdict: what held, and what was not checked.
+fn held(text: &mut String, findings: &[Finding]) {
+    let mut lines = promises_held(findings);
     let lacks = checkers::finding::not_checked(findings);
     let mut promises = Vec::from_iter(lacks.iter().map(|lack| format!("\"{}\"", lack.promise)));
     let more = promises.split_off(promises.len().min(NOT_CHECKED_SHOWN)).len();

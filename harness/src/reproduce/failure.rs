@@ -18,7 +18,9 @@ use crate::plan::Plan;
 use crate::results::findings::read_findings;
 use crate::results::record::Record;
 use crate::results::run_dir::{RunDir, date};
-use crate::results::symptom::{ObservedSymptom, Symptom, SymptomKind, failures, stories, system_of};
+use crate::results::symptom::{
+    Background, ObservedSymptom, Symptom, SymptomKind, backgrounds, failures, system_of,
+};
 
 /// How many times a replay in real time repeats the script that failed. One execution hits a narrow timing window only
 /// occasionally.
@@ -68,14 +70,14 @@ impl RunFailure {
         counts: &dyn Fn(&Symptom) -> bool,
     ) -> Result<Vec<Self>> {
         let (recorded, evidence) = (record.plan_to_run()?, &record.evidence);
-        let stories = stories(evidence, findings);
+        let backgrounds = backgrounds(evidence, findings);
         let mut doubts = findings.iter().flat_map(|finding| &finding.doubts);
         let is_incomplete = doubts.any(|doubt| doubt.reason == UnknownReason::Incomplete);
         let mut all = Vec::new();
         for mut symptoms in failures(findings) {
             symptoms.retain(|observed| counts(&observed.symptom));
             let Some(ObservedSymptom { symptom, period, .. }) = symptoms.first().cloned() else { continue };
-            let violations = violations(symptoms, evidence, &stories);
+            let violations = violations(symptoms, evidence, &backgrounds);
 
             // A symptom begins at `onset`, and the history proves it at `proof`, which may be much later, as for a lost write.
             // Any fault before `proof` may be a cause. The likely ones are those from the script that ran at `onset` onward.
@@ -134,7 +136,7 @@ pub(crate) fn of_error(error: &Error, plan: &Plan) -> Vec<Occurrence> {
     let exit = std::mem::replace(&mut last.summary, error.message.clone());
     last.story =
         vec![if exit.is_empty() { "the report has the details of this error".to_owned() } else { exit }];
-    last.story.extend(error.help.iter().flat_map(|help| help.lines()).map(str::to_owned));
+    last.circumstances.extend(error.help.iter().flat_map(|help| help.lines()).map(str::to_owned));
     all
 }
 
@@ -164,7 +166,7 @@ fn occurrence(
 fn violations(
     symptoms: Vec<ObservedSymptom>,
     evidence: &Evidence,
-    stories: &BTreeMap<Symptom, Vec<String>>,
+    backgrounds: &BTreeMap<Symptom, Background>,
 ) -> Vec<SavedViolation> {
     let mut violations = Vec::<SavedViolation>::new();
     for ObservedSymptom { symptom, text, nodes, period } in symptoms {
@@ -175,6 +177,7 @@ fn violations(
             known.faults = &known.faults & &faults;
             continue;
         }
+        let Background { story, circumstances } = backgrounds.get(&symptom).cloned().unwrap_or_default();
         violations.push(SavedViolation {
             symptom: saved,
             is_doubt: symptom.verdict() == Verdict::Unknown,
@@ -182,7 +185,8 @@ fn violations(
             faults,
             title: symptom.phrase(),
             summary: text,
-            story: stories.get(&symptom).cloned().unwrap_or_default(),
+            story,
+            circumstances,
             nodes,
             ..SavedViolation::default()
         });

@@ -27,7 +27,7 @@ pub struct Judgement {
     /// most harmful one.
     pub(crate) shown: usize,
     /// What happened, in a few paragraphs.
-    pub(crate) narrative: Vec<String>,
+    pub(crate) narrative: Vec<narrative::Line>,
     /// The counters by name. Empty for a history without a run directory.
     pub(crate) counters: BTreeMap<String, u64>,
     /// Defects in the files of the run that did not prevent the checkers from judging the run.
@@ -99,7 +99,7 @@ pub(super) fn judgement(
     let worst = first.and_then(|failure| checkers::headline(failure).first().copied());
     let shown = failures.iter().flatten().position(|symptom| Some(symptom) == worst).unwrap_or(0);
     let picture = worst.and_then(|worst| picture::draw(evidence, &worst.finding));
-    let narrative = narrative::short(evidence, first);
+    let narrative = narrative::story(evidence, first.unwrap_or_default());
     let (summary, levels) = (Summary::of(evidence), transactions::boundary(evidence, &findings, budget));
     Judgement {
         verdict,

@@ -11,7 +11,7 @@
 use std::path::{Path, PathBuf};
 
 use checkers::history::RunStage;
-use checkers::{Budget, CHECKERS, Evidence, Finding, NO_LOGS, NotChecked, UnknownReason, Verdict, Warning};
+use checkers::{Budget, CHECKERS, Evidence, Finding, UnknownReason, Warning};
 use history_import::CheckOptions;
 
 use super::earlier::EarlierJudgement;
@@ -130,7 +130,7 @@ impl Record {
         }
         let mut findings = match self.plan {
             Some(_) => checkers::check(CHECKERS, evidence, budget),
-            None => check_without_plan(evidence, budget),
+            None => checkers::check_without_plan(evidence, budget),
         };
         findings.extend(appendix::doubt(&evidence.history, &findings));
         if self.lacks_appendix() && evidence.history.stage_start(RunStage::End).is_some() {
@@ -161,22 +161,4 @@ impl Record {
             None => appendix::findings_of_run(&self.evidence.history, check()),
         })
     }
-}
-
-/// Without a plan, the checkers have no expectations for the run, and can judge only the responses to clients.
-fn check_without_plan(evidence: &Evidence, budget: Budget) -> Vec<Finding> {
-    let checkers = Vec::from_iter(CHECKERS.iter().copied().filter(|checker| !checker.needs_plan));
-    let mut findings = checkers::check(&checkers, evidence, budget);
-    // The history of another program need not record crashes.
-    findings.retain(|finding| finding.checker != "crashes" || finding.verdict() != Verdict::Valid);
-    if let Some(last) =
-        findings.last_mut().filter(|_| evidence.history.stage_start(RunStage::Drive).is_some())
-    {
-        last.not_checked.push(NotChecked {
-            checker: "coverage".to_owned(),
-            promise: "the rules of Raft, recovery and availability".to_owned(),
-            missing: format!("{NO_LOGS}, and without its plan"),
-        });
-    }
-    findings
 }

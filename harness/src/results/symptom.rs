@@ -108,17 +108,27 @@ pub(crate) fn failures(findings: &[Finding]) -> Vec<Vec<ObservedSymptom>> {
     all
 }
 
-/// Returns for each violation a paragraph on the faults and elections that led to it, and then at most five sentences on what had
-/// happened to the affected node, the most relevant first.
-pub(crate) fn stories(evidence: &Evidence, findings: &[Finding]) -> BTreeMap<Symptom, Vec<String>> {
-    let mut stories = BTreeMap::new();
+/// What led to a violation, as text.
+#[derive(Clone, Default)]
+pub(crate) struct Background {
+    /// The timed lines about faults and elections.
+    pub story: Vec<String>,
+    /// At most five sentences on what had happened to the affected node, the most relevant first.
+    pub circumstances: Vec<String>,
+}
+
+/// Returns the background of each violation.
+pub(crate) fn backgrounds(evidence: &Evidence, findings: &[Finding]) -> BTreeMap<Symptom, Background> {
+    let mut all = BTreeMap::new();
     for diagnosis in checkers::diagnose(evidence, findings).iter().flatten() {
-        let mut story = checkers::explain::narrative::short(evidence, Some(std::slice::from_ref(diagnosis)));
-        story.truncate(1);
-        story.extend(diagnosis.circumstances.iter().take(5).cloned());
-        stories.insert(Symptom::of(&diagnosis.finding, diagnosis.violation()), story);
+        let story = checkers::explain::narrative::story(evidence, std::slice::from_ref(diagnosis));
+        let background = Background {
+            story: story.iter().map(ToString::to_string).collect(),
+            circumstances: diagnosis.circumstances.iter().take(5).cloned().collect(),
+        };
+        all.insert(Symptom::of(&diagnosis.finding, diagnosis.violation()), background);
     }
-    stories
+    all
 }
 
 impl Symptom {
@@ -202,12 +212,6 @@ impl Symptom {
                 )
         );
         match reason {
-            UnknownReason::UnexpectedExit
-            | UnknownReason::UnreadableResponse
-            | UnknownReason::CheckerFailed
-            | UnknownReason::PossibleSpin
-            | UnknownReason::Shortage
-            | UnknownReason::NotSteppable => false,
             // A node that is stuck stays behind the others.
             UnknownReason::ContraryEvidence if other.checker == "same-states" => leaves_node_down,
             // A suspected loss of a term adds nothing to a run that has proven one.
@@ -221,6 +225,7 @@ impl Symptom {
                 ended_early || leaves_node_down
             }
             UnknownReason::Incomplete | UnknownReason::NotExercised => true,
+            _ => false,
         }
     }
 

@@ -144,36 +144,87 @@ impl CounterRow {
     }
 }
 
-/// Says in one sentence which side is better. For every counter, lower is better.
+/// Says in one sentence how the sides differ significantly, or that they do not.
 pub(super) fn answer(labels: [&str; 2], rows: &[CounterRow]) -> String {
-    let amount = |row: &&CounterRow| {
-        let by = row.difference.value.abs();
-        let known = DECISIVE.iter().find(|(name, _)| *name == row.counter);
-        match known {
-            Some((name, what)) if name.ends_with("_ms") => format!("{:.1} s {what}", by / 1000.0),
-            Some((_, what)) => format!("{} {what}{}", number(by), if by == 1.0 { "" } else { "s" }),
-            None => format!("{} {}", number(by), row.counter),
+    let mut sentences = Vec::new();
+    for side in [0, 1] {
+        let lower = rows.iter().filter(|row| row.is_higher(1 - side));
+        // Only for the decisive counters do we know that less is better.
+        let (known, others): (Vec<_>, Vec<_>) = lower.partition(|row| phrase(&row.counter).is_some());
+        if let Some(pairs) = known.iter().map(|row| row.higher[1 - side]).min() {
+            let all = known.iter().map(|row| row.pairs).max().unwrap_or(pairs);
+            let avoided = known.iter().filter_map(|row| amount(&row.counter, row.difference.value.abs()));
+            sentences.push(format!(
+                "{} was better in {pairs} of {all} pairs of runs; per run, it avoided {}",
+                labels[side],
+                listed(&Vec::from_iter(avoided))
+            ));
         }
-    };
-    let sentence = |better: usize| {
-        let avoided = rows.iter().filter(|row| row.is_higher(1 - better)).collect::<Vec<_>>();
-        let pairs = avoided.iter().map(|row| row.higher[1 - better]).min()?;
-        let all = avoided.iter().map(|row| row.pairs).max()?;
-        let amounts = avoided.iter().map(amount).collect::<Vec<_>>();
-        let (last, others) = amounts.split_last()?;
-        let amounts =
-            if others.is_empty() { last.clone() } else { format!("{} and {last}", others.join(", ")) };
-        Some(format!(
-            "{} was better in {pairs} of {all} pairs of runs; per run, it avoided {amounts}",
-            labels[better]
-        ))
-    };
-    let sentences = [0, 1].into_iter().filter_map(sentence).collect::<Vec<_>>();
+        for row in others {
+            sentences.push(format!(
+                "`{}` was higher with {} in {} of {} pairs of runs, by {} per run",
+                row.counter,
+                labels[1 - side],
+                row.higher[1 - side],
+                row.pairs,
+                number(row.difference.value.abs())
+            ));
+        }
+    }
     if !sentences.is_empty() {
-        return sentences.join(", but ");
+        return sentences.join("; ");
     }
     let pairs = count(rows.iter().map(|row| row.pairs).max().unwrap_or(0), "pair");
     format!("undecided after {pairs}: too few to show a difference between {} and {}", labels[0], labels[1])
+}
+
+/// Says what each run of a single pair did to the cluster: `PreVote off: 8 new terms, leader deposed. On: none`.
+/// `None` if the logs do not show that, or if neither run had any such event.
+pub(super) fn one_pair(labels: [&str; 2], samples: [&Sample; 2]) -> Option<String> {
+    let events = |sample: &Sample| {
+        sample.values.get("leader_changes")?;
+        let changes = (!sample.has_deposal).then_some("leader_changes");
+        let mut events = Vec::new();
+        for name in ["lost_writes", "term_rise"].into_iter().chain(changes) {
+            events.extend(
+                sample.values.get(name).filter(|value| **value > 0.0).and_then(|&own| amount(name, own)),
+            );
+        }
+        events.extend(sample.has_deposal.then(|| "leader deposed".to_owned()));
+        Some(events)
+    };
+    let sides = [events(samples[0])?, events(samples[1])?];
+    if sides.iter().all(Vec::is_empty) {
+        return None;
+    }
+    let [a, b] = sides.map(|events| if events.is_empty() { "none".to_owned() } else { events.join(", ") });
+    let [first, second] = match labels {
+        ["pre-vote=off", "pre-vote=on"] => ["PreVote off", "On"],
+        ["pre-vote=on", "pre-vote=off"] => ["PreVote on", "Off"],
+        labels => labels,
+    };
+    Some(format!("{first}: {a}. {second}: {b}"))
+}
+
+fn phrase(counter: &str) -> Option<&'static str> {
+    DECISIVE.iter().find(|(name, _)| *name == counter).map(|(_, phrase)| *phrase)
+}
+
+/// Puts the value of a decisive counter into words, such as `3 new terms`.
+fn amount(counter: &str, value: f64) -> Option<String> {
+    let what = phrase(counter)?;
+    Some(if counter.ends_with("_ms") {
+        format!("{:.1} s {what}", value / 1000.0)
+    } else {
+        format!("{} {what}{}", number(value), if value == 1.0 { "" } else { "s" })
+    })
+}
+
+fn listed(items: &[String]) -> String {
+    match items {
+        [others @ .., last] if !others.is_empty() => format!("{} and {last}", others.join(", ")),
+        _ => items.concat(),
+    }
 }
 
 /// Formats a number with one decimal place. Integers and numbers of at least 100 get none.
@@ -187,16 +238,16 @@ mod tests {
 
     #[test]
     fn the_answer_claims_only_significant_differences() {
-        let entry =
-            SuiteEntry { compare: DECISIVE.map(|(name, _)| name.to_owned()).into(), ..SuiteEntry::default() };
-        let answer = |values: [f64; 2], pairs: u64| {
+        let answer_for = |counter: &str, values: [f64; 2], pairs: u64| {
+            let entry = SuiteEntry { compare: vec![counter.to_owned()], ..SuiteEntry::default() };
             let sample = |value| Sample {
                 verdict: checkers::Verdict::Valid,
                 run: None,
                 is_usable: true,
                 story: Vec::new(),
+                has_deposal: false,
                 schedule: String::new(),
-                values: [("leader_changes".to_owned(), value)].into(),
+                values: [(counter.to_owned(), value)].into(),
             };
             let tallies = values.map(|value| Tally {
                 samples: (0..pairs).map(|seed| (seed, sample(value))).collect(),
@@ -204,6 +255,11 @@ mod tests {
             });
             answer(["off", "on"], &rows(&entry, &tallies))
         };
+        assert_eq!(
+            answer_for("answers", [20.0, 58.0], 9),
+            "`answers` was higher with on in 9 of 9 pairs of runs, by 38 per run"
+        );
+        let answer = |values, pairs| answer_for("leader_changes", values, pairs);
         assert_eq!(
             answer([2.0, 1.0], 9),
             "on was better in 9 of 9 pairs of runs; per run, it avoided 1 leader change"

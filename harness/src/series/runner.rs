@@ -275,7 +275,8 @@ impl<'a> SeriesRunner<'a> {
             for (side, sample) in
                 self.cases.iter().zip(samples).filter(|(_, sample)| !sample.story.is_empty())
             {
-                print_labelled("story", &format!("{}: {}", side.case.label(), sample.story.join(" ")));
+                print_labelled("story", &format!("with {}:", side.case.label()));
+                sample.story.iter().for_each(|line| print_labelled("", line));
             }
         }
         Ok(())

@@ -86,6 +86,9 @@ pub(super) struct Sample {
     /// What happened in the run. Only a comparison has it.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub story: Vec<String>,
+    /// Whether the campaign of another node has deposed a leader. Only a comparison knows that.
+    #[serde(default)]
+    pub has_deposal: bool,
 }
 
 /// The runs that have one symptom in common. That can also be an allowed violation or a doubt.

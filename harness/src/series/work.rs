@@ -12,7 +12,7 @@ use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::time::Instant;
 
-use checkers::explain::narrative;
+use checkers::explain::narrative::{self, Topic};
 use checkers::history::RunStage;
 use checkers::{Evidence, Summary, UnknownReason, Verdict};
 use journal::SeriesJournal;
@@ -456,6 +456,9 @@ impl<'a> Worker<'a> {
         if entry.is_measured() {
             let verdict = checkers::verdict(&found.findings);
             let mut doubts = found.findings.iter().flat_map(|finding| &finding.doubts);
+            let lines = |select: fn(&Evidence, &[_]) -> Vec<narrative::Line>| {
+                if entry.compare.is_empty() { Vec::new() } else { select(evidence, &[]) }
+            };
             let sample = Sample {
                 verdict,
                 is_usable: verdict != Verdict::Unknown
@@ -463,7 +466,8 @@ impl<'a> Worker<'a> {
                 run: None,
                 values,
                 schedule: super::encode::digest(&plan.schedule),
-                story: if entry.compare.is_empty() { Vec::new() } else { narrative::short(evidence, None) },
+                story: lines(narrative::story).iter().map(ToString::to_string).collect(),
+                has_deposal: lines(narrative::all).iter().any(|line| matches!(line.topic, Topic::Deposal(_))),
             };
             tally.samples.insert(plan.seed, sample);
         }

@@ -60,7 +60,7 @@ fn each_side_of_a_comparison_runs_its_own_scenario() {
             .write(&format!("{fault}.toml"), &format!("[a]\nnodes = [1]\nsteps = '''wait 1\n{fault} n1'''"));
     }
     let text = checkout.output("compare --a scenario=./kill.toml --b scenario=./pause.toml --mode stepped --runs 1 --rate 20 --jobs 2");
-    assert_contains(&text, &["undecided after 1 pair"]);
+    assert_contains(&text, &["the sides had different faults in 1 pair"]);
     let mut sides = BTreeSet::new();
     for file in checkout.find("results", "plan.json") {
         let plan = checkout.read_json(&file);
@@ -92,8 +92,11 @@ fn a_comparison_ends_when_it_has_its_answer_and_its_report_fits_the_terminal() {
 #[apply(case)]
 #[ignore = "needs enough CPU within a limit in real time"]
 fn only_bully_has_two_leaders_at_once() {
-    let checkout = Checkout::new().with_file("suites/elections.toml");
-    let command = "suite suites/elections.toml isolated-follower-returns --vary system=raft-kv --vary system=bully --runs 1";
+    let checkout = Checkout::new();
+    checkout.write_suite("scenario = 'isolated-follower-returns', rate = 100");
+    let counters = "counters = ['leaderless_ms', 'two_leaders_ms', 'packets_per_s']";
+    checkout.append("nightly.toml", &format!("faults-only = true\nexpect.allowed = ['any']\n{counters}"));
+    let command = "suite nightly.toml --vary system=raft-kv --vary system=bully --runs 1";
     let summary = checkout.json(0, command);
     let value = |case: usize, name: &str| {
         summary["cases"][case]["samples"]["1"]["values"][name].as_f64().expect(name)

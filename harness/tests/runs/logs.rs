@@ -12,7 +12,7 @@ const ONE_NODE: &str = "--mode stepped --seed 1 --nodes 1 --faults none --time-l
 #[ignore = "needs enough CPU within a limit in real time"]
 fn a_log_that_falls_silent_passes_no_scenario() {
     let checkout = Checkout::new();
-    let text = checkout.run(2, "test --system log-falls-silent.toml --scenario highest-node-flaps --pre-vote on --election-timeout 600ms --seed 1 --rate 50");
+    let text = checkout.run(2, "test --system log-falls-silent.toml --scenario highest-node-flaps.toml --pre-vote on --election-timeout 600ms --seed 1 --rate 50");
     assert!(text.contains("a log is late or silent"), "{text}");
     assert_eq!(checkout.finding("bounds")["verdict"], "unknown");
 }

@@ -11,7 +11,7 @@ use crate::support::{Checkout, finish, wait_for};
 
 /// Requires these parts in this order.
 #[track_caller]
-fn assert_tells(text: &str, parts: &[&str]) {
+fn assert_in_order(text: &str, parts: &[&str]) {
     let mut rest = text;
     for part in parts {
         let Some((_, after)) = rest.split_once(part) else {
@@ -21,47 +21,42 @@ fn assert_tells(text: &str, parts: &[&str]) {
     }
 }
 
-const LEADER_RETURNS: [&str; 5] = [
-    "the leader n",
-    "was cut off from the other nodes for",
-    "won term",
-    "returned in term",
-    "dropped its log entries",
-];
+const LEADER_RETURNS: [&str; 4] =
+    ["the leader n", "was cut off from the other nodes", "won term", "was reconnected in term"];
 
-const WITHOUT_PRE_VOTE: [&str; 4] = ["campaigned", "PreVote is off: n", "deposed n", "won term"];
+const WITHOUT_PRE_VOTE: [&str; 4] = ["campaigned in vain", "was reconnected", "deposed n", "won term"];
 
-const WITH_PRE_VOTE: [&str; 3] = ["asked for PreVotes", "PreVote is on: n", "stayed leader"];
+const WITH_PRE_VOTE: [&str; 3] = ["asked for PreVotes", "was reconnected in term 1", "was still the leader"];
 
 const TWO_LEADERS: &str =
     "--bug half-quorum --nodes 3 --faults partition-halves --time-limit 4 --recovery-limit 3s";
 
 #[apply(case)]
-fn a_valid_run_tells_how_the_old_leader_returned() {
+fn a_valid_run_shows_how_the_old_leader_returned() {
     let checkout = Checkout::new();
-    assert_tells(&checkout.simulate(0, "--scenario returning-leader --rate 50"), &LEADER_RETURNS);
+    assert_in_order(&checkout.simulate(0, "--scenario returning-leader --rate 50"), &LEADER_RETURNS);
     let explained = checkout.run(0, "explain results/latest");
-    assert_tells(
+    assert_in_order(
         &explained,
-        &["No violation was found", "What happened", "he leader n", "won term", "followed n"],
+        &["No violation was found", "What happened", "he leader n", "won term", "dropped its log entries"],
     );
     assert!(!explained.contains("shrink"), "{explained}");
 }
 
 #[apply(case)]
-fn a_run_tells_what_pre_vote_did_to_a_returning_follower() {
+fn a_run_shows_what_pre_vote_did_to_a_returning_follower() {
     let checkout = Checkout::new();
-    let scenario = "--rate 10 --scenario isolated-follower-returns --pre-vote";
-    assert_tells(&checkout.simulate(0, &format!("{scenario} off")), &WITHOUT_PRE_VOTE);
-    assert_tells(&checkout.simulate(0, &format!("{scenario} on")), &WITH_PRE_VOTE);
+    let scenario = "--rate 10 --scenario follower-returns --pre-vote";
+    assert_in_order(&checkout.simulate(0, &format!("{scenario} off")), &WITHOUT_PRE_VOTE);
+    assert_in_order(&checkout.simulate(0, &format!("{scenario} on")), &WITH_PRE_VOTE);
 }
 
 #[apply(case)]
 fn a_story_gives_the_rate_of_a_slow_clock() {
     let checkout = Checkout::new();
     let text = checkout.simulate(1, "--scenario ./slow-leader-clock.toml --reads lease");
-    assert_tells(&text, &["INVALID  stale read", "the clock of the leader n", "ran at 10 %", "won term"]);
-    assert_tells(&checkout.run(1, "explain results/latest"), &["rate_percent=10", "ran at 10 %"]);
+    assert_in_order(&text, &["INVALID  stale read", "the clock of the leader n", "ran at 10 %", "won term"]);
+    assert_in_order(&checkout.run(1, "explain results/latest"), &["ran at 10 %"]);
 }
 
 #[apply(case)]
@@ -71,7 +66,7 @@ fn the_worst_harm_is_the_headline_and_the_first_broken_rule_follows() {
     let headline = text.lines().find(|line| line.starts_with("  INVALID")).unwrap_or_default();
     assert!(headline.contains("two leaders in one term"), "{text}");
     assert!(headline.contains("lost write") || headline.contains("committed entry"), "{text}");
-    assert_tells(
+    assert_in_order(
         &text,
         &[headline, "origin   probably leader without a majority", "already led the same term"],
     );
@@ -89,10 +84,10 @@ fn the_commands_that_open_the_readme_show_their_cases() {
     let mut commands = readme.lines().filter_map(|line| line.strip_prefix("$ harness "));
     let checkout = Checkout::new();
     let mut run = |status| checkout.run(status, commands.next().expect("the README has four commands"));
-    assert_tells(&run(0), &LEADER_RETURNS);
-    assert_tells(&run(0), &[&WITHOUT_PRE_VOTE[..], &WITH_PRE_VOTE].concat());
-    assert_tells(&run(1), &["INVALID  stale read", "the clock of the leader n", "ran at"]);
-    assert_tells(&run(1), &["INVALID", "two leaders in one term", "origin", "already led the same term"]);
+    assert_in_order(&run(0), &LEADER_RETURNS);
+    assert_in_order(&run(0), &[&WITHOUT_PRE_VOTE[..], &WITH_PRE_VOTE].concat());
+    assert_in_order(&run(1), &["INVALID  stale read", "the clock of the leader n", "ran at"]);
+    assert_in_order(&run(1), &["INVALID", "two leaders in one term", "origin", "already led the same term"]);
 }
 
 #[apply(case)]
@@ -114,13 +109,13 @@ fn the_history_of_the_readme_s_failure_shrinks_to_one_partition_despite_ctrl_c()
         states.iter().any(|state| maintainer.read_json(state)["accepted"][0].is_object())
     });
     killpg(Pid::from_raw(shrink.id().cast_signed()), Signal::SIGINT).expect("it is our child");
-    assert_tells(
+    assert_in_order(
         &finish(0, shrink),
         &["smallest", "partition leader", "interrupted; the same command continues"],
     );
 
     let text = maintainer.run(0, "shrink history.jsonl");
-    assert_tells(
+    assert_in_order(
         &text,
         &["needs partition", "partition leader", "no further simplification", "continuing after"],
     );

@@ -2,7 +2,7 @@
 
 use crate::rng::SeededRng;
 use checkers::history::{Edn, Event};
-use checkers::linearizable::{Call, has_order};
+use checkers::linearizable::{ModelCall, has_order};
 use checkers::model::{SequentialSpec, SpecModel};
 use checkers::{Budget, History, LINEARIZABLE, Verdict};
 use history_import::{CheckOptions, MODELS, ModelName, Recording, judge};
@@ -192,7 +192,7 @@ fn compare(
                         (operation.function.to_owned(), operation.request.clone()),
                         operation.completed / divisor,
                     );
-                    Call {
+                    ModelCall {
                         id: 0,
                         op,
                         returned: ret.is_some().then_some(returned),

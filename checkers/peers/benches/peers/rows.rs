@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use checkers_peers::histories::load::{Load, perform};
 use checkers_peers::{others, tester};
 use history_checker::history::Operation;
-use history_checker::linearizable::{Call, ObjectJudgement, has_order, judge};
+use history_checker::linearizable::{ModelCall, ObjectJudgement, has_order, judge};
 use history_checker::model::Register;
 use history_checker::{Budget, History};
 use nix::time::{ClockId, clock_gettime};
@@ -18,7 +18,7 @@ use crate::{heap, porcupine};
 pub(crate) struct Column {
     /// The name of the column.
     pub(crate) name: &'static str,
-    judge: fn(&[Call<Register>]) -> bool,
+    judge: fn(&[ModelCall<Register>]) -> bool,
 }
 
 /// The index of the column of our checker with which the other checkers are compared. In this column, our checker
@@ -34,7 +34,7 @@ pub(crate) const CHECKERS: &[Column] = &[
     Column { name: "todc-utils", judge: |calls| others::todc(&others::returning(calls)) },
 ];
 
-fn judge_with_proof(calls: &[Call<Register>]) -> bool {
+fn judge_with_proof(calls: &[ModelCall<Register>]) -> bool {
     match judge(&Register::default(), calls, Budget::default()) {
         ObjectJudgement::Linearizable => true,
         ObjectJudgement::NotLinearizable(_) => false,
@@ -45,7 +45,7 @@ fn judge_with_proof(calls: &[Call<Register>]) -> bool {
 }
 
 /// Returns only the verdict, without computing or checking the core that proves a violation.
-fn verdict_only(calls: &[Call<Register>]) -> bool {
+fn verdict_only(calls: &[ModelCall<Register>]) -> bool {
     has_order(&Register::default(), calls, Budget::default()).expect("the budget is sufficient")
 }
 
@@ -146,7 +146,7 @@ impl Row {
     }
 
     /// Returns the histories of the row, and for each history whether it is linearizable.
-    fn histories(&self) -> Vec<(Vec<Call<Register>>, bool)> {
+    fn histories(&self) -> Vec<(Vec<ModelCall<Register>>, bool)> {
         match self.source {
             Source::Generated(load) => vec![(perform(load), !load.violation)],
             Source::Etcd => etcd(),
@@ -154,7 +154,7 @@ impl Row {
     }
 }
 
-fn etcd() -> Vec<(Vec<Call<Register>>, bool)> {
+fn etcd() -> Vec<(Vec<ModelCall<Register>>, bool)> {
     let mut histories = Vec::new();
     for known in porcupine::histories() {
         if known.name.starts_with("etcd") {
@@ -166,8 +166,8 @@ fn etcd() -> Vec<(Vec<Call<Register>>, bool)> {
     histories
 }
 
-fn calls(history: &History) -> Vec<Call<Register>> {
-    let call = |operation: &Operation| Call {
+fn calls(history: &History) -> Vec<ModelCall<Register>> {
+    let call = |operation: &Operation| ModelCall {
         id: operation.index,
         op: operation.op.clone(),
         ret: operation.reply().cloned(),

@@ -18,7 +18,7 @@ use std::time::Duration;
 use std::{env, fs};
 
 use history_checker::history::{Op, Operation, Reply};
-use history_checker::linearizable::{Call, has_order};
+use history_checker::linearizable::{ModelCall, has_order};
 use history_checker::model::{List, Model, Object, Register};
 use history_checker::{Budget, Evidence, Expectations, History, LINEARIZABLE, Verdict};
 use nix::time::{ClockId, clock_gettime};
@@ -143,7 +143,7 @@ fn by_key(history: &History) -> BTreeMap<&str, Vec<&Operation>> {
 
 fn is_linearizable(history: &History) -> bool {
     fn all<M: Model<Op = Op, Ret = Reply> + Default>(history: &History) -> bool {
-        let call = |operation: &&Operation| Call::<M> {
+        let call = |operation: &&Operation| ModelCall::<M> {
             id: operation.index,
             op: operation.op.clone(),
             ret: operation.reply().cloned(),

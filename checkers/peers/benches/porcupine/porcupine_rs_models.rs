@@ -5,7 +5,7 @@ use std::time::Duration;
 use checkers_peers::others;
 use history_checker::History;
 use history_checker::history::{Op, Operation, Reply};
-use history_checker::linearizable::Call;
+use history_checker::linearizable::ModelCall;
 use history_checker::model::{Object, Register};
 use porcupine_rs::CheckResult;
 
@@ -61,7 +61,7 @@ pub(crate) fn is_linearizable(history: &History) -> Option<bool> {
 }
 
 fn register(operations: &[&Operation]) -> CheckResult {
-    let call = |operation: &&Operation| Call::<Register> {
+    let call = |operation: &&Operation| ModelCall::<Register> {
         id: operation.index,
         op: operation.op.clone(),
         ret: operation.reply().cloned(),

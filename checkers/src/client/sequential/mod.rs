@@ -17,7 +17,7 @@ use evidence::{Consistency, Evidence};
 use crate::finding::{
     Budget, Checker, Finding, Opportunities, UnknownReason, Violation, ViolationKind, Workloads,
 };
-use crate::linearizable::{self, Call};
+use crate::linearizable::{self, ModelCall};
 use crate::model::{Counter, Election, List, Lock, ObjectModel, Queue, Register, Set};
 
 use blocks::Blocks;
@@ -116,7 +116,7 @@ fn judge_registers(history: &History, operations: &[&Operation], budget: Budget)
 /// order of each process. This check decides most runs. It is much faster than a search over all keys at once, because
 /// each key has its own search.
 fn is_linearizable<M: ObjectModel>(operations: &[&Operation], budget: Budget) -> bool {
-    let call = |(id, operation): (usize, &&Operation)| Call {
+    let call = |(id, operation): (usize, &&Operation)| ModelCall {
         id,
         op: M::op(operation),
         ret: operation.reply().cloned(),
@@ -126,7 +126,7 @@ fn is_linearizable<M: ObjectModel>(operations: &[&Operation], budget: Budget) ->
         returned: operation.reply().and(operation.complete_event).map(|event| event.0 as u64),
     };
     let judgements = for_each_key(&by_key(operations.iter().copied()), |_, operations| {
-        let calls: Vec<Call<M>> = operations.iter().enumerate().map(call).collect();
+        let calls: Vec<ModelCall<M>> = operations.iter().enumerate().map(call).collect();
         matches!(
             linearizable::judge(&M::default(), &calls, budget),
             linearizable::ObjectJudgement::Linearizable

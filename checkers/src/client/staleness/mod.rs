@@ -27,7 +27,7 @@ use evidence::{Consistency, Evidence};
 use crate::finding::{
     Budget, Checker, Finding, Opportunities, UnknownReason, Violation, ViolationKind, Workloads,
 };
-use crate::linearizable::{Call, ObjectJudgement, judge};
+use crate::linearizable::{ModelCall, ObjectJudgement, judge};
 use crate::model::{Held, Model, Register, RegisterView};
 
 use by_node::ByNode;
@@ -141,7 +141,7 @@ fn judge_updates(
     budget: Budget,
 ) -> Result<Option<Violation>, String> {
     let is_update = |operation: &Operation| !Register::is_pure(&operation.op, operation.reply());
-    let call = |(id, operation): (usize, &&Operation)| Call::<Register> {
+    let call = |(id, operation): (usize, &&Operation)| ModelCall::<Register> {
         id,
         op: operation.op.clone(),
         ret: operation.reply().cloned(),

@@ -1,38 +1,184 @@
-//! Describes a fault: whom it hit, how, how hard and for how long.
+//! The two lines about a fault: what it did to which nodes, and its heal.
 //!
-//! The words follow from the recorded effect of the fault and not from its name, so a new fault needs no change here.
+//! The words follow from the recorded effect where that says enough, and otherwise from [`PHRASES`].
 
 use std::collections::BTreeSet;
 
 use evidence::Evidence;
 use evidence::disturbance::Disturbance;
-use evidence::history::{Event, EventIndex, NodeId, Source, Time};
+use evidence::history::trace::TraceEvent;
+use evidence::history::{Event, EventIndex, NodeId, Source};
 
-use super::{Fact, FactKind, listed, tenths};
+use super::nodes::{FOLLOWER, Nodes};
+use super::{Line, TimedFault, Topic, listed, tenths};
 
-/// Among several targets, this role is not worth a word.
-pub(super) const FOLLOWER: &str = "follower";
-/// More cut links than this are only counted.
+/// More links than this are only counted.
 const LINKS_MAX: usize = 4;
 
-/// Returns the role that a node had when the fault began, such as `leader`, if the evidence shows it.
-type Roles<'a> = &'a dyn Fn(NodeId) -> Option<&'static str>;
+/// What a fault did, and what its heal did. `NODES` stands for its targets, `WAS` for the verb that agrees with
+/// them, and `PACKETS` for those on its links.
+const PHRASES: &[(&str, &str, &str)] = &[
+    ("stop", "NODES WAS shut down", "NODES WAS restarted"),
+    ("power-loss", "NODES lost power", "NODES WAS restarted"),
+    ("torn-write", "NODES lost power during a sync", "NODES WAS restarted"),
+    ("lost-write", "NODES lost power after syncs that wrote nothing", "NODES WAS restarted"),
+    ("bit-flip", "a bit was flipped in a file of NODES", "the bit was restored on NODES"),
+    ("new-address", "NODES WAS killed", "NODES WAS restarted at a new address"),
+    ("change-version", "NODES WAS killed", "NODES WAS restarted as the other version"),
+    ("restart-storm", "NODES began to be killed and restarted repeatedly", "the restarts of NODES ended"),
+    ("slow", "NODES WAS starved of CPU time", "NODES got the full CPU again"),
+    ("pause-thread", "one thread of NODES was paused", "that thread of NODES was resumed"),
+    ("pause-clients", "the clients of NODES were paused", "the clients of NODES were resumed"),
+    ("hold", "the harness began to order the messages of NODES", "messages flowed freely again"),
+    ("delay", "PACKETS were delayed", "PACKETS were on time again"),
+    ("loss", "some PACKETS were dropped", "PACKETS were no longer dropped"),
+    ("duplicate", "some PACKETS were duplicated", "PACKETS were no longer duplicated"),
+    ("reorder", "some PACKETS were reordered", "PACKETS were in order again"),
+    ("corrupt", "some PACKETS were corrupted", "PACKETS were intact again"),
+    ("corrupt-data", "data in some PACKETS was altered", "PACKETS were intact again"),
+    ("bandwidth", "PACKETS were throttled", "PACKETS were no longer throttled"),
+    ("flap", "the links of NODES began to flap", "the links of NODES were stable again"),
+    ("reset-connections", "the connections of NODES began to be reset", "the resets on NODES ended"),
+    ("clock-freeze", "the clock of NODES stopped", "the clock of NODES ran again"),
+    (
+        "clock-strobe",
+        "the clock of NODES began to jump back and forth",
+        "the clock of NODES was steady again",
+    ),
+    ("disk-eio", "the disk of NODES began to return errors", "the disk of NODES worked again"),
+    ("fsync-error", "syncs began to fail on NODES", "syncs worked again on NODES"),
+    ("disk-full", "the disk of NODES was full", "the disk of NODES had space again"),
+    ("slow-fsync", "syncs became slow on NODES", "syncs were fast again on NODES"),
+    ("disk-hang", "syncs began to hang on NODES", "syncs worked again on NODES"),
+    ("wipe", "NODES WAS removed and wiped", "NODES WAS added again"),
+    ("transfer-leadership", "NODES WAS asked to hand over the leadership", ""),
+    ("compact", "NODES WAS asked to compact", "the compactions on NODES ended"),
+    ("defragment", "NODES WAS asked to defragment", "the defragmentation of NODES ended"),
+    ("backup", "a backup was taken through NODES", "the backup through NODES ended"),
+];
 
-/// Returns the fact about a fault. The narrative ends at `end`.
-pub(super) fn fact(evidence: &Evidence, fault: &Disturbance, role: Roles<'_>, end: Time) -> Fact {
-    let (subject, mut predicate) = clause(evidence, fault, role);
-    if let Some(ended) = fault.ended.filter(|ended| *ended <= end && !fault.effect.is_empty()) {
-        predicate += &format!(" for {}", tenths(ended.saturating_sub(fault.began)));
+/// Finds the times of a fault's lines.
+pub(super) fn timed(evidence: &Evidence, fault: Disturbance) -> TimedFault {
+    // Nodes can act as soon as a heal begins, long before its evidence is complete.
+    let healed = match fault.heal.and_then(|heal| incident(evidence, heal)) {
+        Some(Event::Fault { began, .. }) => Some(*began),
+        _ => fault.ended,
+    };
+    let healed = healed.filter(|_| !fault.effect.is_empty());
+    // Several nodes die one after the other, and a crash point is only armed when its fault begins.
+    let mut from = fault.began;
+    for &node in &fault.effect.down {
+        let is_exit = |&(at, event): &(_, &TraceEvent)| {
+            *event == TraceEvent::Exit && at >= fault.began && healed.is_none_or(|healed| at <= healed)
+        };
+        from = evidence.of_node(node).find(is_exit).map_or(from, |(at, _)| at.max(from));
     }
-    // The clause says all about these plain faults. Any other is named, with the settings that give its strength.
-    let settings = settings(evidence, fault);
-    if !["partition", "partition-clients", "kill", "pause"].contains(&&*settings) {
-        predicate += &format!(" ({settings})");
+    TimedFault { fault, from, healed }
+}
+
+/// Returns the line about a fault, and the one about its heal.
+pub(super) fn lines(
+    evidence: &Evidence,
+    faults: &[TimedFault],
+    number: usize,
+    nodes: &Nodes<'_>,
+) -> Vec<Line> {
+    let TimedFault { fault, from, healed } = &faults[number];
+    let (injection, heal) = match PHRASES.iter().find(|(name, ..)| *name == fault.fault) {
+        Some(&(_, injection, heal)) => (injection.to_owned(), heal.to_owned()),
+        None => phrases_of_effect(evidence, faults, number, nodes),
+    };
+    let fill = |phrase: &str, role: &dyn Fn(NodeId) -> Option<&'static str>| {
+        let targets = targets(evidence, &fault.nodes, role);
+        let packets = match links(&fault.effect.impaired_links) {
+            _ if !fault.effect.impaired_clients.is_empty() => {
+                format!("packets between {targets} and the clients")
+            }
+            Some(links) => format!("packets on {links}"),
+            None => format!("packets of {targets}"),
+        };
+        let was = if fault.nodes.len() == 1 { "was" } else { "were" };
+        phrase.replace("PACKETS", &packets).replace("NODES", &targets).replace("WAS", was)
+    };
+    let mut text = fill(&injection, &|node| nodes.role_at(node, fault.began));
+    if let Some(delay_ms) = fault.effect.sync_delay_ms.or(fault.effect.packet_delay_ms).filter(|ms| *ms > 0) {
+        text += &format!(" (up to {delay_ms} ms)");
+    } else if fault.effect.lost_unsynced.is_empty() && fault.fault == "power-loss" {
+        text += ", but no unsynced data";
+    } else if ["disk-crash", "crash-at", "pause-thread"].contains(&&*fault.fault) {
+        text += &format!(" ({})", settings(evidence, fault));
     }
     if !fault.shown {
-        predicate += ", or at least the harness tried that";
+        text += " (not confirmed)";
     }
-    Fact::of_cluster(fault.began, FactKind::Fault, &subject, predicate)
+    let mut lines = vec![Line::new(*from, Topic::Fault(number), text)];
+    lines.extend(healed.map(|at| Line::new(at, Topic::Heal(number), fill(&heal, &|_| None))));
+    lines
+}
+
+/// Like an item of [`PHRASES`], for any other fault.
+fn phrases_of_effect(
+    evidence: &Evidence,
+    faults: &[TimedFault],
+    number: usize,
+    nodes: &Nodes<'_>,
+) -> (String, String) {
+    let fault = &faults[number].fault;
+    let effect = &fault.effect;
+    let both = |injection: &str, heal: &str| (injection.to_owned(), heal.to_owned());
+    if let Some(percent) = effect.clock_rate_percent {
+        both(&format!("the clock of NODES ran at {percent} %"), "the clock of NODES ran normally again")
+    } else if let Some(step_ms) = effect.clock_step_ms.filter(|ms| *ms != 0) {
+        let direction = if step_ms < 0 { "back" } else { "forward" };
+        let step = step_ms.unsigned_abs() as f64 / 1000.0;
+        both(
+            &format!("the clock of NODES jumped {direction} by {step:.1} s"),
+            "the clock fault on NODES ended",
+        )
+    } else if !effect.skewed.is_empty() {
+        both("the clock of NODES jumped", "the clock fault on NODES ended")
+    } else if !effect.down.is_empty() {
+        both("NODES WAS killed", "NODES WAS restarted")
+    } else if !effect.stopped.is_empty() {
+        both("NODES WAS paused", "the pause of NODES ended")
+    } else if !effect.removed.is_empty() && effect.abandoned {
+        both("the removal of NODES was requested", "that removal was given up")
+    } else if !effect.removed.is_empty() {
+        both("NODES WAS removed from the voters", "NODES WAS being added again")
+    } else if !effect.cut.is_empty() {
+        let and_clients = if effect.unreachable.is_empty() { "" } else { " and the clients" };
+        let injection = if isolates(evidence, fault) {
+            format!("NODES WAS cut off from the other nodes{and_clients}")
+        } else {
+            cut_links(&effect.cut)
+        };
+        (injection, end_of_cut(evidence, faults, number, nodes))
+    } else if !effect.unreachable.is_empty() {
+        both("the clients were cut off from NODES", "the clients were reconnected to NODES")
+    } else {
+        (format!("{} began on NODES", fault.fault), format!("{} ended on NODES", fault.fault))
+    }
+}
+
+/// Describes the heal of a partition. Nodes are only reconnected if no other fault keeps their links cut.
+fn end_of_cut(evidence: &Evidence, faults: &[TimedFault], number: usize, nodes: &Nodes<'_>) -> String {
+    let TimedFault { fault, from, healed } = &faults[number];
+    let Some(healed) = *healed else { return String::new() };
+    let mut still_cut = BTreeSet::new();
+    for (position, other) in faults.iter().enumerate() {
+        // Heals with the same time are listed in the order of their faults.
+        if other.is_in_force(healed) || (position > number && other.healed == Some(healed)) {
+            still_cut.extend(&other.fault.effect.cut);
+        }
+    }
+    match (links(&still_cut), &fault.nodes[..]) {
+        (Some(links), _) => format!("the cut from {} ended, but {links} stayed cut", tenths(*from)),
+        (None, &[node]) if isolates(evidence, fault) => {
+            let term = nodes.term_at(node, healed).map(|term| format!(" in term {term}"));
+            format!("{node} was reconnected{}", term.unwrap_or_default())
+        }
+        (None, _) => "all nodes were connected again".to_owned(),
+    }
 }
 
 /// Returns the name of a fault with its settings, as a scenario writes them: `clock-rate:clock=both:rate_percent=10`.
@@ -46,14 +192,6 @@ pub(in crate::explain) fn settings(evidence: &Evidence, fault: &Disturbance) -> 
     text
 }
 
-/// Returns when the heal of a fault began. Its nodes can act from then on, long before the evidence of the heal is complete.
-pub(super) fn heal_began(evidence: &Evidence, fault: &Disturbance) -> Option<Time> {
-    match fault.heal.and_then(|heal| incident(evidence, heal)) {
-        Some(Event::Fault { began, .. }) => Some(*began),
-        _ => fault.ended,
-    }
-}
-
 fn incident(evidence: &Evidence, index: EventIndex) -> Option<&Event> {
     let incidents = evidence.history.incidents();
     let position = incidents.binary_search_by_key(&index, |(own, _)| *own).ok()?;
@@ -61,7 +199,7 @@ fn incident(evidence: &Evidence, index: EventIndex) -> Option<&Event> {
 }
 
 /// Whether the fault cuts exactly the links between its targets and all other nodes, in both directions.
-pub(super) fn isolates(evidence: &Evidence, fault: &Disturbance) -> bool {
+fn isolates(evidence: &Evidence, fault: &Disturbance) -> bool {
     let mut links = BTreeSet::new();
     for &target in &fault.nodes {
         for &other in evidence.expectations.topology().all().iter().filter(|node| !fault.nodes.contains(node))
@@ -72,47 +210,7 @@ pub(super) fn isolates(evidence: &Evidence, fault: &Disturbance) -> bool {
     !links.is_empty() && links == fault.effect.cut
 }
 
-/// Returns the subject and the predicate.
-fn clause(evidence: &Evidence, fault: &Disturbance, role: Roles<'_>) -> (String, String) {
-    let effect = &fault.effect;
-    let targets = targets(evidence, &fault.nodes, role);
-    let was = if fault.nodes.len() == 1 { "was" } else { "were" };
-    if let Some(percent) = effect.clock_rate_percent {
-        return (format!("the clock of {targets}"), format!("ran at {percent} %"));
-    }
-    if !effect.down.is_empty() {
-        return (targets, format!("{was} down"));
-    }
-    if !effect.stopped.is_empty() {
-        return (targets, format!("{was} paused"));
-    }
-    if isolates(evidence, fault) {
-        return (targets, format!("{was} cut off from the other nodes"));
-    }
-    if !effect.cut.is_empty() {
-        return cut_links(&effect.cut);
-    }
-    if !effect.unreachable.is_empty() {
-        return ("the clients".to_owned(), format!("were cut off from {targets}"));
-    }
-    if !effect.removed.is_empty() && !effect.abandoned {
-        return (targets, format!("{was} removed from the voters"));
-    }
-    let kinds = [
-        (&effect.faulty_disk, "a faulty disk"),
-        (&effect.impaired, "a fault"),
-        (&effect.skewed, "a wrong clock"),
-    ];
-    let what = match kinds.into_iter().find(|(nodes, _)| !nodes.is_empty()) {
-        _ if !effect.impaired_links.is_empty() => "impaired links",
-        _ if !effect.impaired_clients.is_empty() => "impaired links to the clients",
-        Some((_, what)) => what,
-        None => "a fault",
-    };
-    (targets, format!("had {what}"))
-}
-
-fn targets(evidence: &Evidence, nodes: &[NodeId], role: Roles<'_>) -> String {
+fn targets(evidence: &Evidence, nodes: &[NodeId], role: &dyn Fn(NodeId) -> Option<&'static str>) -> String {
     if nodes.is_empty() {
         return "the cluster".to_owned();
     }
@@ -129,7 +227,7 @@ fn targets(evidence: &Evidence, nodes: &[NodeId], role: Roles<'_>) -> String {
     listed(&names)
 }
 
-fn cut_links(cut: &BTreeSet<(NodeId, NodeId)>) -> (String, String) {
+fn cut_links(cut: &BTreeSet<(NodeId, NodeId)>) -> String {
     // A cut between two groups is easier to read than its links.
     let senders_to =
         |node| BTreeSet::from_iter(cut.iter().filter(|&&(_, to)| to == node).map(|&(from, _)| from));
@@ -141,23 +239,29 @@ fn cut_links(cut: &BTreeSet<(NodeId, NodeId)>) -> (String, String) {
             && far.iter().all(|&node| senders_to(node) == near);
         if is_split && cut.len() > 2 {
             let was = if near.len() == 1 { "was" } else { "were" };
-            return (
+            return format!(
+                "{} {was} cut off from {}",
                 listed(&Vec::from_iter(near)),
-                format!("{was} cut off from {}", listed(&Vec::from_iter(far))),
+                listed(&Vec::from_iter(far))
             );
         }
     }
+    format!("the network was cut at {}", links(cut).unwrap_or_default())
+}
+
+/// Names some links, as in `n1↔n2 and n3→n1`; `None` if there are none.
+fn links(pairs: &BTreeSet<(NodeId, NodeId)>) -> Option<String> {
     let mut links = Vec::new();
-    for &(from, to) in cut {
-        if !cut.contains(&(to, from)) {
+    for &(from, to) in pairs {
+        if !pairs.contains(&(to, from)) {
             links.push(format!("{from}→{to}"));
         } else if from < to {
             links.push(format!("{from}↔{to}"));
         }
     }
     match links.len() {
-        1 => (format!("the link {}", links[0]), "was cut".to_owned()),
-        ..=LINKS_MAX => (format!("the links {}", listed(&links)), "were cut".to_owned()),
-        number => (format!("{number} links"), "were cut".to_owned()),
+        0 => None,
+        1..=LINKS_MAX => Some(listed(&links)),
+        number => Some(format!("{number} links")),
     }
 }

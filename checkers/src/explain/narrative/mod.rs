@@ -1,268 +1,182 @@
-//! Describes what happened in a run, whatever its verdict and its system.
+//! Describes what happened in a run as timed lines, whatever its verdict and its system.
 //!
 //! ```text
-//! At 2.3 s, the leader n2 was cut off from the other nodes for 1.9 s. n4 won term 2, while n2 still led term 1.
-//! n2 returned in term 1, followed n4 in term 2, and dropped its log entries from index 412.
+//!  2.3 s  the leader n2 was cut off from the other nodes
+//!  3.6 s  n4 won term 2 while n2 still led term 1
+//!  4.2 s  n2 was reconnected in term 1
+//!  4.3 s  n2 stepped down
 //! ```
 //!
-//! The run is cut into *periods*. A period begins with a fault while no other is in force, and lasts until the next period, so
-//! it includes the return of the nodes. Each period is a list of *facts*: [`faults`] has those about the faults, and [`nodes`]
-//! those about what the nodes did. This module folds similar periods, selects facts, and joins them into sentences.
+//! [`faults`] writes the lines about faults and heals, [`nodes`] those about the nodes, and [`service`] those
+//! about the clients. `explain` prints [`all`] of them, and the [`story`] of a run is a selection.
 //!
-//! A fact states only what the evidence shows. If the logs lack terms or campaigns, the sentences have none.
+//! The invariants: lines are in the order of time, a fault never appears without its heal, and repeated
+//! events are counted only between two fault lines. A line states only what the evidence shows, so if the
+//! logs have no terms, the lines have none.
 
 mod faults;
 mod nodes;
+mod selection;
+mod service;
 
-use std::collections::BTreeSet;
+use std::fmt;
 
 use evidence::Evidence;
 use evidence::disturbance::{Disturbance, until_healed};
 use evidence::history::{NodeId, RunStage, Time};
-use evidence::text::count;
 use evidence::text::plain::message;
 
 use super::diagnosis::{Diagnosis, headline};
 pub(super) use faults::settings;
 use nodes::Nodes;
 
-/// The maximum number of periods in the short version.
-const PERIODS_MAX: usize = 3;
-/// The maximum number of facts about one period, in the short and in the long version.
-const SHORT_FACTS_MAX: usize = 10;
-const LONG_FACTS_MAX: usize = 40;
-/// The long version describes this many similar periods, and only counts further ones.
-const SIMILAR_MAX: usize = 3;
-/// The maximum number of facts in one sentence.
-const PREDICATES_MAX: usize = 4;
-/// The long version prints one time for each sentence, so a sentence covers at most this time.
-const SENTENCE_SPAN_MAX: Time = 1_000_000_000;
-
-/// One thing that happened, as a part of a sentence.
-struct Fact {
-    at: Time,
-    kind: FactKind,
-    /// Successive facts about one node share a sentence.
-    node: Option<NodeId>,
-    subject: String,
-    predicate: String,
+/// One thing that happened.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Line {
+    /// The time since the start of the run.
+    pub at: Time,
+    /// What the line is about.
+    pub topic: Topic,
+    /// A clause in the past tense.
+    pub text: String,
 }
 
-/// The kinds of facts, the most important first.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum FactKind {
-    Fault,
-    /// A node has exited on its own, or has lost its term.
+/// What a line is about. If a story has too many lines, it drops the topics at the end of this list first.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Topic {
+    /// The injection of a fault. Faults are numbered from 0, in the order of their start.
+    Fault(usize),
+    /// The heal of the fault with this number.
+    Heal(usize),
+    /// The proof of a violation is complete.
+    Violation,
+    /// No write has succeeded since this time.
+    Outage(Time),
+    /// A node has exited by itself or lost its term, or the cluster has no leader.
     Damage,
-    /// The period ends without a leader, or most of its operations have not succeeded.
-    Outage,
-    /// The cluster has kept its leader, or most operations have succeeded.
-    Calm,
+    /// A node has become leader, or has handed that role over.
     Election,
-    Deposal,
-    Return,
-    /// A node has dropped entries, or has installed a snapshot.
-    Repair,
-    /// Such a fact depends on the timing, so two periods are similar although only one has it.
+    /// The campaign of another node has ended the term of this leader.
+    Deposal(NodeId),
+    /// The leader has stayed, or operations were counted.
+    Result,
+    /// A leader has stepped down, or a node has campaigned in vain or repaired its log.
     Detail,
+    /// A story leaves out faults or elections here.
+    Omission,
 }
 
-impl Fact {
-    fn of(node: NodeId, at: Time, kind: FactKind, predicate: String) -> Self {
-        Self { at, kind, node: Some(node), subject: node.to_string(), predicate }
+impl Line {
+    fn new(at: Time, topic: Topic, text: String) -> Self {
+        Self { at, topic, text: message(&text) }
     }
 
-    fn of_cluster(at: Time, kind: FactKind, subject: &str, predicate: String) -> Self {
-        Self { at, kind, node: None, subject: subject.to_owned(), predicate }
+    /// Its time in seconds, or `…` for an omission.
+    pub fn time(&self) -> String {
+        if self.topic == Topic::Omission { "…".to_owned() } else { tenths(self.at) }
     }
 }
 
-/// Faults that overlap, and the time until the next fault.
-struct Period {
+impl fmt::Display for Line {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{:>6}  {}", self.time(), self.text)
+    }
+}
+
+/// A fault, with the times of its two lines.
+struct TimedFault {
+    fault: Disturbance,
     from: Time,
-    until: Time,
-    faults: Vec<Disturbance>,
-    facts: Vec<Fact>,
-    /// What similar periods have in common: their faults with the settings, and the kinds of their facts.
-    pattern: (Vec<String>, BTreeSet<FactKind>),
+    /// When its heal began; `None` if it has no lasting effect, or was never healed.
+    healed: Option<Time>,
 }
 
-/// Returns a few short paragraphs. For a failure, they describe the periods in which it began and was proven, and end at its
-/// proof. Otherwise they describe the first periods that differ from each other.
-pub fn short(evidence: &Evidence, failure: Option<&[Diagnosis]>) -> Vec<String> {
-    let extents =
-        failure.map(headline).into_iter().flatten().filter_map(|shown| shown.violation().extent.as_ref());
-    let extents = Vec::from_iter(extents);
-    let Some(proven) = extents.iter().map(|extent| extent.proven_ns).max() else {
-        return overview(periods(evidence, end_of_clients(evidence)));
-    };
-    let onset = extents.iter().map(|extent| extent.onset_ns).min().unwrap_or(0);
-    let all = periods(evidence, proven);
-    let mut paragraphs = Vec::new();
-    for (position, period) in all.iter().enumerate() {
-        // An onset of 0 is unknown.
-        let has_onset = onset > 0 && (period.from..period.until).contains(&onset);
-        if position + 1 == all.len() || (has_onset && !period.faults.is_empty()) {
-            paragraphs.push(period.paragraph());
-        }
+impl TimedFault {
+    /// The last time at which it is in force.
+    fn until(&self) -> Time {
+        self.healed.or(self.fault.ended).unwrap_or(Time::MAX)
     }
-    let others = all.len() - paragraphs.len();
-    paragraphs.extend(left_out(others));
-    paragraphs
+
+    fn is_in_force(&self, at: Time) -> bool {
+        (self.from..self.until()).contains(&at)
+    }
 }
 
-/// Returns one line for each sentence about the whole run, with its time. An empty line separates the periods.
-pub fn long(evidence: &Evidence) -> Vec<String> {
-    let all = periods(evidence, evidence.history.last_time());
+/// Returns all lines about a run. Those of a `failure` say when its worst symptoms were proven.
+pub fn all(evidence: &Evidence, failure: &[Diagnosis]) -> Vec<Line> {
+    lines(evidence, &timed_faults(evidence), failure)
+}
+
+/// Returns a few of [`all`] lines: those that lead to a `failure`, or else those about the first faults.
+pub fn story(evidence: &Evidence, failure: &[Diagnosis]) -> Vec<Line> {
+    let faults = timed_faults(evidence);
+    selection::select(&lines(evidence, &faults, failure), &faults, failure)
+}
+
+fn timed_faults(evidence: &Evidence) -> Vec<TimedFault> {
+    let mut all = until_healed(evidence);
+    all.retain(|fault| !fault.is_unexpected_exit());
+    let mut timed = Vec::from_iter(all.into_iter().map(|fault| faults::timed(evidence, fault)));
+    timed.sort_by_key(|fault| fault.from);
+    timed
+}
+
+fn lines(evidence: &Evidence, faults: &[TimedFault], failure: &[Diagnosis]) -> Vec<Line> {
+    let history = &evidence.history;
+    if !history.has_times() {
+        return Vec::new();
+    }
+    let nodes = Nodes::of(evidence, faults);
+    // After the clients, the harness only reads the final state and stops the nodes.
+    let start = history.stage_start(RunStage::Drive).unwrap_or(0);
+    let end = history.stage_start(RunStage::FinalReads).unwrap_or(history.last_time()).max(start);
+
+    // Results come first, because each describes the time before the fault that has the same time.
     let mut lines = Vec::new();
-    for (position, period) in all.iter().enumerate() {
-        let is_similar = |other: &&Period| other.pattern == period.pattern;
-        let nth = all[..=position].iter().filter(is_similar).count();
-        if nth > SIMILAR_MAX {
-            continue;
-        }
-        if !lines.is_empty() {
-            lines.push(String::new());
-        }
-        for (at, sentence) in period.sentences(LONG_FACTS_MAX, SENTENCE_SPAN_MAX) {
-            lines.push(format!("{:>8}  {}", tenths(at), capitalized(&sentence)));
-        }
-        let later = Vec::from_iter(all[position + 1..].iter().filter(is_similar));
-        if let Some(last) = later.last().filter(|_| nth == SIMILAR_MAX) {
-            let times = count(later.len(), "more time");
-            lines.push(format!("{:8}  Much the same happened {times}, last at {}.", "", tenths(last.from)));
+    for (from, until) in periods(faults, start, end) {
+        lines.extend(nodes.result(from, until));
+    }
+    let mut cuts = vec![start, end, history.last_time().saturating_add(1)];
+    cuts.extend(faults.iter().flat_map(|fault| [Some(fault.from), fault.healed]).flatten());
+    cuts.sort_unstable();
+    cuts.dedup();
+    let stretches = Vec::from_iter(cuts.windows(2).map(|pair| pair[0]..pair[1]));
+    for stretch in stretches.iter().filter(|_| !nodes.are_observed()) {
+        if faults.iter().any(|fault| fault.is_in_force(stretch.start)) {
+            lines.extend(service::operations(history, stretch));
         }
     }
+    for number in 0..faults.len() {
+        lines.extend(faults::lines(evidence, faults, number, &nodes));
+    }
+    for stretch in &stretches {
+        lines.extend(nodes.lines(stretch));
+    }
+    lines.extend(service::outages(evidence, start, end));
+    for symptom in headline(failure) {
+        let proven = symptom.violation().extent.as_ref().map(|extent| extent.proven_ns);
+        lines.extend(
+            proven.map(|at| Line::new(at, Topic::Violation, format!("violation: {}", symptom.title))),
+        );
+    }
+    lines.sort_by_key(|line| line.at);
     lines
 }
 
-fn overview(mut rest: Vec<Period>) -> Vec<String> {
-    let mut paragraphs = Vec::new();
-    while !rest.is_empty() && paragraphs.len() < PERIODS_MAX {
-        let first = rest.remove(0);
-        let similar = rest.extract_if(.., |other| other.pattern == first.pattern).count();
-        let mut paragraph = first.paragraph();
-        if similar > 0 {
-            paragraph += &format!(" Much the same happened {}.", count(similar, "more time"));
+/// Divides a run into periods, and returns the start and the end of each. A period begins with a fault while
+/// no other is in force, and lasts until the next period. A run without faults is one period.
+fn periods(faults: &[TimedFault], start: Time, end: Time) -> Vec<(Time, Time)> {
+    let mut starts = Vec::new();
+    for (number, fault) in faults.iter().enumerate() {
+        if !faults[..number].iter().any(|earlier| earlier.is_in_force(fault.from)) {
+            starts.push(fault.from);
         }
-        paragraphs.push(paragraph);
     }
-    paragraphs.extend(left_out(rest.len()));
-    paragraphs
-}
-
-fn left_out(periods: usize) -> Option<String> {
-    (periods > 0).then(|| format!("`explain` describes {} of this run.", count(periods, "more period")))
-}
-
-/// Afterwards, the harness reads the final state and stops the nodes.
-fn end_of_clients(evidence: &Evidence) -> Time {
-    evidence.history.stage_start(RunStage::FinalReads).unwrap_or(evidence.history.last_time())
-}
-
-/// Returns the periods of a run up to the time `end`.
-fn periods(evidence: &Evidence, end: Time) -> Vec<Period> {
-    if !evidence.history.has_times() {
-        return Vec::new();
+    if starts.is_empty() {
+        starts.push(start);
     }
-    let begin = |from| Period {
-        from,
-        until: end,
-        faults: Vec::new(),
-        facts: Vec::new(),
-        pattern: Default::default(),
-    };
-    let mut periods = Vec::new();
-    let mut current = begin(evidence.history.stage_start(RunStage::Drive).unwrap_or(0).min(end));
-    for fault in until_healed(evidence) {
-        if fault.is_unexpected_exit() || fault.began > end {
-            continue;
-        }
-        if !current.faults.iter().any(|earlier| earlier.touches(fault.began, fault.began)) {
-            current.until = fault.began;
-            periods.push(std::mem::replace(&mut current, begin(fault.began)));
-        }
-        current.faults.push(fault);
-    }
-    periods.push(current);
-
-    let nodes = Nodes::of(evidence);
-    for period in &mut periods {
-        let mut facts = Vec::new();
-        for fault in &period.faults {
-            facts.push(faults::fact(evidence, fault, &|node| nodes.role_at(node, fault.began), end));
-            let hits_leader =
-                nodes.leader_at(fault.began).is_some_and(|leader| fault.nodes.contains(&leader.node));
-            period.pattern.0.push(format!("{} {hits_leader}", settings(evidence, fault)));
-        }
-        facts.extend(nodes.facts(period));
-        facts.sort_by_key(|fact| fact.at);
-        // Two faults on one node can lead to the same fact.
-        facts.dedup_by(|one, other| {
-            one.node.is_some()
-                && (one.at, one.node, &one.predicate) == (other.at, other.node, &other.predicate)
-        });
-        period.pattern.1 =
-            facts.iter().map(|fact| fact.kind).filter(|kind| *kind != FactKind::Detail).collect();
-        period.facts = facts;
-    }
-    // The time before the first fault is usually uneventful.
-    let is_calm = periods[0].pattern.1.iter().all(|kind| *kind == FactKind::Calm);
-    if periods[0].facts.is_empty() || (is_calm && periods.len() > 1) {
-        periods.remove(0);
-    }
-    periods
-}
-
-impl Period {
-    fn paragraph(&self) -> String {
-        let mut paragraph = match self.faults.first() {
-            Some(_) => format!("At {},", tenths(self.from)),
-            None => "Without a fault,".to_owned(),
-        };
-        for (position, (_, sentence)) in self.sentences(SHORT_FACTS_MAX, Time::MAX).into_iter().enumerate() {
-            paragraph += " ";
-            paragraph += &if position == 0 { sentence } else { capitalized(&sentence) };
-        }
-        paragraph
-    }
-
-    /// Returns the sentences about the most important facts, each with its time. They begin with a lowercase letter.
-    fn sentences(&self, facts_max: usize, span_max: Time) -> Vec<(Time, String)> {
-        let mut positions = Vec::from_iter(0..self.facts.len());
-        positions.sort_by_key(|&position| self.facts[position].kind);
-        let omitted = positions.split_off(positions.len().min(facts_max)).len();
-        positions.sort_unstable();
-
-        let mut groups = Vec::<Vec<&Fact>>::new();
-        for fact in positions.into_iter().map(|position| &self.facts[position]) {
-            match groups.last_mut() {
-                Some(group)
-                    if group.len() < PREDICATES_MAX
-                        && fact.at - group[0].at <= span_max
-                        && continues(group[group.len() - 1], fact) =>
-                {
-                    group.push(fact);
-                }
-                _ => groups.push(vec![fact]),
-            }
-        }
-        let mut sentences = Vec::new();
-        for group in groups {
-            let predicates = Vec::from_iter(group.iter().map(|fact| &fact.predicate));
-            sentences.push((group[0].at, message(&format!("{} {}.", group[0].subject, listed(&predicates)))));
-        }
-        if omitted > 0 {
-            sentences.push((self.until, format!("({} left out.)", count(omitted, "more event"))));
-        }
-        sentences
-    }
-}
-
-/// Whether a fact continues the sentence of the previous one. A fault and a return always begin a sentence.
-fn continues(previous: &Fact, fact: &Fact) -> bool {
-    let begins = matches!(fact.kind, FactKind::Fault | FactKind::Return);
-    !begins && previous.kind != FactKind::Fault && fact.node.is_some() && fact.node == previous.node
+    let ends = starts.iter().skip(1).chain([&end]);
+    starts.iter().zip(ends).map(|(&from, &until)| (from, until.max(from))).collect()
 }
 
 /// Formats a list: `a`, `a and b`, `a, b and c`.
@@ -277,13 +191,4 @@ fn listed(items: &[impl ToString]) -> String {
 /// Formats nanoseconds as seconds with one decimal.
 fn tenths(time: Time) -> String {
     format!("{:.1} s", time as f64 / 1e9)
-}
-
-/// Capitalizes the first word, unless it is a name such as `n1` or `clock-step`.
-pub(super) fn capitalized(text: &str) -> String {
-    let first = text.split(' ').next().unwrap_or_default();
-    if first.is_empty() || !first.chars().all(|letter| letter.is_ascii_lowercase()) {
-        return text.to_owned();
-    }
-    text[..1].to_ascii_uppercase() + &text[1..]
 }

@@ -6,7 +6,7 @@ use evidence::text::count;
 use super::{Addition, CounterCalls};
 use crate::finding::{Budget, FindingBuilder, ViolationKind};
 use crate::linearizable::judge;
-use crate::model::{Call, Model, ObjectJudgement, SequentialSpec};
+use crate::model::{Model, ModelCall, ObjectJudgement, SequentialSpec};
 /// A counter without limits.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Sum(i128);
@@ -50,11 +50,11 @@ impl Model for Sum {
 }
 
 /// Returns the calls of a counter, the additions first. `returns_old` is whether an addition returns the value before it.
-fn calls(counter: &CounterCalls<'_>, returns_old: bool) -> Vec<Call<Sum>> {
+fn calls(counter: &CounterCalls<'_>, returns_old: bool) -> Vec<ModelCall<Sum>> {
     let call = |operation: &Operation, op, ret| {
         let returned = operation.returned();
         let ret = returned.is_some().then_some(ret);
-        Call { id: 0, op, ret, invoked: operation.invoked_at, returned }
+        ModelCall { id: 0, op, ret, invoked: operation.invoked_at, returned }
     };
     let additions = counter.additions.iter().map(|&Addition { amount, result, operation }| match result {
         Some(old) if returns_old => call(operation, SumOp::AddAndRead(amount), SumReply::Value(old + amount)),
@@ -63,7 +63,7 @@ fn calls(counter: &CounterCalls<'_>, returns_old: bool) -> Vec<Call<Sum>> {
     });
     let reads =
         counter.reads.iter().map(|read| call(read.operation, SumOp::Read, SumReply::Value(read.value)));
-    additions.chain(reads).enumerate().map(|(id, call)| Call { id, ..call }).collect()
+    additions.chain(reads).enumerate().map(|(id, call)| ModelCall { id, ..call }).collect()
 }
 
 pub(super) fn check(counter: &CounterCalls<'_>, budget: Budget, report: &mut FindingBuilder<'_>) {

@@ -25,14 +25,14 @@ use super::replay::replay;
 use super::search::{SearchOutcome, search};
 use super::zones::{Zones, zones};
 use crate::finding::Budget;
-use crate::model::{Call, List, Model, ObjectJudgement, Register};
+use crate::model::{List, Model, ModelCall, ObjectJudgement, Register};
 use evidence::history::{Op, Reply, Value, Values};
 use rustc_hash::FxBuildHasher;
 
 /// Judges the calls of a list that is empty at the beginning. Returns `None` if the fast check has no verdict.
 ///
 /// The replies in a core contain only the elements that the violation concerns. If `budget` is `None`, the core is empty.
-fn judge(calls: &[Call<List>], budget: Option<Budget>) -> Option<ObjectJudgement<List>> {
+fn judge(calls: &[ModelCall<List>], budget: Option<Budget>) -> Option<ObjectJudgement<List>> {
     Some(match check(calls)? {
         Ok(order) => {
             assert!(replay(&List::default(), calls, &order), "the order of the register can be replayed");
@@ -47,7 +47,7 @@ fn judge(calls: &[Call<List>], budget: Option<Budget>) -> Option<ObjectJudgement
 
 /// Returns a valid order of the calls, or the positions of the calls that prove a violation. Returns `None` if the check has
 /// no verdict.
-fn check(calls: &[Call<List>]) -> Option<Result<Vec<usize>, Vec<usize>>> {
+fn check(calls: &[ModelCall<List>]) -> Option<Result<Vec<usize>, Vec<usize>>> {
     let (writers, repeated) = writers(calls);
     if !repeated.is_empty() {
         return check(&repeated::label(calls, &repeated)?);
@@ -71,7 +71,7 @@ fn check(calls: &[Call<List>]) -> Option<Result<Vec<usize>, Vec<usize>>> {
 }
 
 /// Returns the position of the last writer of each element, and the positions of all writers of each repeated element.
-fn writers(calls: &[Call<List>]) -> (HashMap<Value, usize, FxBuildHasher>, BTreeMap<Value, Vec<usize>>) {
+fn writers(calls: &[ModelCall<List>]) -> (HashMap<Value, usize, FxBuildHasher>, BTreeMap<Value, Vec<usize>>) {
     let mut writers = HashMap::default();
     let mut repeated: BTreeMap<Value, Vec<usize>> = BTreeMap::new();
     for (position, call) in calls.iter().enumerate() {
@@ -95,7 +95,7 @@ struct ListPosition {
 }
 
 /// Returns the element that a call appends or writes.
-fn element(call: &Call<List>) -> Option<Value> {
+fn element(call: &ModelCall<List>) -> Option<Value> {
     match call.op {
         Op::Append { value, .. } | Op::Write { value, .. } => Some(value),
         _ => None,
@@ -103,7 +103,7 @@ fn element(call: &Call<List>) -> Option<Value> {
 }
 
 /// Returns the list that a read returned.
-fn result(call: &Call<List>) -> Option<&[Value]> {
+fn result(call: &ModelCall<List>) -> Option<&[Value]> {
     match &call.ret {
         Some(Reply::ReadList { values }) => Some(values),
         _ => None,
@@ -113,7 +113,7 @@ fn result(call: &Call<List>) -> Option<&[Value]> {
 /// Returns the place of each element that a read returned. The error contains one or two reads that contradict each other
 /// or the writers.
 fn places(
-    calls: &[Call<List>],
+    calls: &[ModelCall<List>],
     writers: &HashMap<Value, usize, FxBuildHasher>,
 ) -> Result<HashMap<Value, ListPosition, FxBuildHasher>, Vec<usize>> {
     // Only the longest result for each first element is examined element by element, because all other results must be
@@ -155,13 +155,13 @@ fn places(
 
 /// Converts the calls of the list to calls of the equivalent register.
 fn as_register(
-    calls: &[Call<List>],
+    calls: &[ModelCall<List>],
     writers: &HashMap<Value, usize, FxBuildHasher>,
     places: &HashMap<Value, ListPosition, FxBuildHasher>,
-) -> Vec<Call<Register>> {
+) -> Vec<ModelCall<Register>> {
     let state = |last: Option<Value>| last.map_or(EMPTY, |element| writers[&element] as u64 + 1);
     let key = String::new;
-    let call = |call: &Call<List>| {
+    let call = |call: &ModelCall<List>| {
         let (op, reply) = match call.op {
             Op::Append { value, .. } if places.contains_key(&value) => {
                 let (from, to) = (state(places[&value].before), state(Some(value)));
@@ -176,7 +176,7 @@ fn as_register(
             }
         };
         let ret = call.ret.is_some().then_some(reply);
-        Call { id: call.id, op, ret, invoked: call.invoked, returned: call.returned }
+        ModelCall { id: call.id, op, ret, invoked: call.invoked, returned: call.returned }
     };
     calls.iter().map(call).collect()
 }
@@ -188,7 +188,7 @@ const WORK_MAX: usize = 10_000_000;
 ///
 /// If elements repeat, the function first reduces the proof with a unique label for each occurrence. The result proves the
 /// violation only if it also has no valid order without the labels.
-fn core(calls: &[Call<List>], proof: &[usize], budget: Budget) -> Vec<Call<List>> {
+fn core(calls: &[ModelCall<List>], proof: &[usize], budget: Budget) -> Vec<ModelCall<List>> {
     let (_, repeated) = writers(calls);
     if !repeated.is_empty()
         && let Some(labelled) = repeated::label(calls, &repeated)
@@ -217,11 +217,11 @@ fn core(calls: &[Call<List>], proof: &[usize], budget: Budget) -> Vec<Call<List>
 ///
 /// The writer of a repeated element may be known only because of calls that are not part of the proof. In this case, the
 /// function starts with all calls.
-fn reduce(calls: &[Call<List>], proof: &[usize], budget: Budget) -> Vec<Call<List>> {
+fn reduce(calls: &[ModelCall<List>], proof: &[usize], budget: Budget) -> Vec<ModelCall<List>> {
     let mut elements: HashSet<Value> =
         proof.iter().filter_map(|&position| element(&calls[position])).collect();
     elements.extend(proof.iter().filter_map(|&position| result(&calls[position])).flatten());
-    let is_relevant = |position: usize, call: &Call<List>| match element(call) {
+    let is_relevant = |position: usize, call: &ModelCall<List>| match element(call) {
         Some(element) => elements.contains(&element),
         None => proof.contains(&position),
     };
@@ -265,7 +265,7 @@ const SEARCHED_MAX: usize = 20;
 const CONFIGURATIONS_MAX: u64 = 300;
 
 /// Returns whether the calls certainly have no valid order.
-fn is_illegal(calls: &[Call<List>]) -> bool {
+fn is_illegal(calls: &[ModelCall<List>]) -> bool {
     match check(calls) {
         Some(result) => result.is_err(),
         None if calls.len() > SEARCHED_MAX => false,
@@ -279,7 +279,7 @@ fn is_illegal(calls: &[Call<List>]) -> bool {
 
 /// The calls from which a core is chosen.
 struct Relevant {
-    calls: Vec<Call<List>>,
+    calls: Vec<ModelCall<List>>,
     /// The position in `calls` of the last writer of each element. The other writers of a repeated element are kept or left
     /// out together with the last writer.
     writers: HashMap<Value, usize, FxBuildHasher>,
@@ -288,8 +288,8 @@ struct Relevant {
 }
 
 impl Relevant {
-    fn of(calls: Vec<Call<List>>) -> Relevant {
-        let writer = |(position, call): (usize, &Call<List>)| Some((element(call)?, position));
+    fn of(calls: Vec<ModelCall<List>>) -> Relevant {
+        let writer = |(position, call): (usize, &ModelCall<List>)| Some((element(call)?, position));
         let writers = calls.iter().enumerate().filter_map(writer).collect();
         let written = calls.iter().filter(|call| matches!(call.op, Op::Write { .. })).filter_map(element);
         Relevant { writers, written: written.collect(), calls }
@@ -301,7 +301,7 @@ impl Relevant {
     /// If the calls of a list are linearizable, the returned calls are linearizable too. The only element that cannot be
     /// removed from a result is an element that a write placed at the beginning of the list. Without this write, the list
     /// would still contain older elements. So this function also returns the writes of such elements.
-    fn only(&self, kept: &[usize]) -> Vec<Call<List>> {
+    fn only(&self, kept: &[usize]) -> Vec<ModelCall<List>> {
         let mut is_kept = vec![false; self.calls.len()];
         for &position in kept {
             is_kept[position] = true;
@@ -318,7 +318,7 @@ impl Relevant {
             }
         }
         let remains = |element: &Value| self.writers.get(element).is_none_or(|&writer| is_kept[writer]);
-        let call = |call: &Call<List>| {
+        let call = |call: &ModelCall<List>| {
             let mut call = call.clone();
             if let Some(Reply::ReadList { values }) = &mut call.ret {
                 values.retain(remains);
@@ -336,7 +336,7 @@ impl Model for List {
 
     fn judge_without_search(
         &self,
-        calls: &[Call<List>],
+        calls: &[ModelCall<List>],
         budget: Option<Budget>,
     ) -> Option<ObjectJudgement<List>> {
         if self.elements.is_empty() { judge(calls, budget) } else { None }
@@ -362,14 +362,14 @@ mod tests {
 
     /// Generates a random history of concurrent clients. The function first generates a linearizable history and then
     /// changes the results of up to two reads.
-    fn history(seed: u64, repeats: bool) -> Vec<Call<List>> {
+    fn history(seed: u64, repeats: bool) -> Vec<ModelCall<List>> {
         let mut rng = SeededRng(seed << 16);
         let clients = 2 + rng.below(3) as usize;
         let operations = 3 + rng.below(5) as usize;
         let info_percent = [0, 20, 50][rng.below(3) as usize];
         let writes = rng.below(3);
         let mut list = List::default();
-        let mut calls: Vec<Call<List>> = Vec::new();
+        let mut calls: Vec<ModelCall<List>> = Vec::new();
         // For each client, its open call, and the reply if the call has taken effect.
         let mut open: Vec<Option<(usize, Option<Reply>)>> = vec![None; clients];
         let mut lost: Vec<usize> = Vec::new();
@@ -390,7 +390,7 @@ mod tests {
                         3 if writes > 0 => Op::Write { key, value },
                         _ => Op::Append { key, value },
                     };
-                    calls.push(Call { id: calls.len(), op, ret: None, invoked: time, returned: None });
+                    calls.push(ModelCall { id: calls.len(), op, ret: None, invoked: time, returned: None });
                     Some((calls.len() - 1, None))
                 }
                 None => None,
@@ -413,7 +413,7 @@ mod tests {
     }
 
     /// Replaces, removes, exchanges or adds an element in the result of a read.
-    fn falsify(calls: &mut [Call<List>], rng: &mut SeededRng) {
+    fn falsify(calls: &mut [ModelCall<List>], rng: &mut SeededRng) {
         let limit = calls.len() as u64;
         let other = rng.below(limit + 1);
         let Some(Reply::ReadList { values }) = &mut calls[rng.below(limit) as usize].ret else { return };

@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, HashMap, HashSet};
 
 use super::{element, result};
-use crate::model::{Call, List};
+use crate::model::{List, ModelCall};
 use evidence::history::{Op, Reply, Value};
 use rustc_hash::FxBuildHasher;
 
@@ -24,7 +24,10 @@ struct RepeatedElement {
 ///
 /// If an occurrence has no possible writer, the calls have no valid order. The occurrence then gets the label of any writer,
 /// and the check of the labelled calls finds the violation.
-pub(super) fn label(calls: &[Call<List>], repeated: &BTreeMap<Value, Vec<usize>>) -> Option<Vec<Call<List>>> {
+pub(super) fn label(
+    calls: &[ModelCall<List>],
+    repeated: &BTreeMap<Value, Vec<usize>>,
+) -> Option<Vec<ModelCall<List>>> {
     let mut labelled = calls.to_vec();
     let mut used: HashSet<Value, FxBuildHasher> = calls.iter().filter_map(element).collect();
     used.extend(calls.iter().filter_map(result).flatten());
@@ -86,11 +89,12 @@ pub(super) fn label(calls: &[Call<List>], repeated: &BTreeMap<Value, Vec<usize>>
 
 /// Returns whether a call can have written the first element of the list that `read` returned. This is impossible if a write
 /// of another list certainly came between the call and the read. An append is also impossible after any write.
-fn can_begin(calls: &[Call<List>], writer: usize, read: &Call<List>) -> bool {
+fn can_begin(calls: &[ModelCall<List>], writer: usize, read: &ModelCall<List>) -> bool {
     let call = &calls[writer];
     let is_append = matches!(call.op, Op::Append { .. });
-    let precedes = |a: &Call<List>, b: &Call<List>| a.returned.is_some_and(|returned| returned < b.invoked);
-    let prevents = |(position, other): (usize, &Call<List>)| {
+    let precedes =
+        |a: &ModelCall<List>, b: &ModelCall<List>| a.returned.is_some_and(|returned| returned < b.invoked);
+    let prevents = |(position, other): (usize, &ModelCall<List>)| {
         position != writer
             && matches!(other.op, Op::Write { .. })
             && (precedes(call, other) && precedes(other, read) || is_append && precedes(other, call))
@@ -101,7 +105,7 @@ fn can_begin(calls: &[Call<List>], writer: usize, read: &Call<List>) -> bool {
 /// Returns whether a call can have appended the element at `index`, according to the reads of the same list. This is
 /// impossible if a read returned the element before the call began, or did not return the element although the read began
 /// after the call had returned.
-fn can_append(calls: &[Call<List>], writer: usize, reads: &[usize], index: usize) -> bool {
+fn can_append(calls: &[ModelCall<List>], writer: usize, reads: &[usize], index: usize) -> bool {
     let call = &calls[writer];
     matches!(call.op, Op::Append { .. })
         && reads.iter().map(|&read| &calls[read]).all(|read| {
@@ -115,7 +119,7 @@ fn can_append(calls: &[Call<List>], writer: usize, reads: &[usize], index: usize
 
 /// Reduces the possible writers of each occurrence of an element to one. Returns `None` if several assignments are
 /// possible.
-fn assign(calls: &[Call<List>], writers: &[usize], occurrences: &mut [RepeatedElement]) -> Option<()> {
+fn assign(calls: &[ModelCall<List>], writers: &[usize], occurrences: &mut [RepeatedElement]) -> Option<()> {
     // If one list contains the elements of all writers, and no writer returned before an earlier one, the writers are in the
     // order of their invocations. In any other valid order, two of the writers can be exchanged.
     let mut in_order = writers.to_vec();

@@ -5,14 +5,14 @@
 //! return. They also contain refused compare-and-sets with and without the current value in the reply.
 
 use history_checker::history::{Op, Reply};
-use history_checker::linearizable::Call;
+use history_checker::linearizable::ModelCall;
 use history_checker::model::Register;
 
 use super::load::{Load, perform};
 use super::rng::SeededRng;
 
 /// Generates the history for a seed.
-pub fn draw(seed: u64) -> Vec<Call<Register>> {
+pub fn draw(seed: u64) -> Vec<ModelCall<Register>> {
     // Scramble the seed first, so that consecutive seeds give independent sequences of random numbers.
     let mut rng = SeededRng::new(SeededRng::new(seed).roll());
     let mut calls = perform(Load {
@@ -43,7 +43,7 @@ pub fn draw(seed: u64) -> Vec<Call<Register>> {
 }
 
 /// Changes the reply of a read to another value of the history, or inverts the outcome of a compare-and-set.
-fn falsify(calls: &mut [Call<Register>], rng: &mut SeededRng) {
+fn falsify(calls: &mut [ModelCall<Register>], rng: &mut SeededRng) {
     let source = rng.below(calls.len() as u64) as usize;
     let other = match calls[source].op {
         Op::Write { value, .. } | Op::Cas { to: value, .. } => Some(value),

@@ -10,7 +10,7 @@ use std::cmp::Reverse;
 use std::collections::{BinaryHeap, HashMap};
 
 use history_checker::history::{Completion, Event, Op, ProcessId, Reply, Time};
-use history_checker::linearizable::Call;
+use history_checker::linearizable::ModelCall;
 use history_checker::model::{Register, SequentialSpec};
 
 use super::rng::SeededRng;
@@ -57,11 +57,11 @@ enum Action {
 }
 
 /// Generates the calls of a load on a register, in the order of their invocations.
-pub fn perform(load: Load) -> Vec<Call<Register>> {
-    let mut calls: Vec<Call<Register>> = Vec::with_capacity(load.operations);
+pub fn perform(load: Load) -> Vec<ModelCall<Register>> {
+    let mut calls: Vec<ModelCall<Register>> = Vec::with_capacity(load.operations);
     perform_for(load, |call, event| match event {
         Event::Invoke { time, op, .. } => {
-            calls.push(Call { id: call, op, ret: None, invoked: time, returned: None });
+            calls.push(ModelCall { id: call, op, ret: None, invoked: time, returned: None });
         }
         Event::Complete { time, completion: Completion::Ok(reply), .. } => {
             calls[call].ret = Some(reply);

@@ -6,14 +6,16 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use checkers::disturbance::{Disturbance, until_healed};
+use checkers::explain::narrative::{self, Topic};
 use checkers::explain::{Moments, describe};
+use checkers::finding::ViolationKind;
 use checkers::history::trace::{Role, Trace, TraceEvent};
 use checkers::history::{
     Completion, Event, FaultAction, NodeId, Observation, Operation, Outcome, Receipt, RunStage, Source, Time,
 };
 use checkers::plain::one_line;
 use checkers::text::{joined, seconds};
-use checkers::timeline::{LeadershipInterval, Timeline, leadership_intervals};
+use checkers::timeline::{Timeline, leadership_intervals};
 use checkers::{Counterexample, Diagnosis, Evidence, Observable};
 use serde::Serialize;
 
@@ -32,9 +34,8 @@ const BINS: u64 = 200;
 
 #[derive(Default, Serialize)]
 pub(crate) struct Chart {
-    /// The heading of a run that shares its axis with others. The axis shows `time - origin`.
+    /// The heading of a run that shares its axis with others.
     title: String,
-    origin: f64,
     pub(super) end: f64,
     /// The period that is visible at first: the failure and the fault before it, or the whole run.
     pub(super) focus: (f64, f64),
@@ -43,11 +44,12 @@ pub(crate) struct Chart {
     /// A line below the timeline.
     note: String,
     nodes: Vec<String>,
+    /// The moments of the failure, and the deposals. They are drawn across all tracks.
     marks: Vec<Mark>,
     /// The symptoms of all failures.
     pub(super) findings: Vec<Span>,
     pub(super) faults: Vec<ShownFault>,
-    leaders: Vec<Span>,
+    leaders: Vec<Mark>,
     terms: Vec<Span>,
     elections: Vec<Span>,
     /// Notable events of the cluster, such as the installation of a snapshot.
@@ -77,7 +79,7 @@ pub(super) struct Span {
     pub text: String,
 }
 
-/// A moment of the failure, which is drawn across all tracks. `tint` is a variable of the style sheet.
+/// A span with a colour. `tint` is a variable of the style sheet.
 #[derive(Serialize)]
 struct Mark {
     #[serde(flatten)]
@@ -136,10 +138,6 @@ impl Chart {
             Some((shown, period)) => focus(period, &shown.nodes, &disturbances, last),
             None => (history.stage_start(RunStage::Drive).unwrap_or(0), last),
         };
-        let leader = |led: LeadershipInterval| {
-            Span::at(led.from, [led.node], &format!("leader{}", led.term_after(" of term ")))
-                .until(led.until.min(last))
-        };
         let events = Timeline::of(evidence).marks.into_iter().map(|(time, counter)| Span {
             text: short(counter.about),
             ..Span::at(time, [], counter.phrase.unwrap_or(counter.name))
@@ -152,7 +150,7 @@ impl Chart {
             nodes: node_names(evidence),
             findings: failures.iter().flatten().map(finding).collect(),
             faults: faults(evidence, &disturbances, last, focus),
-            leaders: leadership_intervals(evidence).into_iter().map(leader).collect(),
+            leaders: leaders(evidence, failures, last),
             terms: traces().flat_map(|trace| terms(evidence, trace, last)).collect(),
             elections: elections(evidence),
             events: events.collect(),
@@ -161,8 +159,9 @@ impl Chart {
             ..Self::default()
         };
         chart.count_operations(evidence, last);
-        if let Some((shown, moments)) = shown.zip(moments) {
-            chart.mark(evidence, shown, moments);
+        match shown.zip(moments) {
+            Some((shown, moments)) => chart.mark(evidence, shown, moments),
+            None => chart.marks = deposals(evidence),
         }
         chart
     }
@@ -170,14 +169,7 @@ impl Chart {
     /// The chart of one side of a comparison.
     pub(crate) fn of_side(title: &str, evidence: &Evidence) -> Self {
         let chart = Self::new(evidence, &[], None);
-        Self {
-            title: short(title),
-            origin: chart.focus.0,
-            note: "Times count from the start of the clients.".to_owned(),
-            traces: Vec::new(),
-            commits: BTreeMap::new(),
-            ..chart
-        }
+        Self { title: short(title), traces: Vec::new(), commits: BTreeMap::new(), ..chart }
     }
 
     fn mark(
@@ -303,6 +295,32 @@ fn finding(symptom: &Diagnosis) -> Span {
         until: violation.proven().map(ms),
         ..Span::at(onset, symptom.nodes.clone(), &symptom.title)
     }
+}
+
+/// The periods of the leaders. If a term has had two, both get the colour of a violation.
+fn leaders(evidence: &Evidence, failures: &[Vec<Diagnosis>], last: Time) -> Vec<Mark> {
+    let all = leadership_intervals(evidence);
+    let mut kinds = failures.iter().flatten().map(|symptom| symptom.violation().kind);
+    let has_rivals = kinds.any(|kind| kind == ViolationKind::TwoLeadersInOneTerm);
+    let mut marks = Vec::new();
+    for led in &all {
+        let is_rival = has_rivals && all.iter().any(|other| other.term == led.term && other.node != led.node);
+        // A narrow bar shows only the first words.
+        let title = if led.has_term { format!("term {}: leader", led.term) } else { "leader".to_owned() };
+        let span = Span::at(led.from, [led.node], &title).until(led.until.min(last));
+        marks.push(Mark { span, tint: if is_rival { "violation" } else { "lead" } });
+    }
+    marks
+}
+
+fn deposals(evidence: &Evidence) -> Vec<Mark> {
+    let mut marks = Vec::new();
+    for line in narrative::all(evidence, &[]) {
+        if let Topic::Deposal(leader) = line.topic {
+            marks.push(Mark { span: Span::at(line.at, [leader], &line.text), tint: "unknown" });
+        }
+    }
+    marks
 }
 
 /// The terms of a node. Each lasts until the next, or until the process ends.

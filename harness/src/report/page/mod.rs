@@ -42,7 +42,7 @@ pub(crate) struct RunPage<'a> {
     /// The symptom at which the page opens.
     diagnosis: Option<&'a Diagnosis>,
     picture: Option<&'a str>,
-    narrative: &'a [String],
+    narrative: &'a [checkers::explain::narrative::Line],
     /// The model of another tool's history.
     judged_as: Option<&'a str>,
 }
@@ -128,6 +128,12 @@ impl<'a> RunPage<'a> {
             Some(model) => vec![self.evidence.history.name().to_owned(), model.to_owned()],
             None => vec![header.system.clone(), header.workload.clone(), format!("seed {}", header.seed)],
         };
+        if let Some(plan) = plan {
+            about.extend(plan.scenario.iter().map(|scenario| format!("scenario {scenario}")));
+            let pre_vote =
+                plan.settings.pre_vote.map(|is_on| if is_on { "PreVote on" } else { "PreVote off" });
+            about.extend(pre_vote.map(str::to_owned));
+        }
         about.push(date_of(&self.record.path));
         about.extend(plan.map(|plan| format!("harness {}", plan.harness)));
         let about = about.into_iter().filter(|part| !part.is_empty()).collect::<Vec<_>>().join(" · ");
@@ -141,6 +147,9 @@ impl<'a> RunPage<'a> {
                 div {
                     div.story tabindex="0" {
                         @if let Some(shown) = self.diagnosis { p { (one_line(&shown.observed)) } }
+                        @if verdict == Verdict::Valid {
+                            p { "Checked: " (one_line(&super::terminal::promises_held(self.findings).join("; "))) "." }
+                        }
                         (hints)
                         @for sentence in self.diagnosis.iter().flat_map(|shown| &shown.circumstances) { p { (one_line(sentence)) } }
                         @for (number, symptom) in others {
@@ -155,7 +164,7 @@ impl<'a> RunPage<'a> {
                 }
                 div #story .story tabindex="0" {
                     @if !self.narrative.is_empty() { h2 { "What happened" } }
-                    @for paragraph in self.narrative { p { (one_line(paragraph)) } }
+                    ol.lines { @for line in self.narrative { li { time { (line.time()) } (line.text) } } }
                 }
             }
         }

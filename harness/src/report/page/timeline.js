@@ -20,14 +20,13 @@ const duration = (ms) => (Math.abs(ms) < 1000 ? `${+ms.toPrecision(3)} ms` : `${
 
 /** Turns the lists of a chart into items, with times on the common axis. */
 function load(chart, side) {
-  const time = (at) => at - chart.origin;
-  const run = { chart, end: time(chart.end), focus: chart.focus.map(time) };
+  const run = { chart, end: chart.end, focus: chart.focus };
   const add = (kind, values) =>
     values.map((value, i) => {
       const item = { kind, run, nodes: [], text: "", ...value };
       item.address = `${kind}${side || ""}=${value.id ?? i}`;
-      item.from = time(value.from ?? 0);
-      item.until = Math.max(item.from, time(value.until ?? 0));
+      item.from = value.from ?? 0;
+      item.until = Math.max(item.from, value.until ?? 0);
       items.push(item);
       byAddress.set(item.address, item);
       return item;
@@ -41,7 +40,7 @@ function load(chart, side) {
   });
   run.operations = add("op", chart.operations.map(operation));
   run.bins = chart.bins.map(([counts, p50, p99], i) => ({
-    ...{ from: time(i * chart.step), until: time((i + 1) * chart.step), p50, p99 },
+    ...{ from: i * chart.step, until: (i + 1) * chart.step, p50, p99 },
     rates: counts.map((count) => (count * 1000) / chart.step),
   }));
   return run;
@@ -179,7 +178,7 @@ function flagTrack(name, all, lanesMax, style) {
 function roleTrack(terms, leaders, elections) {
   const paint = (top) => {
     for (const term of terms.filter(isVisible)) bar(term, top, 15, "line", term.title);
-    for (const leader of leaders.filter(isVisible)) bar(leader, top, 15, "lead", leader.title);
+    for (const leader of leaders.filter(isVisible)) bar(leader, top, 15, leader.tint, leader.title);
     for (const election of elections.filter(isVisible)) {
       write("▲", x(election.from) - 5, top + 8, 14);
       targets.push([x(election.from) - 5, top, x(election.from) + 5, top + 15, election]);
@@ -299,10 +298,13 @@ function nodeGroup(run, node) {
 function groupsOf(run) {
   const nodes = run.chart.nodes.map((node) => nodeGroup(run, node));
   const all = { name: "cluster", tracks: [rateTrack(run.bins)], canFold: !isComparison };
-  if (isComparison) return [{ name: run.chart.title, tracks: [], isTitle: true }, ...nodes, all];
+  const marks = flagTrack("", run.marks, 3, (mark) => [mark.tint, mark.title]);
+  if (isComparison) {
+    const title = { name: run.chart.title, tracks: [], isTitle: true };
+    return [title, ...(run.marks.length ? [{ name: "", tracks: [marks] }] : []), ...nodes, all];
+  }
   const events = flagTrack("events", run.events, 2, (event) => ["faint", event.title]);
   all.tracks.push(latencyTrack(run.bins), { ...events, lay: (isOpen) => (isOpen ? events.lay() : [0]) });
-  const marks = flagTrack("", run.marks, 3, (mark) => [mark.tint, mark.title]);
   return [{ name: "", tracks: [marks] }, ...nodes, all];
 }
 

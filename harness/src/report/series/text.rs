@@ -30,7 +30,9 @@ impl SeriesReport<'_> {
         if shown < self.notices.len() {
             text += &line("", &format!("… and {} more in the report", self.notices.len() - shown));
         }
-        text.extend(self.facts.iter().map(|(label, rest)| line(label, rest)));
+        for (label, rest) in &self.facts {
+            text += &if *label == "explain" { unwrapped(label, rest) } else { line(label, rest) };
+        }
         text + &unwrapped("report", &format!("{directory}/index.html"))
     }
 

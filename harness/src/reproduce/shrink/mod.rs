@@ -86,8 +86,9 @@ impl ShrinkResult {
         if let Ok(Some(smallest)) = RunDir::open(&self.run).and_then(|run| RunFailure::find(&run, symptom))
             && let Some(own) = occurrence.violations.iter_mut().find(|own| own.symptom == *symptom)
         {
-            let SavedViolation { summary, story, nodes, .. } = smallest.occurrence.lead().clone();
-            *own = SavedViolation { summary, story, nodes, ..own.clone() };
+            let SavedViolation { summary, story, circumstances, nodes, .. } =
+                smallest.occurrence.lead().clone();
+            *own = SavedViolation { summary, story, circumstances, nodes, ..own.clone() };
         }
     }
 }

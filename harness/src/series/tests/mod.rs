@@ -156,6 +156,7 @@ impl GreenSeries {
                     verdict: found.verdict,
                     is_usable: seed > 0,
                     story: Vec::new(),
+                    has_deposal: false,
                     run: None,
                     values: [].into(),
                     schedule: String::new(),

@@ -11,6 +11,7 @@ use crate::failures::{Failure, Mismatch, SavedSymptom, SeriesVerdict, Source, St
 use crate::report::series::{Item, Labelled};
 use crate::reproduce::listing::is_in_checkout;
 use crate::series::examples;
+use crate::series::journal::Shard;
 use crate::series::summary::{SeriesSummary, count_runs, hits};
 
 /// The number of nights for which the page shows whether a failure has occurred.
@@ -31,7 +32,7 @@ impl SeriesSummary {
                 _ => SeriesVerdict::Known,
             }),
             title: self.failure_title(failure),
-            lines: [&lead.summary].into_iter().chain(lead.story.first()).cloned().collect(),
+            lines: [&lead.summary].into_iter().chain(&lead.story).cloned().collect(),
             more: self.failure_details(failure),
             commands: self.commands(failure, directory, results),
             scenario: Some((caption, example.reproduction.scenario.clone()))
@@ -87,7 +88,7 @@ impl SeriesSummary {
 
     fn failure_details(&self, failure: &Failure) -> Vec<String> {
         let (example, lead) = (&failure.example, failure.example.lead());
-        let mut lines = Vec::from_iter(lead.story.iter().skip(1).cloned());
+        let mut lines = lead.circumstances.clone();
         for violation in &example.violations[1..] {
             lines.push(format!("also: {}", violation.title));
         }
@@ -159,7 +160,8 @@ impl SeriesSummary {
 
     /// In a night, the second command is the likely way to make the next night pass.
     fn commands(&self, failure: &Failure, directory: &Path, results: &Path) -> Vec<Labelled> {
-        let is_night = self.header.night().is_some();
+        // The names of a shard are not final.
+        let is_night = self.header.night().is_some() && self.header.shard == Shard::WHOLE;
         let example = if is_night && results == Path::new("results") {
             failure.name.clone()
         } else {

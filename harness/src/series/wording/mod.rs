@@ -21,6 +21,7 @@ use super::covered::Dimension;
 use super::journal::Shard;
 use super::rules::RuleState;
 use super::summary::{CaseOutcome, CaseResult, Overlooked, SeriesSummary};
+use super::tally::FailureGroup;
 use crate::failures::{Failure, SeriesVerdict, State, is_too_noisy};
 use crate::report::series::{Labelled, SeriesReport, TestCase};
 use crate::results::run_dir::start_of_day;
@@ -48,7 +49,7 @@ impl SeriesSummary {
                 .collect(),
             notices: self.notices(),
             medians: self.medians(),
-            facts: self.facts(),
+            facts: self.facts(directory),
             timelines: self.typical_runs(),
             grids: self.grids(),
             details: self.details(directory),
@@ -99,8 +100,7 @@ impl SeriesSummary {
     fn result(&self) -> String {
         let runs = self.runs();
         let answer = self.answer(0).filter(|_| self.header.entries.len() == 1);
-        let has_allowed =
-            |case: &&CaseResult| case.tally.allowed.iter().any(super::tally::FailureGroup::is_violation);
+        let has_allowed = |case: &&CaseResult| case.tally.allowed.iter().any(FailureGroup::is_violation);
         let found = match (&self.with_state(State::Open)[..], self.with_state(State::Accepted).len()) {
             ([only], _) => only.example.harms().swap_remove(0),
             ([first, others @ ..], _) => {
@@ -116,9 +116,30 @@ impl SeriesSummary {
             SeriesVerdict::Unknown if self.with_state(State::Open).is_empty() => {
                 format!("{found}, but too little evidence to pass")
             }
-            SeriesVerdict::Valid => answer.unwrap_or(found),
+            SeriesVerdict::Valid => answer.or(self.reproduced()).unwrap_or(found),
             _ => found,
         }
+    }
+
+    /// The violations that the suite expects of the systems under test and has found, each with its case.
+    fn reproductions(&self) -> Vec<(&CaseResult, &FailureGroup)> {
+        let mut found = Vec::new();
+        for case in self.subjects().into_iter().filter(|case| case.tally.hits > 0) {
+            let is_expected =
+                |group: &&FailureGroup| group.id.symptom.is_of_kind(&case.case.expect.violations);
+            found.extend(case.tally.allowed.iter().find(is_expected).map(|group| (case, group)));
+        }
+        found
+    }
+
+    /// The headline of a suite with one entry, whose purpose is to find a known violation.
+    fn reproduced(&self) -> Option<String> {
+        let &(_, group) = self.reproductions().first().filter(|_| self.header.entries.len() == 1)?;
+        Some(format!(
+            "reproduced “{}” as expected, and no other failure in {}",
+            group.id.symptom.phrase(),
+            self.runs()
+        ))
     }
 
     /// The clause with the number of rules in each state; empty for a suite without rules.
@@ -138,10 +159,18 @@ impl SeriesSummary {
         if parts.is_empty() { String::new() } else { format!("; {}", parts.join(", ")) }
     }
 
-    /// The sentence that says which side is better; `None` if the entry is no comparison.
+    /// What the two runs did, if a comparison has only one pair. That is no statistic, but worth seeing.
+    fn only_pair(&self, entry: usize) -> Option<String> {
+        let cases = self.cases_of(entry);
+        cases[0].pairs.filter(|pairs| pairs.used == 1)?;
+        let tallies = Vec::from_iter(cases.iter().map(|case| case.tally.clone()));
+        compare::one_pair(self.labels(entry), compare::first_pair(&tallies)?)
+    }
+
+    /// The sentence that says how the sides differ; `None` if the entry is no comparison.
     fn answer(&self, entry: usize) -> Option<String> {
         let rows = self.comparisons.get(&self.header.entries[entry].name)?;
-        let mut text = compare::answer(self.labels(entry), rows);
+        let mut text = self.only_pair(entry).unwrap_or_else(|| compare::answer(self.labels(entry), rows));
         let pairs = self.cases_of(entry)[0].pairs.unwrap_or_default();
         if pairs.replaced > 0 {
             text += &format!("; {} with an unknown run replaced", count(pairs.replaced as usize, "pair"));

@@ -1,15 +1,18 @@
 //! What a series has tested, and what it has not. A pass is worth only as much as these lines say.
 
 use std::collections::BTreeSet;
+use std::path::Path;
 
 use checkers::Exception;
 use checkers::text::count;
 use checkers::timeline::Counter;
+use systems::shell::quoted;
 
-use crate::failures::SeriesVerdict;
+use crate::failures::{Failure, SeriesVerdict};
 use crate::report::series::{Labelled, SearchGrid};
 use crate::search::Gap;
 use crate::series::covered::Dimension;
+use crate::series::examples;
 use crate::series::summary::{CaseOutcome, CaseResult, SeriesSummary};
 use crate::series::tally::Tally;
 use crate::spec::left_out::LeftOut;
@@ -19,7 +22,7 @@ const KINDS_NAMED: usize = 3;
 
 impl SeriesSummary {
     /// The last lines of the report.
-    pub(super) fn facts(&self) -> Vec<Labelled> {
+    pub(super) fn facts(&self, directory: &Path) -> Vec<Labelled> {
         let mut facts = Vec::new();
         for (position, entry) in self.header.entries.iter().enumerate() {
             // The answer of a single valid comparison is its headline.
@@ -28,7 +31,17 @@ impl SeriesSummary {
                 .filter(|_| self.header.entries.len() > 1 || self.verdict != SeriesVerdict::Valid);
             facts.extend(answer.map(|answer| ("compared", format!("{}: {answer}", entry.name))));
         }
+        if (0..self.header.entries.len()).any(|entry| self.only_pair(entry).is_some()) {
+            facts.push(("note", "this was one pair of runs, too few to rule out chance".to_owned()));
+        }
         facts.extend(self.expected().into_iter().map(|text| ("found", text)));
+        for (case, group) in self.reproductions().into_iter().filter(|_| self.header.entries.len() == 1) {
+            facts.push(("found", format!("{}: {}", case.case.label(), group.summary)));
+            let example = examples::linked(directory, &group.id.directory_name());
+            facts.extend(
+                example.map(|path| ("explain", format!("harness explain {}", quoted(directory.join(path))))),
+            );
+        }
         facts.push(("tested", self.amount(&self.sum())));
         facts.extend(self.missing_faults.iter().map(|missing| ("left out", missing.to_string())));
         // A night or a search always leaves many gaps, and no single one stands for them. Its page has all.
@@ -41,7 +54,7 @@ impl SeriesSummary {
             };
             facts.push(("gap", format!("{largest}{more}")));
         }
-        if self.header.night().is_some() && self.nightly_state.nights.is_empty() {
+        if self.header.night().is_some() && self.is_first_night() {
             facts.push((
                 "nights",
                 format!(
@@ -51,6 +64,14 @@ impl SeriesSummary {
             ));
         }
         facts
+    }
+
+    /// A night that is repeated, or has stored a failure early, finds its own files in the history.
+    fn is_first_night(&self) -> bool {
+        let mut occurrences = self.failures.iter().flat_map(Failure::occurrences);
+        self.nightly_state.nights.is_empty()
+            && !self.nightly_state.has_losses()
+            && occurrences.all(|own| own.night == self.night.night)
     }
 
     /// The runs of all cases, without those of self-tests.

@@ -1,0 +1,55 @@
+//! The lines about what the clients got. They need no logs, so every system has them.
+
+use std::ops::Range;
+
+use evidence::Evidence;
+use evidence::history::{History, Operation, Time, is_update, is_write};
+use evidence::text::count;
+
+use super::{Line, Topic, tenths};
+
+/// An outage is long if it lasts this many election timeouts, and at least this many seconds. A normal
+/// failover takes one to three.
+const LONG_OUTAGE: u64 = 5;
+
+/// Describes each long time between `start` and `end` in which the clients kept failing to write.
+pub(super) fn outages(evidence: &Evidence, start: Time, end: Time) -> Vec<Line> {
+    let operations = evidence.history.operations();
+    let election_ms = evidence.expectations.raft.map_or(0, |raft| raft.election_ms);
+    let shortest = election_ms.max(1000).saturating_mul(LONG_OUTAGE * 1_000_000);
+    let writes = operations.iter().filter(|operation| is_write(operation));
+    let mut times =
+        Vec::from_iter(writes.filter_map(Operation::returned).filter(|at| (start..end).contains(at)));
+    times.extend([start, end]);
+    times.sort_unstable();
+
+    let mut lines = Vec::new();
+    for pair in times.windows(2).filter(|pair| pair[1] - pair[0] >= shortest) {
+        let (from, until) = (pair[0], pair[1]);
+        // Clients that send no update, as while the harness orders the messages, notice no outage.
+        let has_waited = |operation: &Operation| {
+            is_update(operation)
+                && (from..until - shortest / 2).contains(&operation.invoked_at)
+                && operation.returned().is_none_or(|at| at >= until)
+        };
+        if operations.iter().any(has_waited) {
+            let length = tenths(until - from);
+            let text = if until < end {
+                format!("a write succeeded, the first in {length}")
+            } else {
+                format!("no write had succeeded for {length}")
+            };
+            lines.push(Line::new(until, Topic::Outage(from), text));
+        }
+    }
+    lines
+}
+
+/// Counts the operations that began in a stretch of time, and those of them that succeeded in it.
+pub(super) fn operations(history: &History, stretch: &Range<Time>) -> Option<Line> {
+    let sent = Vec::from_iter(history.operations().iter().filter(|own| stretch.contains(&own.invoked_at)));
+    let succeeded = sent.iter().filter_map(|own| own.returned()).filter(|at| stretch.contains(at)).count();
+    let operations = count(sent.len(), "operation");
+    let text = format!("{succeeded} of {operations} since {} had succeeded", tenths(stretch.start));
+    (!sent.is_empty()).then(|| Line::new(stretch.end, Topic::Result, text))
+}
