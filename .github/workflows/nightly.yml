@@ -17,6 +17,7 @@ jobs:
           # The scheduler tests need cgroup v1, which GitHub's runners lack.
           - { name: tests, script: env WITHOUT_SCHEDULERS=1 .ci/second-tier }
           - { name: finds, script: .ci/nightly/finds }
+          - { name: conformance, script: .ci/nightly/conformance }
           - { name: simulation, script: .ci/nightly/simulation }
           - { name: real-bugs-exposing, script: .ci/nightly/real-bugs exposing }
           - { name: real-bugs-black-box, script: .ci/nightly/real-bugs black-box }

@@ -88,7 +88,6 @@ mod structure;
 mod etcd;
 mod redis;
 mod releases;
-mod replication;
 mod zookeeper;
 
 fn main() -> std::process::ExitCode {
