@@ -5,7 +5,7 @@ use std::process::ExitCode;
 use tracing_subscriber::util::SubscriberInitExt;
 
 use super::locations::{Locations, logger};
-use crate::error::Result;
+use crate::error::{Error, Result};
 use crate::series::suite::{Suite, SuiteCase, cases};
 use crate::series::{self, NightlyOptions, SeriesOptions, SeriesOutput, Shard};
 use crate::spec::Span;
@@ -79,13 +79,18 @@ impl SeriesArgs {
             if std::env::var_os("RUST_LOG").is_some() {
                 logger(std::io::stderr).init();
             }
-            self.locations.prepared();
             return print(&series::run(&suite, options)?, self.json, self.verbose);
         }
         super::refuse_unused(
             "in a search, whose runs differ",
             &[("--print-spec", cases.iter().any(SuiteCase::is_search))],
         )?;
+        let may_step =
+            |case: &SuiteCase| suite.entries[case.entry].prefers_stepping && case.spec.mode.is_none();
+        if cases.iter().any(may_step) {
+            return Err(Error::usage("--print-spec: this suite chooses its mode by running the system")
+                .help("add --mode stepped or --mode real-time"));
+        }
         super::print(&series::specifications(&suite, options)?).map(|()| ExitCode::SUCCESS)
     }
 }

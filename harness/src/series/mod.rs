@@ -90,6 +90,7 @@ use crate::failures::{self, Saved, State};
 use crate::os::record;
 use crate::report::{print_labelled, print_progress};
 use crate::reproduce::saved;
+use crate::results::locate::ignore_in_git;
 use crate::results::locate::make_latest;
 use crate::run::calibrate::Calibrator;
 use crate::run::child::{RunResult, cancel_on_signals, is_interrupted};
@@ -146,6 +147,7 @@ pub(crate) fn run(suite: &Suite, options: &SeriesOptions) -> Result<SeriesOutput
             saved: suite.saved.clone(),
         };
         let budget = budget.map(|all| if restarts == 0 { all } else { all.saturating_sub(began.elapsed()) });
+        ignore_in_git(&options.results);
         let (journal, done) = SeriesJournal::open(&directory, header, budget)?;
         crate::run::warn(make_latest(&options.results, &directory));
         if let Some(missing) = MissingFaults::of(machine()?) {

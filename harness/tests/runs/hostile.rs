@@ -76,6 +76,7 @@ const CALLS: &[Call] = &[
     (&["test", "--faults", "kill:n1+n65536"], USAGE, "is not a target"),
     (&["test", "--faults", "kill:@old"], USAGE, "scenario"),
     (&["test", "--faults", "delay:delay_ms=9223372036854775807"], USAGE, "delay_ms"),
+    (&["suite", "pre-vote", "--print-spec"], USAGE, "--mode"),
     (&["test", "--time-limit", MAX], USAGE, "--time-limit"),
     (&["test", "--time-limit", "86400"], ERROR, "/nonexistent/tun"),
     (&["test", "--recovery-limit", MAX], USAGE, "--recovery-limit"),
@@ -247,7 +248,9 @@ fn call(checkout: &Checkout, arguments: &[&str], status: i32, expected: &str) {
     let text = run_command(status, &mut command);
     assert!(text.contains(expected) && !text.contains("panicked"), "{arguments:?}, {expected}: {text}");
     assert!(!text.contains(|character: char| character.is_control() && character != '\n'), "{text:?}");
-    assert!(!checkout.path("up").exists() && !checkout.path("results").exists(), "{arguments:?}");
+    let mut results = std::fs::read_dir(checkout.path("results")).into_iter().flatten().flatten();
+    let has_run = results.any(|entry| entry.file_name() != ".gitignore");
+    assert!(!checkout.path("up").exists() && !has_run, "{arguments:?}");
 }
 
 /// Creates the runs, histories and other files that the calls use.

@@ -284,9 +284,9 @@ impl CrashReport {
     /// message, except logrus, which passes a pointer.
     pub(super) fn repeats(&self, announced: &str) -> bool {
         let Some(rest) = self.lines.strip_prefix("panic: ") else { return false };
-        let message = rest.lines().next().unwrap_or_default();
-        let message = message.split(" [recovered").next().unwrap_or_default();
-        message.starts_with("(*logrus.Entry)") || announced.contains(&printable(message, MESSAGE_CHARS))
+        let first_line = rest.lines().next().unwrap_or_default();
+        let value = first_line.split(" [recovered").next().unwrap_or_default();
+        value.starts_with("(*logrus.Entry)") || announced.contains(&printable(value, MESSAGE_CHARS))
     }
 
     pub(super) fn lacks_message(&self) -> bool {
