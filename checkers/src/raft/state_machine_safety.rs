@@ -88,8 +88,12 @@ impl<'a> AppliedEntries<'a> {
     fn same_entry(&mut self, place: Place<'a>, index: LogIndex, digest: Digest) -> bool {
         let (known, first) = *self.entries.entry(index).or_insert((digest, place));
         if known != digest {
-            let text =
-                format!("{} and {} applied different entries at index {index}", first.node(), place.node());
+            let text = match (first.node(), place.node()) {
+                (one, other) if one == other => {
+                    format!("{one} applied two different entries at index {index}")
+                }
+                (one, other) => format!("{one} and {other} applied different entries at index {index}"),
+            };
             let sides = [(first, format!("entry {known}")), (place, format!("entry {digest}"))];
             self.violations.add_difference(ViolationKind::DifferentEntriesAppliedAtTheSameIndex, text, sides);
         }

@@ -9,22 +9,22 @@ use evidence::disturbance::Disturbance;
 use evidence::history::trace::TraceEvent;
 use evidence::history::{Event, EventIndex, NodeId, Source};
 
-use super::nodes::{FOLLOWER, Nodes};
+use super::nodes::{FOLLOWER, HANDOVERS, Nodes};
 use super::{Line, TimedFault, Topic, listed, tenths};
 
 /// More links than this are only counted.
-const LINKS_MAX: usize = 4;
+const LINKS_MAX: usize = 6;
 
 /// What a fault did, and what its heal did. `NODES` stands for its targets, `WAS` for the verb that agrees with
 /// them, and `PACKETS` for those on its links.
 const PHRASES: &[(&str, &str, &str)] = &[
-    ("stop", "NODES WAS shut down", "NODES WAS restarted"),
+    ("stop", "NODES got SIGTERM", "NODES WAS restarted"),
     ("power-loss", "NODES lost power", "NODES WAS restarted"),
     ("torn-write", "NODES lost power during a sync", "NODES WAS restarted"),
     ("lost-write", "NODES lost power after syncs that wrote nothing", "NODES WAS restarted"),
     ("bit-flip", "a bit was flipped in a file of NODES", "the bit was restored on NODES"),
     ("new-address", "NODES WAS killed", "NODES WAS restarted at a new address"),
-    ("change-version", "NODES WAS killed", "NODES WAS restarted as the other version"),
+    ("change-version", "NODES WAS stopped", "NODES WAS restarted as the other version"),
     ("restart-storm", "NODES began to be killed and restarted repeatedly", "the restarts of NODES ended"),
     ("slow", "NODES WAS starved of CPU time", "NODES got the full CPU again"),
     ("pause-thread", "one thread of NODES was paused", "that thread of NODES was resumed"),
@@ -50,7 +50,7 @@ const PHRASES: &[(&str, &str, &str)] = &[
     ("disk-full", "the disk of NODES was full", "the disk of NODES had space again"),
     ("slow-fsync", "syncs became slow on NODES", "syncs were fast again on NODES"),
     ("disk-hang", "syncs began to hang on NODES", "syncs worked again on NODES"),
-    ("wipe", "NODES WAS removed and wiped", "NODES WAS added again"),
+    ("wipe", "NODES WAS removed and wiped", "the harness began to add NODES back"),
     ("transfer-leadership", "NODES WAS asked to hand over the leadership", ""),
     ("compact", "NODES WAS asked to compact", "the compactions on NODES ended"),
     ("defragment", "NODES WAS asked to defragment", "the defragmentation of NODES ended"),
@@ -65,9 +65,10 @@ pub(super) fn timed(evidence: &Evidence, fault: Disturbance) -> TimedFault {
         _ => fault.ended,
     };
     let healed = healed.filter(|_| !fault.effect.is_empty());
-    // Several nodes die one after the other, and a crash point is only armed when its fault begins.
+    // Several nodes die one after the other, and a crash point is only armed when its fault begins. But a
+    // node that shuts down in order acts before it exits.
     let mut from = fault.began;
-    for &node in &fault.effect.down {
+    for &node in fault.effect.down.iter().filter(|_| !HANDOVERS.contains(&&*fault.fault)) {
         let is_exit = |&(at, event): &(_, &TraceEvent)| {
             *event == TraceEvent::Exit && at >= fault.began && healed.is_none_or(|healed| at <= healed)
         };
@@ -144,13 +145,15 @@ fn phrases_of_effect(
     } else if !effect.removed.is_empty() && effect.abandoned {
         both("the removal of NODES was requested", "that removal was given up")
     } else if !effect.removed.is_empty() {
-        both("NODES WAS removed from the voters", "NODES WAS being added again")
+        both("NODES WAS removed from the voters", "the harness began to add NODES back")
     } else if !effect.cut.is_empty() {
         let and_clients = if effect.unreachable.is_empty() { "" } else { " and the clients" };
         let injection = if isolates(evidence, fault) {
             format!("NODES WAS cut off from the other nodes{and_clients}")
         } else {
-            cut_links(&effect.cut)
+            let leader =
+                nodes.leader_at(fault.began).map(|leader| format!(" (the leader was {})", leader.node));
+            cut_links(&effect.cut) + &leader.unwrap_or_default()
         };
         (injection, end_of_cut(evidence, faults, number, nodes))
     } else if !effect.unreachable.is_empty() {

@@ -17,7 +17,8 @@ pub(super) const FOLLOWER: &str = "follower";
 /// are omitted.
 const ATTEMPTS_MIN: usize = 3;
 /// Under these faults, a leader may ask another node to take over.
-const HANDOVERS: [&str; 5] = ["transfer-leadership", "stop", "remove-member", "wipe", "change-version"];
+pub(super) const HANDOVERS: [&str; 5] =
+    ["transfer-leadership", "stop", "remove-member", "wipe", "change-version"];
 
 /// The events of the nodes that a line can mention.
 pub(super) struct Nodes<'a> {
@@ -37,9 +38,9 @@ impl<'a> Nodes<'a> {
             return nodes;
         }
         for (place, event) in evidence.events() {
-            use TraceEvent::{OlderTerm, PreVote, PreVoteAnswer, Snapshot, Transfer, Truncate, Vote};
+            use TraceEvent::{OlderTerm, PreVote, PreVoteAnswer, Reset, Snapshot, Transfer, Truncate, Vote};
             if NodeState::default().after(event).is_some()
-                || matches!(event, Vote { .. } | PreVote { .. } | PreVoteAnswer { .. })
+                || matches!(event, Vote { .. } | PreVote { .. } | PreVoteAnswer { .. } | Reset)
                 || matches!(event, Truncate { .. } | Snapshot { .. } | OlderTerm { .. } | Transfer { .. })
             {
                 nodes.events.push((evidence.time(place), place.node(), event));
@@ -52,7 +53,7 @@ impl<'a> Nodes<'a> {
     }
 
     /// Returns the leader with the highest term at this time.
-    fn leader_at(&self, at: Time) -> Option<&LeadershipInterval> {
+    pub(super) fn leader_at(&self, at: Time) -> Option<&LeadershipInterval> {
         self.leaders.iter().filter(|leader| leader.touches(at, at)).max_by_key(|leader| leader.term)
     }
 
@@ -234,7 +235,7 @@ impl<'a> Nodes<'a> {
                 number => format!("{node} had asked for PreVotes {number} times"),
             };
             if !refusers.is_empty() {
-                text += &format!(", and {} refused", listed(&Vec::from_iter(refusers)));
+                text += &format!(", with refusals from {}", listed(&Vec::from_iter(refusers)));
             }
             lines.push(Line::new(at, Topic::Detail, text));
         }
@@ -243,9 +244,9 @@ impl<'a> Nodes<'a> {
 
     /// Describes the first event of each kind with which a node lost or replaced a part of its state.
     fn changes_of_state(&self, node: NodeId, from: Time, until: Time) -> Vec<Line> {
-        let earlier =
-            self.of_node(node, 0, from.saturating_sub(1)).rev().filter_map(|(_, event)| event.entered_term());
-        let mut highest = earlier.filter_map(|term| self.known(term)).next();
+        let earlier = self.of_node(node, 0, from.saturating_sub(1)).rev().map(|(_, event)| event);
+        let since_wipe = earlier.take_while(|event| **event != TraceEvent::Reset);
+        let mut highest = since_wipe.filter_map(TraceEvent::entered_term).find_map(|term| self.known(term));
         let mut kinds = BTreeMap::<&str, (Line, usize)>::new();
         for (at, event) in self.of_node(node, from, until) {
             let (topic, predicate) = match *event {
@@ -256,6 +257,11 @@ impl<'a> Nodes<'a> {
                 }
                 TraceEvent::Snapshot { origin: SnapshotOrigin::Installed, .. } => {
                     (Topic::Detail, "installed a snapshot".to_owned())
+                }
+                // A wiped node rightly begins again in term 0.
+                TraceEvent::Reset => {
+                    highest = None;
+                    (Topic::Detail, "discarded its Raft state".to_owned())
                 }
                 TraceEvent::OlderTerm { term } => (Topic::Damage, format!("logged the older term {term}")),
                 TraceEvent::Term { term } | TraceEvent::Boot { term, .. } => {

@@ -38,7 +38,8 @@ pub(super) fn select(lines: &[Line], faults: &[TimedFault], failure: &[Diagnosis
     // What a node does cannot be understood without all faults that are in force then.
     let mut shown = chosen.clone();
     for (number, fault) in faults.iter().enumerate() {
-        shown.extend(chosen.iter().any(|&own| fault.is_in_force(faults[own].from)).then_some(number));
+        let overlaps = |own: &TimedFault| fault.is_in_force(own.from) || fault.is_in_force(own.until());
+        shown.extend(chosen.iter().any(|&own| overlaps(&faults[own])).then_some(number));
     }
     let mut windows = Vec::from_iter(chosen.iter().map(|&number| window(faults, number, end)));
     // Without faults, or with a violation before the first, the story has what happened by itself.
@@ -64,6 +65,8 @@ pub(super) fn select(lines: &[Line], faults: &[TimedFault], failure: &[Diagnosis
     }
     others.sort_by_key(|&position| lines[position].topic);
     kept.extend(others.into_iter().take(OTHER_LINES_MAX));
+    // The reader should end up with the right leader.
+    kept.extend(lines.iter().rposition(|line| line.topic == Topic::Election && line.at <= end));
     with_omissions(lines, &kept, end)
 }
 
@@ -97,11 +100,19 @@ fn leading_to(faults: &[TimedFault], failure: &[Diagnosis], proven: Time) -> BTr
     chosen
 }
 
-/// Chooses the first faults that differ from each other.
+/// Chooses the first faults of different kinds. If there are too few kinds, it adds faults with other targets.
 fn typical(faults: &[TimedFault]) -> BTreeSet<usize> {
-    let mut seen = BTreeSet::new();
-    let is_new = |&number: &usize| seen.insert((&faults[number].fault.fault, &faults[number].fault.nodes));
-    (0..faults.len()).filter(is_new).take(FAULTS_MAX).collect()
+    let (mut kinds, mut targets) = (BTreeSet::new(), BTreeSet::new());
+    let (mut new_kinds, mut new_targets) = (Vec::new(), Vec::new());
+    for (number, TimedFault { fault, .. }) in faults.iter().enumerate() {
+        let has_new_target = targets.insert((&fault.fault, &fault.nodes));
+        if kinds.insert(&fault.fault) {
+            new_kinds.push(number);
+        } else if has_new_target {
+            new_targets.push(number);
+        }
+    }
+    new_kinds.into_iter().chain(new_targets).take(FAULTS_MAX).collect()
 }
 
 /// Returns the `kept` lines, with a mark wherever faults or elections before the `end` are missing.

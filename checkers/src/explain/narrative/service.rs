@@ -10,7 +10,7 @@ use super::{Line, Topic, tenths};
 
 /// An outage is long if it lasts this many election timeouts, and at least this many seconds. A normal
 /// failover takes one to three.
-const LONG_OUTAGE: u64 = 5;
+const LONG_OUTAGE: u64 = 4;
 
 /// Describes each long time between `start` and `end` in which the clients kept failing to write.
 pub(super) fn outages(evidence: &Evidence, start: Time, end: Time) -> Vec<Line> {
