@@ -139,7 +139,7 @@ fn expired_waits(history: &History) -> Vec<&Observation> {
     waits
 }
 
-/// Describes the further workloads that wrote nothing for the faults to damage. The operations of the main one would hide that.
+/// Describes the extra workloads that wrote nothing for the faults to damage. The operations of the main one would hide that.
 fn idle_workloads(history: &History) -> Vec<String> {
     let header = history.header();
     let healed = history.stage_start(RunStage::Recovery).unwrap_or(history.last_time());

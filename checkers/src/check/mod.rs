@@ -145,7 +145,7 @@ fn name_workload(finding: &mut Finding, workload: &str) {
     finding.summarize();
 }
 
-/// Adds the finding of one checker for a further workload.
+/// Adds the finding of one checker for an extra workload.
 fn sum(mut all: Finding, mut further: Finding) -> Finding {
     // A node that does not serve fails every workload, but that is one violation.
     let stalled = |violation: &Violation| violation.stall.map(|stall| (violation.kind, stall.node));

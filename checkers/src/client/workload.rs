@@ -8,7 +8,7 @@
 //! {"type":"unknown","text":"the search timed out"}
 //! ```
 //!
-//! Silence is no success: the promise holds only if the program has ended in order, and says that it has checked something. A
+//! Silence does not mean success: the promise holds only if the program has ended in order, and says that it has checked something. A
 //! violation counts even if the program has crashed afterwards.
 
 use std::collections::BTreeMap;

@@ -1,4 +1,4 @@
-//! What a checker is: a function from evidence to a finding, and what the reports need to know about it.
+//! A checker: a function from evidence to a finding, with the name and description that reports show.
 
 use evidence::history::{Header, History};
 use evidence::{Evidence, Expectations, NO_LOGS, Observable, RaftSettings, gaps};

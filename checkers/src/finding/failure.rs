@@ -110,7 +110,7 @@ impl Symptom<'_> {
         all.iter().all(|other| !other.can_cause(self) || self.can_cause(other))
     }
 
-    /// Returns whether this symptom can be a further consequence within a failure.
+    /// Returns whether this symptom can be another consequence within a failure.
     fn can_follow(&self, failure: &[Self]) -> bool {
         failure[0].precedes(self) && failure.iter().any(|known| known.can_cause(self))
     }

@@ -270,7 +270,7 @@ impl Finding {
         self
     }
 
-    /// Withdraws the opportunities of a valid finding, if a further condition kept them from showing a violation.
+    /// Withdraws the opportunities of a valid finding, if another condition kept them from showing a violation.
     pub(crate) fn skipped_if(self, is_vacuous: bool, missing: &str) -> Finding {
         if self.verdict() == Verdict::Valid && is_vacuous {
             return Finding { opportunities: 0, summary: missing.to_owned(), ..self };
@@ -324,7 +324,7 @@ impl Finding {
 /// thousands of times.
 pub(crate) const VIOLATIONS_MAX: usize = 10;
 
-/// Selects the violations that a finding lists: the first [`VIOLATIONS_MAX`], and the first of every further kind, so that
+/// Selects the violations that a finding lists: the first [`VIOLATIONS_MAX`], and the first of every other kind, so that
 /// a frequent violation cannot hide a rare one.
 pub(crate) fn listed<T, K: PartialEq>(
     all: impl IntoIterator<Item = T>,

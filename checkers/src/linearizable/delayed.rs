@@ -35,7 +35,7 @@ const MOMENT_EVENTS: usize = 128;
 const MOMENTS_MAX: usize = 34;
 
 /// The maximum number of open calls that never returned and write the same value, and of all open
-/// compare-and-sets. The engine ignores further calls that never returned.
+/// compare-and-sets. The engine ignores extra calls that never returned.
 const UNRETURNED_MAX: usize = 32;
 
 /// The maximum number of different values. Every stored moment contains lists for all values.

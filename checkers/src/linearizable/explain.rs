@@ -106,7 +106,7 @@ impl Explanation<'_> {
                 ),
             ),
         };
-        // A failed write is no part of the core. But its error shows whether the client was right to call it a failure.
+        // A failed write is not part of the core. But its error shows whether the client was right to call it a failure.
         let failed = writers.iter().filter(|writer| kind == ViolationKind::AbortedRead && writer.failed());
         let reasons = failed.take(LISTED_MAX).map(|writer| self.history.row(writer)).collect();
         Some(CoreReasons { kind, headline: format!("{on}, {why}"), reasons })

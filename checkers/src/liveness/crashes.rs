@@ -67,7 +67,7 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
                     )
                 });
             }
-            // A spin is measured in CPU time, which a node does not use while it waits for a CPU. So overload is no exception.
+            // A spin is measured in CPU time, which a node does not use while it waits for a CPU. So overload excuses nothing.
             &Event::Spin { time, node, began, cpu_ms } => {
                 let line = format!(
                     "{node} has computed without a pause or an answer since {}, for {} s of CPU time; see nodes/{node}/stacks.txt",

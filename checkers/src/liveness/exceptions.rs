@@ -1,7 +1,7 @@
 //! Decides whether a correct Raft cluster could have had an outage.
 //!
 //! This is a part of [`super::availability`], which defines *connected majority* and *star*. An *outage* is a gap in the
-//! service to clients, and an *exception* is a stated condition under which it is no violation. A *trace* is the Raft events of
+//! service to clients, and an *exception* is a stated condition under which it is not a violation. A *trace* is the Raft events of
 //! one node.
 //!
 //! Raft is live only if a majority can communicate and its timing assumptions hold (Raft paper, §5.6). Faults break these

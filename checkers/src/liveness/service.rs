@@ -1,7 +1,7 @@
 //! Checks the service to clients, period by period.
 //!
 //! This is a part of [`super::availability`], which defines *service* and says when a cluster owes it. The *limit* is the
-//! longest time without service that is no violation.
+//! longest time without service that is not yet a violation.
 //!
 //! Which nodes must serve depends on the faults in force. So the run is cut into [`StablePeriod`]s, in which no fault, node or
 //! membership changes. In each, [`super::outage`] measures the longest gap in the service, and [`super::exceptions`] decides

@@ -76,7 +76,7 @@ pub(super) fn requests(evidence: &Evidence) -> Option<Violation> {
         if waited < (election / 2).min(patient) {
             continue;
         }
-        // A leadership that lasts until the end of the history has not ended, so that is no change of the leader.
+        // A leadership that lasts until the end of the history has not ended, so the leader has not changed.
         let around = from.saturating_sub(election)..=until.saturating_add(election);
         let has_election = leaders.iter().any(|leader| {
             around.contains(&leader.from)

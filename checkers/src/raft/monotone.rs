@@ -3,7 +3,7 @@
 //! After a restart, both the term and the commit index may be lower: a term that was not on disk is lost, and the
 //! commit index is volatile (Raft paper, Figure 2). But after a restart, the node must still have all data that it had
 //! recorded as durable: the last snapshot, and all durable log entries that it had not truncated. If a fault wiped the
-//! disk, the loss of durable data is no violation.
+//! disk, the loss of durable data is not a violation.
 //!
 //! With complete traces, the checker `durable-votes` checks whether terms are durable. A log does not show when a node
 //! stores its term, and a node may log a term that it loses in a crash right afterwards. So a logged term must survive a
@@ -75,8 +75,8 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
             .without("terms survive restarts", "no log shows a stored term and the term after a restart");
     }
     if evidence.events().any(|(_, event)| matches!(event, TraceEvent::GroupRole { .. })) {
-        finding = finding
-            .without("terms of further groups never decrease", "only the first Raft group is followed");
+        finding =
+            finding.without("terms of extra groups never decrease", "only the first Raft group is followed");
     }
     finding.skipped_if(changes + recovered == 0, "no log shows a second term")
 }
@@ -97,7 +97,7 @@ struct NodeRecord<'a> {
     stored: Option<(Term, Place<'a>)>,
     /// Like `stored`, for a term that the node had held for [`HELD_MIN`].
     held: Option<(Term, Place<'a>)>,
-    /// The first lower term that is no proof of a violation.
+    /// The first lower term that does not prove a violation.
     doubt: Option<Doubt>,
     /// The last commit index that the node has recorded since its last boot, and the event that recorded it.
     commit: Option<(LogIndex, Place<'a>)>,

@@ -231,7 +231,7 @@ fn check_story(evidence: &Evidence, findings: &[Finding]) {
     let text = Vec::from_iter(all.iter().map(ToString::to_string)).join("\n");
     story.retain(|line| line.topic != Topic::Omission);
     let mut rest = all.iter();
-    assert!(story.iter().all(|line| rest.any(|own| own == line)), "the story is no selection of\n{text}");
+    assert!(story.iter().all(|line| rest.any(|own| own == line)), "the story is not a selection of\n{text}");
     assert!(all.is_sorted_by_key(|line| line.at), "{text}");
 
     // Each heal that the history records has its line, also in a story that has its fault.

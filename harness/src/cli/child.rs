@@ -1,4 +1,4 @@
-//! The hidden command with which one harness performs a run for another. [`crate::run::child`] is the side of the parent.
+//! The hidden command that performs one run in a child process. [`crate::run::child`] is the parent's side.
 //!
 //! The plan arrives on standard input. The parent has admitted it, found its programs, and checked that this machine can run it.
 

@@ -33,7 +33,7 @@ pub(super) struct CompareArgs {
     /// Options of B
     #[arg(long, value_name = "LIST", value_parser = spec::list)]
     b: String,
-    /// Further counters to show (`harness list counters`)
+    /// Extra counters to show (`harness list counters`)
     #[arg(long, value_name = "LIST", value_delimiter = ',', help_heading = super::series::OUTPUT)]
     counters: Vec<String>,
     /// Part of the pairs for this machine, such as 2/8; `harness report` merges the shards

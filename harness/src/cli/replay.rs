@@ -128,7 +128,7 @@ impl ReplayArgs {
 }
 
 struct Plans {
-    /// The plan of the first replay, and that of the further ones, which aims at the failure.
+    /// The plan of the first replay, and that of the other ones, which aims at the failure.
     recorded: Admitted<Plan>,
     targeted: Admitted<Plan>,
     sought: Sought,

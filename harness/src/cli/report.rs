@@ -49,7 +49,7 @@ pub(super) fn run(args: &ReportArgs) -> Result<ExitCode> {
         let merged = series::write_report(&directories, None, results, &args.nightly)?;
         return super::series::print(&merged, args.json, args.verbose);
     }
-    // A pattern that matches nothing stays as it is. That is no mistake in the command, but a night that has not taken place.
+    // A pattern that matches nothing stays as it is. That is not a usage error, but a night that has not taken place.
     if let Some(pattern) =
         directories.iter().find(|path| !path.exists() && path.to_string_lossy().contains('*'))
     {

@@ -1,6 +1,6 @@
 //! `harness suite`, `harness nightly` and `harness init`.
 //!
-//! Both of the first run a suite. A night always tracks failures, whatever its options, and `suite` never does.
+//! `suite` and `nightly` both run a suite. A night always tracks failures, whatever its options, and `suite` never does.
 
 use std::fs::File;
 use std::io::Write;

@@ -1,4 +1,4 @@
-//! Arranges violations into the failures that a report lists, and names these.
+//! Arranges violations into the failures that a report lists, and names them.
 //!
 //! One bug fails many runs, and breaks several properties in each. Listing them together is a guess, but it
 //! cannot change tonight's status: each violation gets its state first, and joins only others with the same

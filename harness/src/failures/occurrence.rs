@@ -1,4 +1,4 @@
-//! What one run has shown, as a value that outlives the directory of the run.
+//! A failure in one run, as a value that outlives the run directory.
 //!
 //! A rule may be committed weeks later, so an occurrence has everything that a rule can ask for. Journals, the nightly state
 //! and the file `failure.toml` all contain occurrences. Unknown fields are ignored and most may be missing, so that adding

@@ -26,7 +26,7 @@ use crate::plan::{SettingSet, is_setting};
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct Acceptance {
-    /// The failure for which it was written, and whose closing removes it. This is no condition.
+    /// The failure for which it was written, and whose closing removes it. It plays no part in matching.
     pub failure: Option<String>,
     pub system: String,
     pub kinds: Vec<String>,

@@ -1,5 +1,5 @@
-//! The directory in which people commit their rules and regression scenarios, and the state that these give
-//! to a violation.
+//! Reads the committed rules and regression scenarios, and decides from them whether a violation is open,
+//! accepted or closed.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -109,7 +109,7 @@ impl SavedFile {
         let text = record::read_text(&path.with_file_name(""), path)?;
         let mut file: Self = toml::from_str(&text).map_err(|error| refuse(&error.to_string()))?;
         let tables: toml::Table = text.parse().unwrap_or_default();
-        // A file whose last rule was deleted has no table, which is no mistake.
+        // A file whose last rule was deleted has no table, which is fine.
         let is_mixed = match file.regression {
             Some(_) => tables.contains_key("accept"),
             None => tables.keys().any(|name| name != "accept"),

@@ -18,7 +18,7 @@ use tokio::time::sleep;
 /// Limits for the connections to one node.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct ConnectionLimits {
-    /// Maximum number of open connections. Further clients wait until a connection ends.
+    /// Maximum number of open connections. Extra clients wait until a connection ends.
     pub connections_max: usize,
     /// Minimum idle time after which a connection is closed. The harness checks for idle connections at this interval,
     /// so a connection may stay idle for up to twice this time.

@@ -1,4 +1,4 @@
-//! Work in parallel, and the CPUs that there are for it.
+//! Counts the available CPUs, and runs work on them in parallel.
 
 use std::collections::BTreeMap;
 use std::ops::Range;

@@ -1,4 +1,4 @@
-//! Gives a recorded plan other options, so that a replay shows whether its failure depends on them.
+//! Changes the options of a recorded plan, so that a replay shows whether its failure depends on them.
 //!
 //! The seed and the schedule stay, with the times of the faults. The options pass the same checks as on the
 //! command line of a test, and what the checkers expect is derived from them again.

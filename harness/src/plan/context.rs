@@ -1,4 +1,4 @@
-//! What all generators of scripts share: the plans for which they draw, the random numbers, and the rules for which faults are
+//! What all script generators share: the base plans, the random numbers, and the rules for which faults are
 //! allowed.
 //!
 //! A fault that a system never claimed to tolerate would produce a false alarm. So every generator asks

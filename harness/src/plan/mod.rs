@@ -109,7 +109,7 @@ pub struct Plan {
     /// What the planner knew about the system on the machine on which it drew this plan.
     #[serde(default, skip_serializing_if = "Calibration::is_empty")]
     pub calibration: Calibration,
-    /// Number of members. Further groups may add nodes; see [`topology`](Self::topology).
+    /// Number of members. Extra groups may add nodes; see [`topology`](Self::topology).
     pub nodes: u16,
     /// The names of the workloads, joined by `+`, beginning with the main one.
     pub workload: String,

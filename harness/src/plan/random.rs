@@ -205,7 +205,7 @@ impl ScheduleContext<'_> {
     ) -> Option<(&'c Choice, Option<Target>)> {
         let size = usize::from(self.plan.nodes);
         let hit = target.count(size);
-        // The number of further nodes that may be affected before the majority is lost.
+        // The number of extra nodes that may be affected before the majority is lost.
         let spare = ((size - 1) / 2).checked_sub(first.max_affected_nodes(size, hit))?;
         let mut on_same = Vec::new();
         let mut on_others = Vec::new();
@@ -246,7 +246,7 @@ fn combines(first: &Fault, target: &Target, second: &Fault) -> bool {
         && (keeps_writing || !second.waits_for_writes)
 }
 
-/// Gives the target of the last injection a role, so that a further fault can hit the same nodes. Returns that role.
+/// Gives the target of the last injection a role, so that another fault can hit the same nodes. Returns that role.
 fn same_nodes(script: &mut Script) -> Option<Target> {
     let Instruction::Inject(last) =
         script.steps.iter_mut().rfind(|step| matches!(step, Instruction::Inject(_)))?

@@ -318,7 +318,7 @@ fn with_recorded_roles(plan: &Plan, evidence: &Evidence) -> Schedule {
 fn target_of(nodes: &[NodeId], leader: Option<NodeId>, topology: &Topology) -> Option<Target> {
     let group = topology.group_of(*nodes.first()?)?;
     let has_leader = leader.is_some_and(|leader| nodes.contains(&leader));
-    // `followers` would choose among the members of all groups, and never a node that is no member.
+    // `followers` would choose among the members of all groups, and never a node that is not a member.
     let is_further = topology.0.first() != Some(group);
     if is_further && !has_leader && nodes.iter().all(|node| group.nodes.contains(node)) {
         let parts = [Target::One, Target::Minority, Target::Majority, Target::All];

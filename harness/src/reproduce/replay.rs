@@ -1,7 +1,7 @@
 //! Runs the plan of a failure again, and counts how often it recurs.
 //!
 //! The first replay has the recorded randomness, and is the most likely to fail. If it passes, that proves little: any change of
-//! the program can shift its random numbers, and repeating it gives copies of one run. So each further replay has new randomness,
+//! the program can shift its random numbers, and repeating it gives copies of one run. So each later replay has new randomness,
 //! and only these count for a rate.
 
 use std::collections::BTreeSet;

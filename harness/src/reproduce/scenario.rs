@@ -26,7 +26,7 @@ pub(crate) const FILE: &str = crate::results::locate::SCENARIO;
 #[serde(deny_unknown_fields)]
 pub(super) struct Candidate {
     /// The options that differ from their defaults, such as `pre-vote=off`. The promises of the system rest on them: without
-    /// `sync=on`, a correct one loses writes too. So edits remove only small limits and further workloads.
+    /// `sync=on`, a correct one loses writes too. So edits remove only small limits and extra workloads.
     pub options: Vec<String>,
     pub nodes: u16,
     pub schedule: Schedule,

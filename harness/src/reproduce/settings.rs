@@ -1,4 +1,4 @@
-//! The options with which a user makes a replay differ from its record.
+//! The options that make a replay differ from the recorded run.
 
 use checkers::finding::ViolationKind;
 

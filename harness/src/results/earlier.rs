@@ -1,4 +1,4 @@
-//! Keeps what an earlier judgement of a run has found, when the run is judged again.
+//! Keeps the earlier findings when a run is judged again.
 //!
 //! A copy of a run may lack a trace or the end of a file. The checkers then find less, or report what only a missing event
 //! explains. So the violations of such a copy are those in its `findings.json`.

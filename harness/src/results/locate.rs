@@ -1,4 +1,4 @@
-//! Finds the record that a user means by a path.
+//! Resolves a path on the command line to a recorded run.
 //!
 //! | path | stands for |
 //! |---|---|
@@ -87,7 +87,7 @@ pub(crate) fn locate(path: &Path) -> Result<PathBuf> {
     Ok(nodes.map_or(path, directory_of).to_owned())
 }
 
-/// Returns the argument if it is no path, and has the form of the name of a failure.
+/// Returns the argument if it is not a path, and has the form of the name of a failure.
 pub(crate) fn failure_name(argument: &Path) -> Option<&str> {
     let name = argument.to_str().filter(|name| is_plain_name(name) && !argument.exists())?;
     let (_, digest) = name.rsplit_once('-')?;

@@ -297,7 +297,7 @@ pub(crate) fn date(time: SystemTime) -> String {
     humantime::format_rfc3339_seconds(time).to_string()[..10].to_owned()
 }
 
-/// The reverse of [`date`]; `None` if the text is no day of the calendar.
+/// The reverse of [`date`]; `None` if the text is not a valid date.
 pub(crate) fn start_of_day(date: &str) -> Option<SystemTime> {
     humantime::parse_rfc3339(&format!("{date}T00:00:00Z")).ok().filter(|time| self::date(*time) == date)
 }

@@ -1,4 +1,4 @@
-//! What a run tells about itself while it proceeds. Events are data; the command decides what becomes of them.
+//! The progress events of a run. They are data; the command decides how to show them.
 //!
 //! A process has one listener, as it has one subscriber for `tracing`. In a command that a person has started, the listener is
 //! the live display. In a [child process](super::child), it writes each event to the parent as a line of JSON.

@@ -1,5 +1,5 @@
-//! Follows which kinds of operations each node answers, so that the recovery stage lasts until all that worked
-//! before work again. The checker `recovery` then decides.
+//! Tracks which kinds of operations each node answers, so that the recovery stage lasts until every kind that
+//! worked before works again. The checker `recovery` then decides.
 
 use std::collections::BTreeMap;
 

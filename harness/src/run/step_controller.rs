@@ -39,7 +39,7 @@ const REQUEST_DELIVERIES_MAX: usize = 8;
 /// A message storm is a chain of more than this number of hops, each of which follows the last within the usual latency. It would
 /// take minutes of real time, so the network becomes slower during it.
 const STORM_HOPS: u32 = 1000;
-/// Each further hop of a storm adds this latency.
+/// Each later hop of a storm adds this latency.
 const STORM_LATENCY: Duration = Duration::from_micros(10);
 /// The latency in a storm is at most the election timeout divided by this number, which Raft must tolerate.
 const STORM_LATENCY_DIVISOR: u32 = 25;

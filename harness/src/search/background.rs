@@ -1,4 +1,4 @@
-//! What a search lets happen in the background of a phase.
+//! Background activity that a search adds to a phase.
 //!
 //! In stepped time, computing and syncing take no time, so a procedure such as the installation of a snapshot is over before a
 //! fault can hit it. A second fault that slows the victim opens that window. And a compaction takes away the history from which

@@ -1,4 +1,4 @@
-//! Puts visits together into runs, and has the planner turn them into plans.
+//! Combines visits into runs, and has the planner turn them into plans.
 //!
 //! Booting a cluster is expensive, so a run executes several scripts. They must agree on the size of the
 //! cluster, the mode and the other options, which together are their [`Setup`]. [`Search::plan_batch`] draws

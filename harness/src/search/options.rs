@@ -30,7 +30,7 @@ fn sometimes<T: Clone>(rng: &mut Pcg64Mcg, probability: f64, values: &[T]) -> Op
 }
 
 /// The workloads that a search may use. Two kinds are excluded: a bare lease is unsafe under any fault that delays its owner, so
-/// its violations are no bugs; and the write-only workload checks less than any other.
+/// its violations are not bugs; and the write-only workload checks less than any other.
 pub(crate) fn workloads() -> impl Iterator<Item = &'static Workload> {
     WORKLOADS
         .iter()

@@ -89,7 +89,7 @@ struct Phase {
     /// Whether its script must be the first of its run.
     #[serde(default)]
     is_first: bool,
-    /// Whether only a system with further groups has this row.
+    /// Whether only a system with extra groups has this row.
     #[serde(default)]
     needs_groups: bool,
     /// Multiplies the visits per round of each family in this row.

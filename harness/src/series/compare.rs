@@ -11,7 +11,7 @@ use super::tally::{Sample, Tally};
 use crate::report::statistics::{self, Estimate, median};
 
 /// The counters that `harness compare` tests, each with its phrase in the answer. The tested counters share the error
-/// probability of 5 %, so each further one would make a comparison need more pairs.
+/// probability of 5 %, so each later one would make a comparison need more pairs.
 pub(crate) const DECISIVE: [(&str, &str); 5] = [
     ("lost_writes", "lost write"),
     ("term_rise", "new term"),
@@ -112,7 +112,7 @@ pub(super) fn differs(entry: &SuiteEntry, tallies: &[Tally], end: u64) -> bool {
         .any(|counter| statistics::differs(&differences(&pairs(tallies, counter, end)), entry.compare.len()))
 }
 
-/// One row per counter. Empty if the entry is no comparison.
+/// One row per counter. Empty if the entry is not a comparison.
 pub(super) fn rows(entry: &SuiteEntry, tallies: &[Tally]) -> Vec<CounterRow> {
     let untested =
         entry.counters.iter().filter(|counter| !entry.compare.is_empty() && !entry.compare.contains(counter));

@@ -40,7 +40,7 @@ pub(crate) struct Expect {
     pub log: Option<String>,
     /// The cluster must have this number of nodes.
     pub nodes: Option<usize>,
-    /// Further kinds of violations that are no failure of the case.
+    /// Other kinds of violations that do not fail the case.
     pub allowed: Vec<String>,
 
     /// One of the counters in the entry's `compare` must be significantly higher than in the *control*, the other case of the

@@ -220,7 +220,7 @@ impl<'a> SeriesRunner<'a> {
         Ok(())
     }
 
-    /// Waits until a run ends, or until idle cores allow a further one.
+    /// Waits until a run ends, or until idle cores allow another one.
     fn wait_for_room(&self, state: &mut MutexGuard<'_, RunnerState>, has_ended: &Condvar) {
         state.has_idle_core = false;
         let running = state.running.len();

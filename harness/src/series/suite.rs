@@ -301,7 +301,7 @@ impl SuiteEntry {
         })
     }
 
-    /// Whether the entry is a comparison in which each pair of runs with an unknown verdict is replaced by a further pair. An
+    /// Whether the entry is a comparison in which each pair of runs with an unknown verdict is replaced by another pair. An
     /// entry that expects a violation has a fixed number of runs instead.
     pub(super) fn replaces_pairs(&self) -> bool {
         !self.compare.is_empty() && self.expect.as_ref().is_none_or(|expect| !expect.is_violation_expected())

@@ -357,7 +357,7 @@ impl SeriesSummary {
                 rules.extend(rules::broken_promises(entry, tally));
             }
             let is_unchecked = rules.iter().any(RuleResult::is_missing);
-            // In a single shard, an unchecked rule is no gap yet, because another shard may check it.
+            // In a single shard, an unchecked rule is not a gap yet, because another shard may check it.
             if is_unchecked && outcome == CaseOutcome::AsExpected && self.header.shard == Shard::WHOLE {
                 outcome = CaseOutcome::Untested;
             }
@@ -520,7 +520,7 @@ fn without_logs<S: serde::Serializer>(failures: &[Failure], serializer: S) -> Re
     }))
 }
 
-/// Fails unless two headers are those of different shards of one series. A case that one machine cannot run is no difference.
+/// Fails unless two headers are those of different shards of one series. A case that one machine cannot run does not count as a difference.
 fn check_same_series(directory: &Path, header: &SeriesHeader, other: &SeriesHeader) -> Result<()> {
     let has_other_programs = header
         .programs

@@ -135,7 +135,7 @@ impl Tally {
             ..Self::default()
         };
         for (symptom, summary) in symptoms {
-            // A planted bug may also make nodes exit, which `any` does not match because it is no violation.
+            // A planted bug may also make nodes exit, which `any` does not match because it is not a violation.
             let is_planted =
                 case.spec.cluster.bug.is_some() && case.expect.allows_all() && symptom.is_of_system();
             // Where any violation is allowed, it does not matter that another checker of an invalid run could not decide.

@@ -327,7 +327,7 @@ impl<'a> Triage<'a> {
         let runner = self.worker.runner();
         let ran = runner.like(&record).unwrap_or(runner).run(&plan)?;
         let exactness = Exactness::of(&record, &Record::of_run(&ran.run)?)?;
-        // An identical run is no further occurrence.
+        // An identical run does not count as another occurrence.
         if exactness.difference.is_none() && exactness.until.is_none() {
             ran.run.remove()?;
         } else {

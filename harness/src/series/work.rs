@@ -298,7 +298,7 @@ impl<'a> Worker<'a> {
             // Without a number, the run does not count as done, so a series that is resumed with a higher budget repeats it.
             record.unit = None;
         } else if number.is_none() {
-            // A calibration run is no random sample of its case. Keep its failures and errors, but not the counts from which
+            // A calibration run is not a random sample of its case. Keep its failures and errors, but not the counts from which
             // rates are computed.
             let Tally { mut failures, errors, .. } = record.tally;
             for runs in failures.iter_mut().flat_map(|group| group.cases.values_mut()) {

@@ -334,7 +334,7 @@ pub trait Generator: Send {
     fn final_reads(&self) -> Vec<Op> {
         Vec::new()
     }
-    /// A further final read, if the results so far lack data that the system may return late. The caller repeats this
+    /// Another final read, if the results so far lack data that the system may return late. The caller repeats this
     /// call at most until `--recovery-limit`.
     fn pending_read(&self) -> Option<Op> {
         None

@@ -346,7 +346,7 @@ fn workloads_that_can_share_a_run_share_no_key() {
     let mut owners = std::collections::BTreeMap::new();
     for workload in WORKLOADS.iter().filter(|workload| workload.can_share_a_run()) {
         let op = (workload.generator)().next(ClientSlot::of(0, 1), &mut Pcg64Mcg::new(1));
-        let key = if let Op::Txn { ops } = &op { ops[0].key() } else { op.key().expect("it is no watch") };
+        let key = if let Op::Txn { ops } = &op { ops[0].key() } else { op.key().expect("it is not a watch") };
         let prefix = key.split(char::is_numeric).next().unwrap_or_default().to_owned();
         assert_eq!(prefix.starts_with('w'), workload.name == "watch", "the watchers follow this prefix");
         assert_eq!(owners.insert(prefix, workload.name), None, "{}", workload.name);

@@ -9,7 +9,7 @@ use std::fs;
 use crate::docs::require_generated;
 use crate::support::{Checkout, printed, repository};
 
-/// Requires the exit status, the text for the terminal, and these further files.
+/// Requires the exit status, the text for the terminal, and these extra files.
 fn require_reports(name: &str, status: i32, files: &[&str]) {
     let checkout = Checkout::new();
     let output = checkout

@@ -12,7 +12,7 @@ use test_runner::{Needs, require};
 
 use crate::support::{Checkout, assert_contains};
 
-/// For each scenario that runs only by name: the options of a control run, the further options with which it fails, and the
+/// For each scenario that runs only by name: the options of a control run, the extra options with which it fails, and the
 /// checker that must report this. The kill matrix covers the scenarios of the search.
 #[rustfmt::skip]
 const FAILURES: &[(&str, &str, &str, &str)] = &[

@@ -12,7 +12,7 @@ use crate::support::{Checkout, assert_contains, with_bundled, with_toy};
 const SHORT: &str =
     "nodes = 3, election-timeout = '300ms', heartbeat = '60ms', workload = 'set', time-limit = 2";
 
-/// Writes `search.toml`: a search among these combinations, with these further options in TOML.
+/// Writes `search.toml`: a search among these combinations, with these extra options in TOML.
 fn write_search(checkout: &Checkout, system: &str, combinations: &str, options: &str) {
     require(Needs::Steps);
     let run = format!(

@@ -83,7 +83,7 @@ impl Records<'_> {
         let error = result.map(|result| *receipt = result).err();
         receipt.evidence.extend(error.as_ref().map(|error| Source::Error.saw(error.to_string())));
         // A fault counts as having taken effect only with an observation of the cluster. Evidence that only repeats the
-        // settings of the fault (`Source::Params`) is no such observation.
+        // settings of the fault (`Source::Params`) does not count as one.
         let is_observed = receipt.evidence.iter().any(|seen| seen.source != Source::Params);
         if record.action == FaultAction::Inject && receipt.outcome == Outcome::Installed && !is_observed {
             receipt.outcome = Outcome::Indeterminate;

@@ -255,7 +255,7 @@ impl StepDriver<'_> {
         if until_commit && before.is_none() {
             return false;
         }
-        // `!=` also ends the command if the leader stops reporting its status, because each further query would take a whole timeout.
+        // `!=` also ends the command if the leader stops reporting its status, because each later query would take a whole timeout.
         let has_committed = || committed() != before;
         let stop = leader.filter(|_| until_commit).map(|leader| (leader, &has_committed as _));
         // When nothing waits, advance the leader's clock: it may retry a lagging follower only at its next heartbeat.

@@ -10,7 +10,7 @@ use super::rules::DiskOperation;
 /// list in a few seconds. The operations of the last seconds are sufficient to explain a failure.
 const RECENT_MAX: usize = 10_000;
 
-/// The maximum number of files with their own counts. All further files share one set of counts. The limit is
+/// The maximum number of files with their own counts. All other files share one set of counts. The limit is
 /// necessary, because some nodes continuously create new segment and snapshot files.
 const FILES_MAX: usize = 1_000;
 

@@ -171,7 +171,7 @@ impl Tree {
         Ok(self.next - 1)
     }
 
-    /// Gives an inode a further name.
+    /// Gives an inode another name.
     pub(super) fn link(&mut self, number: u64, parent: u64, name: &OsStr) -> Result<(), Errno> {
         match self.lookup(parent, name) {
             Err(Errno::ENOENT) => self.set_name((parent, name), Some(number)),

@@ -219,7 +219,7 @@ impl Fault {
     ///
     /// # Errors
     ///
-    /// The text is no target, or this fault does not accept it.
+    /// The text is not a target, or this fault does not accept it.
     pub fn parse_target(&self, text: &str) -> Result<Target, TargetError> {
         let target = text.parse()?;
         match target {

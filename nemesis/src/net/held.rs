@@ -198,7 +198,7 @@ impl Network {
         released
     }
 
-    /// Delivers the first segment of a link, and the further ones that are due by this time. Returns the bytes of their data.
+    /// Delivers the first segment of a link, and the other ones that are due by this time. Returns the bytes of their data.
     ///
     /// # Errors
     ///

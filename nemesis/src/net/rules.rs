@@ -4,7 +4,7 @@
 //! for each packet. The switch holds a lock on the rules while it handles a packet. So a new rule is in force when
 //! [`Table::set`] returns, and the counters include every packet that has arrived.
 //!
-//! For each TCP or UDP port that a fault of the run names, a link has a further *lane*, which carries the packets from and to
+//! For each TCP or UDP port that a fault of the run names, a link has another *lane*, which carries the packets from and to
 //! that port. A lane has its own number, so the switch and the relay treat it as another link. Its packets are subject to its
 //! own rule and to that of the whole link. The lanes exist from the start, so a connection never changes its lane.
 

@@ -227,7 +227,7 @@ impl Switch {
             };
             counted.blocked += u64::from(is_cut);
             counted.delayed += u64::from(!delay.is_zero());
-            // A response to a client is no input of a node, so it needs no step of its own.
+            // A response to a client is not a node's input, so it needs no step of its own.
             let must_wait = is_cut || (segment.bytes > 0 && (self.ports[to].is_node || !delay.is_zero()));
             if !table.held.keep(
                 number,

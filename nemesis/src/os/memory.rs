@@ -35,7 +35,7 @@ pub(crate) fn status_after(signal: i32) -> i32 {
     // A closed pipe must not change the status.
     let _ = writeln!(
         io::stderr(),
-        "error: the kernel has killed the run {reason}; that is no bug of the system under test"
+        "error: the kernel has killed the run {reason}; that is not a bug in the system under test"
     );
     let _ = writeln!(
         io::stderr(),

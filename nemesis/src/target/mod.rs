@@ -100,7 +100,7 @@ const SOME_FOLLOWERS: &str = "followers-";
 
 /// What stands between a target and the name of its group.
 const OF_GROUP: &str = "-of-";
-/// In a scenario, this name stands for one of the further groups, which the planner draws.
+/// In a scenario, this name stands for one of the extra groups, which the planner draws.
 pub const ANY_GROUP: &str = "any";
 
 /// The symbolic targets and their names.

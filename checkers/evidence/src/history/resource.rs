@@ -1,4 +1,4 @@
-//! The resources of which a machine can run out.
+//! The resources that a machine can run out of.
 
 use serde::{Deserialize, Serialize};
 

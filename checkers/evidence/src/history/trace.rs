@@ -410,7 +410,7 @@ pub enum TraceEvent {
     /// After the cluster had settled, the nodes still reported their digests at different positions. Only the first node has
     /// this event.
     IncomparableStates {
-        /// The index and the further values that each node reported.
+        /// The index and the other values that each node reported.
         positions: String,
     },
     /// At the end of the run, the node did not answer a query that other nodes answered. All nodes had

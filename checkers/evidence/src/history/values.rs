@@ -133,7 +133,7 @@ impl Values {
         format!("{request} → {result}")
     }
 
-    /// Names a value and the number of further values: `7`, or `7 and 2 more` if there are 3 values in all.
+    /// Names a value and the number of other values: `7`, or `7 and 2 more` if there are 3 values in all.
     pub fn and_more(&self, first: Value, all: usize) -> String {
         if all > 1 { format!("{} and {} more", self.show(first), all - 1) } else { self.show(first) }
     }

@@ -49,7 +49,7 @@ impl Exception {
     pub fn about(self) -> &'static str {
         match self {
             Self::UnhealthyPeriod => {
-                "an outage, a late or early timer, a campaign or a missing line in a log, while a fault that can cause it acts on the nodes or links concerned; a wrong time of day is no such fault"
+                "an outage, a late or early timer, a campaign or a missing line in a log, while a fault that can cause it acts on the nodes or links concerned; a wrong time of day does not count as one"
             }
             Self::Load => {
                 "unless the run is stepped: a delay within the longer time limits of an overloaded machine; or a timer that is late or early fewer than three times, or on at most two thirds of its occasions, which load can explain"

@@ -1,4 +1,4 @@
-//! Reduces the message and the place of a crash to what all occurrences of its bug have in common.
+//! Normalizes a crash's message and location, so that every occurrence of one bug looks the same.
 
 /// The words of a longer text are usually data, such as a dump of the state. Its end is kept too, because it has the place.
 const WORDS_MAX: usize = 30;

@@ -1,4 +1,4 @@
-//! Formats numbers, times and text from outside for people. No verdict depends on these texts.
+//! Formats numbers, times and untrusted text for display. No verdict depends on these texts.
 
 mod identity;
 pub mod log_lines;

@@ -1,4 +1,4 @@
-//! The named counters. A counter is no verdict: everything that they count can happen in a correct run.
+//! The named counters. A counter decides nothing: everything that it counts can happen in a correct run.
 //!
 //! To add one, add it to [`COUNTERS`]. Scenarios can then wait for it and expect it, reports show it, and series compare it.
 

@@ -1,4 +1,4 @@
-//! Makes the timeline of a recorded run. The times of all nodes are comparable, because they come from one clock.
+//! Builds the timeline of a recorded run. The times of all nodes are comparable, because they come from one clock.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -21,7 +21,7 @@ struct Generated {
     outcome: Outcome,
     invoked: u64,
     completed: u64,
-    /// Further fields of both events.
+    /// Extra fields of both events.
     more: String,
 }
 

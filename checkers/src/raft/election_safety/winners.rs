@@ -57,7 +57,7 @@ impl<'a> Winners<'a> {
     fn from_roles(evidence: &'a Evidence) -> Self {
         let has_terms = evidence.shows(Observable::Term);
         let mut winners = Self::default();
-        // The term that each node leads now. Recording the same role and term again is no second election.
+        // The term that each node leads now. Recording the same role and term again is not a second election.
         let mut leading: BTreeMap<(NodeId, RaftGroup<'_>), Term> = BTreeMap::new();
         // The leaders that have restarted, and have not campaigned since.
         let mut restarted = BTreeMap::new();

@@ -98,7 +98,7 @@ impl Condition {
     }
 }
 
-/// Returns `None` if the text is no condition.
+/// Returns `None` if the text is not a condition.
 fn evaluate(text: &str, value: Lookup<'_>) -> Option<bool> {
     let all = separated_foldl1(|input: &mut &str| test(input, value), "and ", |left, _, right| left && right);
     separated_foldl1(all, "or ", |left, _, right| left || right).parse(text).ok()

@@ -73,7 +73,7 @@ impl DescriptionFile {
         let has_refusal = store.not_leader.is_some() || store.refused != HttpKvOptions::default().refused;
         if write.is_some() && !has_refusal && store.redirect.iter().flat_map(Pattern::pointers).count() > 0 {
             return Err(FieldError::at(&self.description.client.field("redirect"))(
-                "a response with the status OK is no redirect; add `not_leader`",
+                "a response with the status OK is not a redirect; add `not_leader`",
             ));
         }
         let calls = [read, write, delete, cas];

@@ -1,6 +1,6 @@
 //! Compares the states of the nodes with `actions.digest`, while no client writes.
 //!
-//! Different digests at one index are no proof yet: a node may report an index before it has applied that entry, or a cached
+//! Different digests at one index prove nothing yet: a node may report an index before it has applied that entry, or a cached
 //! digest. Such a digest soon changes. So a difference is proven only if all nodes then keep their digests.
 
 use std::collections::BTreeMap;
@@ -30,14 +30,14 @@ pub enum StateComparison {
     Different(Vec<StateDigest>),
     /// The digests differed. Then they kept changing without becoming equal, or a node no longer reported one.
     Unsettled(Vec<StateDigest>),
-    /// The nodes never had the same index and the same further values. The text lists their last ones.
+    /// The nodes never had the same index and the same other values. The text lists their last ones.
     Incomparable(String),
 }
 
 /// One answer of each node.
 struct Sample {
     states: Vec<StateDigest>,
-    /// The indexes with the further saved values. The digests are comparable if there is only one.
+    /// The indexes with the other saved values. The digests are comparable if there is only one.
     positions: Vec<(LogIndex, BTreeMap<String, String>)>,
 }
 
@@ -46,7 +46,7 @@ impl Sample {
         self.positions.iter().all(|position| *position == self.positions[0])
     }
 
-    /// Lists the index and the further values of each node: `n1: index 7, compacted 5; n2: …`.
+    /// Lists the index and the other values of each node: `n1: index 7, compacted 5; n2: …`.
     fn describe_positions(&self) -> String {
         let mut all = Vec::new();
         for (state, (index, further)) in self.states.iter().zip(&self.positions) {
@@ -71,7 +71,7 @@ impl DescriptionFile {
     ///
     /// An action that takes `{index}` first gets 0, and then the lowest index of all nodes: a node that has lost a write may
     /// never reach a higher one. Other actions are repeated until the nodes are at the same index. Digests are comparable only
-    /// if all further saved values are equal.
+    /// if all other saved values are equal.
     /// `elapsed` says how much of the time since an instant counts towards the limits.
     ///
     /// # Errors

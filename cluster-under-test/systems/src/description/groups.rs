@@ -1,4 +1,4 @@
-//! The tables `[groups.NAME]`: further kinds of nodes. [`Topology`] defines members, voters and servers.
+//! The tables `[groups.NAME]`: extra kinds of nodes. [`Topology`] defines members, voters and servers.
 //!
 //! A group repeats those fields of a description that concern one node. So each group gets a [description of its
 //! own](Description::of_group), and the code that starts and observes a node does not know about groups.
@@ -185,7 +185,7 @@ impl Description {
 }
 
 impl DescriptionFile {
-    /// Returns the name and the description of each further group.
+    /// Returns the name and the description of each extra group.
     pub(crate) fn groups(&self) -> impl Iterator<Item = (&String, Self)> {
         let groups = self.description.further_groups();
         groups.map(|(name, group)| {

@@ -217,7 +217,7 @@ impl Description {
         Observables(shown)
     }
 
-    /// Returns what further patterns, settings and actions show.
+    /// Returns what extra patterns, settings and actions show.
     fn optional_observables(&self) -> BTreeSet<Observable> {
         let table = self.leader_table().filter(|table| table.status.is_none()).unwrap_or_default();
         let mut status = self.actions.get(&Action::Status).into_iter().flat_map(|specs| &specs.0);

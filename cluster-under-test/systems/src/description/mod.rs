@@ -97,7 +97,7 @@ pub struct Description {
     /// The settings that the user sets with `--param`. The name of each parameter is a placeholder in `[node]`.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub parameters: Parameters,
-    /// Further placeholders.
+    /// Extra placeholders.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) values: BTreeMap<String, Defined>,
     /// The conditions that the options of a run must meet, each with the message if they do not.
@@ -105,7 +105,7 @@ pub struct Description {
     pub(crate) requires: BTreeMap<Condition, String>,
     /// How a node is started.
     pub node: NodeTable,
-    /// The further processes of a node, by name.
+    /// The extra processes of a node, by name.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub processes: BTreeMap<String, ProcessTable>,
     /// The startup commands, which follow the start of a node, in order.
@@ -126,7 +126,7 @@ pub struct Description {
     /// Where the leader can be observed. Without the table `[leader]`, faults cannot target the leader, and the
     /// checkers that need data about leaders are skipped.
     pub leader: Option<LeaderTable>,
-    /// Further elections in the same log, by name. Only their leaders and terms are followed.
+    /// Extra elections in the same log, by name. Only their leaders and terms are followed.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub elections: BTreeMap<String, LeaderTable>,
     /// Prints one line per operation in the system's own log: `{"index":5,"op":{"f":"add","key":"c1","value":14}}`.
@@ -160,7 +160,7 @@ pub struct Description {
 pub struct FailpointTable {
     /// The points that a node reaches again and again. Random faults draw from these.
     pub usual: Vec<String>,
-    /// Further points, which a fault must name.
+    /// Extra points, which a fault must name.
     #[serde(default)]
     pub(crate) rare: Vec<String>,
     /// The exit status of a node at a failpoint.
@@ -248,13 +248,13 @@ pub struct NodeTable {
     pub boot_limit_s: u64,
 }
 
-/// A further process of a node. It has the environment, the network, the clocks and the logs of the node.
+/// An extra process of a node. It has the environment, the network, the clocks and the logs of the node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, expecting = "a table with `command`")]
 pub struct ProcessTable {
     /// The program and its arguments.
     pub(crate) command: Vec<CommandArgument>,
-    /// Further environment variables.
+    /// Extra environment variables.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) env: BTreeMap<String, String>,
 }

@@ -75,7 +75,7 @@ impl DescriptionFile {
         self.find("", &[CommandArgument::One(name.to_owned())], None).ok()
     }
 
-    /// Returns the programs of the further processes and groups, and the files that a user's description names.
+    /// Returns the programs of the extra processes and groups, and the files that a user's description names.
     fn further_files(&self, program: &Program) -> Vec<PathBuf> {
         let mut files = Vec::new();
         if program.image.is_none() {

@@ -40,7 +40,7 @@ pub struct PatternMatches {
 }
 
 impl DescriptionFile {
-    /// The tables with patterns: `[leader]`, and each further election with its name.
+    /// The tables with patterns: `[leader]`, and each extra election with its name.
     fn tables(&self) -> impl Iterator<Item = (Option<String>, LeaderTable)> {
         let further =
             self.description.elections.iter().map(|(name, table)| (Some(name.clone()), table.clone()));
@@ -59,7 +59,7 @@ impl DescriptionFile {
             Some(OutputStream::Stdout) => vec![node.stdout()],
             Some(OutputStream::Both) => vec![node.stderr(), node.stdout()],
         };
-        // The leaders of nodes that are no members are those of a further election.
+        // The leaders of nodes that are not members are those of an extra election.
         tables[0].0 =
             node.topology.group_of(node.id).filter(|group| !group.is_member).map(|group| group.name.clone());
         for pattern in tables.iter_mut().flat_map(|(_, table)| table.patterns_mut().flatten()) {

@@ -464,7 +464,7 @@ async fn an_update_follows_a_redirect_only_if_it_was_refused() {
     let (completions, requests) =
         perform("written = '^200'\nredirect = '/leader'", |_| (200, "", r#"{"leader": 3}"#), &[write()])
             .await;
-    assert_eq!((&*completions, &*requests), ("Write", "n1 PUT /k 7"), "a success is no redirect");
+    assert_eq!((&*completions, &*requests), ("Write", "n1 PUT /k 7"), "a success is not a redirect");
 }
 
 #[tokio::test]
@@ -524,7 +524,7 @@ fn a_wrong_name_in_a_call_is_an_error_with_the_names_that_exist() {
         (
             "not_leader =",
             "redirect = '/leader_hint' #",
-            "redirect: a response with the status OK is no redirect",
+            "redirect: a response with the status OK is not a redirect",
         ),
         ("kv.proto", "edition.proto", "editions are not supported"),
         ("kv.proto", "other.proto", "proto: cannot read"),

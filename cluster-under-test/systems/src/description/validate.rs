@@ -667,7 +667,7 @@ impl Description {
             return require(
                 self.elections.is_empty(),
                 "elections",
-                "further elections need `library` or the table [leader]",
+                "extra elections need `library` or the table [leader]",
             );
         };
         let help = "remove `library` and this table, or remove {trace} from [node]: the trace file already reports the leader";

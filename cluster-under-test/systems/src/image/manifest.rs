@@ -1,7 +1,7 @@
 //! Finds the configuration and the layers of an image in a directory, and verifies their digests.
 //!
 //! `docker save` and `podman save` list them in `manifest.json`. An OCI layout has `index.json`, which leads to a manifest, perhaps
-//! through further indexes with one entry per platform.
+//! through extra indexes with one entry per platform.
 
 use std::path::{Path, PathBuf};
 
@@ -130,7 +130,7 @@ fn only<T>(images: Vec<T>) -> Result<T> {
 fn file(directory: &Path, name: &str) -> Result<PathBuf> {
     let is_inside = |path: &PathBuf| directory.canonicalize().is_ok_and(|real| path.starts_with(real));
     let path = directory.join(name).canonicalize().ok().filter(is_inside).filter(|path| path.is_file());
-    let path = path.ok_or_else(|| format!("it is no complete image: it has no file {name}"))?;
+    let path = path.ok_or_else(|| format!("it is not a complete image: it has no file {name}"))?;
     let stem = Path::new(name).file_stem().unwrap_or_default().to_string_lossy();
     if is_hash(&stem) && sha256(&path).map_err(|error| error.message)? != stem {
         return Err(format!("it is damaged: {name} has another digest"));

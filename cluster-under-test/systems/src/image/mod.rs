@@ -89,7 +89,7 @@ impl Image {
     ///
     /// # Errors
     ///
-    /// Fails if it is no image for this machine, if it is damaged or too large, or if a layer tries to write outside its directory.
+    /// Fails if it is not an image for this machine, if it is damaged or too large, or if a layer tries to write outside its directory.
     pub(crate) fn unpack(path: &Path) -> Result<(Self, PathBuf)> {
         let refuse = |reason| Error::usage(format!("node.image: {}: {reason}", path.display())).help(HELP);
         let layout = path.parent().filter(|_| path.ends_with(INDEX));

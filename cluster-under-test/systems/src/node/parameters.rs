@@ -23,7 +23,7 @@ pub struct Parameter {
     pub values: Domain,
     /// The value if the user sets none.
     pub default: Value,
-    /// Further values under which the system keeps its promises, usually tiny ones for a size limit. A search draws them, so
+    /// Other values under which the system keeps its promises, usually tiny ones for a size limit. A search draws them, so
     /// that a short run reaches what would otherwise take a million requests. Shrinking restores the default if it can.
     #[serde(default, rename = "try", skip_serializing_if = "Vec::is_empty")]
     pub tries: Vec<Value>,

@@ -35,7 +35,7 @@ pub struct Program {
     /// If `path` is a container image, its ID: the digest of its configuration, which has those of all layers.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub image: Option<String>,
-    /// The SHA-256 of the further programs and scripts that a user's description starts, by their paths.
+    /// The SHA-256 of the extra programs and scripts that a user's description starts, by their paths.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub others: BTreeMap<PathBuf, String>,
 }

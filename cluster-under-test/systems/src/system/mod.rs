@@ -30,7 +30,7 @@ pub struct System {
     pub default_settings: Settings,
     /// The placeholders that the description uses.
     placeholders: BTreeSet<String>,
-    /// Each further group as a system of its own.
+    /// Each extra group as a system of its own.
     further: BTreeMap<String, System>,
 }
 

@@ -1,4 +1,4 @@
-//! `harness doctor --system`: tries a description in a short run, and shows what each further field would add.
+//! `harness doctor --system`: tries a description in a short run, and shows what each extra field would add.
 
 use std::collections::BTreeMap;
 use std::process::ExitCode;
@@ -154,7 +154,7 @@ fn checker_needs(checker: &Checker, plan: &Plan) -> Option<String> {
         return Some(format!("needs {fields}"));
     }
     if OPERATIONS.iter().any(|(name, kind)| *name == checker.name && !system.supports(*kind)) {
-        return Some("needs clients with further operations; see [client.lines]".to_owned());
+        return Some("needs clients with extra operations; see [client.lines]".to_owned());
     }
     if checker.name == "availability" && system.failover_ms(1).is_none() {
         return Some("needs `settings.election_ms`, with `settings.failover_timeouts` above 0".to_owned());
@@ -263,7 +263,7 @@ fn calibrate(programs: &Admitted<Plan>, spec: &RunSpec, locations: &Locations) -
     Ok((verdict, can_step))
 }
 
-/// Runs a plan twice in stepped time, and says whether the runs are identical. A difference is no fault of the
+/// Runs a plan twice in stepped time, and says whether the runs are identical. A difference is not a bug in the
 /// system, so the verdict is only that of the runs.
 fn exactness(plan: &Admitted<Plan>, runner: &Runner) -> Result<Verdict> {
     let plan = plan.admit(Plan::clone(plan).in_mode(Mode::Stepped))?;

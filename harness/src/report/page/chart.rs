@@ -94,7 +94,7 @@ pub(super) struct ShownFault {
     #[serde(flatten)]
     pub span: Span,
     pub outcome: &'static str,
-    /// Whether the node went down by itself, which is no fault of the nemesis.
+    /// Whether the node went down by itself, which the nemesis did not cause.
     is_exit: bool,
     /// What it did to each node; empty if it was skipped.
     labels: BTreeMap<String, String>,

@@ -92,7 +92,7 @@ impl Table {
         [&self.head].into_iter().chain(self.rows.iter().map(|(_, row)| row))
     }
 
-    /// Columns that do not fit the terminal follow as a further table, which repeats the first column.
+    /// Columns that do not fit the terminal follow as another table, which repeats the first column.
     fn to_text(&self) -> String {
         let space = wrap::width(stdout()).map_or(usize::MAX, |width| width - 2);
         let column = |nth: usize| -> Vec<String> {

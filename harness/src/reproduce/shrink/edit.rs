@@ -1,4 +1,4 @@
-//! The edits that make a candidate of the shrinker smaller.
+//! The edits with which the shrinker makes a scenario smaller.
 //!
 //! Nothing here starts a run. The invariant: an edit changes only the faults, the waits, the size of the cluster and what a
 //! search draws, never what the system promises, so a violation in a smaller candidate is still a bug.

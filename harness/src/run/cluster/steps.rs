@@ -1,4 +1,4 @@
-//! Gives the nemesis the control over the steps of a stepped run.
+//! Lets the nemesis control the steps of a stepped run.
 
 use crate::run::RunningCluster;
 use crate::run::step_controller::StepController;

@@ -26,7 +26,7 @@ use crate::workload::{ClientSlot, TimeoutPolicy, has_written};
 const VOLLEY_REQUESTS: u32 = 4;
 /// However low the rate, an election timeout has at least this number of instants for volleys.
 const VOLLEYS_PER_ELECTION_MIN: u64 = 5;
-/// The clients that each further workload has at a node: two that write, one of them patiently, and one that only reads or watches.
+/// The clients that each extra workload has at a node: two that write, one of them patiently, and one that only reads or watches.
 const FURTHER_CLIENTS_PER_NODE: u32 = 3;
 /// The time between two requests of such a client. It varies by half, so most leases of 2 s are renewed in time.
 const FURTHER_PERIOD: Duration = Duration::from_millis(1300);

@@ -134,7 +134,7 @@ impl SeriesSummary {
         items
     }
 
-    /// Describes a symptom that is no failure: an allowed one, or noise.
+    /// Describes a symptom that is not a failure: an allowed one, or noise.
     fn group_item(&self, directory: &Path, group: &FailureGroup) -> Item {
         let mut item = Item::new(group.id.to_string(), vec![group.summary.clone()]);
         item.example = examples::linked(directory, &group.id.directory_name());

@@ -159,7 +159,7 @@ impl SeriesSummary {
         if parts.is_empty() { String::new() } else { format!("; {}", parts.join(", ")) }
     }
 
-    /// What the two runs did, if a comparison has only one pair. That is no statistic, but worth seeing.
+    /// What the two runs did, if a comparison has only one pair. That proves nothing, but is worth seeing.
     fn only_pair(&self, entry: usize) -> Option<String> {
         let cases = self.cases_of(entry);
         cases[0].pairs.filter(|pairs| pairs.used == 1)?;
@@ -167,7 +167,7 @@ impl SeriesSummary {
         compare::one_pair(self.labels(entry), compare::first_pair(&tallies)?)
     }
 
-    /// The sentence that says how the sides differ; `None` if the entry is no comparison.
+    /// The sentence that says how the sides differ; `None` if the entry is not a comparison.
     fn answer(&self, entry: usize) -> Option<String> {
         let rows = self.comparisons.get(&self.header.entries[entry].name)?;
         let mut text = self.only_pair(entry).unwrap_or_else(|| compare::answer(self.labels(entry), rows));
@@ -226,7 +226,9 @@ impl SeriesSummary {
                     self.saved().display()
                 ),
                 Overlooked::Name(name) => {
-                    format!("{file} names `{name}`, which is no kind, fault or setting; correct or remove it")
+                    format!(
+                        "{file} names `{name}`, which is not a kind, fault or setting; correct or remove it"
+                    )
                 }
                 Overlooked::System(system) => format!(
                     "the regression scenario {file} has not run, because no entry runs {system}; \
@@ -338,7 +340,7 @@ impl CaseResult {
             let reason = doubt.map(|group| format!(" ({})", group.summary)).unwrap_or_default();
             lines.push(format!("too few results: {} of {runs} inconclusive{reason}", tally.inconclusive));
         }
-        // A planted bug can keep a cluster from booting, so the errors of such a case are no errors of the series.
+        // A planted bug can keep a cluster from booting, so the errors of such a case do not fail the series.
         lines.extend(tally.errors.first().filter(|_| self.case.spec.cluster.bug.is_some()).cloned());
         lines
     }

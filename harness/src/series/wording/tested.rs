@@ -83,7 +83,7 @@ impl SeriesSummary {
         sum
     }
 
-    /// The violations that are no failures, because the suite expects or allows them.
+    /// The violations that are not failures, because the suite expects or allows them.
     fn expected(&self) -> Vec<String> {
         let mut lines = Vec::new();
         let is_expecting =
@@ -175,7 +175,7 @@ impl SeriesSummary {
     }
 }
 
-/// Says how many combinations a case has covered; `None` if it is no search.
+/// Says how many combinations a case has covered; `None` if it is not a search.
 fn coverage(case: &CaseResult) -> Option<String> {
     let (grid, mut with_earlier) = case.grid.clone()?;
     with_earlier.add(&case.tally.search);

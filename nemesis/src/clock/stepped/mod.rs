@@ -15,7 +15,7 @@
 //! of what it has just done calls [`wait_until_idle`].
 //!
 //! A *machine* is a set of processes that share a control page, and so read the same clocks. Machine 0 is the harness with its
-//! client programs and commands. Each node is a further machine, whose clocks faults can skew against the stepped time. Time passes
+//! client programs and commands. Each node is another machine, whose clocks faults can skew against the stepped time. Time passes
 //! in *ticks* of 1 ms.
 //!
 //! A machine that has used [`FREE_COMPUTING`](crate::clock::FREE_COMPUTING) of CPU time without becoming idle is *over its CPU
@@ -191,7 +191,7 @@ fn prepare(pages: Vec<Arc<Page>>, has_disks: bool) -> io::Result<()> {
 ///
 /// # Errors
 ///
-/// The kernel refuses a further seccomp filter.
+/// The kernel refuses another seccomp filter.
 pub fn control_sockets() -> io::Result<()> {
     filter::install(&mut filter::program(&sockets::CALLS.map(|number| (number, Timed::Always))))
 }

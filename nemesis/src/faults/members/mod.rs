@@ -19,7 +19,7 @@ pub(super) mod changes;
 pub(super) mod transfer;
 
 const STAY: Param = Param::choice("stay", &["removed", "learner"], &["removed"])
-    .about("removed: the nodes are no members until the heal; learner: they are added as learners at once");
+    .about("removed: the nodes are not members until the heal; learner: they are added as learners at once");
 const EXPECT: Param = Param::new("expect", Range::OptionalWord(&["abandoned"])).about(
     "the request is expected to have no effect while the fault lasts; otherwise the fault is unconfirmed",
 );

@@ -59,7 +59,7 @@ pub(crate) const DELAY: Fault = Fault {
 /// Drops packets, individually or in bursts.
 ///
 /// TCP recovers quickly from the loss of a single packet, but slowly from a burst of losses. If all segments in flight
-/// are lost, TCP waits for its retransmission timeout, which doubles with each further loss. A link that loses 20 % of
+/// are lost, TCP waits for its retransmission timeout, which doubles with each later loss. A link that loses 20 % of
 /// its packets still works, but slowly.
 pub(crate) const LOSS: Fault = Fault {
     name: "loss",

@@ -62,7 +62,7 @@ pub(super) enum ExpectedService {
     Unavailable,
 }
 
-/// The nodes among which a partition cuts links. A gateway that is no target counts as a client: if it were cut off from an old
+/// The nodes among which a partition cuts links. A gateway that is not a target counts as a client: if it were cut off from an old
 /// leader, no request could reveal a stale read there.
 pub(super) fn without_gateways(topology: &Topology, targets: &[NodeId]) -> Vec<NodeId> {
     let gateways = topology.gateways();

@@ -18,7 +18,7 @@
 //! | any other address | `EADDRNOTAVAIL` | `EADDRNOTAVAIL` |
 //!
 //! The invariant: every TCP connection between two nodes passes the relay, and comes from an address that identifies its
-//! source node. Datagrams and Unix sockets [bypass](super::bypass) the relay, which only detects them. This is no security
+//! source node. Datagrams and Unix sockets [bypass](super::bypass) the relay, which only detects them. This is not a security
 //! boundary: we assume that programs do not try to escape.
 
 use std::collections::{HashMap, HashSet};
@@ -100,7 +100,7 @@ impl NodeSockets {
             SocketCall::Socket { domain, kind, protocol } => {
                 return self.create(call, domain, kind, protocol).map(Some);
             }
-            // Operations in an io_uring are no system calls, so they would escape the filter. After `ENOSYS`, programs fall
+            // Operations in an io_uring are not system calls, so they would escape the filter. After `ENOSYS`, programs fall
             // back to ordinary calls, as they do in a container.
             SocketCall::IoUringSetup => return Err(Errno::ENOSYS.into()),
             _ => {}

@@ -64,7 +64,7 @@ pub(crate) struct Network {
 }
 
 impl Network {
-    /// Starts nodes with empty disks: the voters and `spares` further nodes, which can be added later. `config.id` is
+    /// Starts nodes with empty disks: the voters and `spares` extra nodes, which can be added later. `config.id` is
     /// ignored.
     pub(crate) fn new(config: Config, spares: u64, rules: &'static Rules) -> Self {
         let mut network = Self {

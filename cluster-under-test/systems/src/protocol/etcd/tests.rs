@@ -34,7 +34,7 @@ pub(super) fn client(address: SocketAddr, object: Object, reads: Reads) -> EtcdG
     EtcdGateway::new(address, options)
 }
 
-/// Starts a gateway that returns these responses in order, and then status 500 for every further request.
+/// Starts a gateway that returns these responses in order, and then status 500 for every later request.
 pub(super) async fn gateway(responses: &[(u16, Json)]) -> (SocketAddr, Script) {
     let script = Script::default();
     script.responses.lock().expect("no other thread has panicked").extend(responses.iter().rev().cloned());

@@ -116,7 +116,9 @@ impl Call {
         let mut parts = pointer.split('/').skip(1);
         while let Some(part) = parts.next() {
             let Kind::Message(message) = &kind else {
-                return Err(GrpcError::Name(format!("{pointer}: the field before `{part}` is no message")));
+                return Err(GrpcError::Name(format!(
+                    "{pointer}: the field before `{part}` is not a message"
+                )));
             };
             if is_well_known(message) {
                 break;
