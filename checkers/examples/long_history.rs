@@ -1,9 +1,9 @@
-//! Writes a generated history of a long run to standard output, in the format of `harness test`. Use the history to
-//! measure the time and memory that the checkers need:
+//! Writes a generated history of a long run to standard output, in the format of `harness test`. Use the
+//! history to measure the time and memory that the checkers need:
 //! `cargo run --workspace --example long_history -- --operations 5000000 --keys 1000 > history.jsonl`.
 //!
-//! Every key is a correct register. An operation takes effect when it completes. Half of the operations that never
-//! return take effect when their client times out.
+//! Every key is a correct register. An operation takes effect when it completes. Half of the operations that
+//! never return take effect when their client times out.
 
 use std::io::{self, BufWriter, Write};
 use std::process::ExitCode;

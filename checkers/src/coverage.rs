@@ -1,7 +1,7 @@
 //! Coverage: whether a run exercised enough for its verdict to be meaningful.
 //!
-//! A cluster that answers no request violates no rule, and a fault without an effect tests nothing. If a run exercised
-//! less than expected, its verdict is unknown, and the finding lists what is missing.
+//! A cluster that answers no request violates no rule, and a fault without an effect tests nothing. If a run
+//! exercised less than expected, its verdict is unknown, and the finding lists what is missing.
 
 use std::cell::LazyCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -139,7 +139,8 @@ fn expired_waits(history: &History) -> Vec<&Observation> {
     waits
 }
 
-/// Describes the extra workloads that wrote nothing for the faults to damage. The operations of the main one would hide that.
+/// Describes the extra workloads that wrote nothing for the faults to damage. The operations of the main one
+/// would hide that.
 fn idle_workloads(history: &History) -> Vec<String> {
     let header = history.header();
     let healed = history.stage_start(RunStage::Recovery).unwrap_or(history.last_time());
@@ -244,7 +245,8 @@ fn not_installed(summary: &Summary) -> usize {
     summary.faults.iter().map(|fault| (fault.skipped + fault.indeterminate) as usize).sum()
 }
 
-/// Reports the responses that the clients could not read. No checker has judged them, although they may contain corrupt data.
+/// Reports the responses that the clients could not read. No checker has judged them, although they may
+/// contain corrupt data.
 fn invalid_responses(history: &History) -> Option<Doubt> {
     let mut invalid = history.operations().iter().filter_map(|operation| {
         let reason = operation.reason().filter(|reason| reason.invalid_response)?;
@@ -257,8 +259,8 @@ fn invalid_responses(history: &History) -> Option<Doubt> {
     Some(Doubt::new(UnknownReason::UnreadableResponse, text).about(name))
 }
 
-/// Reports repeated replies that nothing declares and nothing explains. Their operations are indeterminate, so an error such
-/// as `DATA_LOSS` would pass all other checkers.
+/// Reports repeated replies that nothing declares and nothing explains. Their operations are indeterminate,
+/// so an error such as `DATA_LOSS` would pass all other checkers.
 fn undeclared_replies(evidence: &Evidence) -> Option<Doubt> {
     let history = &evidence.history;
     let health = LazyCell::new(|| Health::of(evidence));
@@ -273,8 +275,8 @@ fn undeclared_replies(evidence: &Evidence) -> Option<Doubt> {
             last_success.insert(endpoint, operation.invoked_at);
         }
         let Some(reason) = operation.reason().filter(|reason| reason.undeclared) else { continue };
-        // An outage can outlast its cause, and other checkers judge its length. So the cluster must have been healthy, with
-        // one leader, since this node last served such a request.
+        // An outage can outlast its cause, and other checkers judge its length. So the cluster must have been
+        // healthy, with one leader, since this node last served such a request.
         let from = last_success.get(&endpoint).copied().or(history.stage_start(RunStage::Drive)).unwrap_or(0);
         let until = operation.completed_at?;
         let around = overload::before(history, from, SETTLING)..=overload::after(history, until, SETTLING);
@@ -338,7 +340,8 @@ fn unread_keys(history: &History) -> BTreeMap<&str, FinalReads> {
     keys
 }
 
-/// Reports faults that took the leader away, if none of them lasted until a successor had acknowledged a write.
+/// Reports faults that took the leader away, if none of them lasted until a successor had acknowledged a
+/// write.
 fn no_successor(evidence: &Evidence) -> Option<String> {
     let counts = Timeline::of(evidence).counts();
     let losses = counts.get("leader_losses", None);
@@ -352,7 +355,8 @@ fn no_successor(evidence: &Evidence) -> Option<String> {
     ))
 }
 
-/// Explains why a fault is missing. A run that ended early needs no explanation for the faults that it did not attempt.
+/// Explains why a fault is missing. A run that ended early needs no explanation for the faults that it did
+/// not attempt.
 fn not_injected(history: &History, counts: &FaultCounts) -> Option<String> {
     if counts.indeterminate == 0 {
         history.stage_start(RunStage::Recovery)?;
@@ -363,8 +367,9 @@ fn not_injected(history: &History, counts: &FaultCounts) -> Option<String> {
     history.incidents().iter().find_map(|(_, event)| receipts::injection(event, &counts.name))
 }
 
-/// Returns the faults that were never healed. The recovery stage and the final reads took place while these faults were
-/// still in force. Each injection needs its own heal, even if another fault affects the same nodes.
+/// Returns the faults that were never healed. The recovery stage and the final reads took place while these
+/// faults were still in force. Each injection needs its own heal, even if another fault affects the same
+/// nodes.
 fn never_healed(history: &History) -> impl Iterator<Item = (&String, String)> {
     let mut open = Vec::new();
     for (_, event) in history.incidents() {
@@ -373,8 +378,8 @@ fn never_healed(history: &History) -> impl Iterator<Item = (&String, String)> {
             FaultAction::Inject if receipt.outcome == Outcome::Skipped => (),
             FaultAction::Inject => open.push((fault, nodes, *time)),
             FaultAction::Heal => {
-                // If two injections have the same fault and the same nodes, the first heal belongs to the first
-                // injection.
+                // If two injections have the same fault and the same nodes, the first heal belongs to the
+                // first injection.
                 let healed =
                     open.iter().position(|(other, affected, _)| *other == fault && *affected == nodes);
                 if let Some(healed) = healed {

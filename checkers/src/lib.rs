@@ -127,7 +127,8 @@ pub use {
     liveness::bounds::counters,
 };
 
-/// The number of random cases of a unit test: all of them in the second tier, which sets `THOROUGH`, and otherwise a twentieth.
+/// The number of random cases of a unit test: all of them in the second tier, which sets `THOROUGH`, and
+/// otherwise a twentieth.
 #[cfg(test)]
 fn cases(thorough: u64) -> u64 {
     if std::env::var_os("THOROUGH").is_some() { thorough } else { thorough.div_ceil(20) }

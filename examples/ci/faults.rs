@@ -6,7 +6,8 @@ use std::process::Command;
 /// Replays the failures that `harness close` has saved, and then searches for three minutes.
 #[test]
 fn faults() {
-    // With the results of an earlier test, the harness would continue that one. After a failure, its report stays here.
+    // With the results of an earlier test, the harness would continue that one. After a failure, its report
+    // stays here.
     let results = concat!(env!("CARGO_TARGET_TMPDIR"), "/harness");
     let _ = std::fs::remove_dir_all(results);
     let output = Command::new("harness")

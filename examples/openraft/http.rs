@@ -167,7 +167,8 @@ async fn members(State(node): State<Node>) -> Json<Value> {
 // A membership change can append two entries and fail on the second. These handlers therefore
 // redirect only before they start, and report every later error as an unknown outcome.
 
-/// A leader that has just removed itself must not begin another change: that fails a debug assertion of openraft.
+/// A leader that has just removed itself must not begin another change: that fails a debug assertion of
+/// openraft.
 async fn may_change(node: &Node) -> Reply {
     node.linearize().await?;
     if !node.is_voter(*node.raft.node_id()) {

@@ -4,11 +4,12 @@
 //! cargo bench --bench beside_etcd
 //! ```
 //!
-//! Each system is started with the options that a run of the harness uses: raft-kv writes its trace, and etcd writes
-//! its log. They run as plain processes on loopback. Their data is in the build directory, so that a sync writes to a
-//! real disk. Both provide etcd's JSON gateway. The clients are distributed over the nodes, and the first client is
-//! connected to the leader. The two clusters are measured alternately, and the cluster that is measured first changes
-//! in each round, so that other load on the machine affects both equally.
+//! Each system is started with the options that a run of the harness uses: raft-kv writes its trace, and etcd
+//! writes its log. They run as plain processes on loopback. Their data is in the build directory, so that a
+//! sync writes to a real disk. Both provide etcd's JSON gateway. The clients are distributed over the nodes,
+//! and the first client is connected to the leader. The two clusters are measured alternately, and the
+//! cluster that is measured first changes in each round, so that other load on the machine affects both
+//! equally.
 
 use std::path::Path;
 use std::process::ExitCode;

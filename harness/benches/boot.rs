@@ -1,14 +1,14 @@
-//! Measures how much the sandbox slows down the boot of a cluster. The benchmark measures the time until the first
-//! acknowledged write, once with the nodes in the sandbox and once without the sandbox, where the nodes are plain
-//! processes on loopback.
+//! Measures how much the sandbox slows down the boot of a cluster. The benchmark measures the time until the
+//! first acknowledged write, once with the nodes in the sandbox and once without the sandbox, where the nodes
+//! are plain processes on loopback.
 //!
 //! ```text
 //! cargo bench --bench boot
 //! ```
 //!
-//! The two variants are measured alternately. They use the same seeds for their election timeouts, because the first election
-//! takes most of the boot time.
-//! `cargo bench --bench round_trip` measures the overhead of the network switch per round trip.
+//! The two variants are measured alternately. They use the same seeds for their election timeouts, because
+//! the first election takes most of the boot time. `cargo bench --bench round_trip` measures the overhead of
+//! the network switch per round trip.
 
 use std::path::Path;
 use std::process::ExitCode;

@@ -1,12 +1,13 @@
-//! Measures how much the clock hook slows down a put. A cluster of three nodes runs in the sandbox in three variants:
-//! without the hook, with the hook, and with the hook and traced waits. No clock is skewed during the measurement.
+//! Measures how much the clock hook slows down a put. A cluster of three nodes runs in the sandbox in three
+//! variants: without the hook, with the hook, and with the hook and traced waits. No clock is skewed during
+//! the measurement.
 //!
 //! ```text
 //! cargo bench --bench clock_put
 //! ```
 //!
-//! Each round measures all variants in order and then in reverse order, so that other load on the machine affects all
-//! of them equally.
+//! Each round measures all variants in order and then in reverse order, so that other load on the machine
+//! affects all of them equally.
 
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
@@ -44,8 +45,8 @@ fn main() -> ExitCode {
     }
 }
 
-/// The name of each variant, and a fault. If the plan contains this fault, the harness starts the nodes with the hook
-/// of the variant.
+/// The name of each variant, and a fault. If the plan contains this fault, the harness starts the nodes with
+/// the hook of the variant.
 const VARIANTS: [(&str, Option<&str>); 3] =
     [("without hook", None), ("with hook", Some("clock-strobe")), ("traced waits", Some("clock-freeze"))];
 

@@ -1,4 +1,5 @@
-//! Boots a Raft cluster as OS processes, injects faults while clients use it, records all events and judges the run.
+//! Boots a Raft cluster as OS processes, injects faults while clients use it, records all events and judges
+//! the run.
 //!
 //! This library is internal to the program `harness`, and its interface may change in any release. To test a
 //! cluster from your own tests, start the program: a run needs a process of its own for its sandbox.
@@ -11,8 +12,8 @@
 //! 4. [`results`] reads the evidence from the run directory, and returns findings and a verdict.
 //! 5. [`report`] formats the outcome.
 //!
-//! [`reproduce`] repeats and shrinks a failed run, `series` performs many runs, and [`search`] chooses their scripts.
-//! `failures` decides which of their violations make a night red.
+//! [`reproduce`] repeats and shrinks a failed run, `series` performs many runs, and [`search`] chooses their
+//! scripts. `failures` decides which of their violations make a night red.
 //!
 //! This example draws the plan of a run in which all nodes are killed and restarted:
 //!

@@ -1,12 +1,13 @@
-//! Measures the overhead of clock faults: how long a clock reading, a wait and another system call take in a hooked
-//! process.
+//! Measures the overhead of clock faults: how long a clock reading, a wait and another system call take in a
+//! hooked process.
 //!
 //! ```text
 //! cargo bench --bench clock
 //! ```
-//! The benchmark starts this binary again as the measured program: without a hook, and with each [`ClockLevel`], both with
-//! normal and with skewed clocks. The benchmark measures these configurations in turn. The result is the fastest batch
-//! of calls, because other load on the machine has disturbed this batch least.
+//! The benchmark starts this binary again as the measured program: without a hook, and with each
+//! [`ClockLevel`], both with normal and with skewed clocks. The benchmark measures these configurations in
+//! turn. The result is the fastest batch of calls, because other load on the machine has disturbed this batch
+//! least.
 
 use std::io::{self, Read};
 use std::process::{Command, Stdio};
@@ -21,8 +22,8 @@ const READS_A_BATCH: u32 = 200_000;
 const WAITS_A_BATCH: u32 = 100;
 const CALLS_A_BATCH: u32 = 20_000;
 
-/// The requested duration of a sleep. A sleep takes much longer than requested, mainly because of the kernel's timer
-/// slack.
+/// The requested duration of a sleep. A sleep takes much longer than requested, mainly because of the
+/// kernel's timer slack.
 const WAIT: Duration = Duration::from_nanos(1);
 
 fn main() -> io::Result<()> {
@@ -88,8 +89,8 @@ fn run(level: Option<ClockLevel>, is_skewed: bool) -> io::Result<[f64; 3]> {
     Ok(figures.try_into().expect("three figures"))
 }
 
-/// Runs in the measured program and prints how long each call takes. The time comes from a direct system call, which
-/// clock faults do not affect.
+/// Runs in the measured program and prints how long each call takes. The time comes from a direct system
+/// call, which clock faults do not affect.
 fn measured() {
     let read = || {
         let mut time = libc::timespec { tv_sec: 0, tv_nsec: 0 };

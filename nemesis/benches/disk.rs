@@ -1,5 +1,5 @@
-//! Measures the overhead of the faulty disk. The benchmark compares writes of 4 KiB to the faulty disk, to the disk of
-//! the temporary directory and to tmpfs, each with and without a sync.
+//! Measures the overhead of the faulty disk. The benchmark compares writes of 4 KiB to the faulty disk, to
+//! the disk of the temporary directory and to tmpfs, each with and without a sync.
 //!
 //! Run the benchmark with `cargo bench --bench disk`. The temporary directory is `TMPDIR`, or `/tmp` if this
 //! variable is not set. The output contains the file system type of the temporary directory.
@@ -17,8 +17,8 @@ use nix::mount::{MntFlags, MsFlags, mount, umount2};
 use nix::sys::statfs::statfs;
 
 const WRITES: usize = 2_000;
-/// The number of measurements of each file system. The file systems are measured in turn, so that a change in the load
-/// of the machine affects all of them.
+/// The number of measurements of each file system. The file systems are measured in turn, so that a change in
+/// the load of the machine affects all of them.
 const TURNS: usize = 5;
 const CHILD: &str = "DISK_BENCH_CHILD";
 
@@ -67,8 +67,8 @@ fn main() -> io::Result<()> {
     base.close()
 }
 
-/// Runs the measurement in a child process, because the benchmark process serves the faulty disk and must not access
-/// the disk itself.
+/// Runs the measurement in a child process, because the benchmark process serves the faulty disk and must not
+/// access the disk itself.
 fn in_child(place: &Path) -> io::Result<[Duration; 2]> {
     let mut command = Command::new(std::env::current_exe()?);
     let output = command.env(CHILD, "1").arg(place).output()?;

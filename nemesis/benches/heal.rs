@@ -1,4 +1,5 @@
-//! Measures how soon an established TCP connection with one request in flight continues after its links are healed.
+//! Measures how soon an established TCP connection with one request in flight continues after its links are
+//! healed.
 //!
 //! Run the benchmark with `cargo bench --bench heal`. If the TUN device is not `/dev/net/tun`, set
 //! `HARNESS_TUN` to its path. The benchmark takes 45 s, because it cuts links three times for 15 s. If the

@@ -1,14 +1,14 @@
-//! Measures the overhead of the switch: compares TCP round trips between two nodes with round trips over the loopback
-//! interface of one node.
+//! Measures the overhead of the switch: compares TCP round trips between two nodes with round trips over the
+//! loopback interface of one node.
 //!
 //! The benchmark measures twice. In the first measurement, the scheduler chooses the CPUs for the client, the
-//! server and the switch. On an idle machine, the first result mainly shows how long a sleeping CPU takes to wake
-//! up, and loopback has the same delay. In the second measurement, the client, the server and the switch share one
-//! CPU. The second result shows the work that the switch adds.
+//! server and the switch. On an idle machine, the first result mainly shows how long a sleeping CPU takes to
+//! wake up, and loopback has the same delay. In the second measurement, the client, the server and the switch
+//! share one CPU. The second result shows the work that the switch adds.
 //!
-//! Only one request is in flight at a time. Requests and replies have 128 bytes, and Nagle's algorithm is disabled. Run
-//! the benchmark with `cargo bench --bench round_trip`. If the TUN device is not `/dev/net/tun`, set
-//! `HARNESS_TUN` to its path.
+//! Only one request is in flight at a time. Requests and replies have 128 bytes, and Nagle's algorithm is
+//! disabled. Run the benchmark with `cargo bench --bench round_trip`. If the TUN device is not
+//! `/dev/net/tun`, set `HARNESS_TUN` to its path.
 
 use std::io::{self, Read, Write};
 use std::net::{Ipv4Addr, TcpListener, TcpStream};
@@ -24,8 +24,8 @@ const CLIENT: NodeId = NodeId(1);
 const SERVER: NodeId = NodeId(2);
 const MESSAGE_BYTES: usize = 128;
 const WARM_UP: usize = 500;
-/// The number of measurements of loopback and of the switch. Loopback and the switch are measured in turn, so that a
-/// change in the load of the machine affects both.
+/// The number of measurements of loopback and of the switch. Loopback and the switch are measured in turn, so
+/// that a change in the load of the machine affects both.
 const TURNS: usize = 5;
 const ROUND_TRIPS_A_TURN: usize = 4_000;
 
@@ -71,7 +71,8 @@ fn compare(sandbox: &Sandbox, placement: &str) -> io::Result<()> {
     Ok(())
 }
 
-/// Measures the round-trip times between the client and a server that runs on this node and listens on this address.
+/// Measures the round-trip times between the client and a server that runs on this node and listens on this
+/// address.
 fn measure(network: &Network, server: NodeId, address: Ipv4Addr) -> io::Result<Vec<Duration>> {
     let listener = network.inside(server, || TcpListener::bind((address, 0))).flatten()?;
     let target = listener.local_addr()?;

@@ -1,8 +1,8 @@
-//! Determines which kinds of faults this machine supports. `harness doctor`, `harness list faults` and every run use
-//! this module, so their results agree.
+//! Determines which kinds of faults this machine supports. `harness doctor`, `harness list faults` and every
+//! run use this module, so their results agree.
 //!
-//! A capability, such as skewing a clock, is tested by using it with the same code as in a run. Asking the kernel
-//! whether it would permit an operation is not reliable.
+//! A capability, such as skewing a clock, is tested by using it with the same code as in a run. Asking the
+//! kernel whether it would permit an operation is not reliable.
 
 use std::path::Path;
 use std::sync::OnceLock;
@@ -19,8 +19,8 @@ use crate::os::{Pidfd, may_fork, proc, remedy};
 /// A function that tests one capability. The argument is the result of the sandbox test.
 type Trial = fn(&doctor::Report) -> Result<String, ProbeError>;
 
-/// The test of each capability, in the order in which `harness doctor` shows the results. Capabilities that depend on
-/// the system under test are not included.
+/// The test of each capability, in the order in which `harness doctor` shows the results. Capabilities that
+/// depend on the system under test are not included.
 const TRIALS: &[(Needs, Trial)] = &[
     (Needs::Processes, processes),
     (Needs::Links, links),
@@ -43,7 +43,8 @@ impl Capabilities {
     ///
     /// # Errors
     ///
-    /// Fails if a test shows a defect of the harness, or if the process has several threads, because the tests fork.
+    /// Fails if a test shows a defect of the harness, or if the process has several threads, because the
+    /// tests fork.
     pub fn probe(tun: &Path) -> Result<Self, Defect> {
         may_fork()?;
         let sandbox = doctor::probe(tun);
@@ -60,8 +61,8 @@ impl Capabilities {
         self.found.iter().map(|(needs, found)| (*needs, found))
     }
 
-    /// Why the machine does not support this kind of fault. `None` if the machine supports the fault, or if the support
-    /// depends only on the system under test.
+    /// Why the machine does not support this kind of fault. `None` if the machine supports the fault, or if
+    /// the support depends only on the system under test.
     pub fn missing(&self, needs: Needs) -> Option<&MissingCapability> {
         let needs = if needs == Needs::Threads { Needs::Steps } else { needs };
         self.found.iter().find(|(other, _)| *other == needs)?.1.as_ref().err()
@@ -128,9 +129,9 @@ fn require_namespaces(sandbox: &doctor::Report) -> Result<(), MissingCapability>
     if sandbox.kind.clone()?.has_namespaces() { Ok(()) } else { Err(sandbox.refusals[0].1.clone()) }
 }
 
-/// Tests whether the clocks REALTIME and MONOTONIC can be skewed, together with the waits that depend on them. Both
-/// clocks are tested, because the clock to skew is drawn at random. If a clock is skewed but waits are not, even
-/// correct programs fail.
+/// Tests whether the clocks REALTIME and MONOTONIC can be skewed, together with the waits that depend on
+/// them. Both clocks are tested, because the clock to skew is drawn at random. If a clock is skewed but waits
+/// are not, even correct programs fail.
 fn clocks(_sandbox: &doctor::Report) -> Result<String, ProbeError> {
     // Stepping needs this result too, and the test starts two processes.
     static TRIED: OnceLock<Result<(), ProbeError>> = OnceLock::new();

@@ -2,8 +2,8 @@
 //!
 //! This crate is internal to the program `harness`, and its interface may change in any release.
 //!
-//! This example draws an instruction from a line of a scenario. [`actor::run`] executes such instructions on a
-//! [`cluster::Cluster`].
+//! This example draws an instruction from a line of a scenario. [`actor::run`] executes such instructions on
+//! a [`cluster::Cluster`].
 //!
 //! ```
 //! let lines = nemesis::script::alternatives("{kill|delay:delay_ms=0.5t} leader")?;
@@ -13,7 +13,8 @@
 //! ```
 //!
 //! The data flows from [`script`] to [`actor`], [`faults`] and [`cluster`]. The modules [`os`], [`net`],
-//! [`disk`] and [`clock`] contain the mechanisms with which a cluster of real processes implements the faults.
+//! [`disk`] and [`clock`] contain the mechanisms with which a cluster of real processes implements the
+//! faults.
 
 pub mod actor;
 pub mod capability;
@@ -28,6 +29,6 @@ pub mod os;
 pub mod script;
 pub mod target;
 
-/// The random number generator for all choices. The algorithm of this generator is fixed, so a seed always gives the
-/// same choices.
+/// The random number generator for all choices. The algorithm of this generator is fixed, so a seed always
+/// gives the same choices.
 pub type Rng = rand_pcg::Pcg32;

@@ -1,4 +1,5 @@
-//! Selects a *mutant*: a deliberate defect in the harness, with which a test shows that a run notices such a defect.
+//! Selects a *mutant*: a deliberate defect in the harness, with which a test shows that a run notices such a
+//! defect.
 //!
 //! Release builds contain no mutants. The code that detects defects must not use this module.
 //! `harness/tests/runs/mutants.rs` runs each mutant, and has the result that it must cause.

@@ -1,9 +1,10 @@
-//! What a run records: its [`history`], the [traces](trace) of its nodes, and what it was expected to exercise.
+//! What a run records: its [`history`], the [traces](trace) of its nodes, and what it was expected to
+//! exercise.
 //!
 //! This crate is internal to the program `harness`, and its interface may change in any release.
 //!
-//! Nodes, clients and the nemesis write these types, and the crate `history-checker` judges them. This crate also derives
-//! facts from them, such as the [`connectivity`] of the nodes, but it makes no verdict.
+//! Nodes, clients and the nemesis write these types, and the crate `history-checker` judges them. This crate
+//! also derives facts from them, such as the [`connectivity`] of the nodes, but it makes no verdict.
 //!
 //! ```
 //! use history_evidence::{Evidence, history::History, timeline::Timeline};

@@ -1,5 +1,5 @@
-//! Histories of other tools: no file makes the reader or a model panic, and what the reader accepts can be exported and
-//! read back.
+//! Histories of other tools: no file makes the reader or a model panic, and what the reader accepts can be
+//! exported and read back.
 
 #![no_main]
 

@@ -1,13 +1,13 @@
-//! Writes a history in Jepsen's EDN format, which Knossos, Elle and other tools can read. The file contains one map per
-//! event.
+//! Writes a history in Jepsen's EDN format, which Knossos, Elle and other tools can read. The file contains
+//! one map per event.
 //!
-//! In Jepsen's format, the order of events depends on their positions in the file. In the format of harness, the order
-//! depends on the timestamps, and operations with equal timestamps are concurrent. So if an invocation and a completion
-//! have equal timestamps, the export writes the invocation first. The exported history therefore has the same verdict
-//! as the original history.
+//! In Jepsen's format, the order of events depends on their positions in the file. In the format of harness,
+//! the order depends on the timestamps, and operations with equal timestamps are concurrent. So if an
+//! invocation and a completion have equal timestamps, the export writes the invocation first. The exported
+//! history therefore has the same verdict as the original history.
 //!
-//! If the history has only one object, the export writes values without a key. If the history has several objects, the
-//! export writes each value as a pair of key and value, as in `jepsen.independent`.
+//! If the history has only one object, the export writes values without a key. If the history has several
+//! objects, the export writes each value as a pair of key and value, as in `jepsen.independent`.
 
 use std::collections::{HashMap, HashSet};
 
@@ -100,9 +100,10 @@ fn ordered(history: &History) -> Vec<ExportedEvent<'_>> {
     rows
 }
 
-/// The process numbers in the exported history. If a process completes an operation and invokes the next operation at
-/// the same timestamp, the two operations count as concurrent. A Jepsen process cannot have concurrent operations. So
-/// the export gives the process a new number for the second operation and all later operations.
+/// The process numbers in the exported history. If a process completes an operation and invokes the next
+/// operation at the same timestamp, the two operations count as concurrent. A Jepsen process cannot have
+/// concurrent operations. So the export gives the process a new number for the second operation and all later
+/// operations.
 struct Renamed {
     current: HashMap<ProcessId, u32>,
     completed_at: HashMap<ProcessId, Time>,
@@ -132,8 +133,8 @@ impl Renamed {
     }
 }
 
-/// Converts a key to EDN. A key that looks like a number becomes a number, because most imported histories have numbers
-/// as keys.
+/// Converts a key to EDN. A key that looks like a number becomes a number, because most imported histories
+/// have numbers as keys.
 fn key_form(key: &str) -> Edn {
     match key.parse::<u32>() {
         Ok(parsed) if parsed.to_string() == key => Edn::Integer(i128::from(parsed)),
@@ -188,8 +189,8 @@ impl Exporter<'_> {
         Edn::Sequence(ops.iter().map(micro_op).collect())
     }
 
-    /// Returns the type and the value of a completion. If a completion has no result, its value is the value of the request,
-    /// as in Jepsen.
+    /// Returns the type and the value of a completion. If a completion has no result, its value is the value
+    /// of the request, as in Jepsen.
     fn answer(&self, op: &Op, completion: &Completion) -> (&'static str, Edn) {
         let unfinished = || match op {
             Op::Other(other) => match &other.partial {
@@ -200,7 +201,8 @@ impl Exporter<'_> {
         };
         let form = |value: Option<Value>| self.values.form(value);
         let result = match completion {
-            // Jepsen records a compare-and-set without effect as a `fail`, and Knossos ignores operations that failed.
+            // Jepsen records a compare-and-set without effect as a `fail`, and Knossos ignores operations
+            // that failed.
             Completion::Fail { .. } | Completion::Ok(Reply::NotSwapped { .. } | Reply::Mismatch) => {
                 return (":fail", unfinished());
             }

@@ -1,5 +1,5 @@
-//! Reads the histories that other tools record, and converts them to the [`History`](checkers::History) that all checkers
-//! judge.
+//! Reads the histories that other tools record, and converts them to the [`History`](checkers::History) that
+//! all checkers judge.
 //!
 //! This crate is internal to the program `harness`, and its interface may change in any release.
 //!
@@ -16,8 +16,9 @@
 //! # Ok::<(), Box<dyn std::error::Error>>(())
 //! ```
 //!
-//! `read` turns a file of any [`Format`] into a [`Recording`], `convert` chooses a model and makes a history, and
-//! `check` runs the checker of the model. For a workload without a model, the verdict is unknown and names another tool.
+//! `read` turns a file of any [`Format`] into a [`Recording`], `convert` chooses a model and makes a history,
+//! and `check` runs the checker of the model. For a workload without a model, the verdict is unknown and
+//! names another tool.
 
 mod check;
 mod convert;

@@ -49,8 +49,8 @@ pub fn compare(first_seed: u64, histories: u64) -> Tally {
             ObjectJudgement::Unknown { .. } => report(differs("checkers", "unknown")),
             ObjectJudgement::Linearizable | ObjectJudgement::NotLinearizable(_) => {}
         }
-        // Stateright's tester does not remember the states that it has tried, so its time grows exponentially with the
-        // number of operations.
+        // Stateright's tester does not remember the states that it has tried, so its time grows exponentially
+        // with the number of operations.
         if calls.len() <= 8 {
             tally.tiny += 1;
             let found = stateright(&calls);

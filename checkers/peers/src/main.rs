@@ -1,8 +1,8 @@
 //! Compares the verdicts of several linearizability checkers on random histories. Run `cargo run --release --
 //! --histories 1000000 --seed 1` in `checkers/peers`.
 //!
-//! The program prints the seeds on which the checkers disagree, the histories of the first five seeds, and the totals.
-//! The exit status is 1 if the checkers disagree on any history.
+//! The program prints the seeds on which the checkers disagree, the histories of the first five seeds, and
+//! the totals. The exit status is 1 if the checkers disagree on any history.
 
 use std::process::ExitCode;
 

@@ -1,8 +1,9 @@
 //! Runs the linearizability checkers `porcupine-rs` and `todc-utils` on the same calls as our checker.
 //!
-//! The two checkers do not support operations that never return. As in Porcupine, an operation that never returned gets
-//! a return time after the end of the history. Reads that never returned are left out, because they returned no value.
-//! The type [`Step`] is small and can be copied, so that our types do not slow the two checkers down.
+//! The two checkers do not support operations that never return. As in Porcupine, an operation that never
+//! returned gets a return time after the end of the history. Reads that never returned are left out, because
+//! they returned no value. The type [`Step`] is small and can be copied, so that our types do not slow the
+//! two checkers down.
 
 use history_checker::history::{Op, Reply};
 use history_checker::linearizable::ModelCall;
@@ -24,7 +25,8 @@ pub enum Step {
     Refused {
         from: u64,
     },
-    /// A compare-and-set that was refused although the register held the expected value, which is always a violation.
+    /// A compare-and-set that was refused although the register held the expected value, which is always a
+    /// violation.
     Impossible,
     /// A compare-and-set that never returned.
     MaybeSwapped {
@@ -100,8 +102,8 @@ impl porcupine_rs::Model for PorcupineRegister {
     }
 }
 
-/// Returns true if `porcupine-rs` finds the calls linearizable. The check runs on the current thread and has no time
-/// limit.
+/// Returns true if `porcupine-rs` finds the calls linearizable. The check runs on the current thread and has
+/// no time limit.
 pub fn porcupine(calls: &[Returning]) -> bool {
     let stamp = |time: u64| i64::try_from(time).expect("the times of a generated history are small");
     let operations: Vec<_> = calls

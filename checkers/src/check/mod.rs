@@ -14,9 +14,9 @@ use crate::finding::{
 
 use crate::{client, coverage, linearizable, liveness, raft};
 
-/// All checkers, in causal order. The violation of a rule can cause violations of rules later in the list, but rarely
-/// of rules earlier in the list. The findings have the same order as the checkers, so the first invalid finding shows
-/// the likely cause.
+/// All checkers, in causal order. The violation of a rule can cause violations of rules later in the list,
+/// but rarely of rules earlier in the list. The findings have the same order as the checkers, so the first
+/// invalid finding shows the likely cause.
 pub const CHECKERS: &[&Checker] = &[
     // Data that nodes lose at restarts, and unsafe membership changes.
     &raft::durable_votes::CHECKER,
@@ -64,9 +64,10 @@ pub const CHECKERS: &[&Checker] = &[
     &coverage::CHECKER,
 ];
 
-/// Pairs of checkers that can each find the cause of what the other one finds. A power loss can remove a vote and log
-/// entries. A leader can lack a committed entry because its log was damaged before its election. A node can use a wrong
-/// configuration because a snapshot contained it. A damaged log can make a later vote or transfer wrong.
+/// Pairs of checkers that can each find the cause of what the other one finds. A power loss can remove a vote
+/// and log entries. A leader can lack a committed entry because its log was damaged before its election. A
+/// node can use a wrong configuration because a snapshot contained it. A damaged log can make a later vote or
+/// transfer wrong.
 const EITHER_FIRST: [[&Checker; 2]; 4] = [
     [&raft::durable_votes::CHECKER, &raft::monotone::CHECKER],
     [&raft::leader_completeness::CHECKER, &raft::log_matching::CHECKER],
@@ -74,8 +75,9 @@ const EITHER_FIRST: [[&Checker; 2]; 4] = [
     [&raft::elections::CHECKER, &raft::log_matching::CHECKER],
 ];
 
-/// Runs the given checkers that apply to the run, in the given order. A checker that could not have failed has no finding.
-/// The last finding, which is that of `coverage` for a run, lists its promise as not checked, and its exceptions.
+/// Runs the given checkers that apply to the run, in the given order. A checker that could not have failed
+/// has no finding. The last finding, which is that of `coverage` for a run, lists its promise as not checked,
+/// and its exceptions.
 pub fn check(checkers: &[&Checker], evidence: &Evidence, budget: Budget) -> Vec<Finding> {
     let workloads = evidence.by_workload();
     let all = checkers.iter().filter_map(|&checker| {
@@ -111,12 +113,14 @@ pub fn check(checkers: &[&Checker], evidence: &Evidence, budget: Budget) -> Vec<
 
 /// Checks the responses in a history, with the checkers that fit its workload and its operations.
 ///
-/// Returns one finding for each checker that had something to check. [`verdict`](crate::verdict) combines them.
+/// Returns one finding for each checker that had something to check. [`verdict`](crate::verdict) combines
+/// them.
 pub fn check_history(history: History, budget: Budget) -> Vec<Finding> {
     check_without_plan(&Evidence::from(history), budget)
 }
 
-/// Without a plan, the checkers have no expectations for the run, and can judge only the responses to clients.
+/// Without a plan, the checkers have no expectations for the run, and can judge only the responses to
+/// clients.
 pub fn check_without_plan(evidence: &Evidence, budget: Budget) -> Vec<Finding> {
     let checkers = Vec::from_iter(CHECKERS.iter().copied().filter(|checker| !checker.needs_plan));
     let mut findings = check(&checkers, evidence, budget);
@@ -170,7 +174,8 @@ fn sum(mut all: Finding, mut further: Finding) -> Finding {
     all.doubting(further.doubts)
 }
 
-/// Runs a check. If it panics, returns an unknown finding of `checker`, so that the other checkers can still report.
+/// Runs a check. If it panics, returns an unknown finding of `checker`, so that the other checkers can still
+/// report.
 ///
 /// # Errors
 ///
@@ -200,7 +205,8 @@ pub fn completed(evidence: &Evidence, mut findings: Vec<Finding>) -> Vec<Finding
     findings.into_iter().map(Finding::escaped).collect()
 }
 
-/// Replaces the violations of liveness by a doubt if the harness left a fault in force. An earlier outage still counts.
+/// Replaces the violations of liveness by a doubt if the harness left a fault in force. An earlier outage
+/// still counts.
 fn discount_outages(evidence: &Evidence, findings: &mut [Finding]) {
     let mut incidents = evidence.history.incidents().iter();
     let Some((failed_at, failed)) =

@@ -1,9 +1,10 @@
 //! At-least-once delivery: a queue returns every acknowledged element, and only elements that were enqueued.
 //!
-//! A message broker delivers a message again if its consumer has disconnected. So elements may be returned twice and in
-//! any order, and a queue may appear empty for a while. An element is lost only if the queue was emptied after its
-//! enqueue. A dequeue with an unknown outcome may have taken one element, and such a drain any number. If they can explain
-//! all missing elements, the verdict is unknown. These are the rules of the checker `total-queue` of Jepsen.
+//! A message broker delivers a message again if its consumer has disconnected. So elements may be returned
+//! twice and in any order, and a queue may appear empty for a while. An element is lost only if the queue was
+//! emptied after its enqueue. A dequeue with an unknown outcome may have taken one element, and such a drain
+//! any number. If they can explain all missing elements, the verdict is unknown. These are the rules of the
+//! checker `total-queue` of Jepsen.
 
 use evidence::history::{History, Op, Operation, Reply, RunStage, Time, by_key};
 use evidence::text::count;
@@ -42,8 +43,9 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
     report.finish(CHECKER.name, opportunities, &valid)
 }
 
-/// Returns the operation that emptied the queue at the end. In a run, this is the last reply of the final reads if it shows
-/// an empty queue. Other tools drain the queue, or else record an empty queue as a failed dequeue.
+/// Returns the operation that emptied the queue at the end. In a run, this is the last reply of the final
+/// reads if it shows an empty queue. Other tools drain the queue, or else record an empty queue as a failed
+/// dequeue.
 fn emptied<'a>(history: &History, operations: &[&'a Operation]) -> Option<&'a Operation> {
     let mut backwards = operations.iter().rev().copied();
     if !history.is_imported() {
@@ -85,8 +87,8 @@ fn check_lost(queue: &QueueCalls<'_>, emptied: Option<&Operation>, report: &mut 
     });
 }
 
-/// Checks queues that may return their elements in any order, but each at most as often as it was enqueued. Elements can
-/// stay in such a queue forever, and a dequeue may find no element although the queue has some.
+/// Checks queues that may return their elements in any order, but each at most as often as it was enqueued.
+/// Elements can stay in such a queue forever, and a dequeue may find no element although the queue has some.
 pub fn unordered_queue(history: &History) -> Finding {
     let mut report = FindingBuilder::new(history);
     let mut dequeued = 0;

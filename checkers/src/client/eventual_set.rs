@@ -1,7 +1,8 @@
 //! Judges a set that may return added elements late, but must not lose them.
 //!
-//! An element is in the set as soon as its addition or the first read of it has returned. An element is lost if the last
-//! read does not return it although it was in the set before. Reads that miss an element earlier are only stale:
+//! An element is in the set as soon as its addition or the first read of it has returned. An element is lost
+//! if the last read does not return it although it was in the set before. Reads that miss an element earlier
+//! are only stale:
 //!
 //! ```text
 //! add 1  |---|
@@ -9,11 +10,12 @@
 //! reads          |- {1} -|  |- {} -|  |- {} -|       lost
 //! ```
 //!
-//! If a test marks its final reads, the system had time to exchange its data before them. Then every final read must
-//! return all elements, not only the last read.
+//! If a test marks its final reads, the system had time to exchange its data before them. Then every final
+//! read must return all elements, not only the last read.
 //!
-//! Lost elements, elements that no operation added, and elements that occur twice in one read are violations. The rules
-//! agree with the checker `set-full` of Jepsen, except that Jepsen ignores elements that no operation added.
+//! Lost elements, elements that no operation added, and elements that occur twice in one read are violations.
+//! The rules agree with the checker `set-full` of Jepsen, except that Jepsen ignores elements that no
+//! operation added.
 
 use evidence::history::{History, Time, Value, Values, by_key};
 use evidence::text::{count, seconds};
@@ -86,11 +88,11 @@ fn check_lost(set: &Elements<'_>, report: &mut FindingBuilder<'_>) {
     }
 }
 
-/// Returns the elements that all reads returned from some time on. The delay is the time from the moment when the element
-/// was in the set to the last read that did not return it.
+/// Returns the elements that all reads returned from some time on. The delay is the time from the moment when
+/// the element was in the set to the last read that did not return it.
 fn delays_of_stable(set: &Elements<'_>) -> Vec<(Time, Value)> {
-    // The invocation of the last read that did not return the element. Only elements that all later reads returned are
-    // compared with a read, so the work is proportional to the size of the history.
+    // The invocation of the last read that did not return the element. Only elements that all later reads
+    // returned are compared with a read, so the work is proportional to the size of the history.
     let mut last_absent: Vec<Option<Time>> = vec![None; set.elements.len()];
     let mut remaining: Vec<usize> = (0..set.elements.len()).collect();
     for read in set.reads.iter().rev() {

@@ -1,9 +1,10 @@
 //! Exclusion: no process is elected while another process still believes that it leads.
 //!
 //! An election service that revokes the leadership of unresponsive processes cannot guarantee exclusion. An
-//! unresponsive process still believes that it leads until it resumes and learns of the revocation. So this checker
-//! applies only to systems that claim to guarantee exclusion. [`crate::LINEARIZABLE`] checks what every
-//! election service can guarantee: one leader at a time from the view of the service, with increasing fencing tokens.
+//! unresponsive process still believes that it leads until it resumes and learns of the revocation. So this
+//! checker applies only to systems that claim to guarantee exclusion. [`crate::LINEARIZABLE`] checks what
+//! every election service can guarantee: one leader at a time from the view of the service, with increasing
+//! fencing tokens.
 
 use evidence::history::{Completion, EventIndex, History, Op, Operation, Recorded, Reply, Time, Value};
 use evidence::text::{count, seconds};
@@ -25,7 +26,8 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
     if elections == 0 {
         return Finding::unknown(UnknownReason::NotExercised, "not checked: no process was elected");
     }
-    // The campaigns of the processes that consider themselves leader, each followed by the later elections of its key.
+    // The campaigns of the processes that consider themselves leader, each followed by the later elections of
+    // its key.
     let mut claims: Vec<Vec<Elected<'_>>> = Vec::new();
     let mut violations = Vec::new();
     for (index, event) in history.recorded() {
@@ -83,6 +85,6 @@ _ => format!("p{process} was elected with token {token} at {time}"),
     Violation::new(ViolationKind::TwoLeadersAtTheSameTime, text, events)
 }
 
-/// The maximum number of other leaders that a violation lists. While a process is paused for a long time, hundreds of
-/// other processes may be elected.
+/// The maximum number of other leaders that a violation lists. While a process is paused for a long time,
+/// hundreds of other processes may be elected.
 const OTHERS_MAX: usize = 3;

@@ -1,5 +1,5 @@
-//! A directed graph whose edges mean "must come before", and a search for its shortest cycles. The algorithms use no
-//! recursion, so a chain of a million operations does not overflow the stack.
+//! A directed graph whose edges mean "must come before", and a search for its shortest cycles. The algorithms
+//! use no recursion, so a chain of a million operations does not overflow the stack.
 
 use std::cmp::Reverse;
 use std::collections::{BinaryHeap, HashMap, VecDeque};
@@ -47,8 +47,8 @@ impl<E: Copy + PartialEq> Graph<E> {
 
     /// Adds the edge "`from` comes before `to`". Edges from a node to itself are ignored.
     pub(crate) fn add(&mut self, from: usize, to: usize, reason: E) {
-        // Compare the new edge only with the last four edges of the node, because equal edges are usually added shortly
-        // after each other. A duplicate edge does no harm.
+        // Compare the new edge only with the last four edges of the node, because equal edges are usually
+        // added shortly after each other. A duplicate edge does no harm.
         let mut recent = self.edges[from].iter().rev().take(4);
         if from != to && !recent.any(|edge| *edge == (to, reason)) {
             self.edges[from].push((to, reason));
@@ -68,7 +68,8 @@ impl<E: Copy + PartialEq> Graph<E> {
             if order[root] != NONE {
                 continue;
             }
-            // Each frame of the explicit stack contains a node and the position of the next edge of this node.
+            // Each frame of the explicit stack contains a node and the position of the next edge of this
+            // node.
             let mut frames = vec![(root, 0)];
             while let Some(&mut (node, ref mut position)) = frames.last_mut() {
                 if *position == 0 && order[node] == NONE {
@@ -106,8 +107,8 @@ impl<E: Copy + PartialEq> Graph<E> {
         found
     }
 
-    /// Returns the shortest path of `allowed` edges from one node to another. Examines at most `work` edges and
-    /// subtracts the number of examined edges from `work`.
+    /// Returns the shortest path of `allowed` edges from one node to another. Examines at most `work` edges
+    /// and subtracts the number of examined edges from `work`.
     pub(crate) fn path(
         &self,
         from: usize,
@@ -159,8 +160,8 @@ impl<E: Copy + PartialEq> Graph<E> {
         best
     }
 
-    /// Returns all nodes in an order that respects every edge; `None` if the graph has a cycle. If several nodes can
-    /// come next, the node with the lowest number comes first.
+    /// Returns all nodes in an order that respects every edge; `None` if the graph has a cycle. If several
+    /// nodes can come next, the node with the lowest number comes first.
     pub(crate) fn order(&self) -> Option<Vec<usize>> {
         let mut predecessors = vec![0_usize; self.edges.len()];
         self.edges.iter().flatten().for_each(|&(to, _)| predecessors[to] += 1);

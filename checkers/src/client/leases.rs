@@ -1,6 +1,7 @@
 //! A lease lasts for its time to live after each renewal (Gray and Cheriton 1989).
 //!
-//! The time counts from the invocation of the renewal until the client learns of the end, so no delay can cause a violation.
+//! The time counts from the invocation of the renewal until the client learns of the end, so no delay can
+//! cause a violation.
 
 use std::collections::HashMap;
 

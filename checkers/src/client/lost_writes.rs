@@ -1,7 +1,8 @@
 //! Lost writes: the number of acknowledged writes that are missing at the end of a run.
 //!
-//! One example is enough to prove a violation of linearizability. But for a system that loses writes by design, the
-//! number of lost writes matters. A write counts as lost if it is missing in the final reads through all nodes:
+//! One example is enough to prove a violation of linearizability. But for a system that loses writes by
+//! design, the number of lost writes matters. A write counts as lost if it is missing in the final reads
+//! through all nodes:
 //!
 //! | object | a write is lost if |
 //! |---|---|
@@ -14,17 +15,17 @@
 //! last read                  |- 1 -|
 //! ```
 //!
-//! In a register, most lost writes cannot be detected, because a later write would have overwritten their values
-//! anyway. So the reported number of lost writes is a minimum.
+//! In a register, most lost writes cannot be detected, because a later write would have overwritten their
+//! values anyway. So the reported number of lost writes is a minimum.
 //!
-//! If reads may be stale, a missing write may only be late. The harness then repeats the final reads until they
-//! show all writes, or until the cluster has had [time to settle](evidence::Expectations::settling_ms). A write
-//! that only some nodes still lack after that time shows that they do not catch up.
+//! If reads may be stale, a missing write may only be late. The harness then repeats the final reads until
+//! they show all writes, or until the cluster has had [time to settle](evidence::Expectations::settling_ms).
+//! A write that only some nodes still lack after that time shows that they do not catch up.
 //!
-//! A key is checked only if clients read it through a majority of the nodes at the end, because a single node may be
-//! behind. If a run ends early, some keys are not read. The report lists the writes to unread keys as not checked. If
-//! the traces contain the entries of the log, this checker does not apply, because `durable-commit` reports each entry
-//! that can be lost.
+//! A key is checked only if clients read it through a majority of the nodes at the end, because a single node
+//! may be behind. If a run ends early, some keys are not read. The report lists the writes to unread keys as
+//! not checked. If the traces contain the entries of the log, this checker does not apply, because
+//! `durable-commit` reports each entry that can be lost.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -171,8 +172,8 @@ impl Scope {
     }
 }
 
-/// Returns the value that an acknowledged write leaves in the object. Returns `Some(None)` for a delete, and `None` for
-/// any other operation.
+/// Returns the value that an acknowledged write leaves in the object. Returns `Some(None)` for a delete, and
+/// `None` for any other operation.
 pub(crate) fn written(operation: &Operation) -> Option<Option<Value>> {
     match (&operation.op, operation.reply()?) {
         (Op::Write { value, .. } | Op::Add { value, .. } | Op::Append { value, .. }, _) => Some(Some(*value)),

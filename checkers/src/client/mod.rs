@@ -1,5 +1,5 @@
-//! Checkers of what clients observed, except linearizability: lost writes, weaker guarantees, transactions, watches and
-//! elections among clients.
+//! Checkers of what clients observed, except linearizability: lost writes, weaker guarantees, transactions,
+//! watches and elections among clients.
 
 mod delivery;
 mod eventual_set;

@@ -1,10 +1,10 @@
 //! Whether the clients could have noticed a wrong result at all.
 //!
-//! Any order explains writes that nothing reads, and reads of keys that nothing writes. A checker of consistency finds no
-//! violation in such a history, whatever the system did, so its verdict is unknown.
+//! Any order explains writes that nothing reads, and reads of keys that nothing writes. A checker of
+//! consistency finds no violation in such a history, whatever the system did, so its verdict is unknown.
 //!
-//! A *read* is any operation whose reply depends on earlier ones. That includes a compare-and-set, a dequeue, and the
-//! acquisition of a lock.
+//! A *read* is any operation whose reply depends on earlier ones. That includes a compare-and-set, a dequeue,
+//! and the acquisition of a lock.
 
 use evidence::history::{History, MicroOp, Op, Operation, Recorded, Reply, is_write};
 use rustc_hash::FxHashMap;

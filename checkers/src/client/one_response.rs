@@ -1,7 +1,7 @@
 //! One response: a second response to a request does not contradict the first.
 //!
-//! A client acts on the first response. If requests travel over a message bus, two nodes can answer the same request.
-//! That is harmless if both report the same outcome, or if one of them leaves the outcome open.
+//! A client acts on the first response. If requests travel over a message bus, two nodes can answer the same
+//! request. That is harmless if both report the same outcome, or if one of them leaves the outcome open.
 
 use evidence::Evidence;
 use evidence::history::trace::{Place, SecondResponse, TraceEvent};
@@ -29,7 +29,8 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
     }
     let mut wrong =
         second_responses(evidence).filter(|(_, responses)| contradict(responses)).collect::<Vec<_>>();
-    // A client that takes the first response is misled only if that response is a rejection, above all of an update.
+    // A client that takes the first response is misled only if that response is a rejection, above all of an
+    // update.
     wrong.sort_by_key(|(_, responses)| {
         (!matches!(responses.first, Completion::Fail { .. }), responses.op.kind() == OpKind::Read)
     });

@@ -1,6 +1,7 @@
 //! The verdict of the user's own checker, for a description with a table `[workload]`.
 //!
-//! This crate starts no program. The harness does, and records what it printed as a [`CheckerOutput`]. Each line of it is one of:
+//! This crate starts no program. The harness does, and records what it printed as a [`CheckerOutput`]. Each
+//! line of it is one of:
 //!
 //! ```text
 //! {"type":"checked","what":"reads of all accounts","count":120}
@@ -8,8 +9,8 @@
 //! {"type":"unknown","text":"the search timed out"}
 //! ```
 //!
-//! Silence does not mean success: the promise holds only if the program has ended in order, and says that it has checked something. A
-//! violation counts even if the program has crashed afterwards.
+//! Silence does not mean success: the promise holds only if the program has ended in order, and says that it
+//! has checked something. A violation counts even if the program has crashed afterwards.
 
 use std::collections::BTreeMap;
 

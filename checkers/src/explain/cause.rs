@@ -1,5 +1,5 @@
-//! Finds causes outside the system under test that can explain a violation. Rule out these causes before you report a
-//! bug.
+//! Finds causes outside the system under test that can explain a violation. Rule out these causes before you
+//! report a bug.
 //!
 //! An external cause does not change the verdict. It is added to the text of the violation.
 
@@ -11,9 +11,9 @@ use evidence::text::{names, seconds};
 
 use crate::finding::{Finding, Verdict, Violation};
 
-/// Adds a likely cause to each invalid finding if it depends on an update that a client of a described system called failed,
-/// or if an earlier power loss with `mode=strict` removed directory entries
-/// that common file systems keep.
+/// Adds a likely cause to each invalid finding if it depends on an update that a client of a described system
+/// called failed, or if an earlier power loss with `mode=strict` removed directory entries that common file
+/// systems keep.
 pub(crate) fn add(evidence: &Evidence, findings: &mut [Finding]) {
     if findings.iter().all(|finding| finding.verdict() != Verdict::Invalid) {
         return;
@@ -36,8 +36,8 @@ pub(crate) fn add(evidence: &Evidence, findings: &mut [Finding]) {
     }
 }
 
-/// Quotes the response to a failed update that the violation names, or that is the only source of a value that it names. The
-/// description decides which responses are refusals, and it may be wrong.
+/// Quotes the response to a failed update that the violation names, or that is the only source of a value
+/// that it names. The description decides which responses are refusals, and it may be wrong.
 fn refusal(history: &History, violation: &Violation) -> Option<String> {
     let is_named = |operation: &&Operation| {
         violation.events.iter().any(|event| {

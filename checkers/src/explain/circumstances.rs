@@ -1,7 +1,7 @@
 //! What had happened to the affected nodes before a symptom.
 //!
-//! One run cannot show which fault a failure needs; only further runs without that fault can. So these sentences
-//! state facts, and call nothing the cause.
+//! One run cannot show which fault a failure needs; only further runs without that fault can. So these
+//! sentences state facts, and call nothing the cause.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -57,8 +57,8 @@ impl Circumstances<'_> {
         sentences
     }
 
-    /// Lists the faults in force at the proof, and then those that had ended. Those since the onset come first, then those that hit
-    /// the affected node, and among them the nearest to the onset.
+    /// Lists the faults in force at the proof, and then those that had ended. Those since the onset come
+    /// first, then those that hit the affected node, and among them the nearest to the onset.
     pub(super) fn faults(&self) -> Vec<String> {
         let Extent { ref nodes, onset_ns, proven_ns } = *self.extent;
         let near = self.near();
@@ -118,8 +118,9 @@ impl Circumstances<'_> {
         )
     }
 
-    /// Describes the last power loss that damaged a file which the node's error names, or else the last one that damaged any.
-    /// Also returns whether it is telling: most power losses damage a file that the node can do without.
+    /// Describes the last power loss that damaged a file which the node's error names, or else the last one
+    /// that damaged any. Also returns whether it is telling: most power losses damage a file that the node
+    /// can do without.
     fn damage(&self, node: NodeId, error: &str) -> Option<(bool, String)> {
         let mut losses = Vec::new();
         for (_, event) in self.case.evidence.history.incidents() {
@@ -219,7 +220,8 @@ impl Circumstances<'_> {
         self.case.faults.iter().any(|fault| fault.began <= at && !fault.effect.removed.is_empty())
     }
 
-    /// Returns the fatal message or the last error of the process that the node had when the violation was proven.
+    /// Returns the fatal message or the last error of the process that the node had when the violation was
+    /// proven.
     fn last_error(&self, node: NodeId) -> Option<(Time, &str)> {
         let evidence = self.case.evidence;
         let proven = self.extent.proven_ns;
@@ -235,7 +237,8 @@ impl Circumstances<'_> {
             .filter(|fault| !fault.is_unexpected_exit() && fault.effect.down.contains(&node))
             .map(|fault| fault.began);
         let started = boots.chain(kills).filter(|at| *at <= proven).max().unwrap_or(0);
-        // A node has served despite its warnings before the first fault, such as those about the settings of the kernel.
+        // A node has served despite its warnings before the first fault, such as those about the settings of
+        // the kernel.
         let first_fault =
             self.case.faults.iter().find(|fault| !fault.is_unexpected_exit()).map_or(0, |fault| fault.began);
         let errors = evidence.history.incidents().iter().filter_map(|(_, event)| match event {
@@ -255,7 +258,8 @@ impl Circumstances<'_> {
         errors.rev().find(|(at, _)| (started..=proven).contains(at))
     }
 
-    /// Quotes the most frequent error of the clients during a stall. The errors of a node under a fault say nothing.
+    /// Quotes the most frequent error of the clients during a stall. The errors of a node under a fault say
+    /// nothing.
     fn client_error(&self) -> Option<String> {
         let stall = self.violation.stall?;
         let mut errors = BTreeMap::<&str, usize>::new();
@@ -278,8 +282,8 @@ impl Circumstances<'_> {
     }
 }
 
-/// Returns how many of the last parts of a path are words of a node's message. A node may know its files by other directories
-/// than the disk does, and the files of several directories may have the same name.
+/// Returns how many of the last parts of a path are words of a node's message. A node may know its files by
+/// other directories than the disk does, and the files of several directories may have the same name.
 fn mentions(text: &str, path: &str) -> usize {
     let words = text
         .split(|c: char| !c.is_alphanumeric() && !"-_.".contains(c))

@@ -1,7 +1,7 @@
 //! A counterexample: the operations and trace events that prove a violation.
 //!
-//! A violation refers to its events by file and line. But programs, pictures and bug reports need the operations and
-//! trace events themselves, so this module looks up these events in the evidence.
+//! A violation refers to its events by file and line. But programs, pictures and bug reports need the
+//! operations and trace events themselves, so this module looks up these events in the evidence.
 
 use evidence::history::event_ref::lines_of;
 use evidence::history::trace::{PreVoteAnswer, Role, SnapshotOrigin, Term, TraceEvent, TransferProgress};
@@ -98,8 +98,8 @@ impl Counterexample {
         Counterexample { operations, trace }
     }
 
-    /// Returns the operation that completes the violation; `None` if a trace event does. A timeout proves nothing, so such an
-    /// operation counts from its invocation.
+    /// Returns the operation that completes the violation; `None` if a trace event does. A timeout proves
+    /// nothing, so such an operation counts from its invocation.
     pub fn guilty_operation(&self) -> Option<&CoreOperation> {
         let end = |operation: &&CoreOperation| match (&operation.completion, operation.completed_ns) {
             (Some(Completion::Ok(_) | Completion::Fail { .. }), Some(at)) => at,

@@ -55,7 +55,8 @@ pub fn diagnose(evidence: &Evidence, findings: &[Finding]) -> Vec<Vec<Diagnosis>
     failures(findings).into_iter().map(describe).collect()
 }
 
-/// Returns the symptoms of a failure that its headline names: the worst one, and beside two leaders also the loss of data.
+/// Returns the symptoms of a failure that its headline names: the worst one, and beside two leaders also the
+/// loss of data.
 pub fn headline(failure: &[Diagnosis]) -> Vec<&Diagnosis> {
     let with_harm = |harm| failure.iter().find(|symptom| symptom.violation().kind.harm() == harm);
     let Some(worst) = failure.iter().min_by_key(|symptom| symptom.violation().kind.harm()) else {
@@ -162,8 +163,8 @@ pub(crate) fn order(evidence: &Evidence, findings: &mut [Finding], pair: [&str; 
     }
 }
 
-/// Changes the kind "stale read or lost write" to "stale read" if the traces show that a replaced leader answered the
-/// read. A stale answer of a replaced leader does not indicate that the newer write was lost.
+/// Changes the kind "stale read or lost write" to "stale read" if the traces show that a replaced leader
+/// answered the read. A stale answer of a replaced leader does not indicate that the newer write was lost.
 pub(crate) fn refine_kinds(evidence: &Evidence, findings: &mut [Finding]) {
     for finding in findings {
         let mut is_refined = false;
@@ -191,8 +192,8 @@ pub fn completed_at(evidence: &Evidence, violation: &Violation) -> Option<Time> 
     of_history.map(|(_, event)| event.time()).chain(of_traces.map(|(place, _)| evidence.time(place))).max()
 }
 
-/// Converts a headline to a sentence. A headline begins with a lowercase letter, because it follows a title and a
-/// colon.
+/// Converts a headline to a sentence. A headline begins with a lowercase letter, because it follows a title
+/// and a colon.
 fn sentence(headline: &str) -> String {
     format!("{}.", capitalized(headline.trim_end_matches('.')))
 }

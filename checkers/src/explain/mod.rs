@@ -1,9 +1,9 @@
-//! Explains a run in plain text. Every run gets its [narrative]. For an invalid one, the text also describes one symptom, the
-//! circumstances of its node, the faults in force, the leader of each term, and the violated rule. A timeline shows what the nodes did
-//! and what clients observed around the violation.
+//! Explains a run in plain text. Every run gets its [narrative]. For an invalid one, the text also describes
+//! one symptom, the circumstances of its node, the faults in force, the leader of each term, and the violated
+//! rule. A timeline shows what the nodes did and what clients observed around the violation.
 //!
-//! The explanation contains only what the evidence shows, and no guesses. If evidence is missing, for example the
-//! traces, the explanation is shorter.
+//! The explanation contains only what the evidence shows, and no guesses. If evidence is missing, for example
+//! the traces, the explanation is shorter.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -36,14 +36,15 @@ pub use json::{FINDINGS_FORMAT, to_json};
 const LEAD_NS: Time = 500_000_000;
 /// The maximum length of the period that contains the violation and the last election before it.
 pub(crate) const PERIOD_MAX_NS: Time = 10_000_000_000;
-/// An operation that takes longer than this time has two lines in the timeline: one for its start and one for its end.
+/// An operation that takes longer than this time has two lines in the timeline: one for its start and one for
+/// its end.
 const LONG_NS: Time = 50_000_000;
-/// The maximum number of lines of the timeline. If there are more lines, the least important ones are left out, and the
-/// text reports their number.
+/// The maximum number of lines of the timeline. If there are more lines, the least important ones are left
+/// out, and the text reports their number.
 const LINES_MAX: usize = 60;
 
-/// Describes a run, and explains the symptom at the position `shown` among those of all failures, if there is one.
-/// `checkers` contains the checkers of the findings, which describe the violated rule.
+/// Describes a run, and explains the symptom at the position `shown` among those of all failures, if there is
+/// one. `checkers` contains the checkers of the findings, which describe the violated rule.
 pub fn explain(checkers: &[&Checker], evidence: &Evidence, findings: &[Finding], shown: usize) -> String {
     let header = evidence.history.header();
     let (system, workload) = (one_line(&header.system), one_line(&header.workload));
@@ -85,13 +86,15 @@ pub fn explain(checkers: &[&Checker], evidence: &Evidence, findings: &[Finding],
     section("What happened", happened);
     let (violation, name) = (diagnosis.violation(), &diagnosis.checker);
     let case = ViolationCase::new(evidence, violation);
-    // The first line of a crash has its message and its place. The rest is mostly a stack, which would hide the events.
+    // The first line of a crash has its message and its place. The rest is mostly a stack, which would hide
+    // the events.
     let mut proof = violation.text.clone();
     let is_crash = violation.kind.damage_kind() == DamageKind::Crash && !proof.is_empty();
     let log = if is_crash { proof.split_off(1) } else { Vec::new() };
     section(&format!("Evidence ({name}: {})", violation.title), proof);
     let (from, until) = (seconds(case.from), seconds(case.until));
-    // Of another tool's history, only the operations are read, so nothing is known about its faults and leaders.
+    // Of another tool's history, only the operations are read, so nothing is known about its faults and
+    // leaders.
     if !evidence.history.is_imported() {
         section(&format!("State of the cluster when the violation was complete, at {until}"), case.state());
         section(&format!("Events around the violation, {from} to {until}"), case.timeline());
@@ -110,7 +113,8 @@ pub(crate) struct ViolationCase<'a> {
     core: Counterexample,
     /// The unexpected exits and panics that belong to the violation.
     incidents: Vec<CaseEvent>,
-    /// Whether the violation is an answer that is only old. Other answers do not show that the node read its own state.
+    /// Whether the violation is an answer that is only old. Other answers do not show that the node read its
+    /// own state.
     is_stale_read: bool,
     /// The time without progress, for a violation of liveness.
     stall: Option<Stall>,
@@ -128,7 +132,8 @@ pub(crate) struct CaseEvent {
     pub(crate) event: EventRef,
 }
 
-/// The importance of a line of the timeline. If there are too many lines, the least important ones are left out.
+/// The importance of a line of the timeline. If there are too many lines, the least important ones are left
+/// out.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Rank {
     Violation,
@@ -139,8 +144,8 @@ enum Rank {
 /// A line of the timeline.
 type TimelineLine = (Rank, Time, String);
 
-/// Replaces the repetitions of an unimportant line, such as a refusal in each round of PreVotes, by their number. Takes the
-/// lines in the order of time, and returns them in the order of their importance.
+/// Replaces the repetitions of an unimportant line, such as a refusal in each round of PreVotes, by their
+/// number. Takes the lines in the order of time, and returns them in the order of their importance.
 fn folded(lines: Vec<TimelineLine>) -> Vec<TimelineLine> {
     let mut repetitions = BTreeMap::<String, Vec<Time>>::new();
     let mut kept = Vec::new();
@@ -247,12 +252,12 @@ impl<'a> ViolationCase<'a> {
         Some((onset.saturating_sub(LEAD_NS), self.until.min(onset.saturating_add(PERIOD_MAX_NS / 2))))
     }
 
-    /// Returns the period that contains the violation and the last election before the violation. Returns `None` if the
-    /// violation refers to no events.
+    /// Returns the period that contains the violation and the last election before the violation. Returns
+    /// `None` if the violation refers to no events.
     pub(crate) fn period(&self) -> Option<(Time, Time)> {
         let until = self.last_event()?.at;
-        // If a write was lost long after it was acknowledged, the whole period would be too long to show. So the period
-        // covers at most the last `PERIOD_MAX_NS` before the end of the violation.
+        // If a write was lost long after it was acknowledged, the whole period would be too long to show. So
+        // the period covers at most the last `PERIOD_MAX_NS` before the end of the violation.
         let first = self.from.saturating_add(LEAD_NS).max(until.saturating_sub(PERIOD_MAX_NS)).min(until);
         let election = self.last_election().map(|leader| leader.from);
         let election = election.filter(|from| until - from <= PERIOD_MAX_NS);
@@ -262,16 +267,16 @@ impl<'a> ViolationCase<'a> {
     /// Returns the nodes that took part in the violation.
     pub(crate) fn nodes(&self) -> Vec<NodeId> {
         let of_traces = self.core.trace.iter().map(|event| event.node);
-        // Of the nodes that answered clients, only the node that answered the last read or watch is included, because
-        // this answer contradicts the earlier operations.
+        // Of the nodes that answered clients, only the node that answered the last read or watch is included,
+        // because this answer contradicts the earlier operations.
         let watches = self.core.operations.iter().filter(|operation| operation.op.kind() == OpKind::Watch);
         let last_watch = watches.max_by_key(|watch| watch.completed_ns);
         let reader = self.last_read().or(last_watch).and_then(|read| read.node);
         Vec::from_iter(of_traces.chain(reader).collect::<BTreeSet<_>>())
     }
 
-    /// Returns the nodes on which a fault can have caused the violation. The nodes that acknowledged the newer values are not
-    /// involved in a stale read.
+    /// Returns the nodes on which a fault can have caused the violation. The nodes that acknowledged the
+    /// newer values are not involved in a stale read.
     pub(crate) fn involved(&self) -> Vec<NodeId> {
         if self.is_stale_read {
             return self.nodes();
@@ -290,8 +295,8 @@ impl<'a> ViolationCase<'a> {
         if let Some(stall) = self.stall {
             onset_ns = stall.from;
         } else if let (Some(at), Some(node)) = (violation.at, shown_by) {
-            // One step of one node is wrong, and the earlier events only prove that. But what a node lacks after a restart,
-            // it lost when it went down.
+            // One step of one node is wrong, and the earlier events only prove that. But what a node lacks
+            // after a restart, it lost when it went down.
             let restart = self
                 .faults
                 .iter()
@@ -396,8 +401,8 @@ impl<'a> ViolationCase<'a> {
                     Outcome::Skipped => return None,
                     Outcome::Indeterminate => ", uncertain",
                 };
-                // A fault can cause other events before its evidence is complete. So the timeline lists an injection at
-                // the time when it began.
+                // A fault can cause other events before its evidence is complete. So the timeline lists an
+                // injection at the time when it began.
                 let (at, what) =
                     if *action == FaultAction::Inject { (began, "FAULT") } else { (time, "healed:") };
                 Some((*at, format!("{what} {fault} of {}{doubt}", joined(nodes, "+"))))
@@ -428,7 +433,8 @@ impl<'a> ViolationCase<'a> {
         lines
     }
 
-    /// Returns the nodes that voted for a leader before it was elected, or none unless the evidence shows a majority.
+    /// Returns the nodes that voted for a leader before it was elected, or none unless the evidence shows a
+    /// majority.
     fn voters(&self, leader: &LeadershipInterval) -> Vec<NodeId> {
         let vote = TraceEvent::Vote { term: leader.term, candidate: leader.node };
         let votes = self

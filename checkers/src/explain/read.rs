@@ -1,8 +1,8 @@
-//! Explains the answer to a read by the role of the node that answered: whether this node considered itself leader,
-//! candidate or follower.
+//! Explains the answer to a read by the role of the node that answered: whether this node considered itself
+//! leader, candidate or follower.
 //!
-//! Most often, the node was a leader that did not notice that another leader had replaced it. For a replaced leader,
-//! this module also provides a summary in two sentences.
+//! Most often, the node was a leader that did not notice that another leader had replaced it. For a replaced
+//! leader, this module also provides a summary in two sentences.
 
 use evidence::Observable;
 use evidence::history::trace::{Role, TraceEvent};
@@ -13,19 +13,21 @@ use evidence::timeline::LeadershipInterval;
 use super::ViolationCase;
 use crate::explain::counterexample::CoreOperation;
 
-/// The maximum delay between an election and the time when the harness reads the log line that shows the election.
+/// The maximum delay between an election and the time when the harness reads the log line that shows the
+/// election.
 pub(super) const LOG_DELAY: Time = 50_000_000;
 
 impl ViolationCase<'_> {
-    /// Explains in two sentences why a replaced leader gave a stale answer to a read. Returns `None` if the evidence
-    /// does not show that a replaced leader caused the stale answer.
+    /// Explains in two sentences why a replaced leader gave a stale answer to a read. Returns `None` if the
+    /// evidence does not show that a replaced leader caused the stale answer.
     pub(crate) fn replaced_leader(&self) -> Option<String> {
         let read = self.last_read()?;
         let (node, answered) = (read.node?, read.completed_ns?);
         let Some(Completion::Ok(Reply::Read { value })) = &read.completion else { return None };
         let (old, new) = self.deposed(node, read.invoked_ns)?;
-        // If the value was already overwritten before the new leader took over, the answer is stale for another reason.
-        // If the time of an election comes from a log line, the election was up to `LOG_DELAY` earlier.
+        // If the value was already overwritten before the new leader took over, the answer is stale for
+        // another reason. If the time of an election comes from a log line, the election was up to
+        // `LOG_DELAY` earlier.
         let elected = new.from.saturating_sub(LOG_DELAY);
         let is_since = |operation: &&CoreOperation| {
             let ended = operation.completed_ns.unwrap_or(Time::MAX);
@@ -51,7 +53,8 @@ impl ViolationCase<'_> {
         ))
     }
 
-    /// Returns the last successful read of the counterexample, whose answer contradicts the earlier operations.
+    /// Returns the last successful read of the counterexample, whose answer contradicts the earlier
+    /// operations.
     pub(super) fn last_read(&self) -> Option<&CoreOperation> {
         let answered = self.core.operations.iter().filter(|operation| {
             operation.op.kind() == OpKind::Read && matches!(operation.completion, Some(Completion::Ok(_)))
@@ -64,16 +67,16 @@ impl ViolationCase<'_> {
         self.leaders.iter().filter(|interval| interval.from <= at).max_by_key(|interval| interval.term)
     }
 
-    /// Returns the leadership intervals of an old and a new leader. `node` is the old leader, which still considered
-    /// itself leader at the time `at`, although the new leader already led a newer term. Returns `None` if `node` was
-    /// not an old leader at the time `at`.
+    /// Returns the leadership intervals of an old and a new leader. `node` is the old leader, which still
+    /// considered itself leader at the time `at`, although the new leader already led a newer term. Returns
+    /// `None` if `node` was not an old leader at the time `at`.
     fn deposed(&self, node: NodeId, at: Time) -> Option<(&LeadershipInterval, &LeadershipInterval)> {
         let old = self.leaders.iter().rfind(|interval| interval.node == node && interval.touches(at, at))?;
         Some((old, self.newest(at).filter(|new| new.term > old.term && new.from >= old.from)?))
     }
 
-    /// Returns whether a majority elected the new leader, so that the old leader no longer leads. Returns false if the
-    /// traces contain no votes, because some systems elect a leader without a majority.
+    /// Returns whether a majority elected the new leader, so that the old leader no longer leads. Returns
+    /// false if the traces contain no votes, because some systems elect a leader without a majority.
     pub(super) fn has_replaced(&self, new: &LeadershipInterval, old: &LeadershipInterval) -> bool {
         new.term > old.term && new.from >= old.from && !self.voters(new).is_empty()
     }

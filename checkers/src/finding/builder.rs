@@ -36,8 +36,8 @@ impl<'a> FindingBuilder<'a> {
         }
     }
 
-    /// Adds a violation that the operations in `proof` prove. `text` is called only if the violation is listed. It returns a
-    /// headline that is understandable on its own, and after it any further lines.
+    /// Adds a violation that the operations in `proof` prove. `text` is called only if the violation is
+    /// listed. It returns a headline that is understandable on its own, and after it any further lines.
     pub(crate) fn violation(
         &mut self,
         kind: ViolationKind,
@@ -72,7 +72,8 @@ impl<'a> FindingBuilder<'a> {
         self.violations.insert(position, Violation::new(kind, text, self.history.places(&listed)));
     }
 
-    /// Adds the result of a search: no violation, a violation, or a violation of the kind [`ViolationKind::Undecided`].
+    /// Adds the result of a search: no violation, a violation, or a violation of the kind
+    /// [`ViolationKind::Undecided`].
     pub(crate) fn add(&mut self, result: Option<Violation>) {
         let Some(violation) = result else { return };
         if violation.kind == ViolationKind::Undecided {
@@ -82,7 +83,8 @@ impl<'a> FindingBuilder<'a> {
         self.violations.push(violation);
     }
 
-    /// Records that a part of the history cannot be judged. The reason becomes the summary if there is no violation.
+    /// Records that a part of the history cannot be judged. The reason becomes the summary if there is no
+    /// violation.
     pub(crate) fn undecided(&mut self, reason: &str) {
         self.undecided.get_or_insert_with(|| reason.to_owned());
     }
@@ -102,8 +104,9 @@ impl<'a> FindingBuilder<'a> {
         self.checked.push((what, number));
     }
 
-    /// Returns the finding. `valid` is the summary if everything was judged and there is no violation. Judging these
-    /// operations is the purpose of a history, so a history without an opportunity has tested too little.
+    /// Returns the finding. `valid` is the summary if everything was judged and there is no violation.
+    /// Judging these operations is the purpose of a history, so a history without an opportunity has tested
+    /// too little.
     pub(crate) fn finish(mut self, checker: &str, opportunities: Opportunities<'_>, valid: &str) -> Finding {
         let mut finding = if self.total > 0 {
             Finding::new(opportunities, self.violations, valid).of_total(self.total)

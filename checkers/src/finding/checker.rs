@@ -13,8 +13,8 @@ pub struct Checker {
     pub about: &'static str,
     /// The property in a few words, for the list of promises that were not checked; by default, `about`.
     pub(crate) promise: Option<&'static str>,
-    /// Whether the system makes this promise for the workload and the settings of the run. Missing evidence is no
-    /// reason to return false, because reports do not mention a checker that does not apply.
+    /// Whether the system makes this promise for the workload and the settings of the run. Missing evidence
+    /// is no reason to return false, because reports do not mention a checker that does not apply.
     pub applies: fn(&Evidence) -> bool,
     /// False if the checker can also judge a history file that comes without the plan of a run.
     pub needs_plan: bool,

@@ -1,10 +1,12 @@
 //! Groups the violations and unexpected exits of a run into failures.
 //!
-//! One bug often violates many rules: a node forgets its term, so a term has two leaders, so a write is lost, so a node
-//! panics. Each of these is a *symptom*. A *failure* is a leading symptom with those that can be its consequences.
+//! One bug often violates many rules: a node forgets its term, so a term has two leaders, so a write is lost,
+//! so a node panics. Each of these is a *symptom*. A *failure* is a leading symptom with those that can be
+//! its consequences.
 //!
-//! The grouping only arranges reports, and decides no verdict. A symptom stands by itself, unless it was proven after the
-//! lead began, and the table in [`Symptom::can_cause`] connects the two. Only findings are needed, not the evidence.
+//! The grouping only arranges reports, and decides no verdict. A symptom stands by itself, unless it was
+//! proven after the lead began, and the table in [`Symptom::can_cause`] connects the two. Only findings are
+//! needed, not the evidence.
 
 use evidence::history::{NodeId, Time};
 use serde::{Deserialize, Serialize};
@@ -16,7 +18,8 @@ use super::{DamageKind, Finding, Violation, ViolationKind};
 pub struct Extent {
     /// The affected nodes, beginning with the one that showed the violation. All nodes for an outage.
     pub nodes: Vec<NodeId>,
-    /// The earliest time at which it can have begun, such as that of the lost write or of the last progress; 0 if it is unknown.
+    /// The earliest time at which it can have begun, such as that of the lost write or of the last progress;
+    /// 0 if it is unknown.
     pub onset_ns: Time,
     /// The time at which its proof was complete.
     pub proven_ns: Time,
@@ -35,8 +38,8 @@ pub struct Symptom<'a> {
     until: Time,
 }
 
-/// Returns the failures of a run, the most harmful first, and otherwise the earliest. The first symptom of each one leads: it
-/// is the likely origin of the others.
+/// Returns the failures of a run, the most harmful first, and otherwise the earliest. The first symptom of
+/// each one leads: it is the likely origin of the others.
 pub fn failures(findings: &[Finding]) -> Vec<Vec<Symptom<'_>>> {
     let mut rest = symptoms(findings);
     let mut failures = Vec::new();
@@ -56,11 +59,12 @@ pub fn failures(findings: &[Finding]) -> Vec<Vec<Symptom<'_>>> {
 
 /// Returns the position of the symptom that leads the next failure.
 ///
-/// If each of two symptoms can be the consequence of the other, the first in the list leads. Which one was noticed first would
-/// differ between the runs of one bug.
+/// If each of two symptoms can be the consequence of the other, the first in the list leads. Which one was
+/// noticed first would differ between the runs of one bug.
 fn next_lead(symptoms: &[Symptom<'_>]) -> usize {
     let mut lead = symptoms.iter().position(|symptom| symptom.can_lead(symptoms)).unwrap_or(0);
-    // Two checkers notice a lost term, and the order of their findings differs between runs too. So their names decide.
+    // Two checkers notice a lost term, and the order of their findings differs between runs too. So their
+    // names decide.
     if symptoms[lead].violation.kind == ViolationKind::TermLostAtARestart {
         for (position, other) in symptoms.iter().enumerate() {
             if other.violation.kind == ViolationKind::TermLostAtARestart

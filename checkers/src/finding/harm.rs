@@ -1,8 +1,9 @@
-//! Classifies violations by what they damage, which decides what can follow from them, and by their harm, which decides what a
-//! report says first.
+//! Classifies violations by what they damage, which decides what can follow from them, and by their harm,
+//! which decides what a report says first.
 //!
-//! The first broken rule, such as a campaign without a PreVote majority, tells a developer where to look. But what a reader must
-//! not miss is that writes were lost. The rank only orders a report, and never changes a verdict.
+//! The first broken rule, such as a campaign without a PreVote majority, tells a developer where to look. But
+//! what a reader must not miss is that writes were lost. The rank only orders a report, and never changes a
+//! verdict.
 
 use super::ViolationKind;
 
@@ -76,7 +77,8 @@ impl ViolationKind {
             )
     }
 
-    /// Whether it breaks a rule that exists to prevent the other kind, as a read without a quorum does for a stale read.
+    /// Whether it breaks a rule that exists to prevent the other kind, as a read without a quorum does for a
+    /// stale read.
     pub fn breaks_rule_against(self, other: Self) -> bool {
         self.harm() == Harm::BrokenRule
             && other.harm() < Harm::BrokenRule

@@ -7,8 +7,8 @@ use evidence::text::ParseError;
 use serde::de::IntoDeserializer;
 use serde::{Deserialize, Serialize};
 
-/// A kind of violation. Its name in files and on the command line is the variant in kebab case: `stale-read`. To reword a
-/// title, change [`ViolationKind::title`] and keep the name.
+/// A kind of violation. Its name in files and on the command line is the variant in kebab case: `stale-read`.
+/// To reword a title, change [`ViolationKind::title`] and keep the name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, strum::VariantArray)]
 #[serde(rename_all = "kebab-case")]
 #[expect(missing_docs, reason = "the name of each variant is its description")]
@@ -120,7 +120,8 @@ pub enum ViolationKind {
     GNonadjacent,
     G2Item,
 
-    // Wrong answers: a user's own workload. The identity of the violation has the kind that their checker has named.
+    // Wrong answers: a user's own workload. The identity of the violation has the kind that their checker has
+    // named.
     BrokenPromise,
 
     // The events of watches.

@@ -1,11 +1,11 @@
-//! Findings: the reports of the checkers. A finding contains the violations with the events that prove them, the
-//! doubts of the checker, the number of its opportunities, and the exceptions that it made.
+//! Findings: the reports of the checkers. A finding contains the violations with the events that prove them,
+//! the doubts of the checker, the number of its opportunities, and the exceptions that it made.
 //!
-//! A promise has held, is violated, or was not checked. A checker reports that a promise has held only if the evidence
-//! could have shown a violation. Otherwise, it names the missing evidence ([`NotChecked`]).
+//! A promise has held, is violated, or was not checked. A checker reports that a promise has held only if the
+//! evidence could have shown a violation. Otherwise, it names the missing evidence ([`NotChecked`]).
 //!
-//! The same evidence and the same budget give the same findings, byte for byte. So a finding contains neither the time
-//! of the check nor a collection in random order.
+//! The same evidence and the same budget give the same findings, byte for byte. So a finding contains neither
+//! the time of the check nor a collection in random order.
 
 mod builder;
 mod checker;
@@ -79,8 +79,9 @@ pub struct NotChecked {
 pub struct Violation {
     /// The kind of violation. Programs compare only kinds, so the texts can be reworded.
     pub kind: ViolationKind,
-    /// What distinguishes violations of one kind that have different causes: the message and place of a crash, or the
-    /// measure of a bound. It contains nothing that differs between runs, and is empty for most kinds.
+    /// What distinguishes violations of one kind that have different causes: the message and place of a
+    /// crash, or the measure of a bound. It contains nothing that differs between runs, and is empty for most
+    /// kinds.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub identity: String,
     /// The kind in a few words.
@@ -95,7 +96,8 @@ pub struct Violation {
     /// The time that the first line of the text mentions, if it mentions the time of the violation.
     #[serde(skip)]
     pub(crate) at: Option<Time>,
-    /// The time without progress, for a violation of liveness. It begins long before the events that prove it.
+    /// The time without progress, for a violation of liveness. It begins long before the events that prove
+    /// it.
     #[serde(skip)]
     pub stall: Option<Stall>,
 }
@@ -112,7 +114,8 @@ pub struct Stall {
 }
 
 impl Violation {
-    /// Creates a violation with the title of its kind. The first line of `text` must be understandable on its own.
+    /// Creates a violation with the title of its kind. The first line of `text` must be understandable on its
+    /// own.
     pub fn new(kind: ViolationKind, text: Vec<String>, events: Vec<EventRef>) -> Violation {
         Violation {
             kind,
@@ -140,16 +143,17 @@ impl Violation {
     }
 }
 
-/// The amount of work after which a checker returns [`Verdict::Unknown`]. The budget limits work instead of wall-clock
-/// time, so the result does not depend on the speed of the machine.
+/// The amount of work after which a checker returns [`Verdict::Unknown`]. The budget limits work instead of
+/// wall-clock time, so the result does not depend on the speed of the machine.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Budget {
-    /// The maximum number of configurations that the search tries per key. A configuration consists of a state and the
-    /// set of operations that are already ordered.
+    /// The maximum number of configurations that the search tries per key. A configuration consists of a
+    /// state and the set of operations that are already ordered.
     pub configurations: u64,
     /// The maximum memory for the configurations of one key, in bytes.
     pub bytes: u64,
-    /// A signal that ends the check early, as if the budget were used up. Without a signal, the result is repeatable.
+    /// A signal that ends the check early, as if the budget were used up. Without a signal, the result is
+    /// repeatable.
     #[serde(skip)]
     pub stop: Option<Stop>,
 }
@@ -185,8 +189,8 @@ impl PartialEq for Stop {
 impl Eq for Stop {}
 
 impl Default for Budget {
-    /// Returns a budget for a few seconds of work and 256 MiB of memory per key. The history of a real run needs about
-    /// a thousandth of this budget.
+    /// Returns a budget for a few seconds of work and 256 MiB of memory per key. The history of a real run
+    /// needs about a thousandth of this budget.
     fn default() -> Self {
         Budget { configurations: 4_000_000, bytes: 256 << 20, stop: None }
     }
@@ -213,8 +217,9 @@ pub fn exceptions(findings: &[Finding]) -> BTreeMap<Exception, usize> {
 }
 
 impl Finding {
-    /// Creates the finding of a checker that has judged its evidence. `held` is the summary if it had an opportunity and
-    /// found no violation. [`Checker::check`] adds the name of the checker, also for the following functions.
+    /// Creates the finding of a checker that has judged its evidence. `held` is the summary if it had an
+    /// opportunity and found no violation. [`Checker::check`] adds the name of the checker, also for the
+    /// following functions.
     pub fn new(
         opportunities: Opportunities<'_>,
         violations: Vec<Violation>,
@@ -270,7 +275,8 @@ impl Finding {
         self
     }
 
-    /// Withdraws the opportunities of a valid finding, if another condition kept them from showing a violation.
+    /// Withdraws the opportunities of a valid finding, if another condition kept them from showing a
+    /// violation.
     pub(crate) fn skipped_if(self, is_vacuous: bool, missing: &str) -> Finding {
         if self.verdict() == Verdict::Valid && is_vacuous {
             return Finding { opportunities: 0, summary: missing.to_owned(), ..self };
@@ -290,8 +296,8 @@ impl Finding {
         self
     }
 
-    /// Escapes control characters and line breaks in the texts. Findings quote keys, log lines and replies, and a
-    /// quoted text could otherwise look like another line of the report.
+    /// Escapes control characters and line breaks in the texts. Findings quote keys, log lines and replies,
+    /// and a quoted text could otherwise look like another line of the report.
     #[must_use]
     pub fn escaped(mut self) -> Finding {
         let texts = self.violations.iter_mut().flat_map(|violation| &mut violation.text);
@@ -320,12 +326,12 @@ impl Finding {
     }
 }
 
-/// The number of violations after which a finding lists only new kinds. A broken cluster can repeat the same violation
-/// thousands of times.
+/// The number of violations after which a finding lists only new kinds. A broken cluster can repeat the same
+/// violation thousands of times.
 pub(crate) const VIOLATIONS_MAX: usize = 10;
 
-/// Selects the violations that a finding lists: the first [`VIOLATIONS_MAX`], and the first of every other kind, so that
-/// a frequent violation cannot hide a rare one.
+/// Selects the violations that a finding lists: the first [`VIOLATIONS_MAX`], and the first of every other
+/// kind, so that a frequent violation cannot hide a rare one.
 pub(crate) fn listed<T, K: PartialEq>(
     all: impl IntoIterator<Item = T>,
     kind: impl Fn(&T) -> K,

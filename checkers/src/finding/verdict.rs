@@ -1,14 +1,15 @@
 //! How a finding gets its verdict.
 //!
-//! No checker states a verdict. It reports its violations, its doubts, and the number of its opportunities to find a
-//! violation, and [`Finding::verdict`] derives the verdict from them. So a checker that saw nothing is never valid.
+//! No checker states a verdict. It reports its violations, its doubts, and the number of its opportunities to
+//! find a violation, and [`Finding::verdict`] derives the verdict from them. So a checker that saw nothing is
+//! never valid.
 
 use serde::{Deserialize, Serialize};
 
 use super::Finding;
 
-/// The result of a check. The verdicts are ordered from best to worst, so the verdict of several checks is the maximum
-/// of their verdicts.
+/// The result of a check. The verdicts are ordered from best to worst, so the verdict of several checks is
+/// the maximum of their verdicts.
 #[derive(
     Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, strum::Display,
 )]
@@ -23,7 +24,8 @@ pub enum Verdict {
     Invalid,
 }
 
-/// The occasions on which a checker would have noticed a violation: terms with a leader, reads, long faults, ….
+/// The occasions on which a checker would have noticed a violation: terms with a leader, reads, long faults,
+/// ….
 #[derive(Clone, Copy, Debug)]
 pub struct Opportunities<'a> {
     pub(super) count: usize,
@@ -75,7 +77,8 @@ pub enum UnknownReason {
     Shortage,
     /// A log, a trace or a response that the system should have given is missing.
     MissingEvidence,
-    /// The system cannot be stepped, even while it is healthy: it never sleeps, or it has a timer in real time.
+    /// The system cannot be stepped, even while it is healthy: it never sleeps, or it has a timer in real
+    /// time.
     NotSteppable,
     /// The run or its record ended early.
     Incomplete,

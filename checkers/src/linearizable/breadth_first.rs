@@ -1,16 +1,16 @@
-//! The search engine that keeps sets of configurations (just-in-time linearization). A *call* is an operation in the
-//! search. A *configuration* consists of a state and the set of calls that are already in the order. The engine
-//! processes invocations and returns in time order, and keeps every configuration that is consistent with all returns
-//! so far.
+//! The search engine that keeps sets of configurations (just-in-time linearization). A *call* is an operation
+//! in the search. A *configuration* consists of a state and the set of calls that are already in the order.
+//! The engine processes invocations and returns in time order, and keeps every configuration that is
+//! consistent with all returns so far.
 //!
-//! This engine proves quickly that no valid order exists, because it does not backtrack. It stops at the first return
-//! after which no configuration is left. The number of configurations in memory depends on the number of operations
-//! that are open at the same time, not on the length of the history.
+//! This engine proves quickly that no valid order exists, because it does not backtrack. It stops at the
+//! first return after which no configuration is left. The number of configurations in memory depends on the
+//! number of operations that are open at the same time, not on the length of the history.
 //!
-//! A call is *open* between its invocation and its return. When a call returns, the engine appends open calls to every
-//! configuration until the configuration contains the returned call. The engine drops a configuration if this is
-//! impossible. The engine compares complete configurations, not only their hashes. So a hash collision cannot hide a
-//! valid order.
+//! A call is *open* between its invocation and its return. When a call returns, the engine appends open calls
+//! to every configuration until the configuration contains the returned call. The engine drops a
+//! configuration if this is impossible. The engine compares complete configurations, not only their hashes.
+//! So a hash collision cannot hide a valid order.
 
 use super::dense::{Dense, INITIAL, RegisterEffect};
 use super::depth_first::TurnResult;
@@ -22,9 +22,9 @@ use crate::model::Model;
 
 const NONE: u32 = u32::MAX;
 
-/// The number of configurations that the engine adds to its budget for each [`LONG_CALLS`] calls of the history.
-/// Without these additional configurations, the engine might use up its budget on an easy history only because the
-/// history is long.
+/// The number of configurations that the engine adds to its budget for each [`LONG_CALLS`] calls of the
+/// history. Without these additional configurations, the engine might use up its budget on an easy history
+/// only because the history is long.
 const FREE_CONFIGURATIONS: u64 = 2_048;
 const LONG_CALLS: u64 = 64;
 
@@ -37,8 +37,8 @@ pub(super) struct Sets<'d, 'a, M: Model> {
     reductions: Reductions,
     /// The position of the next event.
     event: usize,
-    /// The open call in each slot; [`NONE`] if the slot is free. A *slot* is the position of the bit that represents an
-    /// open call in a configuration.
+    /// The open call in each slot; [`NONE`] if the slot is free. A *slot* is the position of the bit that
+    /// represents an open call in a configuration.
     slots: Vec<u32>,
     free: Vec<u32>,
     slot_of: Vec<u32>,
@@ -47,8 +47,8 @@ pub(super) struct Sets<'d, 'a, M: Model> {
     updates: Vec<u64>,
     /// A bit mask of the slots of all open pure calls (calls that do not change the state).
     pure: Vec<u64>,
-    /// The slots of the calls that never returned, grouped by the effect of the calls. The oldest call of a group comes
-    /// first.
+    /// The slots of the calls that never returned, grouped by the effect of the calls. The oldest call of a
+    /// group comes first.
     unreturned: Vec<(RegisterEffect, Vec<u32>)>,
     future: FutureNeeds,
     configurations: u64,
@@ -126,8 +126,8 @@ impl<'d, 'a, M: Model> Sets<'d, 'a, M> {
         }
     }
 
-    /// Continues the search. `work` is the maximum amount of work: processing one event costs 1, and extending one
-    /// configuration costs [`EXPANSION_COST`].
+    /// Continues the search. `work` is the maximum amount of work: processing one event costs 1, and
+    /// extending one configuration costs [`EXPANSION_COST`].
     pub(super) fn run(&mut self, mut work: u64) -> TurnResult {
         if self.budget.is_stopped() {
             self.remember_longest();
@@ -229,9 +229,9 @@ impl<'d, 'a, M: Model> Sets<'d, 'a, M> {
             if antichain {
                 self.masks.pure[word] |= bit;
             }
-            // Add the pure call to every configuration in which the model allows the call. Adding a pure call early is
-            // sound, because in every valid order, the call can be moved forward to this position. The pure call does
-            // not change the state, and no remaining call has to come before it.
+            // Add the pure call to every configuration in which the model allows the call. Adding a pure call
+            // early is sound, because in every valid order, the call can be moved forward to this position.
+            // The pure call does not change the state, and no remaining call has to come before it.
             let (dense, trails) = (self.dense, &mut self.trails);
             for row in self.current.iter_mut() {
                 if dense.after(state_of(row), index).is_some() {
@@ -306,8 +306,8 @@ impl<'d, 'a, M: Model> Sets<'d, 'a, M> {
         }
     }
 
-    /// Frees the slot of the returned call, because all configurations now contain this call. Also frees the slot of
-    /// each call that never returned, if all configurations contain the call.
+    /// Frees the slot of the returned call, because all configurations now contain this call. Also frees the
+    /// slot of each call that never returned, if all configurations contain the call.
     fn end_return(&mut self, slot: u32) {
         self.clear_slot(slot);
         if !self.unreturned.is_empty() {
@@ -348,8 +348,8 @@ impl<'d, 'a, M: Model> Sets<'d, 'a, M> {
         self.free_slot(slot);
     }
 
-    /// Extends the configuration in `row`: for each open call that may come next, creates a new configuration that also
-    /// contains this call. `target` is the slot of the returned call.
+    /// Extends the configuration in `row`: for each open call that may come next, creates a new configuration
+    /// that also contains this call. `target` is the slot of the returned call.
     fn extend_row(&mut self, row: u32, target: u32) {
         let mut scratch = std::mem::take(&mut self.scratch);
         scratch.row.clear();
@@ -374,8 +374,8 @@ impl<'d, 'a, M: Model> Sets<'d, 'a, M> {
         let candidates = std::mem::take(&mut scratch.candidates);
         let dead_stores = std::mem::take(&mut scratch.dead_stores);
         for &slot in &candidates {
-            // Only a plain write may follow dead stores (writes whose values no call needs), because a plain write does
-            // not depend on the current value.
+            // Only a plain write may follow dead stores (writes whose values no call needs), because a plain
+            // write does not depend on the current value.
             let first: &[u32] =
                 if matches!(self.effect(slot), RegisterEffect::Write(_)) { &dead_stores } else { &[] };
             self.try_row(&mut scratch, first, slot, target);
@@ -385,7 +385,8 @@ impl<'d, 'a, M: Model> Sets<'d, 'a, M> {
         self.scratch = scratch;
     }
 
-    /// Extends the configuration in `scratch.row` by the calls in the slots `first`, and then by the call in `slot`.
+    /// Extends the configuration in `scratch.row` by the calls in the slots `first`, and then by the call in
+    /// `slot`.
     fn try_row(&mut self, scratch: &mut Buffers, first: &[u32], slot: u32, target: u32) {
         let call = |slot: u32| self.slots[slot as usize];
         let state = state_of(&scratch.row);
@@ -429,10 +430,12 @@ impl<'d, 'a, M: Model> Sets<'d, 'a, M> {
         self.dense.calls[self.slots[slot as usize] as usize].effect
     }
 
-    /// Returns whether the next call must not overwrite the current value. This is the case if a future call needs the
-    /// value and no call can write the value again before the future call returns. Only pure calls can then come next.
+    /// Returns whether the next call must not overwrite the current value. This is the case if a future call
+    /// needs the value and no call can write the value again before the future call returns. Only pure calls
+    /// can then come next.
     ///
-    /// Excluding all other calls is sound, because after an overwrite, no call could restore the value in time.
+    /// Excluding all other calls is sound, because after an overwrite, no call could restore the value in
+    /// time.
     fn is_dead_end(&self, state: u32, scratch: &Buffers) -> bool {
         if self.dense.values == 0
             || !self.reductions.has(Reduction::LastWriter)
@@ -447,17 +450,17 @@ impl<'d, 'a, M: Model> Sets<'d, 'a, M> {
             && (broken || !unreturned.into_iter().any(|&slot| !has(&scratch.row, slot) && writes(slot)))
     }
 
-    /// Moves dead stores out of the candidates for the next call. A *dead store* is a plain write that returns and
-    /// whose value no open or future call needs, not even a compare-and-set that never returned. The engine appends all
-    /// open dead stores at once, directly before the next plain write. If the returned call is a dead store, the engine
-    /// appends all open dead stores immediately.
+    /// Moves dead stores out of the candidates for the next call. A *dead store* is a plain write that
+    /// returns and whose value no open or future call needs, not even a compare-and-set that never returned.
+    /// The engine appends all open dead stores at once, directly before the next plain write. If the returned
+    /// call is a dead store, the engine appends all open dead stores immediately.
     ///
-    /// Delaying dead stores is sound, because in every valid order, a dead store can be moved to the place directly
-    /// before the next plain write. No call in between needs the value of the dead store, and the plain write
-    /// overwrites this value.
+    /// Delaying dead stores is sound, because in every valid order, a dead store can be moved to the place
+    /// directly before the next plain write. No call in between needs the value of the dead store, and the
+    /// plain write overwrites this value.
     ///
-    /// If any failed compare-and-set did not return the current value, no write counts as a dead store. The value of a
-    /// dead store might be the reason why the compare-and-set failed.
+    /// If any failed compare-and-set did not return the current value, no write counts as a dead store. The
+    /// value of a dead store might be the reason why the compare-and-set failed.
     fn split_off_dead_stores(&self, scratch: &mut Buffers) {
         if self.dense.values == 0 || self.dense.has_differs || !self.reductions.has(Reduction::DeadStores) {
             return;
@@ -479,12 +482,13 @@ impl<'d, 'a, M: Model> Sets<'d, 'a, M> {
         }
     }
 
-    /// Keeps only one of several candidates for the next call that have the same effect: the candidate that returns
-    /// first.
+    /// Keeps only one of several candidates for the next call that have the same effect: the candidate that
+    /// returns first.
     ///
-    /// Dropping the other candidates is sound. Suppose that call A returns no later than call B, but that a valid order
-    /// contains B here and A later. Calls A and B can be exchanged, because they have the same effect. Real time allows
-    /// the exchange, because every call that must come after B must also come after A.
+    /// Dropping the other candidates is sound. Suppose that call A returns no later than call B, but that a
+    /// valid order contains B here and A later. Calls A and B can be exchanged, because they have the same
+    /// effect. Real time allows the exchange, because every call that must come after B must also come after
+    /// A.
     fn drop_identical(&self, scratch: &mut Buffers) {
         if self.dense.values == 0 || !self.reductions.has(Reduction::Identical) {
             return;
@@ -509,17 +513,19 @@ impl<'d, 'a, M: Model> Sets<'d, 'a, M> {
         candidates.truncate(kept);
     }
 
-    /// Adds calls that never returned to the candidates for the next call. From each group of calls with the same
-    /// effect, adds the oldest unused call if this call changes the current state. If a candidate that returns has the
-    /// same effect, adds no call of the group. The reason is the same as in [`Self::drop_identical`], because a call
-    /// that never returned counts as returning after all other calls.
+    /// Adds calls that never returned to the candidates for the next call. From each group of calls with the
+    /// same effect, adds the oldest unused call if this call changes the current state. If a candidate that
+    /// returns has the same effect, adds no call of the group. The reason is the same as in
+    /// [`Self::drop_identical`], because a call that never returned counts as returning after all other
+    /// calls.
     fn add_unreturned_candidates(&self, state: u32, scratch: &mut Buffers) {
         let merge_identical = self.reductions.has(Reduction::Identical) && self.dense.values > 0;
         let completed = scratch.candidates.len();
         for (effect, slots) in &self.unreturned {
             let changes_nothing = match *effect {
                 RegisterEffect::Swap { from, to } => from != state || to == state,
-                // A write of the current value changes nothing, unless dead stores come directly before the write.
+                // A write of the current value changes nothing, unless dead stores come directly before the
+                // write.
                 RegisterEffect::Write(value) => value == state && scratch.dead_stores.is_empty(),
                 RegisterEffect::Read(_) | RegisterEffect::Differs(_) | RegisterEffect::Opaque => false,
             };
@@ -534,9 +540,9 @@ impl<'d, 'a, M: Model> Sets<'d, 'a, M> {
     }
 }
 
-/// The orders of the calls in all configurations, stored as a tree. Each node of the tree contains a call and refers to
-/// the node of the previous call. The orders share nearly all of their nodes, so the tree is not much larger than the
-/// history.
+/// The orders of the calls in all configurations, stored as a tree. Each node of the tree contains a call and
+/// refers to the node of the previous call. The orders share nearly all of their nodes, so the tree is not
+/// much larger than the history.
 #[derive(Default)]
 pub(super) struct OrderTree {
     nodes: Vec<(u32, u32)>,

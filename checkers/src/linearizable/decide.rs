@@ -1,7 +1,8 @@
-//! Judges the calls of one object: with a fast check (`lists` or `zones`) if it applies, otherwise with the search.
+//! Judges the calls of one object: with a fast check (`lists` or `zones`) if it applies, otherwise with the
+//! search.
 //!
-//! The judgement uses one thread and no clock, and its budget limits work instead of time. So the same calls and the
-//! same budget always give the same judgement.
+//! The judgement uses one thread and no clock, and its budget limits work instead of time. So the same calls
+//! and the same budget always give the same judgement.
 
 use super::reductions::Reductions;
 use super::replay::replay;
@@ -11,8 +12,9 @@ use super::zones::{Zones, zones};
 use crate::finding::Budget;
 use crate::model::{Model, ModelCall, ObjectJudgement};
 
-/// The maximum size of a core of the fast check that [`judge`] tries to reduce further, in calls. Larger cores are long
-/// chains of compare-and-sets. A chain cannot be reduced, because each compare-and-set depends on the one before it.
+/// The maximum size of a core of the fast check that [`judge`] tries to reduce further, in calls. Larger
+/// cores are long chains of compare-and-sets. A chain cannot be reduced, because each compare-and-set depends
+/// on the one before it.
 const SHRUNK_MAX: usize = 64;
 
 /// Judges the calls of one object.
@@ -66,8 +68,8 @@ pub fn judge<M: Model>(initial: &M, calls: &[ModelCall<M>], budget: Budget) -> O
     }
 }
 
-/// Returns only whether the calls have a valid order, without a proof. Returns `None` if the search uses up its budget
-/// before it has a result.
+/// Returns only whether the calls have a valid order, without a proof. Returns `None` if the search uses up
+/// its budget before it has a result.
 pub fn has_order<M: Model>(initial: &M, calls: &[ModelCall<M>], budget: Budget) -> Option<bool> {
     if let Some(judgement) = initial.judge_without_search(calls, None) {
         return Some(matches!(judgement, ObjectJudgement::Linearizable));
@@ -83,14 +85,14 @@ pub fn has_order<M: Model>(initial: &M, calls: &[ModelCall<M>], budget: Budget) 
     }
 }
 
-/// Returns the budget to check or explain a core. Nearly all cores need much less. A core is larger if the budget was
-/// used up before the core was minimal.
+/// Returns the budget to check or explain a core. Nearly all cores need much less. A core is larger if the
+/// budget was used up before the core was minimal.
 fn core_budget() -> Budget {
     Budget { configurations: 5_000, ..Budget::default() }
 }
 
-/// Checks a core again, with a search engine that uses neither hashes nor reductions. Panics if this engine finds a
-/// valid order.
+/// Checks a core again, with a search engine that uses neither hashes nor reductions. Panics if this engine
+/// finds a valid order.
 fn confirm<M: Model>(initial: &M, core: &[ModelCall<M>]) {
     let second = search_by(Engine::Sets, initial, core, core_budget(), Reductions::NONE).outcome;
     assert!(

@@ -1,15 +1,16 @@
-//! The search engine that delays the writes of a register. It finds valid orders of long histories in which many clients
-//! write few different values. It cannot prove that no valid order exists.
+//! The search engine that delays the writes of a register. It finds valid orders of long histories in which
+//! many clients write few different values. It cannot prove that no valid order exists.
 //!
-//! Like the engine in [`sets`](super::breadth_first), this engine processes invocations and returns in time order, and keeps a set
-//! of configurations. There are two differences:
+//! Like the engine in [`sets`](super::breadth_first), this engine processes invocations and returns in time
+//! order, and keeps a set of configurations. There are two differences:
 //!
-//! - The set is small. If it has too many configurations, the engine drops the configurations in which the most work
-//!   remains. If no configuration is left, the engine returns to an earlier event and continues with a larger set.
-//! - An open call can be inserted into the *past* of a configuration: directly before the last plain write in the order. A
-//!   plain write that returns can nearly always be inserted there, because the last plain write overwrites its value. The
-//!   register then keeps its current value. The calls that need the inserted value and were open at that time are inserted
-//!   after the insertion, without any cost.
+//! - The set is small. If it has too many configurations, the engine drops the configurations in which the
+//!   most work remains. If no configuration is left, the engine returns to an earlier event and continues
+//!   with a larger set.
+//! - An open call can be inserted into the *past* of a configuration: directly before the last plain write in
+//!   the order. A plain write that returns can nearly always be inserted there, because the last plain write
+//!   overwrites its value. The register then keeps its current value. The calls that need the inserted value
+//!   and were open at that time are inserted after the insertion, without any cost.
 //!
 //! The caller replays the order, so a mistake in this engine cannot cause a wrong verdict.
 
@@ -49,8 +50,9 @@ const PAST: u32 = 1 << 31;
 struct DelayedConfiguration {
     state: u32,
     trail: u32,
-    /// For each 64 slots, two words with one bit for each slot. The bit in the first word is set if the call is in the
-    /// order. The bit in the second word is set if the call was invoked after the last plain write in the order.
+    /// For each 64 slots, two words with one bit for each slot. The bit in the first word is set if the call
+    /// is in the order. The bit in the second word is set if the call was invoked after the last plain write
+    /// in the order.
     bits: Vec<u64>,
 }
 
@@ -103,8 +105,8 @@ struct Frontier {
     reads: Vec<Vec<u32>>,
     /// The slots of the open calls that require any value except one.
     differs: Vec<u32>,
-    /// For each 64 slots, a mask of the calls that must be added to the order, and a mask of the writes whose values may
-    /// still be useful.
+    /// For each 64 slots, a mask of the calls that must be added to the order, and a mask of the writes whose
+    /// values may still be useful.
     masks: Vec<(u64, u64)>,
     future: FutureNeeds,
 }
@@ -178,8 +180,8 @@ impl<'d, 'a, M: Model> Delayed<'d, 'a, M> {
         TurnResult::Searching
     }
 
-    /// Returns to an earlier moment and increases the maximum number of configurations. Returns false if the maximum
-    /// cannot be increased.
+    /// Returns to an earlier moment and increases the maximum number of configurations. Returns false if the
+    /// maximum cannot be increased.
     fn go_back(&mut self) -> bool {
         self.failed_at = self.failed_at.max(self.now.event);
         self.width += 1;
@@ -270,7 +272,8 @@ impl<'d, 'a, M: Model> Delayed<'d, 'a, M> {
         }
     }
 
-    /// Frees the slots of the calls with the same effect that never returned and that all configurations contain.
+    /// Frees the slots of the calls with the same effect that never returned and that all configurations
+    /// contain.
     fn forget_used(&mut self, effect: RegisterEffect) {
         let mut list = std::mem::take(self.list(effect));
         let is_used = |slot: u32| {
@@ -328,8 +331,8 @@ impl<'d, 'a, M: Model> Delayed<'d, 'a, M> {
         }
     }
 
-    /// Estimates the remaining work of a configuration: the number of open calls that must be added to the order, and the
-    /// number of open writes that can no longer be used.
+    /// Estimates the remaining work of a configuration: the number of open calls that must be added to the
+    /// order, and the number of open writes that can no longer be used.
     fn remaining(&self, configuration: &DelayedConfiguration) -> u32 {
         let words = configuration.bits.chunks_exact(2).zip(&self.now.masks);
         words.map(|(bits, masks)| (masks.0 & !bits[0]).count_ones() + (masks.1 & bits[0]).count_ones()).sum()
@@ -402,8 +405,8 @@ impl<'d, 'a, M: Model> Delayed<'d, 'a, M> {
         paths
     }
 
-    /// Adds a sequence of calls to the order, and all other calls that then cost nothing. Returns `None` if a call is not
-    /// possible or would overwrite a value that a future call needs.
+    /// Adds a sequence of calls to the order, and all other calls that then cost nothing. Returns `None` if a
+    /// call is not possible or would overwrite a value that a future call needs.
     fn follow(
         &mut self,
         from: &DelayedConfiguration,
@@ -450,8 +453,8 @@ impl<'d, 'a, M: Model> Delayed<'d, 'a, M> {
         }
     }
 
-    /// Adds a call to the order, and all pure calls that then become possible. Returns the new state; `None` if the call is
-    /// not possible.
+    /// Adds a call to the order, and all pure calls that then become possible. Returns the new state; `None`
+    /// if the call is not possible.
     fn add(&mut self, next: &mut DelayedConfiguration, state: u32, slot: u32, past: bool) -> Option<u32> {
         let flag = if past { PAST } else { 0 };
         let call = self.now.slots[slot as usize];

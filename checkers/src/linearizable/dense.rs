@@ -1,8 +1,8 @@
-//! The calls of one object in the form that the search engines use: sorted by invocation, with small integers for
-//! states and values.
+//! The calls of one object in the form that the search engines use: sorted by invocation, with small integers
+//! for states and values.
 //!
-//! The state of a register is the number of its value, so the engines compare states without hashing. The states of
-//! other models are numbered when they first occur.
+//! The state of a register is the number of its value, so the engines compare states without hashing. The
+//! states of other models are numbered when they first occur.
 
 use std::cell::RefCell;
 use std::collections::HashMap;
@@ -62,14 +62,15 @@ pub(super) const INITIAL: u32 = 0;
 pub(super) struct Dense<'a, M: Model> {
     /// The calls that can affect the verdict, in the order of their invocations.
     pub(super) calls: Vec<DenseCall>,
-    /// The invocations and returns of all calls, in time order. The number `2 * call` stands for the invocation of a
-    /// call, and `2 * call + 1` for its return. If an invocation and a return have equal times, the invocation comes
-    /// first, because calls with equal times are concurrent. The list contains no returns of calls that never returned.
+    /// The invocations and returns of all calls, in time order. The number `2 * call` stands for the
+    /// invocation of a call, and `2 * call + 1` for its return. If an invocation and a return have equal
+    /// times, the invocation comes first, because calls with equal times are concurrent. The list contains no
+    /// returns of calls that never returned.
     pub(super) events: Vec<u32>,
     /// The number of different values; 0 if the object is not a register.
     pub(super) values: usize,
-    /// Whether any call is a failed compare-and-set that did not return the current value. Such a call requires only
-    /// that the register does *not* hold the expected value.
+    /// Whether any call is a failed compare-and-set that did not return the current value. Such a call
+    /// requires only that the register does *not* hold the expected value.
     pub(super) has_differs: bool,
     /// The caller's list of calls, to which [`DenseCall::position`] refers.
     originals: &'a [ModelCall<M>],
@@ -137,15 +138,15 @@ impl<'a, M: Model> Dense<'a, M> {
         events.into_iter().map(|(_, event)| event).collect()
     }
 
-    /// Removes calls that never returned and write a value that no other call needs. A call needs a value if it
-    /// observed the value, or if it is a compare-and-set that expects the value.
+    /// Removes calls that never returned and write a value that no other call needs. A call needs a value if
+    /// it observed the value, or if it is a compare-and-set that expects the value.
     ///
-    /// Removing these calls is sound, because a valid order remains valid without a write whose value no other call
-    /// needs. If a removed call is a compare-and-set, the value that it expected may no longer be needed either. So the
-    /// function repeats the removal until nothing changes.
+    /// Removing these calls is sound, because a valid order remains valid without a write whose value no
+    /// other call needs. If a removed call is a compare-and-set, the value that it expected may no longer be
+    /// needed either. So the function repeats the removal until nothing changes.
     ///
-    /// If a failed compare-and-set did not return the current value, the function removes nothing. A removed value
-    /// might be the reason why the compare-and-set failed.
+    /// If a failed compare-and-set did not return the current value, the function removes nothing. A removed
+    /// value might be the reason why the compare-and-set failed.
     fn drop_unobservable(&mut self, reductions: Reductions) {
         if self.values == 0 || self.has_differs && !reductions.breaks(Reduction::Unobservable) {
             return;
@@ -182,8 +183,8 @@ impl<'a, M: Model> Dense<'a, M> {
             RegisterEffect::Differs(value) => (state != value).then_some(state),
             RegisterEffect::Write(value) => Some(value),
             RegisterEffect::Swap { from, to } if state == from => Some(to),
-            // A compare-and-set that never returned may have had no effect. The search covers this case by leaving the
-            // compare-and-set out of the order.
+            // A compare-and-set that never returned may have had no effect. The search covers this case by
+            // leaving the compare-and-set out of the order.
             RegisterEffect::Swap { .. } => None,
             RegisterEffect::Opaque => {
                 self.states.borrow_mut().after(state, &self.originals[position as usize])

@@ -1,14 +1,14 @@
-//! Depth-first search for a valid order of the calls (Wing and Gong). The search remembers the configurations that it
-//! has tried (Lowe). Like Porcupine, it uses a doubly linked list of invocations and returns. Depth-first search is
-//! fast if a valid order exists.
+//! Depth-first search for a valid order of the calls (Wing and Gong). The search remembers the configurations
+//! that it has tried (Lowe). Like Porcupine, it uses a doubly linked list of invocations and returns.
+//! Depth-first search is fast if a valid order exists.
 //!
-//! The search keeps its own stack instead of using recursion. So long histories cannot overflow the thread's stack, and
-//! the search can be interrupted and resumed.
+//! The search keeps its own stack instead of using recursion. So long histories cannot overflow the thread's
+//! stack, and the search can be interrupted and resumed.
 //!
-//! A *call* is an operation in the search. A *configuration* consists of a state and the set of calls that are already
-//! in the order. A call is *enabled* if every call that returned before its invocation is already in the order. The
-//! linked list contains only the calls that are not in the order yet. So the enabled calls are the calls whose
-//! invocations come before the first return in the linked list.
+//! A *call* is an operation in the search. A *configuration* consists of a state and the set of calls that
+//! are already in the order. A call is *enabled* if every call that returned before its invocation is already
+//! in the order. The linked list contains only the calls that are not in the order yet. So the enabled calls
+//! are the calls whose invocations come before the first return in the linked list.
 
 use std::collections::{HashMap, HashSet};
 
@@ -39,8 +39,9 @@ pub(super) struct DepthFirst<'d, 'a, M: Model> {
     dense: &'d Dense<'a, M>,
     budget: Budget,
     reductions: Reductions,
-    /// The next entry for each entry of the linked list of invocations and returns. Entry `2 * i` is the invocation of
-    /// call `i`, and entry `2 * i + 1` is the return of call `i`. The last entry is the head of the list.
+    /// The next entry for each entry of the linked list of invocations and returns. Entry `2 * i` is the
+    /// invocation of call `i`, and entry `2 * i + 1` is the return of call `i`. The last entry is the head of
+    /// the list.
     next: Vec<u32>,
     prev: Vec<u32>,
     memo: Memo,
@@ -113,9 +114,10 @@ impl<'d, 'a, M: Model> DepthFirst<'d, 'a, M> {
                     self.entry = self.next[self.entry as usize];
                 }
             } else {
-                // The entry is the return of a call that is not in the order yet. Every call that was invoked after
-                // this return must come after the returned call. The search has already tried all calls that were
-                // invoked before this return. So no call can come next, and the last choice of the search was wrong.
+                // The entry is the return of a call that is not in the order yet. Every call that was invoked
+                // after this return must come after the returned call. The search has already tried all calls
+                // that were invoked before this return. So no call can come next, and the last choice of the
+                // search was wrong.
                 self.remember_longest();
                 match self.backtrack() {
                     Some(tried) => self.entry = self.next[2 * tried as usize],
@@ -148,20 +150,20 @@ impl<'d, 'a, M: Model> DepthFirst<'d, 'a, M> {
         self.memo.bytes() + self.dense.state_bytes()
     }
 
-    /// Appends a call to the order if the model allows the call and the resulting configuration is new. Returns whether
-    /// the call was appended.
+    /// Appends a call to the order if the model allows the call and the resulting configuration is new.
+    /// Returns whether the call was appended.
     fn try_call(&mut self, call: u32) -> bool {
         let index = call as usize;
         let dense = self.dense;
         let eager = self.reductions.has(Reduction::EagerPure);
         if eager && dense.calls[index].is_pure || !self.identical_calls.is_oldest(index) {
-            // If the model allowed this pure call here, the call would already be in the order. Of several identical
-            // calls that never returned, the search tries only the oldest call.
+            // If the model allowed this pure call here, the call would already be in the order. Of several
+            // identical calls that never returned, the search tries only the oldest call.
             return false;
         }
         let Some(state) = dense.after(self.state, index) else { return false };
-        // Skip a call that never returned if it does not change the current state. The search can still append the call
-        // later.
+        // Skip a call that never returned if it does not change the current state. The search can still
+        // append the call later.
         if dense.calls[index].never_returned() && state == self.state {
             return false;
         }
@@ -178,12 +180,12 @@ impl<'d, 'a, M: Model> DepthFirst<'d, 'a, M> {
         true
     }
 
-    /// Appends to the order every enabled pure call that the model allows in the current state. A *pure* call does not
-    /// change the state, so the search does not try alternatives to it.
+    /// Appends to the order every enabled pure call that the model allows in the current state. A *pure* call
+    /// does not change the state, so the search does not try alternatives to it.
     ///
-    /// Appending pure calls early is sound, because in every valid order, such a call can be moved forward to this
-    /// position. The model allows the call here, and the call does not change the state. No remaining call has to come
-    /// before an enabled call.
+    /// Appending pure calls early is sound, because in every valid order, such a call can be moved forward to
+    /// this position. The model allows the call here, and the call does not change the state. No remaining
+    /// call has to come before an enabled call.
     fn order_pure_calls(&mut self) {
         if !self.reductions.has(Reduction::EagerPure) {
             return;
@@ -225,12 +227,12 @@ impl<'d, 'a, M: Model> DepthFirst<'d, 'a, M> {
         self.state = state;
     }
 
-    /// Undoes the last choice of the search: removes the chosen call and all pure calls after it from the order.
-    /// Returns the chosen call; `None` if the search has no choice left to undo.
+    /// Undoes the last choice of the search: removes the chosen call and all pure calls after it from the
+    /// order. Returns the chosen call; `None` if the search has no choice left to undo.
     fn backtrack(&mut self) -> Option<u32> {
         while let Some(Ordered { call, state_before, eager }) = self.stack.pop() {
-            // Insert the two list entries of the call in the reverse order of their removal. Then both neighbors of an
-            // entry are in the linked list when the entry is inserted.
+            // Insert the two list entries of the call in the reverse order of their removal. Then both
+            // neighbors of an entry are in the linked list when the entry is inserted.
             for entry in [2 * call + 1, 2 * call] {
                 let (before, after) = (self.prev[entry as usize], self.next[entry as usize]);
                 self.next[before as usize] = entry;
@@ -260,8 +262,8 @@ impl<'d, 'a, M: Model> DepthFirst<'d, 'a, M> {
     }
 }
 
-/// Creates the linked list of all invocations and returns, in time order. The return of a call that never returned is
-/// at the end of the list.
+/// Creates the linked list of all invocations and returns, in time order. The return of a call that never
+/// returned is at the end of the list.
 fn link<M: Model>(dense: &Dense<'_, M>) -> (Vec<u32>, Vec<u32>) {
     let head = u32::try_from(2 * dense.calls.len()).expect("the number of entries fits in 32 bits");
     let mut next = vec![NONE; head as usize + 1];
@@ -278,11 +280,12 @@ fn link<M: Model>(dense: &Dense<'_, M>) -> (Vec<u32>, Vec<u32>) {
 
 /// The configurations that the search has tried.
 ///
-/// The short form of a configuration is a 128-bit hash. The hash is the XOR of one pseudo-random number for each call
-/// in the order and one for the state. Among k configurations, the probability that two configurations have the same
-/// hash is below k²/2¹²⁹. At the default budget, this probability is about 10⁻²⁵. After a hash collision, the search
-/// wrongly skips a configuration. A collision can turn a valid verdict into an invalid verdict, but never the reverse.
-/// For every invalid verdict of the search, `judge` checks the core again with an exact search.
+/// The short form of a configuration is a 128-bit hash. The hash is the XOR of one pseudo-random number for
+/// each call in the order and one for the state. Among k configurations, the probability that two
+/// configurations have the same hash is below k²/2¹²⁹. At the default budget, this probability is about
+/// 10⁻²⁵. After a hash collision, the search wrongly skips a configuration. A collision can turn a valid
+/// verdict into an invalid verdict, but never the reverse. For every invalid verdict of the search, `judge`
+/// checks the core again with an exact search.
 enum Memo {
     Short { set: u128, tried: HashSet<u128, FxBuildHasher>, ignore_state: bool },
     Exact { set: Vec<u64>, tried: HashSet<(Box<[u64]>, u32)> },
@@ -309,8 +312,8 @@ impl Memo {
         }
     }
 
-    /// Stores the configuration that results from appending `call`, with the new state `state`. Returns whether the
-    /// configuration is new.
+    /// Stores the configuration that results from appending `call`, with the new state `state`. Returns
+    /// whether the configuration is new.
     fn insert(&mut self, call: u32, state: u32) -> bool {
         match self {
             Memo::Short { set, tried, ignore_state } => {
@@ -340,13 +343,14 @@ impl Memo {
     }
 }
 
-/// Groups of calls that never returned. The calls of a group have the same effect and differ only in their invocation
-/// times.
+/// Groups of calls that never returned. The calls of a group have the same effect and differ only in their
+/// invocation times.
 ///
-/// Of the calls in a group that are not in the order yet, the search tries only the oldest call. Skipping the younger
-/// calls is sound: if a valid order contains a younger call here, that call and the oldest call can be exchanged. No
-/// other call has to come after a call that never returned. So only the number of calls of a group in the order
-/// matters. For a group of k calls, the search tries k + 1 cases instead of all 2ᵏ subsets.
+/// Of the calls in a group that are not in the order yet, the search tries only the oldest call. Skipping the
+/// younger calls is sound: if a valid order contains a younger call here, that call and the oldest call can
+/// be exchanged. No other call has to come after a call that never returned. So only the number of calls of a
+/// group in the order matters. For a group of k calls, the search tries k + 1 cases instead of all 2ᵏ
+/// subsets.
 struct IdenticalCalls {
     /// For each call that never returned, its group and its position in the group.
     positions: Vec<(u32, u32)>,
@@ -403,12 +407,13 @@ impl IdenticalCalls {
     }
 }
 
-/// For each value of a register, the number of remaining calls that need the value and the number of remaining calls
-/// that can write the value. A call is *remaining* if it is not in the order yet.
+/// For each value of a register, the number of remaining calls that need the value and the number of
+/// remaining calls that can write the value. A call is *remaining* if it is not in the order yet.
 struct PendingReads {
     needed: Vec<u32>,
     writers: Vec<u32>,
-    /// For each call, the value that the call needs (only if the call returned) and the value that it can write.
+    /// For each call, the value that the call needs (only if the call returned) and the value that it can
+    /// write.
     effects: Vec<(u32, u32)>,
 }
 
@@ -434,12 +439,12 @@ impl PendingReads {
         Some(pending_reads)
     }
 
-    /// Returns whether the call would overwrite a value that another call still needs and that no remaining call can
-    /// write.
+    /// Returns whether the call would overwrite a value that another call still needs and that no remaining
+    /// call can write.
     ///
-    /// It is sound to skip a call that would overwrite such a value. The remaining calls include all calls that are
-    /// invoked later and all calls that never returned, so no call could restore the value. The call that needs the
-    /// value could then never be appended to the order.
+    /// It is sound to skip a call that would overwrite such a value. The remaining calls include all calls
+    /// that are invoked later and all calls that never returned, so no call could restore the value. The call
+    /// that needs the value could then never be appended to the order.
     fn loses_needed_value(&self, current: u32, call: usize) -> bool {
         let own = u32::from(self.effects[call].0 == current);
         self.needed[current as usize] > own && self.writers[current as usize] == 0

@@ -1,5 +1,5 @@
-//! Tests that the linearizability search decides typical histories with little work. The tests measure work in
-//! configurations, not in time, so the result is the same on every machine.
+//! Tests that the linearizability search decides typical histories with little work. The tests measure work
+//! in configurations, not in time, so the result is the same on every machine.
 
 use evidence::history::{Op, Reply};
 use stateright::semantics::SequentialSpec;
@@ -23,9 +23,9 @@ impl SeededRng {
     }
 }
 
-/// Generates the operations of closed-loop clients on one key. `info_percent` percent of the operations never return,
-/// and half of the operations that never return take effect. `values` is the number of different values; `None` if each
-/// value is written once.
+/// Generates the operations of closed-loop clients on one key. `info_percent` percent of the operations never
+/// return, and half of the operations that never return take effect. `values` is the number of different
+/// values; `None` if each value is written once.
 fn key_load(
     seed: u64,
     operations: usize,
@@ -64,8 +64,8 @@ fn key_load(
     calls
 }
 
-/// Inserts a stale read. The function changes the last read in the first `percent` percent of the history to return a
-/// value that was overwritten long before.
+/// Inserts a stale read. The function changes the last read in the first `percent` percent of the history to
+/// return a value that was overwritten long before.
 fn plant_stale_read(calls: &mut [ModelCall<Register>], percent: usize) {
     let position = calls.len() * percent / 100;
     let stale = calls[..position / 2].iter().rev().find_map(|call| match (&call.op, &call.ret) {
@@ -125,7 +125,8 @@ fn a_violation_in_a_hot_key_has_a_small_core() {
     }
 }
 
-/// Depth-first search uses up its budget long before the other engines end. It once continued, and corrupted its list.
+/// Depth-first search uses up its budget long before the other engines end. It once continued, and corrupted
+/// its list.
 #[test]
 #[ignore = "second tier"]
 fn an_engine_without_budget_gets_no_further_turn() {
@@ -137,8 +138,9 @@ fn an_engine_without_budget_gets_no_further_turn() {
         assert!(!matches!(searched.outcome, SearchOutcome::Linearizable(_)), "{reduction:?}");
     }
 }
-/// Each engine and each reduction must earn its place: without it, some history needs at least twice the work. The reduction
-/// `ShortKeys` saves time and memory for each configuration, and does not change their number.
+/// Each engine and each reduction must earn its place: without it, some history needs at least twice the
+/// work. The reduction `ShortKeys` saves time and memory for each configuration, and does not change their
+/// number.
 #[test]
 #[ignore = "second tier"]
 fn every_engine_and_reduction_halves_the_work_on_some_history() {

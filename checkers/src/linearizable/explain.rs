@@ -1,13 +1,14 @@
 //! Explains in text why the operations of a core (a small set of operations that proves a violation) are not
 //! linearizable.
 //!
-//! If each value of a register is written only once, valid orders have a simple structure. A successful compare-and-set
-//! replaces one value by another. All operations on a value, and on the values that replaced it by compare-and-set,
-//! form a *block*. In every valid order, no other operation comes between the operations of a block. If an operation of
-//! block A returned before an operation of block B was invoked, all operations of A come before all operations of B.
+//! If each value of a register is written only once, valid orders have a simple structure. A successful
+//! compare-and-set replaces one value by another. All operations on a value, and on the values that replaced
+//! it by compare-and-set, form a *block*. In every valid order, no other operation comes between the
+//! operations of a block. If an operation of block A returned before an operation of block B was invoked, all
+//! operations of A come before all operations of B.
 //!
-//! For most violations, the text shows two blocks that must each come before the other. For all other violations, the
-//! text shows the longest valid order and why that order cannot be continued.
+//! For most violations, the text shows two blocks that must each come before the other. For all other
+//! violations, the text shows the longest valid order and why that order cannot be continued.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -17,8 +18,8 @@ use super::decide::longest_order;
 use crate::finding::{Violation, ViolationKind};
 use crate::model::{Held, Model, ModelCall, Register, RegisterView, SequentialSpec};
 
-/// The maximum number of operations that the text of a violation lists. With this limit, the text has at most 15 lines,
-/// including the reasons.
+/// The maximum number of operations that the text of a violation lists. With this limit, the text has at most
+/// 15 lines, including the reasons.
 const LISTED_MAX: usize = 8;
 
 /// Builds the violation for one key. `core` contains the operations that prove the violation.
@@ -66,7 +67,8 @@ fn view(call: &ModelCall<Register>) -> RegisterView {
 }
 
 impl Explanation<'_> {
-    /// Finds an operation that observed a value although no write of this value had begun when the operation returned.
+    /// Finds an operation that observed a value although no write of this value had begun when the operation
+    /// returned.
     fn unwritten_value(&self) -> Option<CoreReasons> {
         let (observer, value) = self.core.iter().find_map(|call| {
             let value = view(call).needs()?.filter(|value| Some(*value) != self.initial)?;
@@ -106,14 +108,16 @@ impl Explanation<'_> {
                 ),
             ),
         };
-        // A failed write is not part of the core. But its error shows whether the client was right to call it a failure.
+        // A failed write is not part of the core. But its error shows whether the client was right to call it
+        // a failure.
         let failed = writers.iter().filter(|writer| kind == ViolationKind::AbortedRead && writer.failed());
         let reasons = failed.take(LISTED_MAX).map(|writer| self.history.row(writer)).collect();
         Some(CoreReasons { kind, headline: format!("{on}, {why}"), reasons })
     }
 
-    /// Explains that an operation observed an overwritten value. All writes of the observed value had returned before a
-    /// write of another value began. The write of the other value had returned before the observing operation began.
+    /// Explains that an operation observed an overwritten value. All writes of the observed value had
+    /// returned before a write of another value began. The write of the other value had returned before the
+    /// observing operation began.
     fn overwritten(
         &self,
         observer: &ModelCall<Register>,
@@ -183,10 +187,11 @@ impl Explanation<'_> {
         None
     }
 
-    /// Finds two blocks that must each come before the other, or a block in which real time contradicts the order of
-    /// the values.
+    /// Finds two blocks that must each come before the other, or a block in which real time contradicts the
+    /// order of the values.
     fn contradicting_blocks(&self) -> Option<CoreReasons> {
-        // The operations form blocks only if every value has one writer and no operation deletes the register.
+        // The operations form blocks only if every value has one writer and no operation deletes the
+        // register.
         let is_plain = |call: &ModelCall<Register>| {
             !matches!(view(call), RegisterView::Differs(_) | RegisterView::Clear | RegisterView::Opaque)
         };
@@ -199,8 +204,8 @@ impl Explanation<'_> {
                 return Some(argument);
             }
             for b in &blocks[index + 1..] {
-                // No operation writes the initial value, so the block of the initial value comes before every other
-                // block.
+                // No operation writes the initial value, so the block of the initial value comes before every
+                // other block.
                 let a_first = a.is_initial || precedes(a.first_return, b.last_call);
                 let b_first = precedes(b.first_return, a.last_call);
                 if a_first && b_first {
@@ -212,9 +217,9 @@ impl Explanation<'_> {
     }
 
     fn contradiction(&self, a: &Block<'_>, b: &Block<'_>) -> CoreReasons {
-        // The headline names the operation that is out of order: the operation of the two blocks that was invoked last.
-        // If one of the two blocks contains the initial value, the headline names the last operation of that block
-        // instead.
+        // The headline names the operation that is out of order: the operation of the two blocks that was
+        // invoked last. If one of the two blocks contains the initial value, the headline names the last
+        // operation of that block instead.
         let invoked = |block: &Block<'_>| block.last_call.map(|call| call.invoked);
         let (stale, fresh) = if a.is_initial || invoked(a) > invoked(b) { (a, b) } else { (b, a) };
         let late = stale.last_call.expect("a block that must come first has an operation that came last");
@@ -278,8 +283,8 @@ impl Explanation<'_> {
         format!("{labels}: {early_is} returned {returned}, before {late_is} began {began}")
     }
 
-    /// Finds a block in which real time contradicts the order of the values. The compare-and-sets determine this order,
-    /// because each of them replaces one value by the next.
+    /// Finds a block in which real time contradicts the order of the values. The compare-and-sets determine
+    /// this order, because each of them replaces one value by the next.
     fn broken_chain(&self, block: &Block<'_>) -> Option<CoreReasons> {
         for (index, earlier) in block.stages.iter().enumerate() {
             for later in &block.stages[index + 1..] {
@@ -329,7 +334,8 @@ impl Explanation<'_> {
         block.stages.windows(2).map(link).take(2).collect()
     }
 
-    /// Explains the violation by the longest valid order, and by the reasons why this order cannot be continued.
+    /// Explains the violation by the longest valid order, and by the reasons why this order cannot be
+    /// continued.
     fn no_order(&self) -> CoreReasons {
         let initial = Register { value: self.initial };
         let (longest, state) = longest_order(initial, self.core);
@@ -337,8 +343,8 @@ impl Explanation<'_> {
             .iter()
             .map(|&position| self.history.phrase(self.operations[self.core[position].id]))
             .collect();
-        // If the core could not be reduced within the budget, the longest valid order can be long. The text then shows
-        // only the last operations of this order.
+        // If the core could not be reduced within the budget, the longest valid order can be long. The text
+        // then shows only the last operations of this order.
         let not_applicable = names.len().saturating_sub(LISTED_MAX);
         let shown = if names.is_empty() { "none".to_owned() } else { names[not_applicable..].join("; ") };
         let mut reasons = vec![if not_applicable == 0 {
@@ -362,8 +368,8 @@ impl Explanation<'_> {
         }
         let headline =
             format!("no valid order exists for these {} operations on {}", self.core.len(), self.key);
-        // A refused compare-and-set has read some other value than the expected one. If a single write contradicts that, the node
-        // has missed this write.
+        // A refused compare-and-set has read some other value than the expected one. If a single write
+        // contradicts that, the node has missed this write.
         let has_missed_write = self.core.len() == 2
             && self.core.iter().any(|call| matches!(view(call), RegisterView::Differs(_)))
             && self.core.iter().any(|call| view(call).writes().is_some());
@@ -375,8 +381,8 @@ impl Explanation<'_> {
         CoreReasons { kind, headline, reasons }
     }
 
-    /// Returns the kind for a read that returned an overwritten value. `newer` is the value that the read should have
-    /// returned.
+    /// Returns the kind for a read that returned an overwritten value. `newer` is the value that the read
+    /// should have returned.
     fn read_kind(&self, newer: Option<u64>, read: &ModelCall<Register>) -> ViolationKind {
         if self.is_observed_after(newer, read) {
             ViolationKind::StaleRead
@@ -394,8 +400,9 @@ impl Explanation<'_> {
             && self.operations.iter().filter(observed).any(|other| other.invoked_at > read.invoked)
     }
 
-    /// Returns whether a value that no later operation observed is lost: at the end of the run, clients read the key
-    /// through a majority of the nodes, no read returned the value, and no other write can have replaced it.
+    /// Returns whether a value that no later operation observed is lost: at the end of the run, clients read
+    /// the key through a majority of the nodes, no read returned the value, and no other write can have
+    /// replaced it.
     fn is_lost(&self, value: u64) -> bool {
         let Some(final_reads) = self.history.stage_start(RunStage::FinalReads) else { return false };
         let is_final =
@@ -432,8 +439,8 @@ impl Explanation<'_> {
         Some(writers)
     }
 
-    /// Returns the blocks of the core, starting with the block of the initial value. Returns `None` if the operations
-    /// do not form blocks.
+    /// Returns the blocks of the core, starting with the block of the initial value. Returns `None` if the
+    /// operations do not form blocks.
     fn blocks(&self) -> Option<Vec<Block<'_>>> {
         let writers = self.writers()?;
         let mut successors: BTreeMap<u64, u64> = BTreeMap::new();
@@ -499,7 +506,8 @@ impl Explanation<'_> {
     }
 }
 
-/// All operations on a value and on the values that replaced it by compare-and-set, in the order of the values.
+/// All operations on a value and on the values that replaced it by compare-and-set, in the order of the
+/// values.
 struct Block<'a> {
     is_initial: bool,
     stages: Vec<ValueStage<'a>>,

@@ -1,6 +1,6 @@
-//! Compares the verdicts of the search engines on small random histories. Each engine runs with all reductions, with a
-//! single reduction, with all but one reduction, and without reductions. Another test checks that the comparison
-//! detects a reduction that was made unsound on purpose.
+//! Compares the verdicts of the search engines on small random histories. Each engine runs with all
+//! reductions, with a single reduction, with all but one reduction, and without reductions. Another test
+//! checks that the comparison detects a reduction that was made unsound on purpose.
 
 use stateright::semantics::SequentialSpec;
 
@@ -13,8 +13,8 @@ use crate::finding::Budget;
 use crate::linearizable::hash::scatter;
 use crate::model::{Held, Model, RegisterView};
 
-/// A register that supports every operation of [`RegisterView`], including deletes and compare-and-sets that fail
-/// without returning the current value.
+/// A register that supports every operation of [`RegisterView`], including deletes and compare-and-sets that
+/// fail without returning the current value.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 struct Cell(Held);
 
@@ -87,8 +87,8 @@ impl SeededRng {
     }
 }
 
-/// Generates a random history of a few concurrent clients. The function first generates a linearizable history and then
-/// changes up to two replies.
+/// Generates a random history of a few concurrent clients. The function first generates a linearizable
+/// history and then changes up to two replies.
 fn history(seed: u64, operations_max: u64) -> Vec<ModelCall<Cell>> {
     let mut rng = SeededRng(seed << 16);
     let clients = 2 + rng.below(4) as usize;
@@ -122,8 +122,8 @@ fn history(seed: u64, operations_max: u64) -> Vec<ModelCall<Cell>> {
                     0..=2 => CellOp::Read,
                     3 | 4 => CellOp::Write(first),
                     7 => CellOp::Clear,
-                    // A compare-and-set with a random expected value rarely succeeds, so most compare-and-sets expect
-                    // the current value.
+                    // A compare-and-set with a random expected value rarely succeeds, so most
+                    // compare-and-sets expect the current value.
                     _ => CellOp::Swap(cell.0.filter(|_| rng.below(3) > 0).unwrap_or(first), second),
                 };
                 open[client] = Some((calls.len(), None));
@@ -194,16 +194,16 @@ pub(super) fn brute_force<M: Model>(state: &M, left: &[ModelCall<M>]) -> bool {
         })
 }
 
-/// Returns whether a core proves that the calls have no valid order. The core itself must have no valid order. If any
-/// single other call is added to the core, the result must not have a valid order either.
+/// Returns whether a core proves that the calls have no valid order. The core itself must have no valid
+/// order. If any single other call is added to the core, the result must not have a valid order either.
 fn proves(core: &[ModelCall<Cell>], calls: &[ModelCall<Cell>]) -> bool {
     let is_legal = |calls: &[ModelCall<Cell>]| brute_force(&Cell::default(), calls);
     let mut not_applicable = calls.iter().filter(|call| core.iter().all(|kept| kept.id != call.id));
     !is_legal(core) && not_applicable.all(|call| !is_legal(&[core, std::slice::from_ref(call)].concat()))
 }
 
-/// Returns whether the engine finds the calls linearizable. If the engine returns an order, this function also replays
-/// the order.
+/// Returns whether the engine finds the calls linearizable. If the engine returns an order, this function
+/// also replays the order.
 fn judge_by(engine: Engine, calls: &[ModelCall<Cell>], reductions: Reductions) -> bool {
     let searched = search_by(engine, &Cell::default(), calls, Budget::default(), reductions);
     match searched.outcome {

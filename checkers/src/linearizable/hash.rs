@@ -8,12 +8,12 @@ use rustc_hash::FxBuildHasher;
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct BuildSequentialHasher;
 
-/// A hash function for the values of a workload. Most workloads write consecutive numbers, and this function keeps such
-/// numbers close to each other in the hash table. So if the table is larger than the CPU caches, most memory
-/// accesses are still sequential and not random.
+/// A hash function for the values of a workload. Most workloads write consecutive numbers, and this function
+/// keeps such numbers close to each other in the hash table. So if the table is larger than the CPU caches,
+/// most memory accesses are still sequential and not random.
 ///
-/// Each group of 64 consecutive numbers gets a pseudo-random place in the hash table. Within a group, the numbers keep
-/// their order.
+/// Each group of 64 consecutive numbers gets a pseudo-random place in the hash table. Within a group, the
+/// numbers keep their order.
 #[derive(Default)]
 pub(crate) struct SequentialHasher(u64);
 
@@ -37,14 +37,14 @@ impl Hasher for SequentialHasher {
     fn write_u64(&mut self, word: u64) {
         let group = FxBuildHasher.hash_one(self.0 ^ word >> 6);
         let place = word & 63;
-        // Rust's hash tables select the bucket by the low bits of the hash. They use the high bits to distinguish the
-        // entries of neighboring buckets.
+        // Rust's hash tables select the bucket by the low bits of the hash. They use the high bits to
+        // distinguish the entries of neighboring buckets.
         self.0 = (group & !63 | place) ^ place << 58;
     }
 }
 
-/// Returns a pseudo-random number that depends only on `number`. Each half of the result is computed by the last step
-/// of SplitMix64.
+/// Returns a pseudo-random number that depends only on `number`. Each half of the result is computed by the
+/// last step of SplitMix64.
 pub(crate) fn scatter(number: u64) -> u128 {
     let mix = |seed: u64| {
         let mut mixed = seed;

@@ -1,10 +1,10 @@
-//! A set of configurations of the linearizability search. The set drops a configuration if another configuration makes
-//! it unnecessary (*subsumes* it).
+//! A set of configurations of the linearizability search. The set drops a configuration if another
+//! configuration makes it unnecessary (*subsumes* it).
 //!
-//! Each configuration is stored as a row of 64-bit words. The first word of a row contains the state of the object and
-//! the *trail*, which refers to the order of the calls. The other words of a row contain one bit for each open call.
-//! The bit is set if the call is already in the order. All rows of a set are in one vector. A small set is searched row
-//! by row, and a larger set has a hash index.
+//! Each configuration is stored as a row of 64-bit words. The first word of a row contains the state of the
+//! object and the *trail*, which refers to the order of the calls. The other words of a row contain one bit
+//! for each open call. The bit is set if the call is already in the order. All rows of a set are in one
+//! vector. A small set is searched row by row, and a larger set has a hash index.
 
 use std::hash::Hasher;
 
@@ -13,16 +13,18 @@ use rustc_hash::FxHasher;
 /// Bit masks that determine how two rows are compared.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Masks {
-    /// The bits that form the *key* of a row, together with its state. Only rows with equal keys are compared.
+    /// The bits that form the *key* of a row, together with its state. Only rows with equal keys are
+    /// compared.
     pub(super) key: Vec<u64>,
-    /// The bits of pure calls (calls that do not change the state). Row A subsumes row B only if A contains all pure
-    /// calls of B.
+    /// The bits of pure calls (calls that do not change the state). Row A subsumes row B only if A contains
+    /// all pure calls of B.
     pub(super) pure: Vec<u64>,
-    /// The bits of calls that never returned. Row A subsumes row B only if B contains every call that never returned
-    /// and that A contains. Every such call that can still be added to B can then also be added to A.
+    /// The bits of calls that never returned. Row A subsumes row B only if B contains every call that never
+    /// returned and that A contains. Every such call that can still be added to B can then also be added to
+    /// A.
     pub(super) unreturned: Vec<u64>,
-    /// Whether comparisons of rows ignore the pure calls, which is unsound. Only tests set this flag, to check that
-    /// they detect an unsound reduction.
+    /// Whether comparisons of rows ignore the pure calls, which is unsound. Only tests set this flag, to
+    /// check that they detect an unsound reduction.
     pub(super) ignore_pure: bool,
 }
 
@@ -38,7 +40,8 @@ pub(super) struct Layer {
     rows: Vec<u64>,
     /// For each row, the next older row with the same key.
     next: Vec<u32>,
-    /// A hash table with open addressing that contains the newest row of each key. The table is empty for small sets.
+    /// A hash table with open addressing that contains the newest row of each key. The table is empty for
+    /// small sets.
     index: Vec<u32>,
     alive: usize,
 }
@@ -62,8 +65,8 @@ impl Layer {
         self.rows.clear();
         self.next.clear();
         self.alive = 0;
-        // Do not reuse the hash index, because it may be much larger than the next set. Clearing a large index for each
-        // small set would take longer than the work on the rows.
+        // Do not reuse the hash index, because it may be much larger than the next set. Clearing a large
+        // index for each small set would take longer than the work on the rows.
         self.index = Vec::new();
     }
 
@@ -89,8 +92,8 @@ impl Layer {
         self.rows.chunks_exact(self.words + 1).filter(|row| state_of(row) != DEAD)
     }
 
-    /// Returns the rows for modification. The caller may change the bits that are not compared. The caller may change
-    /// other bits only if it changes them in all rows in the same way.
+    /// Returns the rows for modification. The caller may change the bits that are not compared. The caller
+    /// may change other bits only if it changes them in all rows in the same way.
     pub(super) fn iter_mut(&mut self) -> impl Iterator<Item = &mut [u64]> {
         self.rows.chunks_exact_mut(self.words + 1).filter(|row| state_of(row) != DEAD)
     }
@@ -120,8 +123,8 @@ impl Layer {
     /// - row A contains all pure calls of row B,
     /// - row B contains all calls of row A that never returned.
     ///
-    /// It is sound to drop a subsumed row B. Every order that continues from B can also continue from A, without the
-    /// pure calls that A already contains.
+    /// It is sound to drop a subsumed row B. Every order that continues from B can also continue from A,
+    /// without the pure calls that A already contains.
     pub(super) fn insert(&mut self, row: &[u64], masks: &Masks) -> Option<u32> {
         let fresh = u32::try_from(self.next.len()).expect("the budget ends a search before 2³² rows");
         let mut slot = None;
@@ -157,8 +160,8 @@ impl Layer {
         Some(fresh)
     }
 
-    /// Compares a new row with an old row of the same key. Returns whether the old row subsumes the new row. Removes
-    /// the old row if the new row subsumes it.
+    /// Compares a new row with an old row of the same key. Returns whether the old row subsumes the new row.
+    /// Removes the old row if the new row subsumes it.
     fn compare(&mut self, other: u32, row: &[u64], masks: &Masks) -> bool {
         let old = self.row(other);
         if state_of(old) == DEAD {
@@ -190,8 +193,9 @@ impl Layer {
             && old[1..].iter().zip(&row[1..]).zip(&masks.key).all(|((old, new), key)| (old ^ new) & key == 0)
     }
 
-    /// Returns the position of the newest row with this key in the hash index, or a free position if no row has this
-    /// key. The newest row of a key is never subsumed, because only a newer row with the same key could subsume it.
+    /// Returns the position of the newest row with this key in the hash index, or a free position if no row
+    /// has this key. The newest row of a key is never subsumed, because only a newer row with the same key
+    /// could subsume it.
     fn find(&self, row: &[u64], masks: &Masks) -> usize {
         let mut hasher = FxHasher::default();
         hasher.write_u32(state_of(row));

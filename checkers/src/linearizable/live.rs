@@ -1,8 +1,8 @@
 //! Checks registers while a run is in progress, so that the run can stop soon after a violation.
 //!
-//! A violation in a prefix is a violation of the whole history, because every prefix of a linearizable history is
-//! linearizable. An operation that is open at the end of the prefix counts as never returned. Whatever this check misses,
-//! the check after the run finds.
+//! A violation in a prefix is a violation of the whole history, because every prefix of a linearizable
+//! history is linearizable. An operation that is open at the end of the prefix counts as never returned.
+//! Whatever this check misses, the check after the run finds.
 
 use std::collections::HashMap;
 
@@ -12,7 +12,8 @@ use super::has_order;
 use crate::finding::Budget;
 use crate::model::{ModelCall, Register};
 
-/// The time between two checks of a key, for each of its operations. A check takes about a twentieth of this time.
+/// The time between two checks of a key, for each of its operations. A check takes about a twentieth of this
+/// time.
 const INTERVAL_PER_CALL_NS: Time = 3_000;
 
 /// The number of operations at which a key is no longer checked, because a check would delay the clients.

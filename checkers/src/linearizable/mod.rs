@@ -1,14 +1,17 @@
-//! Linearizability: each operation appears to take effect at one moment between its invocation and its completion.
+//! Linearizability: each operation appears to take effect at one moment between its invocation and its
+//! completion.
 //!
-//! Linearizability is local: a history is linearizable if the history of each key is linearizable. So the keys are
-//! checked independently and in parallel. `zones` checks the registers to which clients write each value only once, and
-//! `lists` checks the lists whose elements are unique. `set`, `counter` and `queue` check
-//! these objects by rules. The engines of `search` check all other keys. During a run, `live` repeats the check.
+//! Linearizability is local: a history is linearizable if the history of each key is linearizable. So the
+//! keys are checked independently and in parallel. `zones` checks the registers to which clients write each
+//! value only once, and `lists` checks the lists whose elements are unique. `set`, `counter` and `queue`
+//! check these objects by rules. The engines of `search` check all other keys. During a run, `live` repeats
+//! the check.
 //!
-//! The checker verifies its own results. For a valid verdict, the checker replays the order that it found against the
-//! model. For an invalid verdict, the checker reports a *core*: a small set of operations that proves the violation. A
-//! second, simpler search checks the core again, except for long chains of compare-and-set operations. If the replay or
-//! the second search contradicts the first result, the checker panics instead of reporting a wrong verdict.
+//! The checker verifies its own results. For a valid verdict, the checker replays the order that it found
+//! against the model. For an invalid verdict, the checker reports a *core*: a small set of operations that
+//! proves the violation. A second, simpler search checks the core again, except for long chains of
+//! compare-and-set operations. If the replay or the second search contradicts the first result, the checker
+//! panics instead of reporting a wrong verdict.
 
 mod breadth_first;
 mod counter;
@@ -55,8 +58,8 @@ use crate::model::{Election, List, Lock, Register};
 pub const CHECKER: Checker = Checker {
     name: "linearizable",
     about: "each key behaves like one object on which operations happen one at a time, in real-time order",
-    // Returns false if the system promises a weaker consistency. Also returns false for a history of transactions,
-    // because a transaction can access several keys.
+    // Returns false if the system promises a weaker consistency. Also returns false for a history of
+    // transactions, because a transaction can access several keys.
     applies: |evidence| {
         let operations = evidence.history.operations();
         matches!(evidence.expectations.consistency, Consistency::Linearizable | Consistency::Exclusive)
@@ -126,8 +129,8 @@ fn check(evidence: &Evidence, budget: Budget) -> Finding {
     report.finish(CHECKER.name, opportunities, &valid)
 }
 
-/// The violation of a key, which has the kind [`ViolationKind::Undecided`] if the search used up its budget. `None` if the
-/// key is linearizable.
+/// The violation of a key, which has the kind [`ViolationKind::Undecided`] if the search used up its budget.
+/// `None` if the key is linearizable.
 type KeyResult = Option<Violation>;
 
 fn judge_register(history: &History, operations: &[&Operation], budget: Budget) -> KeyResult {

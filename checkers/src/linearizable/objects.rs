@@ -9,8 +9,8 @@ use super::{KeyResult, undecided};
 use crate::finding::{Budget, Violation, ViolationKind};
 use crate::model::{ModelCall, ObjectJudgement, ObjectModel};
 
-/// The maximum number of operations that the text of a counterexample lists. With this limit, the text has at most 15
-/// lines, including the reasons.
+/// The maximum number of operations that the text of a counterexample lists. With this limit, the text has at
+/// most 15 lines, including the reasons.
 const LISTED_MAX: usize = 8;
 
 /// Judges the operations of one key with the model `M`, which starts empty.
@@ -43,8 +43,8 @@ pub(super) fn judge_from<M: ObjectModel>(
     }
 }
 
-/// Converts operations to calls for the search. The id of a call is the position of its operation in `operations`.
-/// Failed operations are left out, because they had no effect.
+/// Converts operations to calls for the search. The id of a call is the position of its operation in
+/// `operations`. Failed operations are left out, because they had no effect.
 pub(super) fn calls<M: ObjectModel>(operations: &[&Operation]) -> Vec<ModelCall<M>> {
     let call = |(id, operation): (usize, &&Operation)| {
         let (ret, returned) = (operation.reply().cloned(), operation.returned());

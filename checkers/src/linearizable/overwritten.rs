@@ -1,18 +1,18 @@
-//! Finds operations that need a value that had certainly been overwritten before they began. An operation *needs* a
-//! value if it read the value or replaced the value by compare-and-set. The check takes O(n log n) and also works if
-//! values repeat.
+//! Finds operations that need a value that had certainly been overwritten before they began. An operation
+//! *needs* a value if it read the value or replaced the value by compare-and-set. The check takes O(n log n)
+//! and also works if values repeat.
 //!
 //! ```text
 //! |- all writes of v -|   |- u writes -|   |- r needs v -|
 //! ```
 //!
-//! The check searches for an operation r that needs value v, and for a plain write u of another value that returned
-//! before r was invoked. If every write of v either returned before u was invoked or was invoked after r had returned,
-//! no valid order exists. In every order, u comes before r, and no write of v can come between u and r. There is no
-//! valid order either if no write of v was invoked before r returned.
+//! The check searches for an operation r that needs value v, and for a plain write u of another value that
+//! returned before r was invoked. If every write of v either returned before u was invoked or was invoked
+//! after r had returned, no valid order exists. In every order, u comes before r, and no write of v can come
+//! between u and r. There is no valid order either if no write of v was invoked before r returned.
 //!
-//! This check finds only the most frequent kind of violation. A search would need much longer for the same result,
-//! because it would have to try all possible orders of the operations before the violation.
+//! This check finds only the most frequent kind of violation. A search would need much longer for the same
+//! result, because it would have to try all possible orders of the operations before the violation.
 
 use std::collections::HashMap;
 
@@ -29,13 +29,13 @@ fn at(time: u64) -> u64 {
     time.saturating_add(1).min(NEVER - 1)
 }
 
-/// Returns the positions of the overwriting write u and of the operation r that needs the overwritten value v. If no
-/// write of v was invoked before r returned, returns only the position of r. If several operations need overwritten
-/// values, r is the operation that returned first. Returns `None` if there is no violation, or if a call is not a
-/// register operation.
+/// Returns the positions of the overwriting write u and of the operation r that needs the overwritten value
+/// v. If no write of v was invoked before r returned, returns only the position of r. If several operations
+/// need overwritten values, r is the operation that returned first. Returns `None` if there is no violation,
+/// or if a call is not a register operation.
 ///
-/// The returned calls are a sufficient core: in every order of all calls, u comes before r, and no write of v can come
-/// between them.
+/// The returned calls are a sufficient core: in every order of all calls, u comes before r, and no write of v
+/// can come between them.
 pub(super) fn overwritten<M: Model>(held: Held, calls: &[ModelCall<M>]) -> Option<Vec<usize>> {
     let mut writes = Vec::new();
     let mut writers: HashMap<Held, Vec<ValueWriter>, FxBuildHasher> = HashMap::default();
@@ -93,15 +93,15 @@ pub(super) fn overwritten<M: Model>(held: Held, calls: &[ModelCall<M>]) -> Optio
     needs.iter().find_map(refuted)
 }
 
-/// A call that writes a certain value. All writers of the value are sorted by invocation. After sorting, `returned` is
-/// the latest return time of this writer and all earlier writers.
+/// A call that writes a certain value. All writers of the value are sorted by invocation. After sorting,
+/// `returned` is the latest return time of this writer and all earlier writers.
 struct ValueWriter {
     invoked: u64,
     returned: u64,
 }
 
-/// A plain write. All plain writes are sorted by invocation. After sorting, `returned` and `position` describe the
-/// write that returned first among this write and all later writes.
+/// A plain write. All plain writes are sorted by invocation. After sorting, `returned` and `position`
+/// describe the write that returned first among this write and all later writes.
 #[derive(Clone, Copy)]
 struct PlainWrite {
     invoked: u64,

@@ -1,5 +1,5 @@
-//! The reductions of the search engines: techniques that make the linearizability search faster. Each reduction can be
-//! switched off, so that tests can check the reductions one by one.
+//! The reductions of the search engines: techniques that make the linearizability search faster. Each
+//! reduction can be switched off, so that tests can check the reductions one by one.
 //!
 //! Comments in the code that applies a reduction explain why the reduction is sound.
 
@@ -10,12 +10,13 @@ pub(crate) enum Reduction {
     ShortKeys,
     /// Appends an operation that changes nothing to the order as soon as the model allows the operation.
     EagerPure,
-    /// Skips an operation if it would overwrite a value that another operation still needs and that no operation can
-    /// write again.
+    /// Skips an operation if it would overwrite a value that another operation still needs and that no
+    /// operation can write again.
     LastWriter,
     /// Tries only one of several operations that have the same effect and differ only in their times.
     Identical,
-    /// Drops a configuration if every order that continues from it can also continue from another configuration.
+    /// Drops a configuration if every order that continues from it can also continue from another
+    /// configuration.
     Antichain,
     /// Leaves out operations that never returned and whose effect no other operation can have observed.
     Unobservable,
@@ -50,8 +51,8 @@ impl Reductions {
         broken: None,
     };
 
-    /// No reductions: the search tries every enabled operation in every configuration. The second check of a core uses
-    /// this set.
+    /// No reductions: the search tries every enabled operation in every configuration. The second check of a
+    /// core uses this set.
     pub(crate) const NONE: Reductions = Reductions {
         on: 0,
         #[cfg(test)]

@@ -2,9 +2,9 @@
 
 use crate::model::{Model, ModelCall};
 
-/// Returns whether `order` is a linearization of the calls. The order must contain every call that returned and no call
-/// twice. It must respect real time, and the model must allow each call. This function shares no code with the search
-/// except the model, so it checks the search independently.
+/// Returns whether `order` is a linearization of the calls. The order must contain every call that returned
+/// and no call twice. It must respect real time, and the model must allow each call. This function shares no
+/// code with the search except the model, so it checks the search independently.
 pub(crate) fn replay<M: Model>(initial: &M, calls: &[ModelCall<M>], order: &[usize]) -> bool {
     let mut used = vec![false; calls.len()];
     let mut state = initial.clone();
@@ -14,7 +14,8 @@ pub(crate) fn replay<M: Model>(initial: &M, calls: &[ModelCall<M>], order: &[usi
         if std::mem::replace(&mut used[position], true) {
             return false;
         }
-        // The order violates real time, because an earlier call in the order was invoked after this call had returned.
+        // The order violates real time, because an earlier call in the order was invoked after this call had
+        // returned.
         if call.returned.is_some_and(|returned| returned < latest_invocation) {
             return false;
         }

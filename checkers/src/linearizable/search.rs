@@ -1,9 +1,10 @@
 //! Searches for an order of the calls of one object that respects real time and the model.
 //!
-//! Three engines run in turns. If a valid order exists, depth-first search finds it quickly for most objects, and the
-//! engine that delays writes finds it quickly for registers. If no valid order exists, the engine with configuration sets
-//! proves this quickly. The length of a turn is measured in work, not in time, and all engines run on one thread. So the
-//! result is the same on every machine. Each engine may use half of the budget.
+//! Three engines run in turns. If a valid order exists, depth-first search finds it quickly for most objects,
+//! and the engine that delays writes finds it quickly for registers. If no valid order exists, the engine
+//! with configuration sets proves this quickly. The length of a turn is measured in work, not in time, and
+//! all engines run on one thread. So the result is the same on every machine. Each engine may use half of the
+//! budget.
 
 use super::breadth_first::Sets;
 use super::delayed::Delayed;
@@ -20,8 +21,8 @@ pub(crate) enum SearchOutcome {
     Linearizable(Vec<usize>),
     /// The calls have no valid order. The variant contains a long valid order of a part of the calls.
     NotLinearizable(Vec<usize>),
-    /// The search used up its budget before it had a result. The variant contains a long valid order of a part of the
-    /// calls.
+    /// The search used up its budget before it had a result. The variant contains a long valid order of a
+    /// part of the calls.
     OutOfBudget(Vec<usize>),
 }
 
@@ -32,10 +33,10 @@ pub(crate) struct SearchResult {
     pub outcome: SearchOutcome,
     /// The number of configurations that the search tried.
     pub configurations: u64,
-    /// The time of the return at which the engine with configuration sets proved that no valid order exists. `None` if
-    /// this engine did not prove it. Every prefix of the history that ends before `refuted_at` has a valid order. The
-    /// prefix that ends at `refuted_at` may also have a valid order, because the engine considers which values later
-    /// operations need.
+    /// The time of the return at which the engine with configuration sets proved that no valid order exists.
+    /// `None` if this engine did not prove it. Every prefix of the history that ends before `refuted_at` has
+    /// a valid order. The prefix that ends at `refuted_at` may also have a valid order, because the engine
+    /// considers which values later operations need.
     pub refuted_at: Option<u64>,
 }
 
@@ -63,8 +64,8 @@ pub(crate) fn search<M: Model>(
 /// The length of one turn of the engine with configuration sets, in events.
 const SETS_TURN: u64 = 2_048;
 
-/// The length of one turn of depth-first search, in list entries. Depth-first search gets longer turns than the other
-/// engine, because most histories are valid and it decides valid histories quickly.
+/// The length of one turn of depth-first search, in list entries. Depth-first search gets longer turns than
+/// the other engine, because most histories are valid and it decides valid histories quickly.
 const DEPTH_FIRST_TURN: u64 = 4 * SETS_TURN;
 
 /// The length of one turn of the engine that delays writes, in configurations.
@@ -161,7 +162,8 @@ mod tests {
         ModelCall { id, op, ret, invoked, returned }
     }
 
-    /// Returns a write of 1 and two later calls that are concurrent: a read of 1 and a write of 2 that never returns.
+    /// Returns a write of 1 and two later calls that are concurrent: a read of 1 and a write of 2 that never
+    /// returns.
     fn calls() -> Vec<ModelCall<Register>> {
         let key = || "x".to_owned();
         vec![

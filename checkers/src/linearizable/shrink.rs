@@ -11,21 +11,21 @@ use super::zones::{Zones, zones};
 use crate::finding::Budget;
 use crate::model::{Held, Model, ModelCall, RegisterView};
 
-/// The maximum work to reduce a counterexample, in configurations. A check of [`CALLS_PER_CONFIGURATION`] calls without a
-/// search counts as one configuration.
+/// The maximum work to reduce a counterexample, in configurations. A check of [`CALLS_PER_CONFIGURATION`]
+/// calls without a search counts as one configuration.
 const WORK_MAX: u64 = 400_000;
 const CALLS_PER_CONFIGURATION: u64 = 4;
 
 /// Reduces `calls` to a core from which no reduction step can remove anything.
 ///
-/// `calls` must not be linearizable. If the reduction needs too much work, it returns the smallest core that it has found
-/// so far. This core may be larger than necessary, but it still proves the violation.
+/// `calls` must not be linearizable. If the reduction needs too much work, it returns the smallest core that
+/// it has found so far. This core may be larger than necessary, but it still proves the violation.
 pub(crate) fn shrink<M: Model>(initial: &M, calls: &[ModelCall<M>], budget: Budget) -> Vec<ModelCall<M>> {
     shrink_from(initial, calls, None, budget)
 }
 
-/// Reduces `calls` like [`shrink`], but faster, because the caller knows that every prefix that ends before `earliest`
-/// has a valid order.
+/// Reduces `calls` like [`shrink`], but faster, because the caller knows that every prefix that ends before
+/// `earliest` has a valid order.
 pub(super) fn shrink_from<M: Model>(
     initial: &M,
     calls: &[ModelCall<M>],
@@ -45,9 +45,9 @@ fn drop_all_units<M: Model>(
     loop {
         let before = core.len();
         core = drop_units(probe, core, size);
-        // A *unit* is a group of calls that can be dropped together. First drop many units at once, then single units.
-        // Repeat the passes over single units until no unit can be dropped, because dropping one unit may make another
-        // unit unnecessary.
+        // A *unit* is a group of calls that can be dropped together. First drop many units at once, then
+        // single units. Repeat the passes over single units until no unit can be dropped, because dropping
+        // one unit may make another unit unnecessary.
         if size > 1 {
             size = size.div_ceil(2);
         } else if core.len() == before {
@@ -64,7 +64,8 @@ struct SubsetSearch<'a, M> {
 }
 
 impl<M: Model> SubsetSearch<'_, M> {
-    /// Returns the calls if they are still not linearizable; `None` if they are linearizable or the budget is used up.
+    /// Returns the calls if they are still not linearizable; `None` if they are linearizable or the budget is
+    /// used up.
     fn still_illegal(&mut self, calls: Vec<ModelCall<M>>) -> Option<Vec<ModelCall<M>>> {
         self.left = self.left.saturating_sub(1 + calls.len() as u64 / CALLS_PER_CONFIGURATION);
         if self.left == 0 || self.budget.is_stopped() {
@@ -92,8 +93,8 @@ impl<M: Model> SubsetSearch<'_, M> {
 
 /// Returns the shortest prefix of the history that has no valid order.
 ///
-/// A prefix without a valid order proves the violation, because every prefix of a linearizable history is linearizable.
-/// Calls that had not returned by the end of the prefix count as never returned.
+/// A prefix without a valid order proves the violation, because every prefix of a linearizable history is
+/// linearizable. Calls that had not returned by the end of the prefix count as never returned.
 fn shortest_prefix<M: Model>(
     probe: &mut SubsetSearch<'_, M>,
     calls: &[ModelCall<M>],
@@ -121,8 +122,8 @@ fn shortest_prefix<M: Model>(
     illegal
 }
 
-/// Returns the calls that were invoked up to the time `end`. Calls that had not returned by the time `end` count as
-/// never returned. A call that never returned is removed if it changes nothing.
+/// Returns the calls that were invoked up to the time `end`. Calls that had not returned by the time `end`
+/// count as never returned. A call that never returned is removed if it changes nothing.
 fn prefix<M: Model>(calls: &[ModelCall<M>], end: u64) -> Vec<ModelCall<M>> {
     let mut prefix: Vec<ModelCall<M>> = calls.iter().filter(|call| call.invoked <= end).cloned().collect();
     for call in &mut prefix {
@@ -157,12 +158,13 @@ fn drop_units<M: Model>(
 /// Returns the units: the groups of calls that can be dropped together. Each call is given by its id.
 ///
 /// - A single call that changes nothing.
-/// - All calls that write, observe or replace a value of a register, and all calls on the values that replaced this
-///   value by compare-and-set.
+/// - All calls that write, observe or replace a value of a register, and all calls on the values that
+///   replaced this value by compare-and-set.
 ///
-/// A valid order remains valid without such a unit. In every valid order, all calls on a chain of values lie between
-/// two writes of other values, and no other call depends on them. If a failed compare-and-set did not return the
-/// current value, only single calls are units. The compare-and-set may have found one of the dropped values.
+/// A valid order remains valid without such a unit. In every valid order, all calls on a chain of values lie
+/// between two writes of other values, and no other call depends on them. If a failed compare-and-set did not
+/// return the current value, only single calls are units. The compare-and-set may have found one of the
+/// dropped values.
 fn units<M: Model>(calls: &[ModelCall<M>]) -> Vec<Vec<usize>> {
     let views: Vec<RegisterView> =
         calls.iter().map(|call| M::register_view(&call.op, call.ret.as_ref())).collect();

@@ -1,35 +1,37 @@
-//! The fast check for registers. If each value is written only once, this check decides in O(n log n) whether a history
-//! is linearizable. If values repeat, the check reports only the violations that [`overwritten`](super::overwritten)
-//! finds. The slower search then judges the histories for which the fast check has no verdict.
+//! The fast check for registers. If each value is written only once, this check decides in O(n log n) whether
+//! a history is linearizable. If values repeat, the check reports only the violations that
+//! [`overwritten`](super::overwritten) finds. The slower search then judges the histories for which the fast
+//! check has no verdict.
 //!
-//! The writer and the readers of a value form a *stage*. A compare-and-set that replaces value v by value w puts the
-//! stage of w directly after the stage of v. Stages that are connected by compare-and-sets form a *block*. In every
-//! valid order, no other operation comes between the operations of a block.
+//! The writer and the readers of a value form a *stage*. A compare-and-set that replaces value v by value w
+//! puts the stage of w directly after the stage of v. Stages that are connected by compare-and-sets form a
+//! *block*. In every valid order, no other operation comes between the operations of a block.
 //!
 //! For a block A, f(A) is the time of the first return of its operations, and g(A) is the time of their last
-//! invocation. If f(A) < g(B), an operation of block A returned before an operation of block B was invoked. All
-//! operations of A must then come before all operations of B. The history is linearizable if and only if
+//! invocation. If f(A) < g(B), an operation of block A returned before an operation of block B was invoked.
+//! All operations of A must then come before all operations of B. The history is linearizable if and only if
 //!
 //! 1. every value that was read was also written, and its writer was invoked before the read returned,
-//! 2. no two compare-and-sets replaced the same value, and every chain of compare-and-sets starts at a plain write or
-//!    at the initial value,
+//! 2. no two compare-and-sets replaced the same value, and every chain of compare-and-sets starts at a plain
+//!    write or at the initial value,
 //! 3. within a block, no stage has a return before an invocation of an earlier stage,
 //! 4. no two blocks A and B have both f(A) < g(B) and f(B) < g(A).
 //!
-//! These are the conditions of Gibbons and Korach (1997), applied to blocks instead of stages. Each condition is
-//! clearly necessary. The four conditions are also sufficient, because they exclude every cycle of blocks in which each
-//! block must come before the next. Condition 4 excludes cycles of two blocks. In a longer cycle, let M be the block
-//! with the greatest g(M), N the next block, and P the block after N. Then f(N) < g(P) ≤ g(M), so N must also come
-//! before M, which contradicts condition 4.
+//! These are the conditions of Gibbons and Korach (1997), applied to blocks instead of stages. Each condition
+//! is clearly necessary. The four conditions are also sufficient, because they exclude every cycle of blocks
+//! in which each block must come before the next. Condition 4 excludes cycles of two blocks. In a longer
+//! cycle, let M be the block with the greatest g(M), N the next block, and P the block after N. Then f(N) <
+//! g(P) ≤ g(M), so N must also come before M, which contradicts condition 4.
 //!
 //! If an operation never returned but its value was observed, the operation took effect. All writes and
-//! compare-and-sets that this operation depends on also took effect. If an operation never returned and its value was
-//! not observed, the check leaves the operation out, because no other operation depends on it.
+//! compare-and-sets that this operation depends on also took effect. If an operation never returned and its
+//! value was not observed, the check leaves the operation out, because no other operation depends on it.
 //!
-//! A compare-and-set can fail without returning the current value ([`RegisterView::Differs`]). If the register
-//! certainly held the expected value during the whole operation, the failure is a violation. Otherwise, the check
-//! inserts the failed compare-and-set into the order at a position where the register holds another value. If the order
-//! has no such position, the check gives no verdict, because another order might have one.
+//! A compare-and-set can fail without returning the current value ([`RegisterView::Differs`]). If the
+//! register certainly held the expected value during the whole operation, the failure is a violation.
+//! Otherwise, the check inserts the failed compare-and-set into the order at a position where the register
+//! holds another value. If the order has no such position, the check gives no verdict, because another order
+//! might have one.
 
 use std::collections::HashMap;
 
@@ -41,18 +43,18 @@ use crate::model::{Held, Model, ModelCall, RegisterView};
 /// The result of the fast check.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Zones {
-    /// The history is linearizable. The variant contains a valid order, given as positions in the list of calls. This
-    /// order was replayed against the model.
+    /// The history is linearizable. The variant contains a valid order, given as positions in the list of
+    /// calls. This order was replayed against the model.
     Linearizable(Vec<usize>),
     /// No valid order exists. The calls at these positions are sufficient to prove the violation.
     NotLinearizable(Vec<usize>),
-    /// No valid order exists, because a call needs a value that had been overwritten or had not been written yet. The
-    /// variant contains the position of the overwriting call, if any, and the position of the call that needs the
-    /// value. These one or two calls are a core that cannot be reduced further. The core does not contain the writers
-    /// of the needed value.
+    /// No valid order exists, because a call needs a value that had been overwritten or had not been written
+    /// yet. The variant contains the position of the overwriting call, if any, and the position of the call
+    /// that needs the value. These one or two calls are a core that cannot be reduced further. The core does
+    /// not contain the writers of the needed value.
     Overwritten(Vec<usize>),
-    /// The fast check has no verdict, because values repeat, the object is not a register, or failed compare-and-sets
-    /// did not return the current value.
+    /// The fast check has no verdict, because values repeat, the object is not a register, or failed
+    /// compare-and-sets did not return the current value.
     NotApplicable,
 }
 
@@ -70,8 +72,8 @@ pub(crate) fn zones<M: Model>(initial: &M, calls: &[ModelCall<M>]) -> Zones {
             if replay(initial, calls, &order) {
                 Zones::Linearizable(order)
             } else {
-                // The replay failed, because the positions that were chosen for the failed compare-and-sets contradict
-                // each other.
+                // The replay failed, because the positions that were chosen for the failed compare-and-sets
+                // contradict each other.
                 Zones::NotApplicable
             }
         }
@@ -79,13 +81,13 @@ pub(crate) fn zones<M: Model>(initial: &M, calls: &[ModelCall<M>]) -> Zones {
     }
 }
 
-/// The maximum number of times that a core is replaced by an earlier core. After each replacement, the history that
-/// remains to be searched is usually much shorter, so few replacements are needed. This limit ensures that the fast
-/// check takes O(n log n) even in the worst case.
+/// The maximum number of times that a core is replaced by an earlier core. After each replacement, the
+/// history that remains to be searched is usually much shorter, so few replacements are needed. This limit
+/// ensures that the fast check takes O(n log n) even in the worst case.
 const EARLIER_MAX: usize = 24;
 
-/// Searches for a core that ends as early as possible in the history, because later contradictions often follow from
-/// the first one.
+/// Searches for a core that ends as early as possible in the history, because later contradictions often
+/// follow from the first one.
 fn earliest<M: Model>(blocks: &mut ZoneBlocks<'_, M>, mut core: Vec<usize>) -> Vec<usize> {
     for _ in 0..EARLIER_MAX {
         let last = core.iter().filter_map(|&position| blocks.calls[position].returned).max();
@@ -110,15 +112,16 @@ const BEGINNING: u64 = 0;
 const NEVER: u64 = u64::MAX;
 
 struct ZoneStage {
-    /// The position of the call that wrote the value. [`NONE`] for the initial value, and as long as only readers of
-    /// the value are known.
+    /// The position of the call that wrote the value. [`NONE`] for the initial value, and as long as only
+    /// readers of the value are known.
     writer: u32,
     returned_first: u32,
     invoked_last: u32,
     /// The stage of the value that replaced the value of this stage by compare-and-set.
     next: u32,
     prev: u32,
-    /// The stage of the value that the writer replaced by compare-and-set; [`NONE`] if the writer is a plain write.
+    /// The stage of the value that the writer replaced by compare-and-set; [`NONE`] if the writer is a plain
+    /// write.
     from: u32,
     writer_invoked: u64,
     first_return: u64,
@@ -138,8 +141,8 @@ impl ZoneStage {
         last_invocation: BEGINNING,
     };
 
-    /// Returns whether the writer of the stage certainly took effect. The writer took effect if an operation of this
-    /// stage returned or a later stage depends on this stage.
+    /// Returns whether the writer of the stage certainly took effect. The writer took effect if an operation
+    /// of this stage returned or a later stage depends on this stage.
     fn took_effect(&self) -> bool {
         self.first_return != NEVER || self.next != NONE
     }
@@ -164,8 +167,8 @@ struct ZoneBlocks<'a, M: Model> {
     calls: &'a [ModelCall<M>],
     stages: Vec<ZoneStage>,
     stage_of: HashMap<u64, u32, BuildSequentialHasher>,
-    /// Reads, and failed compare-and-sets that returned the current value. Each entry is a pair of the stage and the
-    /// position of the call.
+    /// Reads, and failed compare-and-sets that returned the current value. Each entry is a pair of the stage
+    /// and the position of the call.
     reads: Vec<(u32, u32)>,
     /// Failed compare-and-sets that did not return the current value.
     failed_swaps: Vec<(Held, u32)>,
@@ -197,8 +200,8 @@ fn at(time: u64) -> u64 {
 impl<'a, M: Model> ZoneBlocks<'a, M> {
     /// Allocates memory for the data about the calls, but does not read the calls yet.
     fn new(held: Held, calls: &'a [ModelCall<M>]) -> Self {
-        // Usually, about half of the calls are writes. Reserve slightly more memory than for half of the calls, because
-        // a table doubles its size when it is full.
+        // Usually, about half of the calls are writes. Reserve slightly more memory than for half of the
+        // calls, because a table doubles its size when it is full.
         let half = calls.len() / 2 + calls.len() / 16 + 1;
         ZoneBlocks {
             held,
@@ -211,11 +214,11 @@ impl<'a, M: Model> ZoneBlocks<'a, M> {
         }
     }
 
-    /// Reads the calls up to the time `end` and groups them into stages. Returns `None` if a value has two writers or a
-    /// call is not supported.
+    /// Reads the calls up to the time `end` and groups them into stages. Returns `None` if a value has two
+    /// writers or a call is not supported.
     ///
-    /// Calls that had not returned by the time `end` count as never returned. A violation in such a prefix is also a
-    /// violation of the history, because every prefix of a linearizable history is linearizable.
+    /// Calls that had not returned by the time `end` count as never returned. A violation in such a prefix is
+    /// also a violation of the history, because every prefix of a linearizable history is linearizable.
     fn read(&mut self, end: u64) -> Option<()> {
         self.stages.clear();
         self.stage_of.clear();
@@ -277,8 +280,8 @@ impl<'a, M: Model> ZoneBlocks<'a, M> {
         Some(())
     }
 
-    /// Returns the stage of a value. Creates the stage if it does not exist yet, because readers may come before the
-    /// writer in `calls`.
+    /// Returns the stage of a value. Creates the stage if it does not exist yet, because readers may come
+    /// before the writer in `calls`.
     fn find_or_add_stage(&mut self, value: u64) -> Option<u32> {
         let fresh = u32::try_from(self.stages.len()).ok()?;
         let stage = *self.stage_of.entry(value).or_insert(fresh);
@@ -295,8 +298,9 @@ impl<'a, M: Model> ZoneBlocks<'a, M> {
         }
     }
 
-    /// Returns the zones of all blocks, sorted by their starts. The *zone* of a block is the interval between its first
-    /// return and its last invocation. The error contains the positions of the calls that prove a violation.
+    /// Returns the zones of all blocks, sorted by their starts. The *zone* of a block is the interval between
+    /// its first return and its last invocation. The error contains the positions of the calls that prove a
+    /// violation.
     fn judge(&mut self) -> Result<Vec<Zone>, Vec<usize>> {
         if let Some(&position) = self.nil_reads.first() {
             return Err(vec![position as usize]);
@@ -317,8 +321,8 @@ impl<'a, M: Model> ZoneBlocks<'a, M> {
         Ok(zones)
     }
 
-    /// Links each stage that was written by a compare-and-set to the stage of the replaced value. Only stages that took
-    /// effect are linked. If a stage took effect, the stage of the replaced value took effect too.
+    /// Links each stage that was written by a compare-and-set to the stage of the replaced value. Only stages
+    /// that took effect are linked. If a stage took effect, the stage of the replaced value took effect too.
     fn link_swaps(&mut self) -> Result<(), Vec<usize>> {
         for first in 1..self.stages.len() {
             let mut current = u32::try_from(first).expect("the number of stages fits in 32 bits");
@@ -344,7 +348,8 @@ impl<'a, M: Model> ZoneBlocks<'a, M> {
         Ok(())
     }
 
-    /// Returns the zone of each block. Returns an error if real time contradicts the order of the stages in a block.
+    /// Returns the zone of each block. Returns an error if real time contradicts the order of the stages in a
+    /// block.
     fn zones(&self) -> Result<Vec<Zone>, Vec<usize>> {
         let mut zones = Vec::with_capacity(self.stages.len());
         let mut reached = 0;
@@ -374,8 +379,8 @@ impl<'a, M: Model> ZoneBlocks<'a, M> {
         if reached == took_effect { Ok(zones) } else { Err(self.cycle()) }
     }
 
-    /// Returns the core for a cycle of compare-and-sets. In such a cycle, each value replaced another value of the
-    /// cycle, so no plain write can have come first.
+    /// Returns the core for a cycle of compare-and-sets. In such a cycle, each value replaced another value
+    /// of the cycle, so no plain write can have come first.
     fn cycle(&self) -> Vec<usize> {
         let mut in_chain = vec![false; self.stages.len()];
         for (root, stage) in self.stages.iter().enumerate() {
@@ -391,14 +396,14 @@ impl<'a, M: Model> ZoneBlocks<'a, M> {
         self.core(&[], &[u32::try_from(unreached).expect("the number of stages fits in 32 bits")])
     }
 
-    /// Searches for the zones of two blocks that must each come before the other. `zones` must be sorted by the starts
-    /// of the zones.
+    /// Searches for the zones of two blocks that must each come before the other. `zones` must be sorted by
+    /// the starts of the zones.
     ///
-    /// A zone is *forward* if the first return of its block comes before the last invocation, and otherwise *backward*.
-    /// Two forward zones contradict each other if they overlap. A backward zone contradicts a forward zone that
-    /// contains it. So it is sufficient to compare each zone with one earlier zone: the forward zone with the latest
-    /// end. All other earlier forward zones ended before that forward zone began, because the function returns at the
-    /// first contradiction.
+    /// A zone is *forward* if the first return of its block comes before the last invocation, and otherwise
+    /// *backward*. Two forward zones contradict each other if they overlap. A backward zone contradicts a
+    /// forward zone that contains it. So it is sufficient to compare each zone with one earlier zone: the
+    /// forward zone with the latest end. All other earlier forward zones ended before that forward zone
+    /// began, because the function returns at the first contradiction.
     fn compare(&self, zones: &[Zone]) -> Result<(), Vec<usize>> {
         let mut forward: Option<&Zone> = None;
         for zone in zones {
@@ -436,10 +441,10 @@ impl<'a, M: Model> ZoneBlocks<'a, M> {
         self.core(&ends, &[])
     }
 
-    /// Returns the core that contains `calls`, the writers of `stages`, and all operations that these operations depend
-    /// on. An operation depends on the writer of the value that it needs. A compare-and-set also depends on all earlier
-    /// compare-and-sets of its chain. If a writer never returned, the core also contains an operation that observed the
-    /// value of this writer.
+    /// Returns the core that contains `calls`, the writers of `stages`, and all operations that these
+    /// operations depend on. An operation depends on the writer of the value that it needs. A compare-and-set
+    /// also depends on all earlier compare-and-sets of its chain. If a writer never returned, the core also
+    /// contains an operation that observed the value of this writer.
     fn core(&self, calls: &[u32], stages: &[u32]) -> Vec<usize> {
         let mut core: Vec<u32> = calls.iter().copied().filter(|&call| call != NONE).collect();
         let mut needed: Vec<u32> = stages.to_vec();
@@ -486,9 +491,9 @@ impl<'a, M: Model> ZoneBlocks<'a, M> {
         self.stage_of(held)
     }
 
-    /// Returns an error if a compare-and-set failed although the register certainly held the expected value. The
-    /// failure is certainly wrong if one operation on the expected value returned before the compare-and-set began, and
-    /// another began after the compare-and-set had returned.
+    /// Returns an error if a compare-and-set failed although the register certainly held the expected value.
+    /// The failure is certainly wrong if one operation on the expected value returned before the
+    /// compare-and-set began, and another began after the compare-and-set had returned.
     fn refute_failed_swaps(&self) -> Result<(), Vec<usize>> {
         for &(held, position) in &self.failed_swaps {
             let Some(stage) = self.stage_of(held) else { continue };
@@ -505,15 +510,16 @@ impl<'a, M: Model> ZoneBlocks<'a, M> {
         Ok(())
     }
 
-    /// Returns a valid order of the calls. The blocks are sorted by the starts of their zones. The start of the zone of
-    /// a block A is the earlier of the times f(A) and g(A). Within a block, the stages are in the order in which their
-    /// values replaced each other. In each stage, the writer comes first, followed by the reads in the order of their
-    /// invocations.
+    /// Returns a valid order of the calls. The blocks are sorted by the starts of their zones. The start of
+    /// the zone of a block A is the earlier of the times f(A) and g(A). Within a block, the stages are in the
+    /// order in which their values replaced each other. In each stage, the writer comes first, followed by
+    /// the reads in the order of their invocations.
     ///
-    /// The returned order respects real time. If block A must come before block B, then f(A) < g(B) and g(A) ≤ f(B).
-    /// The zone of A then sorts before the zone of B. If the zone of B starts at g(B), the zone of A starts at f(A) or
-    /// earlier, which is before g(B). If the zone of B starts at f(B), the zone of A starts at g(A) or earlier, which
-    /// is not after f(B). If both zones start at the same time, A is the backward zone, which sorts first.
+    /// The returned order respects real time. If block A must come before block B, then f(A) < g(B) and g(A)
+    /// ≤ f(B). The zone of A then sorts before the zone of B. If the zone of B starts at g(B), the zone of A
+    /// starts at f(A) or earlier, which is before g(B). If the zone of B starts at f(B), the zone of A starts
+    /// at g(A) or earlier, which is not after f(B). If both zones start at the same time, A is the backward
+    /// zone, which sorts first.
     fn order(&self, zones: &[Zone]) -> Vec<usize> {
         let mut reads = self.reads.clone();
         reads.sort_unstable_by_key(|&(stage, position)| {
@@ -527,8 +533,8 @@ impl<'a, M: Model> ZoneBlocks<'a, M> {
             starts[stage + 1] += starts[stage];
         }
         let mut order = Vec::with_capacity(self.calls.len());
-        // For each stage, the range of positions in the order at which the register holds the value of the stage. The
-        // range begins after the writer of the stage and ends before the writer of the next stage.
+        // For each stage, the range of positions in the order at which the register holds the value of the
+        // stage. The range begins after the writer of the stage and ends before the writer of the next stage.
         let mut ranges = vec![(0, 0); if self.failed_swaps.is_empty() { 0 } else { self.stages.len() }];
         for zone in zones {
             let mut current = zone.root;
@@ -549,12 +555,12 @@ impl<'a, M: Model> ZoneBlocks<'a, M> {
         if self.failed_swaps.is_empty() { order } else { self.insert_failed_swaps(&order, &ranges) }
     }
 
-    /// Inserts each failed compare-and-set at the first position at which real time allows the operation and the
-    /// register does not hold the expected value. The replay of the order checks whether the chosen positions are
-    /// compatible.
+    /// Inserts each failed compare-and-set at the first position at which real time allows the operation and
+    /// the register does not hold the expected value. The replay of the order checks whether the chosen
+    /// positions are compatible.
     fn insert_failed_swaps(&self, order: &[usize], ranges: &[(usize, usize)]) -> Vec<usize> {
-        // `first_returns[i]` is the earliest return time of all calls at position `i` or later in the order. An
-        // inserted call must come after all calls that returned before its invocation.
+        // `first_returns[i]` is the earliest return time of all calls at position `i` or later in the order.
+        // An inserted call must come after all calls that returned before its invocation.
         let mut first_returns = vec![NEVER; order.len() + 1];
         for (position_in_order, &position) in order.iter().enumerate().rev() {
             let returned = self.calls[position].returned.unwrap_or(NEVER);

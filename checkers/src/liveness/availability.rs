@@ -1,20 +1,23 @@
 //! Availability: a connected majority serves its clients, whatever happens to the other nodes.
 //!
-//! A *connected majority* is a majority of the voters that all run, are connected with each other, and have no other fault. It
-//! can always elect a leader: its node with the most up-to-date log (Raft paper, §5.4.1). So it must serve clients within a few
-//! election timeouts after each change of nodes, links or members. The same holds for a *star*: a partial partition in which one
-//! node, the centre, is still connected with all voters. A successful update on any node counts as service, because it proves
-//! that a majority commits entries. [`super::exceptions`] lists the reasons why a correct cluster may still fail to serve.
+//! A *connected majority* is a majority of the voters that all run, are connected with each other, and have
+//! no other fault. It can always elect a leader: its node with the most up-to-date log (Raft paper, §5.4.1).
+//! So it must serve clients within a few election timeouts after each change of nodes, links or members. The
+//! same holds for a *star*: a partial partition in which one node, the centre, is still connected with all
+//! voters. A successful update on any node counts as service, because it proves that a majority commits
+//! entries. [`super::exceptions`] lists the reasons why a correct cluster may still fail to serve.
 //!
-//! An *update* is a request to change the state that does not wait for another client, as a lock would. A *write* is an operation
-//! that was acknowledged and has changed the state, so a compare-and-set with a mismatch is none. Only a write is a success here.
+//! An *update* is a request to change the state that does not wait for another client, as a lock would. A
+//! *write* is an operation that was acknowledged and has changed the state, so a compare-and-set with a
+//! mismatch is none. Only a write is a success here.
 //!
-//! The time that the cluster gets for this is the *limit*. A fault that ends within it cannot cause a violation. So the nemesis
-//! keeps a fault that disables the leader in force until a write succeeds. If a run has neither such a failover nor a longer
-//! fault, the property is reported as not checked.
+//! The time that the cluster gets for this is the *limit*. A fault that ends within it cannot cause a
+//! violation. So the nemesis keeps a fault that disables the leader in force until a write succeeds. If a run
+//! has neither such a failover nor a longer fault, the property is reported as not checked.
 //!
-//! The time for which a single node does not serve affects the verdict only if the run sets a limit for it, and only while the
-//! node is connected with every node that could lead. But a healthy cluster must [answer every request](super::unanswered).
+//! The time for which a single node does not serve affects the verdict only if the run sets a limit for it,
+//! and only while the node is connected with every node that could lead. But a healthy cluster must [answer
+//! every request](super::unanswered).
 
 use evidence::history::{Event, History, Source, is_update};
 use evidence::text::{count, seconds};
@@ -43,11 +46,13 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
         MajorityService::NotJudged(reason) => Err(reason.as_str()),
         MajorityService::Required(times) => Ok(&times.limit),
     };
-    // Only the main workload has enough clients to show how long an outage lasted. A dropped request counts in any.
+    // Only the main workload has enough clients to show how long an outage lasted. A dropped request counts
+    // in any.
     let main = &evidence.by_workload()[0];
     let mut service = Service::of(main);
     let periods = limit.map_or(0, |limit| service.judge_majority(limit));
-    // The planned limit is a sum: the time for a failover, and allowances such as a second election without PreVote.
+    // The planned limit is a sum: the time for a failover, and allowances such as a second election without
+    // PreVote.
     let limit = limit.map(TimeLimit::total);
     if let Some(limit_ms) = expected.unavailable_max_ms {
         service.judge_nodes(limit_ms.saturating_mul(1_000_000));
@@ -55,8 +60,9 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
     let Service { mut violations, overloaded, ignored, extended, .. } = service;
     violations.extend(super::unanswered::requests(evidence));
 
-    // Each exception could hide a bug, so the finding counts every outage that was ignored. That includes `extended`: outages
-    // that were in time only because their period got a longer limit, for example for the boot of a restarted node.
+    // Each exception could hide a bug, so the finding counts every outage that was ignored. That includes
+    // `extended`: outages that were in time only because their period got a longer limit, for example for the
+    // boot of a restarted node.
     let mut outages = Vec::new();
     let mut exceptions = Vec::from_iter(extended.into_iter().map(|exception| (exception, 1)));
     for (cause, lengths) in ignored {
@@ -66,8 +72,8 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
         exceptions.push((exception, lengths.len()));
     }
 
-    // "No outage" means something only if the run could have had one. Without such an opportunity, the property is reported as
-    // not checked, and `missing` says why.
+    // "No outage" means something only if the run could have had one. Without such an opportunity, the
+    // property is reported as not checked, and `missing` says why.
     let failovers = failovers(&evidence.history);
     let (opportunities, missing) = match limit {
         Err(reason) => (0, reason.to_owned()),
@@ -98,7 +104,8 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
         .doubting(doubt)
         .with_checked("periods", periods)
         .with_checked("failovers", failovers);
-    // Even if other periods were checked, the report must show that the cluster did not serve under some faults.
+    // Even if other periods were checked, the report must show that the cluster did not serve under some
+    // faults.
     if opportunities > 0 {
         for outage in outages {
             finding = finding.without("service under every fault", &outage);
@@ -113,10 +120,11 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
     finding
 }
 
-/// Counts the failovers that the nemesis has waited for: it kept a fault on the leader in force until a write succeeded.
+/// Counts the failovers that the nemesis has waited for: it kept a fault on the leader in force until a write
+/// succeeded.
 ///
-/// Such a fault may be shorter than the limit, and its period is then not checked. It is still an opportunity for a violation,
-/// because without the write, the nemesis would have kept it beyond the limit.
+/// Such a fault may be shorter than the limit, and its period is then not checked. It is still an opportunity
+/// for a violation, because without the write, the nemesis would have kept it beyond the limit.
 fn failovers(history: &History) -> usize {
     let mut failovers = 0;
     for (_, event) in history.incidents() {

@@ -1,13 +1,14 @@
 //! Bounds: the limits that the `assert` and `expect` lines of a scenario set on the counters of a run.
 //!
-//! A *scenario* is a script of faults, waits and expectations. A *counter* is a named number about a run, such as
-//! `leader_changes`.
+//! A *scenario* is a script of faults, waits and expectations. A *counter* is a named number about a run,
+//! such as `leader_changes`.
 //!
-//! An `assert` states a property of the system, so a run outside of its bound is invalid. An `expect` states what the scenario
-//! must provoke, so a run outside of its bound has tested too little, and is unknown.
+//! An `assert` states a property of the system, so a run outside of its bound is invalid. An `expect` states
+//! what the scenario must provoke, so a run outside of its bound has tested too little, and is unknown.
 //!
-//! For example, with PreVote, a follower that returns after a partition must not raise the term: that is an assertion. Without
-//! PreVote, the same scenario is expected to raise the term. If it does not, it could not have shown a broken PreVote either.
+//! For example, with PreVote, a follower that returns after a partition must not raise the term: that is an
+//! assertion. Without PreVote, the same scenario is expected to raise the term. If it does not, it could not
+//! have shown a broken PreVote either.
 
 use evidence::history::{Event, FaultAction, Outcome, RunStage};
 use evidence::timeline::{Counter, Timeline};
@@ -30,7 +31,8 @@ pub(crate) const CHECKER: Checker = Checker {
 /// Returns the counters of a run by name, without those that its evidence cannot show.
 pub fn counters(evidence: &Evidence) -> BTreeMap<String, u64> {
     let mut counted = Timeline::of(evidence).totals(evidence);
-    // The timeline cannot count lost writes: that needs a comparison of the acknowledged writes with the final reads.
+    // The timeline cannot count lost writes: that needs a comparison of the acknowledged writes with the
+    // final reads.
     let main = &evidence.by_workload()[0];
     if (lost_writes::CHECKER.applies)(main) {
         let checked = lost_writes::CHECKER.check(main, Budget::default()).checked;
@@ -46,7 +48,8 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
     let was_scenario_completed = was_scenario_completed(evidence);
     let history = &evidence.history;
     let (from, until) = (history.stage_start(RunStage::Drive).unwrap_or(0), history.last_time());
-    // The share of the run that counts towards time limits: 1 without overload, and 1/5 if all of it was overloaded.
+    // The share of the run that counts towards time limits: 1 without overload, and 1/5 if all of it was
+    // overloaded.
     let counted_share = overload::counted_between(history, from, until) as f64 / (until - from).max(1) as f64;
     let mut broken = Vec::new();
     let mut missed = Vec::new();
@@ -79,8 +82,9 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
         if !bound.because.is_empty() {
             text += &format!(": {}", bound.because);
         }
-        // An overload makes durations longer and reduces the number of answers. If the bound holds once it is scaled by
-        // the overload, the machine may be the cause. Other counters, such as elections, get no such allowance.
+        // An overload makes durations longer and reduces the number of answers. If the bound holds once it is
+        // scaled by the overload, the machine may be the cause. Other counters, such as elections, get no
+        // such allowance.
         let is_late = if bound.is_upper {
             name.ends_with("_ms") && value as f64 * counted_share <= bound.value as f64
         } else {
@@ -91,7 +95,8 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
                 format!("{name} was {value}, but the machine was overloaded; replay the run with less load");
             missed.push(Doubt::new(UnknownReason::Overload, text));
         } else if bound.is_asserted && (bound.is_upper || was_scenario_completed) {
-            // An incomplete scenario can explain that something happened too rarely, but not that it happened too often.
+            // An incomplete scenario can explain that something happened too rarely, but not that it happened
+            // too often.
             broken.push(Violation {
                 title: format!("{name} out of bounds"),
                 identity: name.clone(),
@@ -119,8 +124,8 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
     finding
 }
 
-/// Returns whether the whole scenario took place: every planned fault was injected, every injection took effect, and the run
-/// reached its recovery stage.
+/// Returns whether the whole scenario took place: every planned fault was injected, every injection took
+/// effect, and the run reached its recovery stage.
 fn was_scenario_completed(evidence: &Evidence) -> bool {
     let history = &evidence.history;
     let injections = history.incidents().iter().filter_map(|(_, event)| match event {

@@ -1,11 +1,12 @@
 //! Crashes: no node may exit by itself, lose one of its processes to a crash, or spin in a busy loop.
 //!
-//! If a node panics, the run is invalid, even if its process keeps running. A node often panics because another violation
-//! has corrupted its state. If a node exits without a crash, or because the machine has run out of a [resource](shortage), the run
-//! proves nothing about the node, and the verdict is unknown.
+//! If a node panics, the run is invalid, even if its process keeps running. A node often panics because
+//! another violation has corrupted its state. If a node exits without a crash, or because the machine has run
+//! out of a [resource](shortage), the run proves nothing about the node, and the verdict is unknown.
 //!
-//! Some exits are correct: a node may stop after a failed sync, or after its removal from the cluster. The harness records every
-//! exit that it did not cause as an [`Event::UnexpectedExit`], including these. Only [`is_expected`] decides which of them are ignored.
+//! Some exits are correct: a node may stop after a failed sync, or after its removal from the cluster. The
+//! harness records every exit that it did not cause as an [`Event::UnexpectedExit`], including these. Only
+//! [`is_expected`] decides which of them are ignored.
 
 use std::cell::LazyCell;
 use std::collections::BTreeMap;
@@ -22,8 +23,8 @@ use crate::finding::{
     ViolationKind, listed,
 };
 
-/// The longest time between a cause, such as a disk error or a panic, and the exit that is attributed to it. A node
-/// may print a backtrace first.
+/// The longest time between a cause, such as a disk error or a panic, and the exit that is attributed to it.
+/// A node may print a backtrace first.
 pub const STOP_LIMIT: Time = 5_000_000_000;
 /// How often a node may exit because it cannot join the cluster yet, between two injections or heals.
 const RETRIES_MAX: usize = 10;
@@ -67,14 +68,16 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
                     )
                 });
             }
-            // A spin is measured in CPU time, which a node does not use while it waits for a CPU. So overload excuses nothing.
+            // A spin is measured in CPU time, which a node does not use while it waits for a CPU. So overload
+            // excuses nothing.
             &Event::Spin { time, node, began, cpu_ms } => {
                 let line = format!(
                     "{node} has computed without a pause or an answer since {}, for {} s of CPU time; see nodes/{node}/stacks.txt",
                     seconds(began),
                     cpu_ms / 1000
                 );
-                // A long computation is a violation only if both its CPU time and its duration reach the recovery limit.
+                // A long computation is a violation only if both its CPU time and its duration reach the
+                // recovery limit.
                 if cpu_ms.min(time.saturating_sub(began) / 1_000_000)
                     < evidence.expectations.recovery_limit_ms
                 {
@@ -94,7 +97,8 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
             Event::UnexpectedExit { time, node, status, crash, cause, intent, log } => {
                 let retries = retries.entry(*node).or_default();
                 *retries += usize::from(*intent == Some(ExitIntent::Retry));
-                // The harness may notice an unexpected exit only after a fault was healed. So use the time at which the node died.
+                // The harness may notice an unexpected exit only after a fault was healed. So use the time at
+                // which the node died.
                 let died = faults.iter().find(|exit| exit.event == index).map_or(*time, |exit| exit.began);
                 let end = NodeExit { node: *node, died, crash: *crash, intent: *intent, retries: *retries };
                 if is_expected(evidence, &faults, &end) {
@@ -123,12 +127,14 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
         }
     }
     let total = crashes.len() + exits.len();
-    // Nodes are supervised during the whole run, so any recorded event shows that a crash would have been noticed.
+    // Nodes are supervised during the whole run, so any recorded event shows that a crash would have been
+    // noticed.
     let events =
         Opportunities::new(incidents.len() + evidence.history.operations().len(), "the history is empty");
     let mut finding =
         Finding::new(events, crashes, "no node crashed").with_checked("exits", total).doubting(doubts);
-    // An exit without a crash is listed, but only makes the verdict unknown. Exits with the same cause give one reason.
+    // An exit without a crash is listed, but only makes the verdict unknown. Exits with the same cause give
+    // one reason.
     for exit in listed(exits, |exit| exit.identity.clone()) {
         if finding.doubts.iter().all(|doubt| doubt.identity != exit.identity) {
             finding = finding.doubting([Doubt {
@@ -155,7 +161,8 @@ struct NodeExit {
 /// Returns whether the node has exited on purpose, and had a reason to.
 ///
 /// The intent was recorded during the run, for example from the last log line. For a disk error, it does not
-/// suffice: a matching fault must have been in force, so that a node that stops without a cause is still reported.
+/// suffice: a matching fault must have been in force, so that a node that stops without a cause is still
+/// reported.
 fn is_expected(evidence: &Evidence, faults: &[Disturbance], end: &NodeExit) -> bool {
     let since = overload::before(&evidence.history, end.died, STOP_LIMIT);
     let recent = faults.iter().filter(|fault| fault.touches(since, end.died));
@@ -164,7 +171,8 @@ fn is_expected(evidence: &Evidence, faults: &[Disturbance], end: &NodeExit) -> b
         _ if end.crash => false,
         Some(ExitIntent::Booting | ExitIntent::Removed) => true,
         Some(ExitIntent::Retry) => end.retries <= RETRIES_MAX,
-        // After a failed sync, a node cannot know what its disk contains. A disk that is only slow is no reason to stop.
+        // After a failed sync, a node cannot know what its disk contains. A disk that is only slow is no
+        // reason to stop.
         Some(ExitIntent::DiskError) => {
             effects.any(|effect| effect.faulty_disk.contains(&end.node) && effect.sync_delay_ms.is_none())
         }
@@ -196,7 +204,8 @@ fn survived_panic(
     }
 }
 
-/// Returns whether this panic was the cause of a crash. The crash is then reported instead, so that one bug is reported once.
+/// Returns whether this panic was the cause of a crash. The crash is then reported instead, so that one bug
+/// is reported once.
 fn ended_in_crash(evidence: &Evidence, panicked: NodeId, panic: &str) -> bool {
     evidence.history.incidents().iter().any(|(_, event)| match event {
         Event::UnexpectedExit { time, node, crash: true, cause, .. } => {

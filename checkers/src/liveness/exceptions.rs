@@ -1,15 +1,16 @@
 //! Decides whether a correct Raft cluster could have had an outage.
 //!
-//! This is a part of [`super::availability`], which defines *connected majority* and *star*. An *outage* is a gap in the
-//! service to clients, and an *exception* is a stated condition under which it is not a violation. A *trace* is the Raft events of
-//! one node.
+//! This is a part of [`super::availability`], which defines *connected majority* and *star*. An *outage* is a
+//! gap in the service to clients, and an *exception* is a stated condition under which it is not a violation.
+//! A *trace* is the Raft events of one node.
 //!
-//! Raft is live only if a majority can communicate and its timing assumptions hold (Raft paper, §5.6). Faults break these
-//! assumptions on purpose, so a long outage is not always a bug. Each [`OutageException`] is one way in which they can be broken.
-//! It applies only if the recorded faults, and the traces as far as they exist, show its conditions.
+//! Raft is live only if a majority can communicate and its timing assumptions hold (Raft paper, §5.6). Faults
+//! break these assumptions on purpose, so a long outage is not always a bug. Each [`OutageException`] is one
+//! way in which they can be broken. It applies only if the recorded faults, and the traces as far as they
+//! exist, show its conditions.
 //!
-//! A setting that prevents a connected majority from electing a leader is not an exception, but the cause of a violation.
-//! [`Outage::cause`] reports such settings, for example PreVote without CheckQuorum.
+//! A setting that prevents a connected majority from electing a leader is not an exception, but the cause of
+//! a violation. [`Outage::cause`] reports such settings, for example PreVote without CheckQuorum.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -22,35 +23,37 @@ use evidence::{Evidence, Exception, Expectations, Observable, Quirk};
 
 use crate::raft::log_view::LogView;
 
-/// A disk counts as hanging if a sync takes at least this number of election timeouts. A leader with such a disk cannot store
-/// entries, so the cluster must replace it like a leader that has stopped.
+/// A disk counts as hanging if a sync takes at least this number of election timeouts. A leader with such a
+/// disk cannot store entries, so the cluster must replace it like a leader that has stopped.
 const HANG_TIMEOUTS: u64 = 3;
-/// For this number of election timeouts after a fault, a node whose log is not traced is assumed to lack entries.
+/// For this number of election timeouts after a fault, a node whose log is not traced is assumed to lack
+/// entries.
 const CATCH_UP_TIMEOUTS: u64 = 5;
 
 /// A reason why a correct cluster may fail to serve clients.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum OutageException {
-    /// Every node that is connected with a majority lacks entries, so none of these nodes may be elected (Raft paper,
-    /// section 5.4.1; OmniPaxos, EuroSys 2023, section 2.2).
+    /// Every node that is connected with a majority lacks entries, so none of these nodes may be elected
+    /// (Raft paper, section 5.4.1; OmniPaxos, EuroSys 2023, section 2.2).
     ConstrainedElection,
     /// There is neither a connected majority nor a star (Raft paper, section 2).
     NoMajority,
     /// A connected majority reaches no healthy server, or too few healthy nodes of a group that it needs.
     MissingGroup,
-    /// A node may be connected with a majority, but every such majority contains a faulty node or link, or depends on a removal
-    /// whose outcome is unknown (Raft thesis, section 4.1).
+    /// A node may be connected with a majority, but every such majority contains a faulty node or link, or
+    /// depends on a removal whose outcome is unknown (Raft thesis, section 4.1).
     NoHealthyMajority,
-    /// A node with a skewed clock, a slow disk, a slow CPU or bad links led or campaigned, and the connected majority
-    /// received its messages (Raft paper, section 5.6). A disk that hangs or fails does not excuse an outage.
+    /// A node with a skewed clock, a slow disk, a slow CPU or bad links led or campaigned, and the connected
+    /// majority received its messages (Raft paper, section 5.6). A disk that hangs or fails does not excuse
+    /// an outage.
     FaultyLeader,
     /// The description of the system declares the outage.
     Known(Quirk),
 }
 
 impl OutageException {
-    /// Returns the category under which reports count the outage. Without a majority, Raft promises no service, so that outage
-    /// is not counted.
+    /// Returns the category under which reports count the outage. Without a majority, Raft promises no
+    /// service, so that outage is not counted.
     pub(crate) fn counted_as(self) -> Option<Exception> {
         match self {
             Self::NoMajority => None,
@@ -100,8 +103,9 @@ impl Outage<'_> {
         if self.majority.is_none() && period.connected_majority().is_some() {
             return Some(OutageException::MissingGroup);
         }
-        // 1. Without a connected majority, only a node such as the centre of a star can win an election. If the logs of all
-        //    such nodes are outdated, the voters must reject them, and Raft has no leader although it is correct.
+        // 1. Without a connected majority, only a node such as the centre of a star can win an election. If
+        //    the logs of all such nodes are outdated, the voters must reject them, and Raft has no leader
+        //    although it is correct.
         let mut could_lead = period.could_lead().peekable();
         if period.connected_majority().is_none()
             && could_lead.peek().is_some()
@@ -110,10 +114,11 @@ impl Outage<'_> {
             return Some(OutageException::ConstrainedElection);
         }
 
-        // 2. No set of nodes is required to serve. Reports count the outage if a node is connected with a majority while some
-        //    node is faulty or some link is slow or lossy. They also count it if a node has a majority in only some of the
-        //    configurations of a membership change (`possible_leaders`), and no node has one in all (`could_lead`). Otherwise
-        //    stopped nodes and cut links alone leave no connected majority, even if one node still reaches a majority.
+        // 2. No set of nodes is required to serve. Reports count the outage if a node is connected with a
+        //    majority while some node is faulty or some link is slow or lossy. They also count it if a node
+        //    has a majority in only some of the configurations of a membership change (`possible_leaders`),
+        //    and no node has one in all (`could_lead`). Otherwise stopped nodes and cut links alone leave no
+        //    connected majority, even if one node still reaches a majority.
         let Some(majority) = &self.majority else {
             let is_impaired = period
                 .running
@@ -130,9 +135,10 @@ impl Outage<'_> {
             });
         };
 
-        // 3. A healthy majority exists, but a faulty node can still disturb it: a slow leader sends enough heartbeats to
-        //    prevent an election, and a node with a fast clock campaigns again and again. Its messages must have reached the
-        //    majority. A node whose only fault is a failing or hanging disk excuses nothing: the cluster must do without it.
+        // 3. A healthy majority exists, but a faulty node can still disturb it: a slow leader sends enough
+        //    heartbeats to prevent an election, and a node with a fast clock campaigns again and again. Its
+        //    messages must have reached the majority. A node whose only fault is a failing or hanging disk
+        //    excuses nothing: the cluster must do without it.
         let hangs =
             |delay_ms: u64| delay_ms.saturating_mul(1_000_000) >= self.election.saturating_mul(HANG_TIMEOUTS);
         let cannot_store = |node| period.has_only_faulty_disk(node) && period.disks[&node].is_none_or(hangs);
@@ -145,8 +151,9 @@ impl Outage<'_> {
             return Some(OutageException::FaultyLeader);
         }
 
-        // 4. The same for a node outside of the majority whose links are bad. Its campaigns are an exception. Its
-        //    leadership is one only if it may still reach a majority, because otherwise it must step down, however bad its links.
+        // 4. The same for a node outside of the majority whose links are bad. Its campaigns are an exception.
+        //    Its leadership is one only if it may still reach a majority, because otherwise it must step
+        //    down, however bad its links.
         for &node in period.running.difference(majority) {
             if period.has_impaired_link(node) && received(node) {
                 let could_lead = period.possible_leaders().any(|other| other == node);
@@ -156,7 +163,8 @@ impl Outage<'_> {
             }
         }
 
-        // 5. Raft would have served. Only an exception that the description declares for this kind of fault is left.
+        // 5. Raft would have served. Only an exception that the description declares for this kind of fault
+        //    is left.
         let applies = |limit: &&Quirk| match limit {
             Quirk::PartialPartition => period.is_partially_partitioned(),
             // A majority never needs the disk of a follower outside of it.
@@ -188,10 +196,11 @@ impl Outage<'_> {
         answers.collect()
     }
 
-    /// Returns whether the log of the node lacked a committed entry, or another node rejected its PreVote because of its
-    /// log.
+    /// Returns whether the log of the node lacked a committed entry, or another node rejected its PreVote
+    /// because of its log.
     fn lacks_committed(&self, node: NodeId) -> bool {
-        // Replay the node's log until the end of the outage, and look in it for the highest entry that any node has committed.
+        // Replay the node's log until the end of the outage, and look in it for the highest entry that any
+        // node has committed.
         let mut log = LogView::default();
         self.events().filter(|(of, ..)| *of == node).for_each(|(.., event)| log.follow(event));
         let committed = self.events().filter_map(|(.., event)| match event {
@@ -205,8 +214,8 @@ impl Outage<'_> {
             || self.answers(PreVoteAnswer::LogBehind).iter().any(|(_, candidate)| *candidate == Some(node))
     }
 
-    /// Returns whether the node may lack entries although no trace can show it: the system has no full trace, and a fault acted
-    /// on the node or its links shortly before the period.
+    /// Returns whether the node may lack entries although no trace can show it: the system has no full trace,
+    /// and a fault acted on the node or its links shortly before the period.
     fn may_be_behind(&self, node: NodeId) -> bool {
         let recently = Window::ending(self.period.from, self.election.saturating_mul(CATCH_UP_TIMEOUTS));
         let hinders = |FaultPeriod { impact, .. }: &FaultPeriod| {
@@ -269,7 +278,8 @@ impl Outage<'_> {
         Vec::from_iter(nodes)
     }
 
-    /// Describes what prevented the connected majority from serving clients, as far as the traces show the reason.
+    /// Describes what prevented the connected majority from serving clients, as far as the traces show the
+    /// reason.
     pub(crate) fn cause(&self) -> Vec<String> {
         let mut refusals: BTreeMap<NodeId, usize> = BTreeMap::new();
         for (voter, _) in self.answers(PreVoteAnswer::LeaderAlive) {
@@ -284,7 +294,8 @@ impl Outage<'_> {
                 ));
                 continue;
             }
-            // This leader cannot commit. But followers that still receive its heartbeats reject PreVotes, so no other node can win.
+            // This leader cannot commit. But followers that still receive its heartbeats reject PreVotes, so
+            // no other node can win.
             let refusing = refusals
                 .iter()
                 .filter(|(node, _)| **node != leader && self.period.receives_from(**node, leader));

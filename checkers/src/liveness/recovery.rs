@@ -1,7 +1,8 @@
 //! Recovery: after all faults are healed, every node serves clients again within a time limit.
 //!
-//! [`super::availability`] needs only a majority, so it does not notice a single node that never rejoins. After the last heal,
-//! no fault can explain an outage any more, so this checker requires service from every node. The limit starts at that heal.
+//! [`super::availability`] needs only a majority, so it does not notice a single node that never rejoins.
+//! After the last heal, no fault can explain an outage any more, so this checker requires service from every
+//! node. The limit starts at that heal.
 //!
 //! A node has recovered when it acknowledges a write, and answers each kind of operation and each query of an
 //! operator that worked before. Reads do not suffice, because a node that is permanently cut off from its
@@ -99,7 +100,8 @@ struct Recovery<'a> {
 }
 
 impl Recovery<'_> {
-    /// Each node must serve in time. A request that was sent before the heal counts if it completed afterwards.
+    /// Each node must serve in time. A request that was sent before the heal counts if it completed
+    /// afterwards.
     fn judge_node(&mut self, node: NodeId) {
         let Deadline { history, healed_at, limit, .. } = self.deadline;
         let mut requests = Vec::new();
@@ -109,8 +111,8 @@ impl Recovery<'_> {
             }
         }
 
-        // Any successful request suffices if the node got no update that must succeed, as with locks, or if only the leader
-        // accepts writes.
+        // Any successful request suffices if the node got no update that must succeed, as with locks, or if
+        // only the leader accepts writes.
         let must_write = self.only_writer.is_none() && requests.iter().any(|request| is_update(request));
         let (what, first) = if must_write {
             requests.retain(|request| is_update(request));
@@ -270,8 +272,8 @@ impl Recovery<'_> {
         let topology = self.evidence.expectations.topology();
         let servers = topology.servers().len();
         let extended = self.served.values().filter(|&&at| self.deadline.is_extended_for(at)).count();
-        // A node that served and then exited has not recovered for good. The checker `crashes` judges the exit; here, the node is
-        // only reported as not checked.
+        // A node that served and then exited has not recovered for good. The checker `crashes` judges the
+        // exit; here, the node is only reported as not checked.
         let mut exited = Vec::from_iter(self.served.keys().copied());
         exited.retain(|&node| stayed_down(history, node, healed_at));
         self.served.retain(|node, _| !exited.contains(node));
@@ -328,7 +330,8 @@ fn exits_spare_majority(evidence: &Evidence) -> bool {
     StablePeriod::under(&topology, &[exits], 0).spares_majority()
 }
 
-/// Returns whether the node exited by itself after `healed_at`, and served no request that was sent after this exit.
+/// Returns whether the node exited by itself after `healed_at`, and served no request that was sent after
+/// this exit.
 fn stayed_down(history: &History, node: NodeId, healed_at: Time) -> bool {
     let served = history
         .operations()
@@ -340,8 +343,8 @@ fn stayed_down(history: &History, node: NodeId, healed_at: Time) -> bool {
 
 /// Detects a system whose followers do not forward writes, so that no write can be required of each node.
 ///
-/// Returns the only node that accepted writes before the first fault, if updates on other nodes failed. Until then the cluster
-/// was healthy, so those failures show its normal behaviour.
+/// Returns the only node that accepted writes before the first fault, if updates on other nodes failed. Until
+/// then the cluster was healthy, so those failures show its normal behaviour.
 fn only_writer(evidence: &Evidence, healed_at: Time) -> Option<NodeId> {
     let first_fault = disturbances(evidence).first().map_or(healed_at, |fault| fault.began);
     let leaders = BTreeSet::from_iter(leadership_intervals(evidence).iter().map(|interval| interval.node));
@@ -349,14 +352,16 @@ fn only_writer(evidence: &Evidence, healed_at: Time) -> Option<NodeId> {
     let mut writers = BTreeSet::new();
     for operation in evidence.history.operations() {
         let Some(node) = operation.node else { continue };
-        // A few requests can fail for other reasons. A write through a node that has never led shows that followers do forward.
+        // A few requests can fail for other reasons. A write through a node that has never led shows that
+        // followers do forward.
         if is_write(operation) && !leaders.is_empty() && !leaders.contains(&node) {
             return None;
         }
         if !is_update(operation) || operation.completed_at.is_none_or(|at| at >= first_fault) {
             continue;
         }
-        // A reply that has changed nothing, such as the mismatch of a compare-and-set, is neither an accepted write nor a refusal.
+        // A reply that has changed nothing, such as the mismatch of a compare-and-set, is neither an accepted
+        // write nor a refusal.
         if is_write(operation) {
             writers.insert(node);
             asked.insert(node);
@@ -369,8 +374,9 @@ fn only_writer(evidence: &Evidence, healed_at: Time) -> Option<NodeId> {
 
 /// A boot that takes longer than these 30 s indicates a slow system or an overloaded machine.
 const SLOW_BOOT: Time = 30_000_000_000;
-/// After a slow boot, a late recovery is a violation only if the limit is at least this multiple of the boot. A
-/// restart takes longer than the boot, because the node competes with the clients and the other nodes for CPUs.
+/// After a slow boot, a late recovery is a violation only if the limit is at least this multiple of the boot.
+/// A restart takes longer than the boot, because the node competes with the clients and the other nodes for
+/// CPUs.
 const BOOTS_PER_RECOVERY: u64 = 3;
 
 /// The time limit for the recovery, with the data for the check.
@@ -394,8 +400,9 @@ enum Served {
 
 impl<'a> Deadline<'a> {
     fn new(history: &'a History, healed_at: Time, limit: Time) -> Self {
-        // If the run was interrupted before the limit, a node that has not served yet might still have done so. Only `End` shows a
-        // complete run. `FinalReads` does not, because a run that a violation has stopped early records that too.
+        // If the run was interrupted before the limit, a node that has not served yet might still have done
+        // so. Only `End` shows a complete run. `FinalReads` does not, because a run that a violation has
+        // stopped early records that too.
         let cut_short = history.stage_start(RunStage::End).is_none()
             && counted_between(history, healed_at, history.last_time()) < limit;
         Self { history, healed_at, limit, cut_short }

@@ -1,13 +1,14 @@
 //! Checks the service to clients, period by period.
 //!
-//! This is a part of [`super::availability`], which defines *service* and says when a cluster owes it. The *limit* is the
-//! longest time without service that is not yet a violation.
+//! This is a part of [`super::availability`], which defines *service* and says when a cluster owes it. The
+//! *limit* is the longest time without service that is not yet a violation.
 //!
-//! Which nodes must serve depends on the faults in force. So the run is cut into [`StablePeriod`]s, in which no fault, node or
-//! membership changes. In each, [`super::outage`] measures the longest gap in the service, and [`super::exceptions`] decides
-//! whether a correct cluster could have had it.
+//! Which nodes must serve depends on the faults in force. So the run is cut into [`StablePeriod`]s, in which
+//! no fault, node or membership changes. In each, [`super::outage`] measures the longest gap in the service,
+//! and [`super::exceptions`] decides whether a correct cluster could have had it.
 //!
-//! A gap never spans two periods. Each change may force a new election, so the cluster gets the whole limit again.
+//! A gap never spans two periods. Each change may force a new election, so the cluster gets the whole limit
+//! again.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -39,11 +40,13 @@ pub(crate) struct Service<'a> {
     late: Vec<&'a Operation>,
     /// The outages that are violations.
     pub(crate) violations: Vec<Violation>,
-    /// The description of an outage above the limit that an overloaded machine may have caused. It makes the verdict unknown.
+    /// The description of an outage above the limit that an overloaded machine may have caused. It makes the
+    /// verdict unknown.
     pub(crate) overloaded: Option<String>,
     /// The lengths of the outages above the limit, for each exception that applied.
     pub(crate) ignored: BTreeMap<OutageException, Vec<Time>>,
-    /// For each outage that exceeded the planned limit but not the extended limit of its period: the reason for the extension.
+    /// For each outage that exceeded the planned limit but not the extended limit of its period: the reason
+    /// for the extension.
     pub(crate) extended: Vec<Exception>,
 }
 
@@ -80,8 +83,9 @@ impl<'a> Service<'a> {
         served
     }
 
-    /// Checks whether a connected majority served clients while faults were injected. The checker `recovery` checks the
-    /// service after the heal. Returns the number of periods in which an outage would have been a violation.
+    /// Checks whether a connected majority served clients while faults were injected. The checker `recovery`
+    /// checks the service after the heal. Returns the number of periods in which an outage would have been a
+    /// violation.
     pub(crate) fn judge_majority(&mut self, planned: &TimeLimit) -> usize {
         let history = &self.evidence.history;
         let began = history.stage_start(RunStage::Drive).unwrap_or(0);
@@ -94,8 +98,8 @@ impl<'a> Service<'a> {
             if !period.settled || period.from < began || period.until > healed {
                 continue;
             }
-            // Only updates that were sent to a node that must serve can show a gap, but a write on any node ends it. Without a
-            // majority, the gap is still measured, so that an exception can be counted.
+            // Only updates that were sent to a node that must serve can show a gap, but a write on any node
+            // ends it. Without a majority, the gap is still measured, so that an exception can be counted.
             let demand = Demand::in_period(period);
             let updates = self.late.iter().copied().filter(|operation| demand.includes(operation));
             let gap = self.times.longest_gap(updates, &written, (period.from, period.until));
@@ -118,7 +122,8 @@ impl<'a> Service<'a> {
         opportunities
     }
 
-    /// Extends the planned limit by what a period adds, such as the boot of a restarted node, or timers that were late.
+    /// Extends the planned limit by what a period adds, such as the boot of a restarted node, or timers that
+    /// were late.
     fn extended_limit(&self, planned: &TimeLimit, demand: &Demand<'_>, lateness: Time) -> TimeLimit {
         let history = &self.evidence.history;
         let boot = history.stage_start(RunStage::Drive).unwrap_or(0);
@@ -128,8 +133,9 @@ impl<'a> Service<'a> {
         limit
     }
 
-    /// Returns the longest time for which a node of the majority received a snapshot that it then installed. A bare majority
-    /// commits nothing meanwhile, and the time grows with the data. An attempt that had to begin again does not count.
+    /// Returns the longest time for which a node of the majority received a snapshot that it then installed.
+    /// A bare majority commits nothing meanwhile, and the time grows with the data. An attempt that had to
+    /// begin again does not count.
     fn snapshot_transfer(&self, demand: &Demand<'_>) -> Time {
         let is_needed = |node| demand.majority.as_ref().is_some_and(|nodes| nodes.contains(&node));
         let mut longest = 0;
@@ -167,7 +173,8 @@ impl<'a> Service<'a> {
         self.add(ViolationKind::NoServiceByAConnectedMajority, &what, causes, gap, limit.total());
     }
 
-    /// Returns whether an outage during a whole period would have been noticed, and would have been a violation.
+    /// Returns whether an outage during a whole period would have been noticed, and would have been a
+    /// violation.
     fn could_have_failed(&self, demand: &Demand<'_>, written: &[Time]) -> bool {
         let StablePeriod { from, until, disturbed, .. } = *demand.period;
         // In a run with faults, service between them shows no fault tolerance.
@@ -194,13 +201,15 @@ impl<'a> Service<'a> {
         }
     }
 
-    /// Reports a gap that is longer than `limit`, with its causes and the faults in force, unless an overload may explain it.
+    /// Reports a gap that is longer than `limit`, with its causes and the faults in force, unless an overload
+    /// may explain it.
     fn add(&mut self, kind: ViolationKind, what: &str, causes: Vec<String>, gap: &ServiceGap, limit: Time) {
         let (history, length) = (&self.evidence.history, gap.length());
         let headline = format!("{what} for {}, the limit is {}", seconds(length), seconds(limit));
-        // After the heal, the harness can wait longer for an overloaded cluster. A gap under a fault ends with the fault, so a
-        // real outage may be only slightly longer than the limit, and a short overload would hide it. Therefore an overload
-        // must both bring the gap within the limit and cover at least half of it, unless it is severe.
+        // After the heal, the harness can wait longer for an overloaded cluster. A gap under a fault ends
+        // with the fault, so a real outage may be only slightly longer than the limit, and a short overload
+        // would hide it. Therefore an overload must both bring the gap within the limit and cover at least
+        // half of it, unless it is severe.
         if counted_between(history, gap.from, gap.until) <= limit.min(counted(length, length / 2))
             || was_severe(history, gap.from, gap.until)
         {
@@ -220,8 +229,9 @@ impl<'a> Service<'a> {
             .push(Violation { stall, ..Violation::new(kind, text, vec![history.locate(gap.event)]) });
     }
 
-    /// Estimates how late timers fired on this machine during the period: the longest time by which a client gave up later than
-    /// its timeout. The nodes run on the same machine, so their timers may have been as late.
+    /// Estimates how late timers fired on this machine during the period: the longest time by which a client
+    /// gave up later than its timeout. The nodes run on the same machine, so their timers may have been as
+    /// late.
     fn delay(&self, period: &StablePeriod) -> Time {
         let delay = self.late.iter().filter_map(|operation| {
             let gave_up = matches!(operation.completion, Some(Completion::Info { .. }));
@@ -250,7 +260,8 @@ impl<'a> Service<'a> {
         self.times.longest_gap(updates, &written, (window.from, window.until))
     }
 
-    /// For each node and kind of operation, compares the longest time without service with the limit that the run sets.
+    /// For each node and kind of operation, compares the longest time without service with the limit that the
+    /// run sets.
     pub(crate) fn judge_nodes(&mut self, limit: Time) {
         let mut groups: BTreeMap<(OpKind, NodeId), Vec<&Operation>> = BTreeMap::new();
         for &operation in &self.late {
@@ -281,7 +292,8 @@ impl<'a> Service<'a> {
 /// Which nodes must serve in one period.
 struct Demand<'a> {
     period: &'a StablePeriod,
-    /// A connected majority, or all nodes of a star, with the nodes of other groups that they use. `None` if there is neither.
+    /// A connected majority, or all nodes of a star, with the nodes of other groups that they use. `None` if
+    /// there is neither.
     majority: Option<BTreeSet<NodeId>>,
     /// The nodes that vote unless a fault removes them.
     voters: Vec<NodeId>,

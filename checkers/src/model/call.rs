@@ -9,8 +9,8 @@ pub struct ModelCall<M: Model> {
     pub id: usize,
     /// The request.
     pub op: M::Op,
-    /// The reply; `None` if the operation never returned. An operation that never returned may have taken effect at any
-    /// time after its invocation, or never.
+    /// The reply; `None` if the operation never returned. An operation that never returned may have taken
+    /// effect at any time after its invocation, or never.
     pub ret: Option<M::Ret>,
     /// The time at which the operation was invoked.
     pub invoked: u64,
@@ -36,8 +36,8 @@ impl<M: Model> Clone for ModelCall<M> {
 pub enum ObjectJudgement<M: Model> {
     /// The calls have a valid order, which was replayed against the model.
     Linearizable,
-    /// The calls have no valid order. The variant contains the core: a small set of calls that proves this. The replies
-    /// in the core of a list contain only the elements that the violation concerns.
+    /// The calls have no valid order. The variant contains the core: a small set of calls that proves this.
+    /// The replies in the core of a list contain only the elements that the violation concerns.
     NotLinearizable(Vec<ModelCall<M>>),
     /// The search used up its budget before it had a result.
     Unknown {

@@ -1,12 +1,12 @@
-//! An election from the point of view of the service: one process at a time is the leader, until it resigns or its
-//! session expires.
+//! An election from the point of view of the service: one process at a time is the leader, until it resigns
+//! or its session expires.
 //!
-//! The history does not show when a session expires. So a process may be elected while, according to the history,
-//! another process is still the leader. Such an election is a violation only if the service later informs the previous
-//! leader that it led *until it resigned*.
+//! The history does not show when a session expires. So a process may be elected while, according to the
+//! history, another process is still the leader. Such an election is a violation only if the service later
+//! informs the previous leader that it led *until it resigned*.
 //!
-//! Each new leader gets a higher token than all earlier leaders. Other clients use the tokens to recognize an old
-//! leader that does not know yet that it was deposed.
+//! Each new leader gets a higher token than all earlier leaders. Other clients use the tokens to recognize an
+//! old leader that does not know yet that it was deposed.
 //!
 //! ```text
 //! p1  elected 7 ──────────────────── deposed       right: its session expired before p2 was elected
@@ -45,14 +45,14 @@ pub(crate) enum ElectionStep {
         /// The previous leader.
         process: ProcessId,
     },
-    /// A result that does not change the state of the election: the process had been deposed before it resigned, or the
-    /// client received no reply.
+    /// A result that does not change the state of the election: the process had been deposed before it
+    /// resigned, or the client received no reply.
     Nothing,
 }
 
 impl Election {
-    /// Applies a reported result to the election if the result is possible in the current state. Returns whether the
-    /// result is possible.
+    /// Applies a reported result to the election if the result is possible in the current state. Returns
+    /// whether the result is possible.
     fn step(&mut self, step: &ElectionStep) -> bool {
         match *step {
             ElectionStep::Elected { process, token } => {
@@ -78,8 +78,8 @@ impl SequentialSpec for Election {
     type Op = ElectionStep;
     type Ret = Reply;
 
-    /// Returns the reply of the service. If the step is impossible in the current state, the reply does not match the
-    /// step, because no correct reply exists.
+    /// Returns the reply of the service. If the step is impossible in the current state, the reply does not
+    /// match the step, because no correct reply exists.
     fn invoke(&mut self, step: &ElectionStep) -> Reply {
         match (self.step(step), step) {
             (true, &ElectionStep::Elected { token, .. }) => Reply::Elected { token },

@@ -1,11 +1,13 @@
-//! A list that is extended at its end and read as a whole. A write replaces the whole list by a single element.
+//! A list that is extended at its end and read as a whole. A write replaces the whole list by a single
+//! element.
 
 use evidence::history::{Op, Operation, Reply, Value};
 use stateright::semantics::SequentialSpec;
 
 use super::{ObjectModel, unsupported};
 
-/// One list. Its [`Model`](super::Model) is in `linearizable::lists`, because it has a check without a search.
+/// One list. Its [`Model`](super::Model) is in `linearizable::lists`, because it has a check without a
+/// search.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct List {
     /// The elements of the list, the oldest first.

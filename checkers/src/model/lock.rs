@@ -1,8 +1,8 @@
 //! A lock that one process holds at a time.
 //!
-//! The model of the lock has no leases. If a client does not respond, a lock service with leases may revoke the lock
-//! and grant it to another client. According to the history, two clients then hold the lock. The checker reports this
-//! as a violation.
+//! The model of the lock has no leases. If a client does not respond, a lock service with leases may revoke
+//! the lock and grant it to another client. According to the history, two clients then hold the lock. The
+//! checker reports this as a violation.
 
 use evidence::history::{Op, Operation, ProcessId, Reply, Values};
 use stateright::semantics::SequentialSpec;
@@ -26,8 +26,8 @@ pub(crate) struct LockOp {
 }
 
 impl Lock {
-    /// Applies the operation to the lock if the operation is possible in the current state. Returns whether the
-    /// operation is possible.
+    /// Applies the operation to the lock if the operation is possible in the current state. Returns whether
+    /// the operation is possible.
     fn step(&mut self, request: &LockOp) -> bool {
         let (needed, after) = match &request.op {
             Op::Acquire { .. } => (None, Some(request.process)),
@@ -46,8 +46,8 @@ impl SequentialSpec for Lock {
     type Op = LockOp;
     type Ret = Reply;
 
-    /// Returns the reply of the lock service. If the operation is impossible in the current state, the reply does not
-    /// match the operation, because no correct reply exists.
+    /// Returns the reply of the lock service. If the operation is impossible in the current state, the reply
+    /// does not match the operation, because no correct reply exists.
     fn invoke(&mut self, request: &LockOp) -> Reply {
         match (self.step(request), &request.op) {
             (true, Op::Acquire { .. }) => Reply::Acquire,

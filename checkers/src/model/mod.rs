@@ -1,8 +1,8 @@
 //! Sequential specifications: how an object behaves if only one client uses it.
 //!
-//! A specification implements the trait [`SequentialSpec`] of the crate stateright. [`Model`] adds optional methods
-//! that make the search faster and counterexamples clearer. The default of each optional method is always correct, so
-//! any stateright specification works unchanged if it is wrapped in [`SpecModel`].
+//! A specification implements the trait [`SequentialSpec`] of the crate stateright. [`Model`] adds optional
+//! methods that make the search faster and counterexamples clearer. The default of each optional method is
+//! always correct, so any stateright specification works unchanged if it is wrapped in [`SpecModel`].
 
 mod call;
 mod counter;
@@ -36,9 +36,9 @@ pub use stateright::semantics::SequentialSpec;
 pub trait Model:
     SequentialSpec<Op: Clone + Debug + Sync, Ret: Clone + Debug + Sync> + Clone + Eq + Hash
 {
-    /// Returns whether an operation is *pure*: whenever the operation returns the reply `ret`, it leaves the state
-    /// unchanged. An implementation may return true only if the operation is pure in all states, because the search
-    /// reorders pure operations. `ret` is `None` if the operation never returned.
+    /// Returns whether an operation is *pure*: whenever the operation returns the reply `ret`, it leaves the
+    /// state unchanged. An implementation may return true only if the operation is pure in all states,
+    /// because the search reorders pure operations. `ret` is `None` if the operation never returned.
     fn is_pure(op: &Self::Op, ret: Option<&Self::Ret>) -> bool {
         let _ = (op, ret);
         false
@@ -49,9 +49,9 @@ pub trait Model:
         let _ = self.invoke(op);
     }
 
-    /// Judges calls that start in this state, if the model has an exact method that is faster than the general search.
-    /// Returns `None` if the method does not apply to these calls. `budget` limits the work to find a small core; `None` if
-    /// the caller needs no core.
+    /// Judges calls that start in this state, if the model has an exact method that is faster than the
+    /// general search. Returns `None` if the method does not apply to these calls. `budget` limits the work
+    /// to find a small core; `None` if the caller needs no core.
     fn judge_without_search(
         &self,
         calls: &[ModelCall<Self>],
@@ -67,14 +67,14 @@ pub trait Model:
         RegisterView::Opaque
     }
 
-    /// Returns the current value, if the object is a register. An implementation must return `Some` for all states of a
-    /// model or for none.
+    /// Returns the current value, if the object is a register. An implementation must return `Some` for all
+    /// states of a model or for none.
     fn register_value(&self) -> Option<Held> {
         None
     }
 
-    /// Explains why the operation cannot return this reply in the current state. The returned text is the end of a
-    /// sentence.
+    /// Explains why the operation cannot return this reply in the current state. The returned text is the end
+    /// of a sentence.
     fn explain(&self, op: &Self::Op, ret: &Self::Ret, values: &Values) -> String {
         let _ = values;
         let mut after = self.clone();
@@ -92,16 +92,16 @@ pub enum RegisterView {
     Read(Held),
     /// The operation writes the given value, whatever the current value is.
     Write(u64),
-    /// The operation requires one value and replaces this value by another. If the operation never returned, it may
-    /// also have had no effect.
+    /// The operation requires one value and replaces this value by another. If the operation never returned,
+    /// it may also have had no effect.
     Swap {
         /// The required value.
         from: u64,
         /// The new value.
         to: u64,
     },
-    /// The operation requires any value except the given one and does not change the register. An example is a
-    /// compare-and-set that failed without returning the current value.
+    /// The operation requires any value except the given one and does not change the register. An example is
+    /// a compare-and-set that failed without returning the current value.
     Differs(Held),
     /// The operation resets the register to the state before the first write, whatever the current value is.
     Clear,

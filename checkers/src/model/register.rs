@@ -5,7 +5,8 @@ use stateright::semantics::SequentialSpec;
 
 use super::{Held, Model, ObjectModel, RegisterView, unsupported};
 
-/// The state of one register. The model ignores the keys of operations, because each key has its own register.
+/// The state of one register. The model ignores the keys of operations, because each key has its own
+/// register.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Register {
     /// The value; `None` before the first write and after a delete.
@@ -65,8 +66,8 @@ impl Model for Register {
             (_, Some(&(Reply::Read { value } | Reply::NotSwapped { seen: value }))) => {
                 RegisterView::Read(value)
             }
-            // The operation is a read without a reply. Replies that do not match their operations would also end here,
-            // but no history contains such replies.
+            // The operation is a read without a reply. Replies that do not match their operations would also
+            // end here, but no history contains such replies.
             _ => RegisterView::Opaque,
         }
     }
@@ -97,8 +98,8 @@ impl Model for Register {
     }
 }
 
-/// The converted operations have an empty key, because a copy of the key for each operation would need too much memory.
-/// The model of a register does not use the key.
+/// The converted operations have an empty key, because a copy of the key for each operation would need too
+/// much memory. The model of a register does not use the key.
 impl ObjectModel for Register {
     fn op(operation: &Operation) -> Op {
         let key = String::new();

@@ -1,8 +1,8 @@
 //! At most once: a request of a client is applied at no more than one index (Raft thesis, §6.3).
 //!
-//! A retry or a duplicated message can put a request into the log twice. All nodes then apply it twice and still agree
-//! with each other, and clients notice only if the second execution changes a value that they read. Applying the same
-//! index again after a restart is correct.
+//! A retry or a duplicated message can put a request into the log twice. All nodes then apply it twice and
+//! still agree with each other, and clients notice only if the second execution changes a value that they
+//! read. Applying the same index again after a restart is correct.
 
 use evidence::history::trace::{Digest, LogIndex, Place, TraceEvent};
 use evidence::text::count;

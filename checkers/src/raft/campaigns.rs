@@ -1,5 +1,5 @@
-//! The campaigns of a run: why they began, and which votes their candidates have logged. A vote that has arrived was certainly
-//! sent, and must have been durable.
+//! The campaigns of a run: why they began, and which votes their candidates have logged. A vote that has
+//! arrived was certainly sent, and must have been durable.
 
 use super::voters::booted_at;
 use crate::raft::conditions::Conditions;
@@ -11,14 +11,15 @@ use evidence::overload;
 use evidence::{Evidence, Exception, Quirk};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Separates the campaigns that follow an election timeout from those of the boot and of transfers, which need no PreVotes.
+/// Separates the campaigns that follow an election timeout from those of the boot and of transfers, which
+/// need no PreVotes.
 pub(super) struct Campaigns {
     booted_at: Time,
     has_late_founders: bool,
     /// The terms in which a log shows a transfer, each with the successor.
     transfers: BTreeSet<(Term, NodeId)>,
-    /// The terms whose leader was asked to hand over, with the time of the request. A request without a response may take effect at any
-    /// later time, but it ends only this term.
+    /// The terms whose leader was asked to hand over, with the time of the request. A request without a
+    /// response may take effect at any later time, but it ends only this term.
     requests: Vec<(Term, Time)>,
 }
 

@@ -1,7 +1,8 @@
 //! Finds voters and learners that stay at one index for a long time, while the nodes around them commit.
 //!
-//! The end of a run does not show this, because a promotion, an election or a restart often repairs such a member. The
-//! limit is long enough for real processes, and the indexes come from a trace or from status responses.
+//! The end of a run does not show this, because a promotion, an election or a restart often repairs such a
+//! member. The limit is long enough for real processes, and the indexes come from a trace or from status
+//! responses.
 
 use evidence::connectivity::StablePeriod;
 use evidence::history::trace::{LogIndex, Place, Trace, TraceEvent};
@@ -14,7 +15,8 @@ use evidence::{Evidence, receipts};
 use super::Violations;
 use crate::finding::Stall;
 
-/// The lowest limit, in election timeouts. After many failed requests, hashicorp/raft waits for ten until the next one.
+/// The lowest limit, in election timeouts. After many failed requests, hashicorp/raft waits for ten until the
+/// next one.
 const TIMEOUTS_MIN: u64 = 30;
 
 /// An index that a node had reached.
@@ -33,7 +35,8 @@ pub(super) fn limit(evidence: &Evidence) -> Time {
     limit_ms.saturating_mul(1_000_000)
 }
 
-/// Adds a violation for each member and period in which it did not advance. Returns how many of these pairs were judged.
+/// Adds a violation for each member and period in which it did not advance. Returns how many of these pairs
+/// were judged.
 pub(super) fn judge<'a>(evidence: &'a Evidence, violations: &mut Violations<'a>) -> usize {
     let history = &evidence.history;
     let Some(began) =
@@ -129,7 +132,8 @@ fn reports<'a>(evidence: &Evidence, trace: &'a Trace) -> Vec<Report<'a>> {
     reports
 }
 
-/// Returns the last report of each index, and the part of the period in which the node was certainly at this index.
+/// Returns the last report of each index, and the part of the period in which the node was certainly at this
+/// index.
 fn stalled_periods<'a>(
     evidence: &Evidence,
     reports: &[Report<'a>],
@@ -151,7 +155,8 @@ fn stalled_periods<'a>(
     stalled_periods
 }
 
-/// Of the nodes that still advanced in the second half of this time, returns the highest report from before its start.
+/// Of the nodes that still advanced in the second half of this time, returns the highest report from before
+/// its start.
 fn committer<'a>(all: &[Vec<Report<'a>>], from: Time, until: Time) -> Option<Report<'a>> {
     let advancing = all.iter().filter_map(|reports| {
         let latest = |at: Time| reports[..reports.partition_point(|report| report.at <= at)].last().copied();

@@ -1,7 +1,7 @@
 //! CheckQuorum: a leader that receives no replies from a majority steps down (Raft thesis, §6.2).
 //!
-//! A leader counts the replies once per election timeout. The first count after the loss of the majority may still
-//! include replies, so the leader must step down at the second count.
+//! A leader counts the replies once per election timeout. The first count after the loss of the majority may
+//! still include replies, so the leader must step down at the second count.
 
 use std::collections::BTreeSet;
 
@@ -94,8 +94,8 @@ fn led_until<'a>(run: &Conditions<'a>, leader: &NodeEvents<'a>, tenure: &Tenure<
     responses.nth_back(1).map_or(whole.from, |line| run.time(line))
 }
 
-/// Returns the first period in which the leader should have stepped down, and the voters that it lacked. A leader that
-/// commits has a majority, so only the gaps between its commits are searched.
+/// Returns the first period in which the leader should have stepped down, and the voters that it lacked. A
+/// leader that commits has a majority, so only the gaps between its commits are searched.
 fn late_step_down(run: &Conditions<'_>, tenure: &Tenure<'_>) -> Option<(Window, Vec<NodeId>)> {
     let leader = run.events().node(tenure.leader())?;
     let limit = limit(run);

@@ -1,7 +1,8 @@
 //! What the faults of a run allow a checker to assume about the timers of nodes and about their messages.
 //!
-//! [`Health`] says when a fault *may* have acted. This file adds what the traces show, and when a fault has *certainly* acted:
-//! from the end of its injection to the start of its heal. Every answer errs on the side of the system under test.
+//! [`Health`] says when a fault *may* have acted. This file adds what the traces show, and when a fault has
+//! *certainly* acted: from the end of its injection to the start of its heal. Every answer errs on the side
+//! of the system under test.
 
 use std::cell::OnceCell;
 
@@ -16,8 +17,8 @@ use super::events::{ClusterEvents, ElectionEvent, NodeEvent, Tenure};
 pub(super) const MILLISECOND: Time = 1_000_000;
 pub(super) const SECOND: Time = 1000 * MILLISECOND;
 
-/// A history that ends before the final heal may lack the fault that explains a later line of a trace. A run that is cut short
-/// still records that heal, although it has no recovery stage.
+/// A history that ends before the final heal may lack the fault that explains a later line of a trace. A run
+/// that is cut short still records that heal, although it has no recovery stage.
 pub(super) fn has_all_faults(evidence: &Evidence) -> bool {
     let has = |stage| evidence.history.stage_start(stage).is_some();
     let is_final_heal = |event: &Event| matches!(event, Event::Fault { fault, .. } if fault == FINAL_HEAL);
@@ -71,7 +72,8 @@ impl<'a> Conditions<'a> {
         self.evidence.expectations.tolerance < Tolerance::Load
     }
 
-    /// Returns whether faults separated a leader without other faults from the majority for longer than `length`.
+    /// Returns whether faults separated a leader without other faults from the majority for longer than
+    /// `length`.
     pub(super) fn isolates_leader(&self, length: Time) -> bool {
         self.health.periods(length).iter().any(|period| {
             // The injection of a fault ends shortly after it has begun to act.
@@ -92,7 +94,8 @@ impl<'a> Conditions<'a> {
         })
     }
 
-    /// Returns how many leaders kept their role for longer than `length` of a period in which they had no majority.
+    /// Returns how many leaders kept their role for longer than `length` of a period in which they had no
+    /// majority.
     pub(super) fn leaders_that_stay(&self, length: Time) -> usize {
         let periods = self.health.periods(length);
         let stays = |tenure: &&Tenure<'_>| {
@@ -146,7 +149,8 @@ impl<'a> Conditions<'a> {
             && !self.may_have_stalled(period)
     }
 
-    /// Returns whether the whole machine may have stood still, because no client invoked an operation for a long time.
+    /// Returns whether the whole machine may have stood still, because no client invoked an operation for a
+    /// long time.
     fn may_have_stalled(&self, period: Window) -> bool {
         let mut last = period.from;
         let mut times =
@@ -155,8 +159,8 @@ impl<'a> Conditions<'a> {
             && times.any(|at| at.saturating_sub(std::mem::replace(&mut last, at)) > self.slack / 3)
     }
 
-    /// Returns whether two steady nodes could exchange messages during the whole period. Each must have the other among
-    /// its voters, because a node may lack the address of a node that is not a member.
+    /// Returns whether two steady nodes could exchange messages during the whole period. Each must have the
+    /// other among its voters, because a node may lack the address of a node that is not a member.
     pub(super) fn are_connected(&self, one: NodeId, other: NodeId, period: Window) -> bool {
         let knows = |node: NodeId, peer: NodeId| {
             self.events().node(node).is_some_and(|node| {
@@ -171,14 +175,15 @@ impl<'a> Conditions<'a> {
                 .all(|(node, peer)| knows(node, peer) && self.is_steady(node, period))
     }
 
-    /// Returns whether no fault has affected two nodes or the link between them since an election timeout before the period.
-    /// A connection may still be late, so one such period proves nothing.
+    /// Returns whether no fault has affected two nodes or the link between them since an election timeout
+    /// before the period. A connection may still be late, so one such period proves nothing.
     pub(super) fn seem_connected(&self, one: NodeId, other: NodeId, period: Window) -> bool {
         let recently = Window { from: period.from.saturating_sub(self.election), ..period };
         !self.health.in_force(recently).any(|acting| acting.impact.affects_link(one, other))
     }
 
-    /// Returns whether a message that `from` sent long before may arrive at the steady node `to` in the period.
+    /// Returns whether a message that `from` sent long before may arrive at the steady node `to` in the
+    /// period.
     pub(super) fn may_arrive_late(&self, from: NodeId, to: NodeId, period: Window) -> bool {
         self.health.acting_on_connections(period).any(|FaultPeriod { fault, impact, .. }| {
             let resumes =
@@ -188,8 +193,8 @@ impl<'a> Conditions<'a> {
         })
     }
 
-    /// Returns whether the steady node `to` certainly received nothing from `from` in the period, except for messages
-    /// that were about to arrive at its start.
+    /// Returns whether the steady node `to` certainly received nothing from `from` in the period, except for
+    /// messages that were about to arrive at its start.
     pub(super) fn is_silenced(&self, from: NodeId, to: NodeId, period: Window) -> bool {
         let is_cut = |fault: &Disturbance| {
             fault.effect.cut.contains(&(from, to)) && self.certain_since(fault, period).is_some()

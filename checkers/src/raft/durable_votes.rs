@@ -1,8 +1,9 @@
 //! Durable votes: a node votes at most once per term, and remembers its vote after a restart.
 //!
-//! A node must write its term and its vote to disk before it answers a request (Raft paper, Figure 2). A node that
-//! loses its vote can vote twice in the same term, and then two candidates can both win the election (§5.2). An actual
-//! double vote is rare, but every restart shows whether the disk contained the term and the vote.
+//! A node must write its term and its vote to disk before it answers a request (Raft paper, Figure 2). A node
+//! that loses its vote can vote twice in the same term, and then two candidates can both win the election
+//! (§5.2). An actual double vote is rare, but every restart shows whether the disk contained the term and the
+//! vote.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -58,7 +59,8 @@ struct Voter<'a> {
     boots: usize,
     /// The time of the last boot with a wiped disk.
     wiped_at_ns: u64,
-    /// The latest term whose vote is known to be on disk; `None` until the trace shows that it reports stored votes.
+    /// The latest term whose vote is known to be on disk; `None` until the trace shows that it reports stored
+    /// votes.
     stored: Option<Term>,
     votes: FxHashMap<Term, (NodeId, Place<'a>)>,
     /// The highest term that must be on disk, and the event that shows this.
@@ -71,8 +73,8 @@ impl<'a> Voter<'a> {
     fn judge(mut self, trace: &'a Trace, violations: &mut Violations<'_>) -> Self {
         for (place, event) in trace.events() {
             match *event {
-                // After a fault wiped its disk, a node cannot know its earlier term. The earlier votes of the node
-                // still count, so a vote for another candidate in the same term is a violation.
+                // After a fault wiped its disk, a node cannot know its earlier term. The earlier votes of the
+                // node still count, so a vote for another candidate in the same term is a violation.
                 TraceEvent::Boot { .. } if is_wiped(violations.evidence, place) => {
                     self.boots += 1;
                     self.pending.clear();
@@ -138,8 +140,8 @@ impl<'a> Voter<'a> {
         self.persist(term, place);
     }
 
-    /// Handles newly durable entries. If an entry is durable, the term in which the node appended the entry is durable
-    /// too.
+    /// Handles newly durable entries. If an entry is durable, the term in which the node appended the entry
+    /// is durable too.
     fn durable(&mut self, place: Place<'a>, index: LogIndex) {
         let confirmed = std::iter::from_fn(|| self.pending.pop_front_if(|(pending, _)| *pending <= index));
         if let Some(term) = confirmed.map(|(_, term)| term).max() {
@@ -177,8 +179,9 @@ fn one_receiver(evidence: &Evidence, violations: &mut Violations<'_>) -> usize {
     first.len()
 }
 
-/// Compares the vote that a node shows with the one that it has cast. A node logs a vote before it stores it, so the vote
-/// must survive a crash only if it has had an effect by then. Returns the number of comparisons after a restart.
+/// Compares the vote that a node shows with the one that it has cast. A node logs a vote before it stores it,
+/// so the vote must survive a crash only if it has had an effect by then. Returns the number of comparisons
+/// after a restart.
 fn kept_votes(evidence: &Evidence, violations: &mut Violations<'_>) -> usize {
     let all = received_votes(evidence);
     let mut compared = 0;

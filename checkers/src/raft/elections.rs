@@ -1,7 +1,8 @@
-//! Elections: terms, votes and leaders come about only as Raft prescribes (Raft paper, §5.2, §5.4.1; thesis §3.10).
+//! Elections: terms, votes and leaders come about only as Raft prescribes (Raft paper, §5.2, §5.4.1; thesis
+//! §3.10).
 //!
-//! A wrong election rarely leads to two leaders or a lost entry, but its own events already show the mistake. No rule
-//! here depends on timeouts or faults.
+//! A wrong election rarely leads to two leaders or a lost entry, but its own events already show the mistake.
+//! No rule here depends on timeouts or faults.
 
 use evidence::history::NodeId;
 use evidence::history::trace::{Role, Term, TraceEvent};
@@ -73,8 +74,8 @@ fn traced_events(evidence: &Evidence, violations: &mut Violations<'_>) -> usize 
                     log_at_term_start = event.log;
                     judge.term(event);
                 }
-                // A vote is traced when it is durable. If the log has changed in this term, the trace does not show
-                // which log the node compared.
+                // A vote is traced when it is durable. If the log has changed in this term, the trace does
+                // not show which log the node compared.
                 ElectionEvent::Vote { term, candidate } if event.log == log_at_term_start => {
                     judge.vote(event, term, candidate);
                 }
@@ -103,8 +104,8 @@ struct ElectionCheck<'a, 'e> {
 }
 
 impl<'a> ElectionCheck<'a, '_> {
-    /// Returns the campaigns in `term` that did not begin after `event`. A node can campaign twice in a term if it
-    /// crashes before the term is durable.
+    /// Returns the campaigns in `term` that did not begin after `event`. A node can campaign twice in a term
+    /// if it crashes before the term is durable.
     fn campaigns(&self, term: Term, event: &NodeEvent<'_>) -> impl Iterator<Item = &'a NodeEvent<'a>> {
         let from = self.campaigns.partition_point(|campaign| campaign.term < term);
         let of_term =
@@ -163,7 +164,8 @@ impl<'a> ElectionCheck<'a, '_> {
         self.violations.add(ViolationKind::LeaderWithoutAMajority, event.place, &what, &votes);
     }
 
-    /// The target may have lost the entry without the leader's knowledge, so it is enough that it once held the entry.
+    /// The target may have lost the entry without the leader's knowledge, so it is enough that it once held
+    /// the entry.
     fn transfer(&mut self, event: &NodeEvent<'_>, to: NodeId) {
         let (Some(last), Some(target)) = (event.log, self.events.node(to)) else { return };
         let lines = target.trace.lines();
@@ -186,8 +188,9 @@ fn shows_entry(event: &TraceEvent, entry: LogEnd) -> bool {
     }
 }
 
-/// Reports a vote that a node shows although no candidate has asked for it, or that a candidate counts although it was not cast.
-/// A crash can swallow the last lines of a log, so the vote of a node that ended at that time may be missing.
+/// Reports a vote that a node shows although no candidate has asked for it, or that a candidate counts
+/// although it was not cast. A crash can swallow the last lines of a log, so the vote of a node that ended at
+/// that time may be missing.
 fn invented_votes(evidence: &Evidence, violations: &mut Violations<'_>) {
     let votes = evidence.events().filter_map(|(place, event)| match *event {
         TraceEvent::Vote { term, candidate } => Some((place.node(), term, candidate)),
@@ -233,7 +236,8 @@ fn invented_votes(evidence: &Evidence, violations: &mut Violations<'_>) {
     }
 }
 
-/// A node votes only for a log that is at least as up to date as its own. Returns the number of logged comparisons.
+/// A node votes only for a log that is at least as up to date as its own. Returns the number of logged
+/// comparisons.
 fn compared_logs(evidence: &Evidence, violations: &mut Violations<'_>) -> usize {
     let mut compared = 0;
     for (place, event) in evidence.events() {
@@ -250,8 +254,8 @@ fn compared_logs(evidence: &Evidence, violations: &mut Violations<'_>) -> usize 
     compared
 }
 
-/// A leader has received the votes of a majority, in at least one of the configurations that it may have used. Returns the
-/// number of leaders that were judged, and of those whose voters are not known.
+/// A leader has received the votes of a majority, in at least one of the configurations that it may have
+/// used. Returns the number of leaders that were judged, and of those whose voters are not known.
 fn received_majorities(evidence: &Evidence, violations: &mut Violations<'_>) -> (usize, usize) {
     if fixed_voters(evidence).0.is_empty() || !shows_votes(evidence) {
         return (0, 0);

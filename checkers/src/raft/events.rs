@@ -135,8 +135,8 @@ impl<'a> NodeEvents<'a> {
                 TraceEvent::Vote { term, candidate } => ElectionEvent::Vote { term, candidate },
                 TraceEvent::PreVote { .. } => ElectionEvent::PreVote,
                 TraceEvent::PreVoteAnswer { term: asked, candidate, answer } => {
-                    // A log rarely shows the term. Only the count of occasions then uses it, and no text: that assumes a
-                    // candidate in the term of this node.
+                    // A log rarely shows the term. Only the count of occasions then uses it, and no text:
+                    // that assumes a candidate in the term of this node.
                     let term = if asked == 0 { term.saturating_add(1) } else { asked };
                     let Some(candidate) = candidate.or_else(|| only_requester(evidence, place)) else {
                         continue;
@@ -194,8 +194,8 @@ fn only_requester(evidence: &Evidence, answer: Place<'_>) -> Option<NodeId> {
     requesters.next().is_none().then_some(first.node())
 }
 
-/// Derives why a node entered a term from the events that follow. A candidate that campaigns again records only the end
-/// of its previous campaign, because its role does not change.
+/// Derives why a node entered a term from the events that follow. A candidate that campaigns again records
+/// only the end of its previous campaign, because its role does not change.
 fn reason(following: &[NodeEvent<'_>]) -> Reason {
     let lost = following.first().is_some_and(|event| event.kind == ElectionEvent::CampaignLost);
     match following.get(usize::from(lost)) {
@@ -233,7 +233,8 @@ pub(super) struct ClusterEvents<'a> {
 }
 
 impl<'a> ClusterEvents<'a> {
-    /// Returns no events if a node left no trace, because the missing events could justify what the other nodes did.
+    /// Returns no events if a node left no trace, because the missing events could justify what the other
+    /// nodes did.
     pub(super) fn new(evidence: &'a Evidence) -> Self {
         let are_complete = super::silent_nodes(evidence).is_empty();
         let traces = evidence.member_traces().filter(|_| are_complete);

@@ -1,10 +1,10 @@
 //! Leader append-only: a leader never overwrites or deletes entries in its log; it only appends new entries
 //! (Figure 3).
 //!
-//! A leadership interval lasts from the event that records the role `leader` to the next event that records another
-//! role, another term or a boot. During a leadership interval, no log entry may be truncated, overwritten or replaced
-//! by a snapshot. A leader that learns of a newer term records its new role before it changes its log. So in a correct
-//! trace, the log is never truncated during a leadership interval.
+//! A leadership interval lasts from the event that records the role `leader` to the next event that records
+//! another role, another term or a boot. During a leadership interval, no log entry may be truncated,
+//! overwritten or replaced by a snapshot. A leader that learns of a newer term records its new role before it
+//! changes its log. So in a correct trace, the log is never truncated during a leadership interval.
 
 use evidence::history::Time;
 use evidence::history::trace::{Place, Role, Term, TraceEvent};
@@ -94,7 +94,8 @@ fn change(log: &LogView, event: &TraceEvent) -> Option<String> {
     }
 }
 
-/// Some libraries log the step-down of a leader after the truncation that it causes. But only a newer leader can cause one.
+/// Some libraries log the step-down of a leader after the truncation that it causes. But only a newer leader
+/// can cause one.
 fn has_successor(evidence: &Evidence, truncation: Place<'_>, term: Term) -> bool {
     let latest = overload::after(&evidence.history, evidence.time(truncation), READ_SLACK);
     evidence.events().any(|(other, event)| {

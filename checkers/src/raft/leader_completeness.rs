@@ -58,8 +58,8 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
 struct Committed<'a> {
     /// The term of the entry.
     entry_term: Term,
-    /// The earliest term in which a node recorded the commit of the entry. A follower may record the commit in a later
-    /// term than the leader. A late record can hide a violation, but never causes a false alarm.
+    /// The earliest term in which a node recorded the commit of the entry. A follower may record the commit
+    /// in a later term than the leader. A late record can hide a violation, but never causes a false alarm.
     term: Term,
     place: Place<'a>,
 }
@@ -76,8 +76,8 @@ fn committed(evidence: &Evidence) -> Vec<(LogIndex, Committed<'_>)> {
                 TraceEvent::Boot { snapshot_index, .. } => commit_index = snapshot_index,
                 TraceEvent::Restore { index, .. } => commit_index = commit_index.max(index),
                 TraceEvent::Commit { term, index, entry_term } => {
-                    // A commit includes all entries before the commit index. The terms of these entries are known only
-                    // if the reconstructed log contains the entry at the commit index.
+                    // A commit includes all entries before the commit index. The terms of these entries are
+                    // known only if the reconstructed log contains the entry at the commit index.
                     let mut add = |(at, entry_term)| {
                         let fresh = Committed { entry_term, term, place };
                         let entry = committed.entry(at).or_insert(fresh);
@@ -133,8 +133,8 @@ fn check_leader(
     }
 }
 
-/// Returns the votes for a new leader that break the rule for votes (section 5.4.1): a node must not vote for a candidate
-/// whose log is less up-to-date than its own. Each vote comes with the last entry of the voter.
+/// Returns the votes for a new leader that break the rule for votes (section 5.4.1): a node must not vote for
+/// a candidate whose log is less up-to-date than its own. Each vote comes with the last entry of the voter.
 fn wrong_votes<'a>(
     evidence: &'a Evidence,
     leader_log: &LogView,
@@ -157,8 +157,9 @@ fn wrong_votes<'a>(
     wrong
 }
 
-/// An entry that was committed before a campaign began is in the log of its winner. The harness reads all logs before it
-/// records a response, so the order of the response and the campaign is certain. Returns the number of leaders that were compared.
+/// An entry that was committed before a campaign began is in the log of its winner. The harness reads all
+/// logs before it records a response, so the order of the response and the campaign is certain. Returns the
+/// number of leaders that were compared.
 fn reported_indexes(evidence: &Evidence, violations: &mut Violations<'_>) -> usize {
     let mut leaders = 0;
     // The campaign that the node is in or has won, and the first index that it has reported since then.

@@ -1,15 +1,16 @@
 //! The logs that the leaders of a run have created, as one tree.
 //!
-//! The leader of a term creates consecutive entries after the last entry of its log. By log matching, the index and the
-//! term of one entry then determine all earlier entries, on every node:
+//! The leader of a term creates consecutive entries after the last entry of its log. By log matching, the
+//! index and the term of one entry then determine all earlier entries, on every node:
 //!
 //! ```text
 //! 1@1 ── 2@1 ── 3@1
 //!         └──── 3@2 ── 4@2 ── 5@4
 //! ```
 //!
-//! So the tree also shows entries that a node received in a snapshot or found on its disk. If a term had two leaders,
-//! or if a log contradicts the tree, all entries are unknown. Other checkers report these violations.
+//! So the tree also shows entries that a node received in a snapshot or found on its disk. If a term had two
+//! leaders, or if a log contradicts the tree, all entries are unknown. Other checkers report these
+//! violations.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -106,7 +107,8 @@ impl<'a> LeaderLogs<'a> {
         parents.iter().all(agrees).then_some(leader_logs)
     }
 
-    /// Adds the entry that a leader appended after `parent`. Returns `None` if it does not continue its branch.
+    /// Adds the entry that a leader appended after `parent`. Returns `None` if it does not continue its
+    /// branch.
     fn create(&mut self, term: Term, elected: Place<'a>, parent: EntryId) -> Option<()> {
         let empty = || Branch { elected, parent, last: parent.0, configurations: Vec::new() };
         let branch = self.branches.entry(term).or_insert_with(empty);
@@ -123,7 +125,8 @@ impl<'a> LeaderLogs<'a> {
         self.branches.get(&term).map(|branch| (branch.elected, (branch.last, term)))
     }
 
-    /// Returns the term at `index` of the log that ends with `end`. Returns `None` if the entry is missing or unknown.
+    /// Returns the term at `index` of the log that ends with `end`. Returns `None` if the entry is missing or
+    /// unknown.
     pub(super) fn term(&self, mut end: EntryId, index: LogIndex) -> Option<Term> {
         while index < end.0 {
             let parent = self.branch(end)?.parent;
@@ -132,7 +135,8 @@ impl<'a> LeaderLogs<'a> {
         (index == end.0).then_some(end.1)
     }
 
-    /// Returns the latest configuration of the log that ends with `end`, if it is known and differs from `found`.
+    /// Returns the latest configuration of the log that ends with `end`, if it is known and differs from
+    /// `found`.
     pub(super) fn contradiction(&self, end: EntryId, found: &KnownMembers<'_>) -> Option<KnownMembers<'a>> {
         let latest = self.configuration(end)?;
         let allowed = if latest.index == 0 { &self.initial } else { std::slice::from_ref(&latest) };

@@ -1,12 +1,13 @@
-//! Checks Raft's safety properties (Raft paper, Figure 3), and the rules that these properties depend on, in the traces
-//! of the nodes.
+//! Checks Raft's safety properties (Raft paper, Figure 3), and the rules that these properties depend on, in
+//! the traces of the nodes.
 //!
-//! Every checker covers all nodes and all their restarts: a property must hold for the whole run, not only between
-//! two restarts.
+//! Every checker covers all nodes and all their restarts: a property must hold for the whole run, not only
+//! between two restarts.
 //!
-//! Each property has one checker, which declares the least evidence that it needs. It applies every clause whose events the run
-//! has, and names what it could not check. A log is weaker evidence than a trace: a node may log an action before it is durable
-//! or after it is over, and the time of a line is the time at which the harness read it.
+//! Each property has one checker, which declares the least evidence that it needs. It applies every clause
+//! whose events the run has, and names what it could not check. A log is weaker evidence than a trace: a node
+//! may log an action before it is durable or after it is over, and the time of a line is the time at which
+//! the harness read it.
 
 pub(crate) mod at_most_once;
 mod campaigns;
@@ -52,8 +53,8 @@ fn entry_map<K, V>() -> FxHashMap<K, V> {
     FxHashMap::with_capacity_and_hasher(200, FxBuildHasher)
 }
 
-/// Returns the nodes without trace events. Such a node may have violated a rule, even if the traces of the other nodes
-/// show no violation.
+/// Returns the nodes without trace events. Such a node may have violated a rule, even if the traces of the
+/// other nodes show no violation.
 fn silent_nodes(evidence: &Evidence) -> Vec<NodeId> {
     let has_events =
         |node: &NodeId| evidence.traces.iter().any(|t| t.node() == *node && !t.lines().is_empty());
@@ -92,8 +93,8 @@ fn time(evidence: &Evidence, place: Place<'_>) -> String {
     evidence::text::seconds(evidence.time(place))
 }
 
-/// Returns whether this boot is the first one after a fault wiped the disk of the node. The loss of durable data then violates
-/// no rule.
+/// Returns whether this boot is the first one after a fault wiped the disk of the node. The loss of durable
+/// data then violates no rule.
 fn is_wiped(evidence: &Evidence, boot: Place<'_>) -> bool {
     let last = boot.previous().map_or(0, |last| evidence.time(last));
     let now = evidence.time(boot);
@@ -123,8 +124,8 @@ impl<'a> Violations<'a> {
         self.excused.push((exception, times));
     }
 
-    /// Adds a violation with one line for the wrong action of a node, and one for each event that proves it wrong. Each
-    /// text continues a sentence that [`when`] begins.
+    /// Adds a violation with one line for the wrong action of a node, and one for each event that proves it
+    /// wrong. Each text continues a sentence that [`when`] begins.
     #[cold]
     fn add(&mut self, kind: ViolationKind, wrong: Place<'_>, what: &str, proof: &[(Place<'_>, String)]) {
         let lines = [(wrong, what)].into_iter().chain(proof.iter().map(|(place, what)| (*place, &**what)));
@@ -153,8 +154,8 @@ impl<'a> Violations<'a> {
         self.add_text(kind, None, &places, vec![headline, one, other]);
     }
 
-    /// Adds a violation with any text, and returns it if it is listed. `at` is the time of the violation; by default, that of
-    /// the latest event.
+    /// Adds a violation with any text, and returns it if it is listed. `at` is the time of the violation; by
+    /// default, that of the latest event.
     #[cold]
     fn add_text(
         &mut self,

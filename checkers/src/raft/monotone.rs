@@ -1,16 +1,19 @@
-//! Monotone: the term and the commit index of a node never decrease between restarts, and durable data is never lost.
+//! Monotone: the term and the commit index of a node never decrease between restarts, and durable data is
+//! never lost.
 //!
-//! After a restart, both the term and the commit index may be lower: a term that was not on disk is lost, and the
-//! commit index is volatile (Raft paper, Figure 2). But after a restart, the node must still have all data that it had
-//! recorded as durable: the last snapshot, and all durable log entries that it had not truncated. If a fault wiped the
-//! disk, the loss of durable data is not a violation.
+//! After a restart, both the term and the commit index may be lower: a term that was not on disk is lost, and
+//! the commit index is volatile (Raft paper, Figure 2). But after a restart, the node must still have all
+//! data that it had recorded as durable: the last snapshot, and all durable log entries that it had not
+//! truncated. If a fault wiped the disk, the loss of durable data is not a violation.
 //!
-//! With complete traces, the checker `durable-votes` checks whether terms are durable. A log does not show when a node
-//! stores its term, and a node may log a term that it loses in a crash right afterwards. So a logged term must survive a
-//! restart only if the node has acknowledged a write in it: Raft stores a term before it answers in it (Figure 2).
+//! With complete traces, the checker `durable-votes` checks whether terms are durable. A log does not show
+//! when a node stores its term, and a node may log a term that it loses in a crash right afterwards. So a
+//! logged term must survive a restart only if the node has acknowledged a write in it: Raft stores a term
+//! before it answers in it (Figure 2).
 //!
-//! Two kinds of lower terms contradict the rule without proving a violation, and make the verdict unknown: one in a line
-//! without a role, which may quote an old message, and the loss of a term that the node held for long, but without a write.
+//! Two kinds of lower terms contradict the rule without proving a violation, and make the verdict unknown:
+//! one in a line without a role, which may quote an old message, and the loss of a term that the node held
+//! for long, but without a write.
 
 use evidence::disturbance::{Disturbance, disturbances};
 use evidence::history::trace::{LogIndex, Place, Progress, Term, Trace, TraceEvent};
@@ -22,9 +25,11 @@ use evidence::{Evidence, Observable};
 use super::{Violations, is_wiped, time, when};
 use crate::finding::{Budget, Checker, Doubt, Finding, Opportunities, UnknownReason, ViolationKind};
 
-/// The time that a node gets to store a logged term, because it may forward a write without the help of its disk.
+/// The time that a node gets to store a logged term, because it may forward a write without the help of its
+/// disk.
 const STORED_WITHIN: Time = 200_000_000;
-/// After this time without a fault, a node has answered its leader in a term, or voted in it, so it should have stored it.
+/// After this time without a fault, a node has answered its leader in a term, or voted in it, so it should
+/// have stored it.
 const HELD_MIN: Time = 1_000_000_000;
 
 /// The checker for decreasing terms and commit indexes, and for lost durable data.
@@ -93,7 +98,8 @@ struct NodeRecord<'a> {
     recovered: usize,
     /// The terms that the node has entered since its last boot, each with the first event in it.
     terms: Vec<(Term, Place<'a>)>,
-    /// A logged term that the node had stored before its last boot. `None` once it was compared with a later term.
+    /// A logged term that the node had stored before its last boot. `None` once it was compared with a later
+    /// term.
     stored: Option<(Term, Place<'a>)>,
     /// Like `stored`, for a term that the node had held for [`HELD_MIN`].
     held: Option<(Term, Place<'a>)>,
@@ -101,9 +107,11 @@ struct NodeRecord<'a> {
     doubt: Option<Doubt>,
     /// The last commit index that the node has recorded since its last boot, and the event that recorded it.
     commit: Option<(LogIndex, Place<'a>)>,
-    /// The index of the last log entry that must still exist after a restart, and the event that recorded the entry.
+    /// The index of the last log entry that must still exist after a restart, and the event that recorded the
+    /// entry.
     durable: Option<(LogIndex, Place<'a>)>,
-    /// The index of the snapshot that must still exist after a restart, and the event that recorded the snapshot.
+    /// The index of the snapshot that must still exist after a restart, and the event that recorded the
+    /// snapshot.
     snapshot: Option<(LogIndex, Place<'a>)>,
 }
 
@@ -135,8 +143,8 @@ impl<'a> NodeRecord<'a> {
                     self.commit(place, violations, index);
                 }
                 TraceEvent::Truncate { from_index } => {
-                    // A crash can undo a truncation that was not on disk yet. So after a restart, only the entries
-                    // before the truncated part must still exist.
+                    // A crash can undo a truncation that was not on disk yet. So after a restart, only the
+                    // entries before the truncated part must still exist.
                     let kept = from_index.saturating_sub(1);
                     self.durable = self.durable.map(|(index, shown)| (index.min(kept), shown));
                 }
@@ -201,8 +209,8 @@ impl<'a> NodeRecord<'a> {
         self.snapshot = Some((snapshot_index, place));
     }
 
-    /// Compares a term with the previous one. In a trace that is derived from a log, 0 stands for an unknown term, unless
-    /// the event `is_exact`.
+    /// Compares a term with the previous one. In a trace that is derived from a log, 0 stands for an unknown
+    /// term, unless the event `is_exact`.
     fn enter(&mut self, place: Place<'a>, violations: &mut Violations<'_>, term: Term, is_exact: bool) {
         if term == 0 && !is_exact && !violations.evidence.is_traced() {
             return;
@@ -256,8 +264,8 @@ impl<'a> NodeRecord<'a> {
         self.doubt = Some(Doubt::new(UnknownReason::ContraryEvidence, text));
     }
 
-    /// Returns the last logged term that the node had held for [`HELD_MIN`] before this boot, without a fault that may have
-    /// kept it from storing the term.
+    /// Returns the last logged term that the node had held for [`HELD_MIN`] before this boot, without a fault
+    /// that may have kept it from storing the term.
     fn held_term(&self, evidence: &Evidence, boot: Place<'a>) -> Option<(Term, Place<'a>)> {
         let history = &evidence.history;
         if evidence.is_traced() || !evidence.shows(Observable::DurableTerm) {
@@ -303,15 +311,17 @@ impl<'a> NodeRecord<'a> {
     }
 }
 
-/// Whether a fault acts on a node or on its links to the others. One that only concerns its clients or its old revisions does not.
+/// Whether a fault acts on a node or on its links to the others. One that only concerns its clients or its
+/// old revisions does not.
 fn may_delay_storing(effect: &FaultEffect) -> bool {
     let rest =
         FaultEffect { unreachable: Default::default(), compacting: Default::default(), ..effect.clone() };
     !rest.is_empty()
 }
 
-/// Returns the longest time between `from` and `until` without any of these faults, which are ordered by their start. The time
-/// after a crash does not count, nor that after a disk fault, which may have dropped the write for good.
+/// Returns the longest time between `from` and `until` without any of these faults, which are ordered by
+/// their start. The time after a crash does not count, nor that after a disk fault, which may have dropped
+/// the write for good.
 fn longest_calm(history: &History, faults: &[Disturbance], mut from: Time, until: Time) -> Time {
     let mut longest = 0;
     for fault in faults {

@@ -1,7 +1,7 @@
 //! Read quorum: a read rests on recent replies of a majority of the voters (Raft thesis, §6.4).
 //!
-//! A read without this support is stale only if another leader has committed a write to the same key in time, which is
-//! rare. This checker reports the missing support itself.
+//! A read without this support is stale only if another leader has committed a write to the same key in time,
+//! which is rare. This checker reports the missing support itself.
 
 use evidence::history::trace::{PreVoteAnswer, Role, TraceEvent};
 use evidence::text::{count, names, seconds};
@@ -44,7 +44,8 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
             if committed_at < period.from
                 && let Some(state) = node.before(period.until).filter(|state| state.role == Role::Leader)
                 && let Some(silent) = lacking_voters(run, node, period)
-                // The late reply of a disturbed voter can complete a round that the silent voters answered earlier.
+                // The late reply of a disturbed voter can complete a round that the silent voters answered
+                // earlier.
                 && state.voters.iter().all(|&voter| silent.contains(&voter) || run.are_connected(node.id, voter, period))
             {
                 let what = format!(
@@ -71,7 +72,8 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
         )
 }
 
-/// A node may have extended a lease just before it restarted, so it supports no other node for an election timeout.
+/// A node may have extended a lease just before it restarted, so it supports no other node for an election
+/// timeout.
 fn restarts(run: &Conditions<'_>, node: &NodeEvents<'_>, violations: &mut Violations<'_>) {
     for boot in
         node.events.iter().filter(|event| matches!(event.kind, ElectionEvent::Boot { .. }) && event.term > 0)

@@ -1,8 +1,9 @@
 //! Reads: the rules for reads that do not go through the log (Raft paper, §8; Raft thesis, §6.4).
 //!
-//! - A new leader does not know which entries are committed. So it first appends a no-op, and serves reads only after
-//!   it has committed an entry of its term.
-//! - The target of a leadership transfer campaigns without a timeout. So TimeoutNow ends the lease for the whole term.
+//! - A new leader does not know which entries are committed. So it first appends a no-op, and serves reads
+//!   only after it has committed an entry of its term.
+//! - The target of a leadership transfer campaigns without a timeout. So TimeoutNow ends the lease for the
+//!   whole term.
 //! - After a restart, a node serves no read from a state that is older than the state that it had before.
 //!
 //! A violation rarely causes a stale read that a client observes, but the trace of the node always shows it.
@@ -85,9 +86,9 @@ impl<'a> ReadServer<'a> {
     fn follow(&mut self, place: Place<'a>, event: &TraceEvent) {
         match *event {
             TraceEvent::Boot { term, .. } => {
-                // Every leader of the same or a later term reads at a high enough index, whatever its clock shows. But
-                // a node that has lost its term, by a crash or a wipe, may follow an older leader whose clock has
-                // extended its lease.
+                // Every leader of the same or a later term reads at a high enough index, whatever its clock
+                // shows. But a node that has lost its term, by a crash or a wipe, may follow an older leader
+                // whose clock has extended its lease.
                 let applied = self.applied.filter(|applied| applied.term <= term);
                 *self = ReadServer {
                     term,
@@ -115,8 +116,8 @@ impl<'a> ReadServer<'a> {
         }
     }
 
-    /// Checks that the first action of a leader is to append an entry that no client requested. The time until the
-    /// append proves nothing, because a busy machine can delay any step.
+    /// Checks that the first action of a leader is to append an entry that no client requested. The time
+    /// until the append proves nothing, because a busy machine can delay any step.
     fn check_no_op(&mut self, violations: &mut Violations<'_>, place: Place<'a>, event: &TraceEvent) {
         let Some(NoOp { term, elected, index: appended }) = self.no_op else { return };
         let instead = match (appended, event) {

@@ -1,5 +1,5 @@
-//! In real time, load can explain any single timeout. So a rule about timers reports only what happens again and again there.
-//! In stepped or simulated time, one violation in a healthy period is a proof.
+//! In real time, load can explain any single timeout. So a rule about timers reports only what happens again
+//! and again there. In stepped or simulated time, one violation in a healthy period is a proof.
 
 use crate::finding::ViolationKind;
 use crate::raft::Violations;
@@ -8,11 +8,12 @@ use evidence::history::trace::Place;
 use evidence::text::count;
 use std::collections::BTreeMap;
 
-/// The least number of violations of a rule about timers that are reported. One stall of the machine can cause two, at its
-/// start and at its end.
+/// The least number of violations of a rule about timers that are reported. One stall of the machine can
+/// cause two, at its start and at its end.
 const REPETITIONS: usize = 3;
 
-/// The violations of a rule, one per occasion, and the number of events that speak for the system or for a busy machine.
+/// The violations of a rule, one per occasion, and the number of events that speak for the system or for a
+/// busy machine.
 pub(super) struct RepeatedViolations<'a, K> {
     pub(super) wrong: BTreeMap<K, (Place<'a>, String)>,
     pub(super) right: usize,
@@ -27,12 +28,14 @@ impl<K> Default for RepeatedViolations<'_, K> {
 }
 
 impl<K> RepeatedViolations<'_, K> {
-    /// The number of violations from which they are reported. Load delays correct events too, so they must be two thirds of all events.
+    /// The number of violations from which they are reported. Load delays correct events too, so they must be
+    /// two thirds of all events.
     pub(super) fn threshold(&self) -> usize {
         if self.is_proven { 1 } else { REPETITIONS.max(2 * self.right + 1) }
     }
 
-    /// Adds one violation with the first violations, if they far outnumber the other events. Otherwise, counts them as `excuse`.
+    /// Adds one violation with the first violations, if they far outnumber the other events. Otherwise,
+    /// counts them as `excuse`.
     pub(super) fn report(self, kind: ViolationKind, excuse: Exception, violations: &mut Violations<'_>) {
         let threshold = self.threshold();
         let mut wrong = Vec::from_iter(self.wrong.into_values());

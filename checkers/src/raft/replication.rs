@@ -1,8 +1,9 @@
-//! Replication: a follower that is connected to its leader does not stay behind without progress (Raft paper, §5.3).
+//! Replication: a follower that is connected to its leader does not stay behind without progress (Raft paper,
+//! §5.3).
 //!
-//! The other nodes still serve clients, and the next election or snapshot often repairs such a follower. So the checkers
-//! `availability` and `recovery` rarely notice it. A voter in a simulated run gets two election timeouts. Learners and
-//! real processes get the much longer limit of [`catch_up`].
+//! The other nodes still serve clients, and the next election or snapshot often repairs such a follower. So
+//! the checkers `availability` and `recovery` rarely notice it. A voter in a simulated run gets two election
+//! timeouts. Learners and real processes get the much longer limit of [`catch_up`].
 
 use evidence::history::trace::{LogIndex, TraceEvent, TraceLine};
 use evidence::history::{RunStage, Time};
@@ -32,7 +33,8 @@ pub(crate) const CHECKER: Checker = Checker {
 fn check(evidence: &Evidence, _budget: Budget) -> Finding {
     let mut violations = Violations::new(evidence);
     let periods = catch_up::judge(evidence, &mut violations);
-    // A learner that never catches up is not promoted, so its heal has no proof, and the last reports would not be judged.
+    // A learner that never catches up is not promoted, so its heal has no proof, and the last reports would
+    // not be judged.
     if violations.found == 0 && evidence.shows(Observable::Status) {
         return last_reports(evidence, violations);
     }
@@ -69,7 +71,8 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
         .with_checked("leaders", events.tenures.len())
 }
 
-/// Returns the first period in which the follower should have made progress, and the leader's commit index before it.
+/// Returns the first period in which the follower should have made progress, and the leader's commit index
+/// before it.
 fn stall<'a>(
     run: &Conditions<'a>,
     tenure: &Tenure<'_>,
@@ -118,8 +121,9 @@ fn commit_index<'a>(run: &Conditions<'a>, node: &NodeEvents<'a>, until: Time) ->
     run.lines(node.trace, Window { from: 0, until }).iter().rev().find_map(index).unwrap_or(0)
 }
 
-/// Every node must reach the index that some node had reached when the final reads began. Clients do not notice a node that
-/// stays behind if it forwards their requests, but the cluster then tolerates one failure less.
+/// Every node must reach the index that some node had reached when the final reads began. Clients do not
+/// notice a node that stays behind if it forwards their requests, but the cluster then tolerates one failure
+/// less.
 fn last_reports(evidence: &Evidence, mut violations: Violations<'_>) -> Finding {
     let history = &evidence.history;
     let expected = &evidence.expectations;

@@ -1,8 +1,8 @@
 //! Same configuration: at the end of a run, all nodes report the same members and settings.
 //!
-//! Versions of a system may store their configuration differently. So after an upgrade, a node can
-//! use an outdated configuration, and no client notices it until a quorum is counted wrongly. The harness records the
-//! reports only when they agree or the recovery limit has passed, so a difference is not just a delay.
+//! Versions of a system may store their configuration differently. So after an upgrade, a node can use an
+//! outdated configuration, and no client notices it until a quorum is counted wrongly. The harness records
+//! the reports only when they agree or the recovery limit has passed, so a difference is not just a delay.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,7 +1,7 @@
 //! Same states: all nodes have the same state at the same index.
 //!
-//! This checker compares digests of whole states, so it also finds wrong values that no client has read. The result
-//! shows that nodes differ, but not which node is wrong.
+//! This checker compares digests of whole states, so it also finds wrong values that no client has read. The
+//! result shows that nodes differ, but not which node is wrong.
 
 use std::collections::BTreeMap;
 

@@ -1,10 +1,12 @@
 //! Snapshot matches log: a snapshot represents exactly the entries that it replaces (Raft paper, §7).
 //!
-//! A node takes a snapshot of its current state. The snapshot contains the index and the term of the last entry that
-//! the node has applied. A node that restores the snapshot must have the same state as if it had applied the entries.
-//! Equal states have equal encodings, so all snapshots up to the same index must be equal on all nodes.
+//! A node takes a snapshot of its current state. The snapshot contains the index and the term of the last
+//! entry that the node has applied. A node that restores the snapshot must have the same state as if it had
+//! applied the entries. Equal states have equal encodings, so all snapshots up to the same index must be
+//! equal on all nodes.
 //!
-//! A snapshot contains the membership of its own index, not a later configuration that may still be truncated.
+//! A snapshot contains the membership of its own index, not a later configuration that may still be
+//! truncated.
 
 use std::cell::OnceCell;
 
@@ -64,8 +66,8 @@ struct FirstApplied<'a> {
     place: Place<'a>,
 }
 
-/// Returns the earliest event in which a node applied an entry, for each index. The checker `state-machine-safety`
-/// checks that all later events agree with the earliest event.
+/// Returns the earliest event in which a node applied an entry, for each index. The checker
+/// `state-machine-safety` checks that all later events agree with the earliest event.
 fn applied(evidence: &Evidence) -> FxHashMap<LogIndex, FirstApplied<'_>> {
     let mut applied: FxHashMap<LogIndex, FirstApplied<'_>> = entry_map();
     for (place, event) in evidence.events() {

@@ -1,8 +1,10 @@
-//! The checker `stable-leader`: leaders change and terms rise only if a fault, a transfer or a removal explains it.
+//! The checker `stable-leader`: leaders change and terms rise only if a fault, a transfer or a removal
+//! explains it.
 //!
-//! A leader that stays up loses its role by its own decision or by a campaign of another node, so these two events are
-//! judged. A leader that adopts a newer term is never at fault: the campaign may be much older than the leader. In real
-//! time, load can explain any timeout, so only support for repeated challenges is a violation there.
+//! A leader that stays up loses its role by its own decision or by a campaign of another node, so these two
+//! events are judged. A leader that adopts a newer term is never at fault: the campaign may be much older
+//! than the leader. In real time, load can explain any timeout, so only support for repeated challenges is a
+//! violation there.
 
 use evidence::history::trace::{Place, PreVoteAnswer, Term};
 use evidence::text::count;
@@ -143,8 +145,8 @@ fn election<'a>(tenure: &Tenure<'a>) -> (Place<'a>, String) {
     (tenure.elected.place, format!("became leader of term {}", tenure.elected.term))
 }
 
-/// A node that has lost contact with a working leader gets no support from those that still follow it (Raft thesis, §4.2.3
-/// and §9.6). With PreVote, it does not even campaign.
+/// A node that has lost contact with a working leader gets no support from those that still follow it (Raft
+/// thesis, §4.2.3 and §9.6). With PreVote, it does not even campaign.
 fn repeated_challenges(run: &Conditions<'_>) -> Finding {
     let evidence = run.evidence;
     if !run.settings.pre_vote && !evidence.shows(Observable::PreVoteRefused) {
@@ -194,7 +196,8 @@ fn repeated_challenges(run: &Conditions<'_>) -> Finding {
             let what = format!(
                 "found support for term {term}, although {leader} led term {led} and reached a majority"
             );
-            // With PreVote, the support may be an old grant. `challenge` rules that out, and reports a single such campaign.
+            // With PreVote, the support may be an old grant. `challenge` rules that out, and reports a single
+            // such campaign.
             deposed.is_proven |= run.is_punctual()
                 && !run.settings.pre_vote
                 && event.has_majority(|voter| run.are_connected(leader, voter, explaining(run, event)));

@@ -1,7 +1,7 @@
-//! State machine safety: if a node has applied an entry at an index, no other node will ever apply a different entry at
-//! that index (Figure 3). All nodes apply the entries in order, and their state machines are deterministic. So all
-//! nodes have the same state after the same index, even after a restart or the installation of a snapshot. The checker
-//! `snapshot-matches-log` checks the content of snapshots.
+//! State machine safety: if a node has applied an entry at an index, no other node will ever apply a
+//! different entry at that index (Figure 3). All nodes apply the entries in order, and their state machines
+//! are deterministic. So all nodes have the same state after the same index, even after a restart or the
+//! installation of a snapshot. The checker `snapshot-matches-log` checks the content of snapshots.
 
 use super::{Violations, entry_map};
 use crate::finding::{Budget, Checker, Finding, Opportunities, UnknownReason, ViolationKind};
@@ -72,8 +72,8 @@ impl<'a> AppliedEntries<'a> {
                     self.violations.add(ViolationKind::AppliedOutOfOrder, place, &what, &proof);
                 }
                 self.progress = self.progress.and(Some((index, place)));
-                // If two nodes applied different entries, the terms and the resulting states usually differ too. One
-                // violation is enough for all these differences.
+                // If two nodes applied different entries, the terms and the resulting states usually differ
+                // too. One violation is enough for all these differences.
                 if self.same_entry(place, index, digest) {
                     self.term(place, index, entry_term);
                     self.state(place, index, state);

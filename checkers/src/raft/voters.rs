@@ -29,7 +29,8 @@ pub(super) fn fixed_voters(evidence: &Evidence) -> (&[NodeId], Time) {
     let in_force = counts.partition_point(|(at, _)| *at < booted_at(evidence)).saturating_sub(1);
     let changed =
         counts[in_force..].iter().find(|(_, count)| *count != nodes.len() as u64).map(|(at, _)| *at);
-    // The log shows a change only after it has taken effect. If no fault has requested it, its start is unknown.
+    // The log shows a change only after it has taken effect. If no fault has requested it, its start is
+    // unknown.
     match removals.min() {
         Some(removed) if changed.is_none_or(|changed| removed <= changed) => (nodes, removed),
         _ if changed.is_none() => (nodes, Time::MAX),
@@ -37,7 +38,8 @@ pub(super) fn fixed_voters(evidence: &Evidence) -> (&[NodeId], Time) {
     }
 }
 
-/// Returns the numbers of voters that leaders have logged, in order. A follower that restarts logs old ones again.
+/// Returns the numbers of voters that leaders have logged, in order. A follower that restarts logs old ones
+/// again.
 fn logged_counts(evidence: &Evidence) -> Vec<(Time, u64)> {
     let mut counts = Vec::new();
     let mut leads = false;
@@ -52,11 +54,11 @@ fn logged_counts(evidence: &Evidence) -> Vec<(Time, u64)> {
     counts
 }
 
-/// Returns a function for the configurations with which a campaign between two times may have counted its votes. That returns
-/// `None` if the system has removed voters by itself.
+/// Returns a function for the configurations with which a campaign between two times may have counted its
+/// votes. That returns `None` if the system has removed voters by itself.
 ///
-/// A winner has all committed entries, but may not have applied the last change among them. So a removal may matter even after
-/// its heal, until a later one has been committed.
+/// A winner has all committed entries, but may not have applied the last change among them. So a removal may
+/// matter even after its heal, until a later one has been committed.
 pub(super) fn electorates(evidence: &Evidence) -> impl Fn(Time, Time) -> Option<Configurations> {
     let counts = logged_counts(evidence);
     let mut removals = disturbances(evidence);

@@ -20,15 +20,15 @@ pub(crate) fn calls(history: &History) -> Vec<ModelCall<Register>> {
     not_failed.map(call).collect()
 }
 
-/// Returns whether the calls are linearizable. Tries every order, with every subset of the operations that never
-/// returned.
+/// Returns whether the calls are linearizable. Tries every order, with every subset of the operations that
+/// never returned.
 pub(crate) fn brute_force(calls: &[ModelCall<Register>]) -> bool {
     assert!(calls.len() < 64, "the set of positions has 64 bits");
     has_order(calls, (1 << calls.len()) - 1, &Register::default(), &mut HashSet::new())
 }
 
-/// Returns whether the remaining calls have a valid order that starts in the given state. The result depends only on
-/// the remaining calls and the state, so the search tries each combination of the two only once.
+/// Returns whether the remaining calls have a valid order that starts in the given state. The result depends
+/// only on the remaining calls and the state, so the search tries each combination of the two only once.
 fn has_order(
     calls: &[ModelCall<Register>],
     left: u64,
@@ -50,8 +50,8 @@ fn has_order(
         })
 }
 
-/// Returns whether a core proves that the calls have no valid order. The core itself must have no valid order. If any
-/// single other call is added to the core, the result must not have a valid order either.
+/// Returns whether a core proves that the calls have no valid order. The core itself must have no valid
+/// order. If any single other call is added to the core, the result must not have a valid order either.
 pub(crate) fn proves(core: &[ModelCall<Register>], calls: &[ModelCall<Register>]) -> bool {
     let mut not_applicable = calls.iter().filter(|call| core.iter().all(|kept| kept.id != call.id));
     !brute_force(core)

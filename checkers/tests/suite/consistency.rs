@@ -1,5 +1,6 @@
-//! Compares the checkers for transactions, sequential consistency and staleness with simpler references: brute force
-//! over all orders, and a store with a known lag. The histories are small and random, but the same in every run.
+//! Compares the checkers for transactions, sequential consistency and staleness with simpler references:
+//! brute force over all orders, and a store with a known lag. The histories are small and random, but the
+//! same in every run.
 
 use std::collections::BTreeMap;
 
@@ -89,8 +90,8 @@ fn drive(
     events
 }
 
-/// Returns whether the operations have a valid order. Tries every order, with every subset of the operations that never
-/// returned. The function `may_come_first(a, b)` returns whether `a` may come before `b`.
+/// Returns whether the operations have a valid order. Tries every order, with every subset of the operations
+/// that never returned. The function `may_come_first(a, b)` returns whether `a` may come before `b`.
 fn brute_force<S: Clone>(
     state: &S,
     left: &[&Operation],
@@ -124,7 +125,8 @@ fn in_real_time(first: &Operation, second: &Operation) -> bool {
 
 type Lists = BTreeMap<String, Vec<Value>>;
 
-/// Applies a transaction to the lists. Returns false if a read would return a different result than in the history.
+/// Applies a transaction to the lists. Returns false if a read would return a different result than in the
+/// history.
 fn run_transaction(lists: &mut Lists, operation: &Operation) -> bool {
     let ((_, Some(Reply::Txn { ops })) | (Op::Txn { ops }, _)) = (&operation.op, operation.reply()) else {
         unreachable!("there are only transactions")
@@ -140,8 +142,8 @@ fn run_transaction(lists: &mut Lists, operation: &Operation) -> bool {
     })
 }
 
-/// Generates a few transactions over two lists. Some reads are stale or wrong. With `final_read`, the last transaction
-/// reads the final state of both lists.
+/// Generates a few transactions over two lists. Some reads are stale or wrong. With `final_read`, the last
+/// transaction reads the final state of both lists.
 fn transactions(seed: u64, final_read: bool) -> History {
     let mut rng = SeededRng::new(seed);
     let mut values = 1..;
@@ -174,8 +176,8 @@ fn transactions(seed: u64, final_read: bool) -> History {
                     if rng.one_in(25) && seen.len() > 1 {
                         seen.swap(0, 1);
                     }
-                    // Add to the result of the read an element that the same transaction appends. The result is wrong
-                    // if the append comes after the read.
+                    // Add to the result of the read an element that the same transaction appends. The result
+                    // is wrong if the append comes after the read.
                     if let MicroOp::Append { key: appended_to, value } = &own[rng.index(own.len())]
                         && appended_to == key
                         && rng.one_in(10)
@@ -237,8 +239,8 @@ fn transactions_agree_with_brute_force_when_every_list_is_read_at_the_end() {
     }
 }
 
-/// If no transaction reads the final lists, the reads do not show the order of some appends. The checker must then find out
-/// whether any order is possible.
+/// If no transaction reads the final lists, the reads do not show the order of some appends. The checker must
+/// then find out whether any order is possible.
 #[test]
 fn transactions_agree_with_brute_force_if_some_appends_were_never_read() {
     for consistency in [Consistency::Linearizable, Consistency::Sequential] {
@@ -354,8 +356,8 @@ fn a_run_of_typical_size_is_decided() {
     assert_eq!(finding.verdict(), Verdict::Invalid, "{}", finding.summary);
 }
 
-/// The reported age of a read is a lower bound, so it must never exceed the actual lag of the store. The test also
-/// requires that some reads are stale.
+/// The reported age of a read is a lower bound, so it must never exceed the actual lag of the store. The test
+/// also requires that some reads are stale.
 #[test]
 fn the_reported_age_of_a_read_never_exceeds_the_lag_of_the_store() {
     let mut stale = 0;
@@ -405,7 +407,8 @@ fn the_reported_age_of_a_read_never_exceeds_the_lag_of_the_store() {
     assert!(stale > 1_000, "{stale} stale reads are too few for this test");
 }
 
-/// The history has 100,000 transactions in sequence, and a last transaction that does not observe the first one.
+/// The history has 100,000 transactions in sequence, and a last transaction that does not observe the first
+/// one.
 #[test]
 #[ignore = "second tier"]
 fn a_long_history_is_judged_without_recursion() {

@@ -1,5 +1,5 @@
-//! Tests of the file formats. A written file must be read back unchanged, and an error in a damaged file must name the
-//! file, the line and the field.
+//! Tests of the file formats. A written file must be read back unchanged, and an error in a damaged file must
+//! name the file, the line and the field.
 
 use history_checker::history::{
     Completion, Event, FaultAction, FaultEffect, Header, MicroOp, NodeId, Op, Outcome, ProcessId, Receipt,
@@ -233,7 +233,8 @@ fn errors_in_a_header_have_line_and_field() {
     assert_eq!(error(&HEADER.replace("seed", "sed")), "history.jsonl line 1, field `seed`: missing");
 }
 
-/// If the last line of a history is incomplete, the reader still accepts all lines before the incomplete line.
+/// If the last line of a history is incomplete, the reader still accepts all lines before the incomplete
+/// line.
 #[test]
 fn a_truncated_last_line_is_a_warning() {
     let invoke = r#"{"time":1,"type":"invoke","process":3,"f":"read","key":"x"}"#;

@@ -1,5 +1,6 @@
-//! Tests two counters of the saved failures: the time without a leader, and the time with two leaders. The script
-//! `harness/tests/records/leadership.py` computes the expected values from the same files, independently of the checkers.
+//! Tests two counters of the saved failures: the time without a leader, and the time with two leaders. The
+//! script `harness/tests/records/leadership.py` computes the expected values from the same files,
+//! independently of the checkers.
 
 use std::fs;
 use std::path::Path;
@@ -10,8 +11,8 @@ use history_checker::{Evidence, Expectations, History, Trace};
 /// For each saved failure, its name, the time without a leader in ms, and the time with two leaders in ms.
 const EXPECTED: [(&str, f64, f64); 8] = [
     ("ack-before-commit", 1966.029, 0.0),
-    // In the run `etcd-failed-fsync`, a disk fault or a power loss stopped every leader, so the cluster never had two
-    // leaders at once.
+    // In the run `etcd-failed-fsync`, a disk fault or a power loss stopped every leader, so the cluster never
+    // had two leaders at once.
     ("etcd-failed-fsync", 5453.452, 0.0),
     ("forget-vote", 2754.973, 420.261),
     ("half-a-quorum", 0.0, 0.0),

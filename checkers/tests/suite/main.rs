@@ -1,7 +1,8 @@
 //! Tests of the public interface of the checkers, in one program.
 //!
-//! With the environment variable `THOROUGH=1`, the slowest tests try twenty times as many random histories. Only the
-//! nightly run sets this variable, because far fewer histories are sufficient to detect most mistakes.
+//! With the environment variable `THOROUGH=1`, the slowest tests try twenty times as many random histories.
+//! Only the nightly run sets this variable, because far fewer histories are sufficient to detect most
+//! mistakes.
 
 mod brute_force;
 mod conformance;

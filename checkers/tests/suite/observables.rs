@@ -1,5 +1,6 @@
-//! Tests for systems whose traces contain fewer kinds of events than the traces of raft-kv. Each written event must be
-//! read back unchanged. A checker must not judge a run if the traces cannot contain the events that the checker needs.
+//! Tests for systems whose traces contain fewer kinds of events than the traces of raft-kv. Each written
+//! event must be read back unchanged. A checker must not judge a run if the traces cannot contain the events
+//! that the checker needs.
 
 use history_checker::history::{Event, FaultAction, FaultEffect, Header, NodeId, Outcome, Receipt};
 use history_checker::trace::{
@@ -115,8 +116,8 @@ fn counters_with_candidates_are_left_out_if_traces_contain_only_leaders() {
     assert!(seen(Observables::NONE).keys().all(|name| of_leaders.contains_key(name)));
 }
 
-/// Common file systems never lose the name of a synced file, but a disk fault with `mode=strict` removes such names.
-/// The finding must then report this mode as the cause of the violation.
+/// Common file systems never lose the name of a synced file, but a disk fault with `mode=strict` removes such
+/// names. The finding must then report this mode as the cause of the violation.
 #[test]
 fn the_mode_of_a_disk_fault_is_reported_as_the_cause() {
     let cause = |lost_by_strict_mode: &[NodeId]| {

@@ -1,4 +1,5 @@
-//! Compares the linearizability checker with simpler references: brute force over all orders, and stateright's tester.
+//! Compares the linearizability checker with simpler references: brute force over all orders, and
+//! stateright's tester.
 
 use std::cell::Cell;
 use std::collections::BTreeSet;
@@ -19,9 +20,9 @@ fn is_linearizable(calls: &[ModelCall<Register>]) -> bool {
     match judge(&Register::default(), calls, Budget::default()) {
         ObjectJudgement::Linearizable => true,
         ObjectJudgement::NotLinearizable(core) => {
-            // If a refused compare-and-set did not return the current value, the core may lack the read that shows this
-            // value. This is a known gap of the checker. For such a core, check only that the core itself has no valid
-            // order.
+            // If a refused compare-and-set did not return the current value, the core may lack the read that
+            // shows this value. This is a known gap of the checker. For such a core, check only that the core
+            // itself has no valid order.
             let has_all_values = !core.iter().any(|call| call.ret == Some(Reply::Mismatch));
             let is_proof = if has_all_values { proves(&core, calls) } else { !brute_force(&core) };
             assert!(is_proof, "the core {core:?} does not prove that {calls:?} has no order");
@@ -56,8 +57,8 @@ fn agrees_with_brute_force_on_nearly_unique_values() {
     agrees_with_brute_force(Shape { operations: 7, clients: 3, values: 100, ties: true });
 }
 
-/// Most histories in this test have unique values, so the fast check of the module `zones` decides them without a
-/// search.
+/// Most histories in this test have unique values, so the fast check of the module `zones` decides them
+/// without a search.
 #[test]
 fn agrees_with_brute_force_on_unique_values() {
     agrees_with_brute_force(Shape { operations: 8, clients: 4, values: 10_000, ties: true });
@@ -72,19 +73,19 @@ fn agrees_with_the_tester_of_stateright() {
     });
 }
 
-/// The package `checkers/peers` makes the same comparison for millions of histories, with `porcupine-rs` as the
-/// reference.
+/// The package `checkers/peers` makes the same comparison for millions of histories, with `porcupine-rs` as
+/// the reference.
 #[test]
 fn agrees_with_brute_force_and_the_tester_on_every_kind_of_history() {
-    // The histories of the last three seeds contain a rare case. A write whose value no operation needs overwrites
-    // another value, and a write that never returned then restores the overwritten value.
+    // The histories of the last three seeds contain a rare case. A write whose value no operation needs
+    // overwrites another value, and a write that never returned then restores the overwritten value.
     let (mut judged, mut illegal, mut tiny) = (0, 0, 0);
     for seed in (0..u64::from(cases(100_000))).chain([161_907, 435_352, 765_920]) {
         let calls = draw(seed);
         let expected = brute_force(&calls);
         assert_eq!(is_linearizable(&calls), expected, "seed {seed}: {calls:#?}");
-        // Stateright's tester does not remember the states that it has tried, so its time grows exponentially with the
-        // number of operations.
+        // Stateright's tester does not remember the states that it has tried, so its time grows exponentially
+        // with the number of operations.
         if calls.len() <= 8 {
             assert_eq!(stateright(&calls), expected, "seed {seed}: {calls:#?}");
             tiny += 1;
@@ -97,8 +98,8 @@ fn agrees_with_brute_force_and_the_tester_on_every_kind_of_history() {
     assert!(tiny * 10 > judged, "only {tiny} of {judged} are tiny");
 }
 
-/// A history with an inserted violation must be illegal whatever its other operations are, because benchmarks rely on
-/// the known verdict.
+/// A history with an inserted violation must be illegal whatever its other operations are, because benchmarks
+/// rely on the known verdict.
 #[test]
 fn inserted_violations_are_certain() {
     let mut inserted = 0;
@@ -121,8 +122,8 @@ fn inserted_violations_are_certain() {
     assert!(inserted > 50, "only {inserted} were inserted");
 }
 
-/// The generator must produce every kind of operation and outcome. Otherwise, the comparisons between checkers prove
-/// little.
+/// The generator must produce every kind of operation and outcome. Otherwise, the comparisons between
+/// checkers prove little.
 #[test]
 fn the_histories_contain_every_kind_of_operation() {
     let mut seen = BTreeSet::new();
@@ -175,8 +176,8 @@ fn every_counterexample_fits_on_a_page() {
     });
 }
 
-/// The history is a cycle of compare-and-sets. Each value depends on all other values, so no operation can be left out
-/// of the counterexample.
+/// The history is a cycle of compare-and-sets. Each value depends on all other values, so no operation can be
+/// left out of the counterexample.
 #[test]
 fn a_counterexample_that_stays_large_has_a_short_text() {
     let mut events = Vec::new();

@@ -149,8 +149,8 @@ fn nothing_is_drawn_of_a_valid_run() {
 
 #[test]
 fn a_long_history_does_not_make_a_large_picture() {
-    // In this history, thousands of operations of 100 processes lie between the first write and the stale read of its
-    // value.
+    // In this history, thousands of operations of 100 processes lie between the first write and the stale
+    // read of its value.
     let mut events = String::from(concat!(
         r#"{"time":1,"type":"invoke","process":0,"f":"write","key":"x","value":1}"#,
         "\n",
@@ -195,8 +195,8 @@ fn findings_contain_the_core_of_a_violation() {
     );
 }
 
-/// Generates the events of 40 appends to a list, by transactions or by single operations. One of the two reads at the
-/// end misses an element.
+/// Generates the events of 40 appends to a list, by transactions or by single operations. One of the two
+/// reads at the end misses an element.
 fn long_list(is_txn: bool) -> String {
     use std::fmt::Write;
     let mut events = String::new();

@@ -1,7 +1,8 @@
 //! Random histories of one register, generated from a script that proptest can shrink.
 //!
-//! The script applies the operations of concurrent clients to a real register and changes some of the replies. So some
-//! histories are linearizable and others are not. All kinds of completions occur, and some operations never complete.
+//! The script applies the operations of concurrent clients to a real register and changes some of the
+//! replies. So some histories are linearizable and others are not. All kinds of completions occur, and some
+//! operations never complete.
 
 use std::collections::BTreeMap;
 

@@ -53,9 +53,9 @@
 //! ----
 //! invalid: …
 //! ```
-//! Each event occurs 100 ms after the previous event, unless its line starts with `@SECONDS`. The notation `3@1` stands
-//! for the log entry with index 3 and term 1. Digests are hexadecimal. To update the expected findings, run the tests
-//! with `UPDATE_STORIES=1` and review the diff.
+//! Each event occurs 100 ms after the previous event, unless its line starts with `@SECONDS`. The notation
+//! `3@1` stands for the log entry with index 3 and term 1. Digests are hexadecimal. To update the expected
+//! findings, run the tests with `UPDATE_STORIES=1` and review the diff.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -389,7 +389,8 @@ impl<'a> StoryLine<'a> {
                 if !self.accept("invoke") {
                     return Event::Complete { time, process, completion: self.completion(Self::rest) };
                 }
-                // The micro-operations of a transaction fill the rest of the line, so remove the node at its end first.
+                // The micro-operations of a transaction fill the rest of the line, so remove the node at its
+                // end first.
                 let node = self.words.back().and_then(|word| word.parse().ok());
                 self.words.truncate(self.words.len() - usize::from(node.is_some()));
                 Event::Invoke { time, process, node, op: self.op() }
@@ -489,7 +490,8 @@ impl<'a> StoryLine<'a> {
         inner.split_whitespace().map(|word| word.parse().unwrap_or_else(|_| self.fail("a number"))).collect()
     }
 
-    /// Parses the rest of the line as operations that are separated by commas, for example `append x 1, r y [1 2]`.
+    /// Parses the rest of the line as operations that are separated by commas, for example
+    /// `append x 1, r y [1 2]`.
     fn micro_ops(&mut self) -> Vec<MicroOp> {
         let text = self.rest();
         let micro_op = |text: &str| {

@@ -39,12 +39,12 @@ struct NodeCli {
     /// The address at which to listen for peers, if a proxy forwards the one in --peers
     #[arg(long, value_name = "ADDRESS")]
     listen_peer: Option<SocketAddr>,
-    /// The initial members of the cluster, if not all of --peers. Other nodes wait until they are added. Use the same
-    /// value for all nodes
+    /// The initial members of the cluster, if not all of --peers. Other nodes wait until they are added. Use
+    /// the same value for all nodes
     #[arg(long, value_name = "N,…", value_delimiter = ',')]
     founders: Vec<NodeId>,
-    /// Wait until this node is added, even if it is an initial member. Use this for a node that has lost its disk. It
-    /// has an effect only while the data directory is empty
+    /// Wait until this node is added, even if it is an initial member. Use this for a node that has lost its
+    /// disk. It has an effect only while the data directory is empty
     #[arg(long)]
     join: bool,
 
@@ -61,8 +61,8 @@ struct NodeCli {
     /// Leaders without a quorum step down, and nodes that receive messages from a leader do not vote
     #[arg(long, value_name = "on|off", default_value = "on", hide_possible_values = true)]
     check_quorum: Toggle,
-    /// Confirm each read with a majority (read-index), or rely on a lease after the last confirmation. Leases give
-    /// stale reads if the nodes' clocks run at different speeds. Use the same value for all nodes
+    /// Confirm each read with a majority (read-index), or rely on a lease after the last confirmation. Leases
+    /// give stale reads if the nodes' clocks run at different speeds. Use the same value for all nodes
     #[arg(long, value_name = "read-index|lease", default_value = "read-index", hide_possible_values = true)]
     reads: ReadsOption,
     /// The duration of a lease as a fraction of the election timeout
@@ -71,8 +71,8 @@ struct NodeCli {
     /// Time between two heartbeats of a leader, rounded down to ticks of 10 ms
     #[arg(long, value_name = "MS", default_value_t = 100)]
     heartbeat_ms: u32,
-    /// Minimum time without a message from a leader after which a follower campaigns. The actual timeout is up to
-    /// twice as long
+    /// Minimum time without a message from a leader after which a follower campaigns. The actual timeout is
+    /// up to twice as long
     #[arg(long, value_name = "MS", default_value_t = 1000)]
     election_ms: u32,
     /// Number of applied entries between two snapshots
@@ -124,8 +124,8 @@ struct CliError {
     help: String,
 }
 
-/// Runs a node with the command line `args`, which begins with the program's name. Returns when the node has stopped. A
-/// panic of any thread ends the process.
+/// Runs a node with the command line `args`, which begins with the program's name. Returns when the node has
+/// stopped. A panic of any thread ends the process.
 pub fn main_from(args: impl Iterator<Item = OsString>) -> ExitCode {
     let cli = NodeCli::parse_from(args);
     let settings = match settings(&cli) {
@@ -147,8 +147,8 @@ pub fn main_from(args: impl Iterator<Item = OsString>) -> ExitCode {
     }
 }
 
-/// Ends the process when any thread panics. The async runtime catches panics of its tasks, so a node could otherwise
-/// continue without its transport.
+/// Ends the process when any thread panics. The async runtime catches panics of its tasks, so a node could
+/// otherwise continue without its transport.
 pub(crate) fn exit_on_panic() {
     let print_panic = std::panic::take_hook();
     std::panic::set_hook(Box::new(move |panic| {
@@ -186,8 +186,8 @@ fn run(
         tracing::info!(
             "n{id} serves clients on {listen_client} and peers on {listen_peers}, data in {data_dir}{bug}"
         );
-        // Run the node as a task. The runtime would wake a future that runs directly in `block_on` through the kernel,
-        // which is slower.
+        // Run the node as a task. The runtime would wake a future that runs directly in `block_on` through
+        // the kernel, which is slower.
         let node = tokio::spawn(process::run(settings, paths, clients, peers));
         node.await.expect("a panic ends the process").map_err(|error| {
             let what = format!("n{id} has to stop: {error}");
@@ -287,8 +287,8 @@ fn settings(cli: &NodeCli) -> Result<RaftKvSettings, CliError> {
     })
 }
 
-/// Calculates the cluster id from the founders (the initial members) and their addresses. Nodes that join later do not
-/// change the cluster id.
+/// Calculates the cluster id from the founders (the initial members) and their addresses. Nodes that join
+/// later do not change the cluster id.
 fn cluster_id(peers: &BTreeMap<NodeId, SocketAddr>, founders: &BTreeSet<NodeId>) -> u64 {
     peers
         .iter()

@@ -1,30 +1,31 @@
 //! Failpoints: places in the code at which a running node can be made to crash.
 //!
-//! A SIGKILL from outside arrives at a random moment. A SIGKILL therefore rarely hits a short interval, such as the few
-//! microseconds between a sync and the reply that depends on the sync. A failpoint crashes the node exactly at a chosen
-//! place in the code.
+//! A SIGKILL from outside arrives at a random moment. A SIGKILL therefore rarely hits a short interval, such
+//! as the few microseconds between a sync and the reply that depends on the sync. A failpoint crashes the
+//! node exactly at a chosen place in the code.
 //!
 //! # File format
 //!
-//! The option `--failpoints PATH` of a node specifies the failpoint file, which need not exist. The node reads this
-//! file when it starts, and again with every tick (10 ms on the node's own clock). Failpoints can therefore be armed
-//! while the node is cut off from the network. The failpoint file contains one line for each armed failpoint:
+//! The option `--failpoints PATH` of a node specifies the failpoint file, which need not exist. The node
+//! reads this file when it starts, and again with every tick (10 ms on the node's own clock). Failpoints can
+//! therefore be armed while the node is cut off from the network. The failpoint file contains one line for
+//! each armed failpoint:
 //!
 //! ```text
 //! before-append-sync=crash          crash the next time that this point is reached
 //! before-apply=crash@3              crash the third time that it is reached from now on
 //! ```
 //!
-//! When the failpoint file changes, its new content replaces all armed failpoints and resets their counts. An empty or
-//! missing file disarms all failpoints. Write the file under another name and rename it, or write it with a single
-//! `write` call. Otherwise, the node could read an incomplete line of the failpoint file. The node ignores an invalid
-//! line and reports it on standard error.
+//! When the failpoint file changes, its new content replaces all armed failpoints and resets their counts. An
+//! empty or missing file disarms all failpoints. Write the file under another name and rename it, or write it
+//! with a single `write` call. Otherwise, the node could read an incomplete line of the failpoint file. The
+//! node ignores an invalid line and reports it on standard error.
 //!
 //! At an armed failpoint, the node writes `failpoint NAME: crash` to standard error and
-//! `{"event":"failpoint","name":NAME}` to its trace. The node then ends with exit status [`EXIT_FAILPOINT`] by `_exit`,
-//! without destructors or flushes. Written data remains in the kernel's page cache, so unsynced data is lost only if a
-//! power loss follows. Disarm the failpoint before you start the node again. Otherwise, the node can crash at the same
-//! failpoint again.
+//! `{"event":"failpoint","name":NAME}` to its trace. The node then ends with exit status [`EXIT_FAILPOINT`]
+//! by `_exit`, without destructors or flushes. Written data remains in the kernel's page cache, so unsynced
+//! data is lost only if a power loss follows. Disarm the failpoint before you start the node again.
+//! Otherwise, the node can crash at the same failpoint again.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -96,8 +97,8 @@ pub(crate) fn find(name: &str) -> Option<&'static Failpoint> {
     FAILPOINTS.iter().copied().find(|point| point.name == name)
 }
 
-/// The armed failpoints of one node, shared by all clones of this value. With the default value, no failpoint can be
-/// armed.
+/// The armed failpoints of one node, shared by all clones of this value. With the default value, no failpoint
+/// can be armed.
 #[derive(Clone, Debug, Default)]
 pub struct ArmedFailpoints(Option<Arc<FailpointFile>>);
 
@@ -109,7 +110,8 @@ pub struct Crashed(pub &'static Failpoint);
 struct FailpointFile {
     /// The failpoint file; `None` in the simulation.
     path: Option<PathBuf>,
-    /// Whether any failpoint is armed. If no failpoint is armed, reaching a failpoint costs only one atomic load.
+    /// Whether any failpoint is armed. If no failpoint is armed, reaching a failpoint costs only one atomic
+    /// load.
     any: AtomicBool,
     state: Mutex<ArmedPoints>,
 }
@@ -130,15 +132,16 @@ struct ArmedPoint {
 }
 
 impl ArmedFailpoints {
-    /// Arms the failpoints that the file at `path` lists. `trace` is a separate handle of the trace file, because the
-    /// thread that reaches a failpoint may not own the node's main handle.
+    /// Arms the failpoints that the file at `path` lists. `trace` is a separate handle of the trace file,
+    /// because the thread that reaches a failpoint may not own the node's main handle.
     pub(crate) fn watch(path: &Path, trace: TraceWriter) -> Self {
         let failpoints = Self::new(Some(path.to_owned()), trace);
         failpoints.refresh();
         failpoints
     }
 
-    /// Returns failpoints for a simulated node. An armed failpoint unwinds with [`Crashed`] and does not end the process.
+    /// Returns failpoints for a simulated node. An armed failpoint unwinds with [`Crashed`] and does not end
+    /// the process.
     pub fn unwinding() -> Self {
         Self::new(None, TraceWriter::none(0))
     }
@@ -151,8 +154,8 @@ impl ArmedFailpoints {
     /// Reads the failpoint file again and updates the armed failpoints.
     pub(crate) fn refresh(&self) {
         let Some(path) = self.0.as_ref().and_then(|shared| shared.path.as_ref()) else { return };
-        // A missing file counts as empty. The file is small, so reading it costs hardly more than checking its
-        // modification time.
+        // A missing file counts as empty. The file is small, so reading it costs hardly more than checking
+        // its modification time.
         self.arm(std::fs::read_to_string(path).unwrap_or_default());
     }
 

@@ -1,11 +1,12 @@
 //! The hash function of this crate: 64-bit FNV-1a with a final mixing step.
 //!
-//! Digests of entries and states are compared between nodes, restarts and builds. The hash function must therefore
-//! never change and must not use random state. The hash function detects accidental differences, not deliberate
-//! collisions.
+//! Digests of entries and states are compared between nodes, restarts and builds. The hash function must
+//! therefore never change and must not use random state. The hash function detects accidental differences,
+//! not deliberate collisions.
 //!
-//! FNV-1a alone mixes the upper bits of short inputs poorly. The digest of a state is a *sum* of key hashes, in which
-//! poorly mixed hashes can cancel out. The finalizer (from MurmurHash3) spreads every input bit over the whole word.
+//! FNV-1a alone mixes the upper bits of short inputs poorly. The digest of a state is a *sum* of key hashes,
+//! in which poorly mixed hashes can cancel out. The finalizer (from MurmurHash3) spreads every input bit over
+//! the whole word.
 
 /// The state of a hash calculation.
 #[derive(Clone, Copy, Debug)]

@@ -2,8 +2,8 @@
 //!
 //! This crate is internal to the program `harness`, and its interface may change in any release.
 //!
-//! The protocol in [`raft`] is a state machine without I/O. A [`node`] connects it to a store, a disk and a network. A
-//! planted bug replaces one of the rules of the Raft paper:
+//! The protocol in [`raft`] is a state machine without I/O. A [`node`] connects it to a store, a disk and a
+//! network. A planted bug replaces one of the rules of the Raft paper:
 //!
 //! ```
 //! use raft_kv::{bugs::BUGS, raft::rules::PAPER};

@@ -1,13 +1,14 @@
 //! The trace of a node: one JSON line per Raft event.
 //!
-//! The first line after each start of a node is a `boot` event. Each line has the fields `format`, `node` (`"n1"`),
-//! `at` (nanoseconds of `CLOCK_MONOTONIC`) and `event`, and the fields of the [`TraceEvent`]. The node reads the clock
-//! with a raw system call. Faults that skew the node's clock through the vDSO therefore do not change the timestamps.
-//! Hashes are 16 hexadecimal digits.
+//! The first line after each start of a node is a `boot` event. Each line has the fields `format`, `node`
+//! (`"n1"`), `at` (nanoseconds of `CLOCK_MONOTONIC`) and `event`, and the fields of the [`TraceEvent`]. The
+//! node reads the clock with a raw system call. Faults that skew the node's clock through the vDSO therefore
+//! do not change the timestamps. Hashes are 16 hexadecimal digits.
 //!
-//! The node writes a line with one `write` call before it sends any message or reply that depends on the event. A
-//! SIGKILL of the node therefore never removes an event whose effects other nodes or clients have observed. The node
-//! does not sync the trace, so keep the trace on a disk that simulated power losses do not affect.
+//! The node writes a line with one `write` call before it sends any message or reply that depends on the
+//! event. A SIGKILL of the node therefore never removes an event whose effects other nodes or clients have
+//! observed. The node does not sync the trace, so keep the trace on a disk that simulated power losses do not
+//! affect.
 //!
 //! ```text
 //! {"format":2,"node":"n1","at":7162530141,"event":"vote","term":2,"candidate":"n3"}
@@ -33,8 +34,9 @@ pub(crate) struct TraceWriter {
 }
 
 impl TraceWriter {
-    /// Opens the trace in `path` to append to it. Removes an incomplete last line, which a full disk or a power loss
-    /// can leave. If the node wrote more lines after an incomplete line, this line would look like damage.
+    /// Opens the trace in `path` to append to it. Removes an incomplete last line, which a full disk or a
+    /// power loss can leave. If the node wrote more lines after an incomplete line, this line would look like
+    /// damage.
     pub(crate) fn open(path: &Path, node: NodeId) -> io::Result<Self> {
         let mut file = OpenOptions::new().read(true).append(true).create(true).open(path)?;
         let end = end_of_last_line(&mut file)?;
@@ -85,8 +87,9 @@ fn end_of_last_line(file: &mut File) -> io::Result<u64> {
     Ok(0)
 }
 
-/// Reads `CLOCK_MONOTONIC` in nanoseconds with the raw system call. Libraries use `clock_gettime` of the vDSO, which
-/// the harness can replace to skew a node's clock. The timestamps of the trace must not be skewed.
+/// Reads `CLOCK_MONOTONIC` in nanoseconds with the raw system call. Libraries use `clock_gettime` of the
+/// vDSO, which the harness can replace to skew a node's clock. The timestamps of the trace must not be
+/// skewed.
 pub(crate) fn monotonic_ns() -> u64 {
     let mut time = libc::timespec { tv_sec: 0, tv_nsec: 0 };
     // SAFETY: `time` is a valid, writable timespec for the whole call, and the kernel writes nothing else.

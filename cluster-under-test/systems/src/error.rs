@@ -1,7 +1,8 @@
-//! Errors that end a command of the harness. Each error has a message, an exit status and optional advice for the user.
+//! Errors that end a command of the harness. Each error has a message, an exit status and optional advice for
+//! the user.
 //!
-//! An error is not a verdict on the system under test. If a cluster behaves incorrectly, the checkers report a
-//! violation, never an [`Error`].
+//! An error is not a verdict on the system under test. If a cluster behaves incorrectly, the checkers report
+//! a violation, never an [`Error`].
 
 use std::path::{Path, PathBuf};
 use std::{fmt, io};
@@ -84,7 +85,8 @@ impl Error {
         Self::harness(format!("failed to {action} {}: {source}", path.display()))
     }
 
-    /// Creates an error for a failed operation on a file or directory of the results, with advice for common causes.
+    /// Creates an error for a failed operation on a file or directory of the results, with advice for common
+    /// causes.
     pub fn io(action: &str, path: &Path, source: &io::Error) -> Self {
         let error = Self::file(action, path, source);
         match source.kind() {
@@ -110,8 +112,8 @@ impl Error {
     }
 }
 
-/// Every line of a displayed error has a prefix, and control characters are escaped. So a file name or an excerpt of a
-/// log in the error can neither control the terminal nor imitate a verdict.
+/// Every line of a displayed error has a prefix, and control characters are escaped. So a file name or an
+/// excerpt of a log in the error can neither control the terminal nor imitate a verdict.
 impl fmt::Display for Error {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let mut lines = self.message.lines().map(one_line);

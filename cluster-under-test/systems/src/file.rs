@@ -1,7 +1,7 @@
 //! Safe reading and writing of files that other users or programs may control.
 //!
-//! Reads have a size limit, because a path may name an endless device. Writes rename a new file, so they leave no partial
-//! file, and replace a symbolic link instead of its target.
+//! Reads have a size limit, because a path may name an endless device. Writes rename a new file, so they
+//! leave no partial file, and replace a symbolic link instead of its target.
 
 use std::fs::File;
 use std::io::{self, ErrorKind, Read, Write};
@@ -34,8 +34,8 @@ pub fn read(path: &Path) -> Result<String> {
     Ok(text)
 }
 
-/// Writes the text to a new file, and then renames the new file to `path`. The rename replaces an existing file or link
-/// at `path`.
+/// Writes the text to a new file, and then renames the new file to `path`. The rename replaces an existing
+/// file or link at `path`.
 ///
 /// # Errors
 ///

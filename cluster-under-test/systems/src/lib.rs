@@ -9,8 +9,8 @@
 //! # Ok::<(), systems::error::Error>(())
 //! ```
 //!
-//! Every [`System`] is a [`DescriptionFile`] in TOML, including raft-kv. This crate does not know plans, workloads or
-//! scenarios: these belong to the harness.
+//! Every [`System`] is a [`DescriptionFile`] in TOML, including raft-kv. This crate does not know plans,
+//! workloads or scenarios: these belong to the harness.
 
 mod description;
 pub mod error;

@@ -1,9 +1,10 @@
-//! Finds items by name and suggests the most similar name after a typing error. Also checks whether a name can be part
-//! of a directory name.
+//! Finds items by name and suggests the most similar name after a typing error. Also checks whether a name
+//! can be part of a directory name.
 
 use crate::error::{Error, Result};
 
-/// Our commands, options, workloads, scenarios and bugs, each with what Jepsen, Maelstrom or a new user calls it.
+/// Our commands, options, workloads, scenarios and bugs, each with what Jepsen, Maelstrom or a new user calls
+/// it.
 const SYNONYMS: &[(&str, &[&str])] = &[
     ("test", &["run", "fuzz", "search"]),
     ("suite", &["test-all"]),
@@ -35,8 +36,8 @@ pub fn nearest<'a>(wanted: &str, names: &[&'a str]) -> Option<&'a str> {
 
 /// Returns the item with the name `wanted`, or an error that suggests the most similar name.
 ///
-/// `kind` is the type of the items, such as `bug` or `system`. The error refers to the command that lists all items,
-/// such as `harness list bugs`.
+/// `kind` is the type of the items, such as `bug` or `system`. The error refers to the command that lists all
+/// items, such as `harness list bugs`.
 pub fn find<'a, T: ?Sized>(
     kind: &str,
     wanted: &str,
@@ -59,8 +60,8 @@ pub fn unknown<'a>(kind: &str, wanted: &str, names: impl Iterator<Item = &'a str
     }
 }
 
-/// Returns whether the text can be part of a directory name. Such a text begins with a letter or a digit, and contains
-/// only letters, digits, `-`, `_`, `.`, `@` and `+`.
+/// Returns whether the text can be part of a directory name. Such a text begins with a letter or a digit, and
+/// contains only letters, digits, `-`, `_`, `.`, `@` and `+`.
 pub fn is_plain_name(text: &str) -> bool {
     let is_plain = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '_' | '.' | '@' | '+');
     text.starts_with(|c: char| c.is_ascii_alphanumeric())
@@ -68,8 +69,8 @@ pub fn is_plain_name(text: &str) -> bool {
         && text.chars().all(is_plain)
 }
 
-/// The maximum length, in bytes, of a name that becomes part of a directory name. The name of a run directory contains
-/// the names of the system, its version, the workload and the bug, and must not exceed 255 bytes.
+/// The maximum length, in bytes, of a name that becomes part of a directory name. The name of a run directory
+/// contains the names of the system, its version, the workload and the bug, and must not exceed 255 bytes.
 pub(crate) const NAME_BYTES_MAX: usize = 64;
 
 #[cfg(test)]

@@ -14,7 +14,8 @@ pub fn quoted(word: impl AsRef<OsStr>) -> String {
         Ok(text) if evidence::text::plain::one_line(text) == text && !text.contains('\t') => {
             format!("'{}'", text.replace('\'', r"'\''"))
         }
-        // Of all shell quotes, only `$'…'` can represent control characters and invalid UTF-8 as printable text.
+        // Of all shell quotes, only `$'…'` can represent control characters and invalid UTF-8 as printable
+        // text.
         Ok(_) | Err(_) => {
             let escaped = bytes.iter().map(|&byte| match byte {
                 b'\'' | b'\\' => format!("\\{}", char::from(byte)),

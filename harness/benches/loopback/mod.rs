@@ -1,4 +1,5 @@
-//! Starts the nodes of a plan as plain processes, each on its own loopback address, without the sandbox and its network switch.
+//! Starts the nodes of a plan as plain processes, each on its own loopback address, without the sandbox and
+//! its network switch.
 
 use std::error::Error;
 use std::fs::File;

@@ -1,8 +1,8 @@
 //! Load generator for etcd's JSON gateway. Each client has one connection and sends one request at a time.
 //!
-//! The client does as little work as possible: requests are prepared as bytes, and only the status and the length of a response
-//! are parsed. The nodes run on the same CPUs, so an expensive client would slow down both systems and hide the difference
-//! between them.
+//! The client does as little work as possible: requests are prepared as bytes, and only the status and the
+//! length of a response are parsed. The nodes run on the same CPUs, so an expensive client would slow down
+//! both systems and hide the difference between them.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -21,8 +21,8 @@ use super::Failure;
 const KEYS: usize = 1000;
 /// Size of a value in bytes.
 const VALUE_BYTES: usize = 256;
-/// Duration of the warm-up before the measurement. During the warm-up, connections are opened and the system reaches a
-/// steady state.
+/// Duration of the warm-up before the measurement. During the warm-up, connections are opened and the system
+/// reaches a steady state.
 const WARM_UP: Duration = Duration::from_millis(500);
 /// Duration of the measurement.
 const MEASUREMENT: Duration = Duration::from_secs(2);
@@ -58,8 +58,8 @@ pub(crate) async fn fill(node: SocketAddr) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Runs `clients` clients in parallel and measures their requests. The clients are assigned to the nodes in turn,
-/// beginning with the first node.
+/// Runs `clients` clients in parallel and measures their requests. The clients are assigned to the nodes in
+/// turn, beginning with the first node.
 pub(crate) async fn measure(nodes: &[SocketAddr], clients: usize, kind: Kind) -> Result<Figures, Failure> {
     let requests = |node: SocketAddr| (0..KEYS).map(|key| request(node, kind, key)).collect::<Vec<_>>();
     let requests = nodes.iter().map(|node| Arc::new(requests(*node))).collect::<Vec<_>>();
@@ -82,8 +82,8 @@ pub(crate) async fn measure(nodes: &[SocketAddr], clients: usize, kind: Kind) ->
     Ok(Figures { rate: latencies.len() as f64 / MEASUREMENT.as_secs_f64(), p99: p99.as_secs_f64(), failed })
 }
 
-/// Runs one client. Returns the latencies of its successful requests during the measurement, and the number of its
-/// failed requests.
+/// Runs one client. Returns the latencies of its successful requests during the measurement, and the number
+/// of its failed requests.
 async fn run_client(
     node: SocketAddr,
     requests: Arc<Vec<Vec<u8>>>,

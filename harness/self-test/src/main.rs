@@ -151,7 +151,8 @@ fn simulate(simulator: &Simulator, first: u64, runs: u64, results: &Path) -> Res
     Ok(verdicts.into_iter().max().expect("there is at least one run"))
 }
 
-/// Whether a finding says nothing against the system: the run exercised too little, or a checker used up its budget.
+/// Whether a finding says nothing against the system: the run exercised too little, or a checker used up its
+/// budget.
 fn is_noise(finding: &Finding) -> bool {
     let noise = [UnknownReason::NotExercised, UnknownReason::Undecided];
     finding.verdict() == Verdict::Unknown && finding.doubts.iter().all(|doubt| noise.contains(&doubt.reason))

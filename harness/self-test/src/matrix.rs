@@ -1,7 +1,8 @@
-//! The kill matrix: mutation testing for the harness. Each planted bug must be found, and correct Raft must cause no alarm.
+//! The kill matrix: mutation testing for the harness. Each planted bug must be found, and correct Raft must
+//! cause no alarm.
 //!
-//! A [`Row`] says how one bug is sought. It can be simulated here, or written as an entry of a suite, which `harness suite` runs
-//! on real processes.
+//! A [`Row`] says how one bug is sought. It can be simulated here, or written as an entry of a suite, which
+//! `harness suite` runs on real processes.
 
 use checkers::history::RunStage;
 use checkers::{Finding, UnknownReason, Verdict};
@@ -61,8 +62,8 @@ pub enum Outcome {
     },
 }
 
-/// Whether a finding would fail a search. Random faults may leave a run unexercised, but every other reason for an unknown
-/// verdict counts.
+/// Whether a finding would fail a search. Random faults may leave a run unexercised, but every other reason
+/// for an unknown verdict counts.
 pub fn is_alarm(finding: &Finding) -> bool {
     finding.verdict() == Verdict::Invalid
         || finding.doubts.iter().any(|doubt| doubt.reason != UnknownReason::NotExercised)
@@ -82,7 +83,8 @@ impl Row {
         options
     }
 
-    /// The black box has the seeds of a user's first search. Otherwise each bug has its own, so that no control run repeats another.
+    /// The black box has the seeds of a user's first search. Otherwise each bug has its own, so that no
+    /// control run repeats another.
     fn first_seed(&self) -> u64 {
         if self.search == Search::BlackBox {
             return 1;
@@ -90,7 +92,8 @@ impl Row {
         Hasher::default().field(self.bug.name.as_bytes()).finish() % 1_000_000 * 10_000 + 1
     }
 
-    /// Some bugs cause only elections or messages, each of which a fault could have caused too. Only many pairs of runs show them.
+    /// Some bugs cause only elections or messages, each of which a fault could have caused too. Only many
+    /// pairs of runs show them.
     fn is_compared(&self) -> bool {
         self.search != Search::BlackBox && self.bug.breaks.contains(&"stable-leader")
     }
@@ -114,7 +117,8 @@ impl Row {
             let mut simulation = simulator.draw(seed)?;
             let broken = simulation.run()?;
             let hit = broken.judge().into_iter().find(|finding| self.is_hit(finding));
-            // All rows of the black box have the same control runs, so each needs only the one that confirms its find.
+            // All rows of the black box have the same control runs, so each needs only the one that confirms
+            // its find.
             if self.search == Search::BlackBox && hit.is_none() {
                 continue;
             }

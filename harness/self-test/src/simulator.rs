@@ -1,4 +1,5 @@
-//! Draws the simulation of a seed: a plan from the planner of real runs, and the speed of the simulated machines.
+//! Draws the simulation of a seed: a plan from the planner of real runs, and the speed of the simulated
+//! machines.
 
 use checkers::{Observable, Tolerance};
 use harness::error::{Error, Result};
@@ -18,7 +19,8 @@ pub(crate) const BLACK_BOX: &str = "black-box";
 
 /// The requests per second of a search. A real one has as many per election timeout.
 const SEARCH_RATE: u32 = 35;
-/// The seeds from 1 on get the visits of the first runs of a search. After this number, they get the same visits with new draws.
+/// The seeds from 1 on get the visits of the first runs of a search. After this number, they get the same
+/// visits with new draws.
 const SEARCH_RUNS: usize = 300;
 
 /// Draws the simulations for one set of options.

@@ -1,4 +1,5 @@
-//! Tests the simulation and the kill matrix. Runs of correct Raft must be valid, and planted bugs must be found.
+//! Tests the simulation and the kill matrix. Runs of correct Raft must be valid, and planted bugs must be
+//! found.
 //!
 //! `.ci/nightly/simulation` runs the whole matrix and thousands of seeds, which need a release build.
 
@@ -121,8 +122,8 @@ fn packets_that_arrive_long_after_the_heal_of_a_delay_cause_no_alarm() {
     }
 }
 
-/// Lease reads are correct only if clock drift is bounded. Reads that contact a majority (ReadIndex) are correct with
-/// any clock drift.
+/// Lease reads are correct only if clock drift is bounded. Reads that contact a majority (ReadIndex) are
+/// correct with any clock drift.
 #[test]
 fn only_lease_reads_are_stale_with_skewed_clocks() {
     let checkers = |reads: &str| {

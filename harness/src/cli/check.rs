@@ -37,19 +37,20 @@ pub(super) struct Args {
     /// history files in any known format, also as gzip or Zstandard; - is standard input
     #[arg(default_value = LATEST, value_name = "RUN|STORE|FILE")]
     runs: Vec<PathBuf>,
-    /// Read the logs of a run again with the patterns of this description, and check a copy of the run with the new events
+    /// Read the logs of a run again with the patterns of this description, and check a copy of the run with
+    /// the new events
     #[arg(long, value_name = "FILE|NAME", conflicts_with = "watch")]
     system: Option<String>,
 
     /// Run the program `workload.check` of a run, although you have not run it before
     #[arg(long)]
     allow_programs: bool,
-    /// Judge histories of other tools by this model, instead of the one that their operations show; `harness list models`
-    /// describes the models
+    /// Judge histories of other tools by this model, instead of the one that their operations show;
+    /// `harness list models` describes the models
     #[arg(long, value_name = "MODEL")]
     model: Option<ModelName>,
-    /// Consistency level that transactions must satisfy [default: that of the run, or strict-serializable]; `harness list levels` describes the
-    /// levels
+    /// Consistency level that transactions must satisfy [default: that of the run, or strict-serializable];
+    /// `harness list levels` describes the levels
     #[arg(long, value_name = "LEVEL")]
     consistency: Option<Level>,
     /// The value of every register, counter or set at the beginning, in EDN [default: empty]
@@ -61,11 +62,12 @@ pub(super) struct Args {
     /// Stop checking a run or file when the harness uses this much memory, such as 500M or 4G
     #[arg(long, value_name = "SIZE", value_parser = limits::bytes)]
     max_memory: Option<u64>,
-    /// Check the history again while another program writes it, until it is invalid or until Ctrl-C; a history of the
-    /// harness also until its end
+    /// Check the history again while another program writes it, until it is invalid or until Ctrl-C; a
+    /// history of the harness also until its end
     #[arg(long)]
     watch: bool,
-    /// Also write the history to this file in Jepsen's EDN format, for Knossos and Elle; only for one run or file
+    /// Also write the history to this file in Jepsen's EDN format, for Knossos and Elle; only for one run or
+    /// file
     #[arg(long, value_name = "OUT")]
     export_edn: Option<PathBuf>,
     /// Also print the result of every checker, and all counters
@@ -74,7 +76,8 @@ pub(super) struct Args {
     /// Print the result of each run as one JSON object on standard output
     #[arg(long)]
     json: bool,
-    /// Also draw the counterexample to this file; only for one run or file. Run directories always get a counterexample.svg
+    /// Also draw the counterexample to this file; only for one run or file. Run directories always get a
+    /// counterexample.svg
     #[arg(long, value_name = "OUT.svg")]
     picture: Option<PathBuf>,
 }
@@ -156,8 +159,8 @@ pub(super) fn run(args: &Args) -> Result<ExitCode> {
     super::conclude(worst, result)
 }
 
-/// Judges a run or file in another process, because a limit can end the process, and because the memory of one check must
-/// not count for the next one.
+/// Judges a run or file in another process, because a limit can end the process, and because the memory of
+/// one check must not count for the next one.
 fn judge_in_child(path: &Path, args: &Args) -> Result<Verdict> {
     let options = [
         args.max_time.map(|time| format!("--max-time={time}")),
@@ -273,7 +276,8 @@ fn judge_within(path: &Path, args: &Args, budget: Budget) -> Result<Judged> {
     if let Some(level) = args.consistency {
         evidence.expectations.consistency = level.into();
     }
-    // The files of a run must show the verdict for its plan, so a check by another level or with a limit writes none.
+    // The files of a run must show the verdict for its plan, so a check by another level or with a limit
+    // writes none.
     let is_as_planned = args.consistency.is_none() && budget.stop.is_none();
     let judgement = if is_as_planned { judge_record(&record, false) } else { record.judge(budget) };
     Ok(Judged { judgement, record })
@@ -282,8 +286,8 @@ fn judge_within(path: &Path, args: &Args, budget: Budget) -> Result<Judged> {
 /// The minimum time between two checks of a growing history.
 const WATCH_INTERVAL: Duration = Duration::from_millis(500);
 
-/// Judges a history whenever it has grown. Returns the last judgement when the history is invalid or complete, or when the
-/// user presses Ctrl-C.
+/// Judges a history whenever it has grown. Returns the last judgement when the history is invalid or
+/// complete, or when the user presses Ctrl-C.
 fn watch(path: &Path, args: &Args) -> Result<Judged> {
     let runtime = crate::os::runtime()?;
     let stop = StopRequest::on_signals(&runtime)?;

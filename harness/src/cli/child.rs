@@ -1,6 +1,7 @@
 //! The hidden command that performs one run in a child process. [`crate::run::child`] is the parent's side.
 //!
-//! The plan arrives on standard input. The parent has admitted it, found its programs, and checked that this machine can run it.
+//! The plan arrives on standard input. The parent has admitted it, found its programs, and checked that this
+//! machine can run it.
 
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;

@@ -19,7 +19,8 @@ pub(super) struct ExplainArgs {
     /// Run, name of a failure, series (for its first failure), or a history in any format that `check` reads
     #[arg(default_value = LATEST, value_name = "RUN")]
     run: PathBuf,
-    /// Explain this symptom, by its number in the list of failures [default: the most harmful, or the one for which a series kept this run]
+    /// Explain this symptom, by its number in the list of failures [default: the most harmful, or the one for
+    /// which a series kept this run]
     #[arg(long, value_name = "NUMBER")]
     symptom: Option<NonZeroUsize>,
 }

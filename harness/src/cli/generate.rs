@@ -1,4 +1,5 @@
-//! `harness completions` and `harness man`: texts for the shell and for `man`, generated from the definitions of the command line.
+//! `harness completions` and `harness man`: texts for the shell and for `man`, generated from the definitions
+//! of the command line.
 
 use std::process::ExitCode;
 

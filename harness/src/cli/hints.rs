@@ -1,4 +1,5 @@
-//! Replaces the suggestions in the errors of clap, which offers `--rate` for `--duration`, with those of [`nearest`].
+//! Replaces the suggestions in the errors of clap, which offers `--rate` for `--duration`, with those of
+//! [`nearest`].
 
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{Command, Error};

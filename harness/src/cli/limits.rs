@@ -1,10 +1,12 @@
 //! Ends a check that takes too much time or memory.
 //!
-//! The checkers themselves limit only their work, so that a verdict does not depend on the speed of the machine. With a
-//! limit from outside, the work is unlimited, and the same history can be undecided on a slower machine.
+//! The checkers themselves limit only their work, so that a verdict does not depend on the speed of the
+//! machine. With a limit from outside, the work is unlimited, and the same history can be undecided on a
+//! slower machine.
 //!
-//! At a limit, the searches get a signal, so that they can still report the violations that they have found. Readers and
-//! other steps do not look at this signal. So if the check continues, the caller must end the process.
+//! At a limit, the searches get a signal, so that they can still report the violations that they have found.
+//! Readers and other steps do not look at this signal. So if the check continues, the caller must end the
+//! process.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{self, Receiver, RecvTimeoutError};
@@ -45,8 +47,8 @@ impl CheckLimits {
         self.time.is_some() || self.memory.is_some()
     }
 
-    /// Runs a check within these limits. Also returns the limit that ended the check, as the user wrote it. If the check
-    /// does not end at a limit, another thread calls `exit` with the limit.
+    /// Runs a check within these limits. Also returns the limit that ended the check, as the user wrote it.
+    /// If the check does not end at a limit, another thread calls `exit` with the limit.
     pub(crate) fn run<T>(
         &self,
         check: impl FnOnce(Budget) -> T,

@@ -1,5 +1,5 @@
-//! `harness list`: prints the names and descriptions of faults, checkers, counters, systems, workloads, scenarios, bugs, models of recorded
-//! histories, and consistency levels.
+//! `harness list`: prints the names and descriptions of faults, checkers, counters, systems, workloads,
+//! scenarios, bugs, models of recorded histories, and consistency levels.
 
 use std::process::ExitCode;
 
@@ -82,8 +82,8 @@ fn table(rows: &[(String, String)]) -> String {
     rows.iter().map(row).collect()
 }
 
-/// Lists each fault with its group, its targets and its settings, and shows which faults this machine or this system does
-/// not support.
+/// Lists each fault with its group, its targets and its settings, and shows which faults this machine or this
+/// system does not support.
 fn faults(system: &System) -> Vec<(String, String)> {
     let mut rows = Vec::new();
     for fault in FAULTS {

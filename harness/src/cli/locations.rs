@@ -52,8 +52,9 @@ impl Locations {
         let refused = |error: net::SandboxError| Error::harness(&error).help(error.help());
         let enter_sandbox = net::prepare(&request).map_err(refused)?;
         if plan.stepped {
-            // This process becomes the stepper, and never returns from the call. The run directory does not exist yet, so the
-            // stepper logs to stderr. The run continues in a child, which gets its own subscriber below.
+            // This process becomes the stepper, and never returns from the call. The run directory does not
+            // exist yet, so the stepper logs to stderr. The run continues in a child, which gets its own
+            // subscriber below.
             tracing::subscriber::with_default(logger(std::io::stderr), || {
                 stepped::enter(plan.node_ids().len(), plan.seed, plan.date, plan.has_faulty_disks())
             })
@@ -76,7 +77,8 @@ impl Locations {
     }
 }
 
-/// Returns a logger for what `RUST_LOG` selects, such as `debug` or `harness::search=trace`; by default `info`.
+/// Returns a logger for what `RUST_LOG` selects, such as `debug` or `harness::search=trace`; by default
+/// `info`.
 pub(super) fn logger<W>(writer: W) -> impl tracing::Subscriber + Send + Sync
 where
     W: for<'a> MakeWriter<'a> + Send + Sync + 'static,

@@ -1,5 +1,5 @@
-//! The command line, with one file per subcommand. Exit status as in Jepsen: 0 valid, 1 invalid, 2 unknown, 254 usage error,
-//! 255 other error.
+//! The command line, with one file per subcommand. Exit status as in Jepsen: 0 valid, 1 invalid, 2 unknown,
+//! 254 usage error, 255 other error.
 
 use std::io::{self, Write};
 use std::panic::catch_unwind;
@@ -43,7 +43,8 @@ mod suite;
 mod test;
 mod up;
 
-/// Runs a Raft cluster as OS processes, injects faults while clients send requests, and checks the recorded history.
+/// Runs a Raft cluster as OS processes, injects faults while clients send requests, and checks the recorded
+/// history.
 #[derive(Parser)]
 #[command(name = "harness", version, max_term_width = 100, after_help = EXIT_STATUS)]
 struct Cli {
@@ -161,7 +162,8 @@ fn run(command: &Command) -> Result<ExitCode> {
     }
 }
 
-/// Prints an error on standard error. Ignores a failure to print, because the exit status reports the error too.
+/// Prints an error on standard error. Ignores a failure to print, because the exit status reports the error
+/// too.
 fn print_error(error: &Error) {
     let _ = writeln!(io::stderr(), "{}", wrap::for_stream(&error.to_string(), io::stderr()));
 }
@@ -223,8 +225,9 @@ fn coloured(text: &str) -> String {
     text.split('\n').map(line).collect::<Vec<_>>().join("\n")
 }
 
-/// Returns the exit status of a command that has a verdict. If there was also an error, such as output that could not
-/// be written, an invalid verdict takes precedence over the error. The error takes precedence over any other verdict.
+/// Returns the exit status of a command that has a verdict. If there was also an error, such as output that
+/// could not be written, an invalid verdict takes precedence over the error. The error takes precedence over
+/// any other verdict.
 fn conclude(verdict: Verdict, result: Result<()>) -> Result<ExitCode> {
     match result {
         Err(error) if verdict == Verdict::Invalid => print_error(&error),
@@ -248,8 +251,8 @@ fn path_argument(path: &Path) -> String {
     quoted(if path.starts_with('-') { format!("./{path}") } else { path })
 }
 
-/// Returns the path relative to the working directory if the path is inside this directory. Otherwise, returns the path
-/// unchanged.
+/// Returns the path relative to the working directory if the path is inside this directory. Otherwise,
+/// returns the path unchanged.
 fn short_path(path: &Path) -> String {
     let relative =
         std::env::current_dir().ok().and_then(|dir| path.strip_prefix(dir).ok().map(ToOwned::to_owned));
@@ -271,8 +274,8 @@ fn directory(text: &str) -> std::result::Result<PathBuf, String> {
     if text.is_empty() { Err("the path is empty".to_owned()) } else { Ok(text.into()) }
 }
 
-/// Parses the number of runs at the same time. With more clusters, the nodes would be too slow for their election timeouts on
-/// any machine.
+/// Parses the number of runs at the same time. With more clusters, the nodes would be too slow for their
+/// election timeouts on any machine.
 fn jobs() -> clap::builder::RangedI64ValueParser<u32> {
     clap::value_parser!(u32).range(1..=64)
 }

@@ -31,9 +31,11 @@ use crate::spec::RunSpec;
 
 /// The exit status if the replays say nothing about the failure. `git bisect run` then skips the commit.
 const INCONCLUSIVE: u8 = 125;
-/// By default, replays continue until a failure with the measured rate would have passed all of them with this probability.
+/// By default, replays continue until a failure with the measured rate would have passed all of them with
+/// this probability.
 const CHANCE: f64 = 0.01;
-/// The p-value at which a failure is said to depend on a setting. It is below the usual 5 %, because each run tests it.
+/// The p-value at which a failure is said to depend on a setting. It is below the usual 5 %, because each run
+/// tests it.
 const SIGNIFICANCE: f64 = 0.02;
 /// Even if a failure occurred in every run, a change may only have made it rarer.
 const PASSES_MIN: u32 = 4;
@@ -45,7 +47,8 @@ pub(super) struct ReplayArgs {
     /// scenario [default: the last test or series]
     #[arg(value_name = "RUN")]
     run: Option<PathBuf>,
-    /// Number of runs, of which all but the first have new randomness [default: until the failure recurs, or enough have passed]
+    /// Number of runs, of which all but the first have new randomness [default: until the failure recurs, or
+    /// enough have passed]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=10_000))]
     runs: Option<u32>,
     /// Number of runs at the same time [default: number of cores]
@@ -209,7 +212,8 @@ struct ReplayGoal<'a> {
     needed: u32,
     /// The value of `--runs`.
     chosen_runs: Option<u32>,
-    /// If these replays are a control, the number of replays with new randomness that the changed settings have passed.
+    /// If these replays are a control, the number of replays with new randomness that the changed settings
+    /// have passed.
     control_of: Option<u32>,
 }
 
@@ -217,7 +221,8 @@ impl<'a> ReplayGoal<'a> {
     fn new(named: &'a Named, plans: &Plans, chosen_runs: Option<u32>, changes: String) -> Self {
         let failure = named.occurrence();
         let measured = failure.and_then(|failure| failure.reproduction.rate?.passes_needed(CHANCE));
-        // Only one of the neighbouring crash points may be the right one, so each needs the whole number of replays.
+        // Only one of the neighbouring crash points may be the right one, so each needs the whole number of
+        // replays.
         let needed = measured.unwrap_or(REPLAYS).max(PASSES_MIN) * neighbours(&plans.targeted);
         Self { failure, changes, needed, chosen_runs, control_of: None }
     }
@@ -254,7 +259,8 @@ impl<'a> ReplayGoal<'a> {
             let needed = self.chosen_runs.is_none().then_some(self.needed);
             let (status, word, sentence) = answer(replays, failed.is_some(), needed, &with);
             let Some(unchanged) = &results.unchanged else { return (status, word, sentence) };
-            // The recorded seed is known to fail, whereas any change of a setting gives another run. So it does not count.
+            // The recorded seed is known to fail, whereas any change of a setting gives another run. So it
+            // does not count.
             let rate = unchanged.rate();
             return if is_more_frequent(rate, replays.rate().runs) {
                 (
@@ -293,8 +299,9 @@ impl<'a> ReplayGoal<'a> {
     }
 }
 
-/// Whether a failure with this rate is significantly more frequent than one that has passed this number of runs. By
-/// Fisher's exact test, the p-value is the probability that all hits fall among the first runs by chance.
+/// Whether a failure with this rate is significantly more frequent than one that has passed this number of
+/// runs. By Fisher's exact test, the p-value is the probability that all hits fall among the first runs by
+/// chance.
 fn is_more_frequent(rate: Rate, passes: u32) -> bool {
     let by_chance =
         (0..rate.hits).map(|hit| f64::from(rate.runs - hit) / f64::from(rate.runs + passes - hit));
@@ -429,8 +436,8 @@ fn print_results(
     }
 }
 
-/// Returns the conclusion about a recorded failure. `needed` replays with new randomness must have passed, unless the user
-/// has chosen their number. `with` names the changed settings, if there are any.
+/// Returns the conclusion about a recorded failure. `needed` replays with new randomness must have passed,
+/// unless the user has chosen their number. `with` names the changed settings, if there are any.
 fn answer(
     replays: &Replays,
     has_other_failure: bool,

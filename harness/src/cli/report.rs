@@ -17,8 +17,9 @@ use crate::series::{self, NightlyOptions};
 
 #[derive(clap::Args)]
 pub(super) struct ReportArgs {
-    /// Runs or histories, such as results/latest; or the shards of one series, such as results/nightly/2026-12-22-*of8; or a results
-    /// directory, for an index of its runs [default: results; with --save, the last test or series]
+    /// Runs or histories, such as results/latest; or the shards of one series, such as
+    /// results/nightly/2026-12-22-*of8; or a results directory, for an index of its runs [default: results;
+    /// with --save, the last test or series]
     #[arg(value_name = "DIR")]
     directories: Vec<PathBuf>,
     /// Save a compressed copy of the failed run under this name in RESULTS/saved
@@ -49,7 +50,8 @@ pub(super) fn run(args: &ReportArgs) -> Result<ExitCode> {
         let merged = series::write_report(&directories, None, results, &args.nightly)?;
         return super::series::print(&merged, args.json, args.verbose);
     }
-    // A pattern that matches nothing stays as it is. That is not a usage error, but a night that has not taken place.
+    // A pattern that matches nothing stays as it is. That is not a usage error, but a night that has not
+    // taken place.
     if let Some(pattern) =
         directories.iter().find(|path| !path.exists() && path.to_string_lossy().contains('*'))
     {

@@ -19,8 +19,8 @@ pub(super) const OUTPUT: &str = "Plans and files";
 pub(super) struct SeriesArgs {
     /// Number from which all random choices come
     ///
-    /// The same seed gives the same plan. The runs of a series have successive seeds [default: a new one for a single run; 1 for
-    /// several, unless their suite has one; for a night, from the date]
+    /// The same seed gives the same plan. The runs of a series have successive seeds [default: a new one for
+    /// a single run; 1 for several, unless their suite has one; for a night, from the date]
     #[arg(long, value_name = "N")]
     pub seed: Option<u64>,
     /// Number of runs of each configuration
@@ -28,7 +28,8 @@ pub(super) struct SeriesArgs {
     /// Without this option, a series ends as soon as it has found the expected violation or difference
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..=1_000_000_000))]
     pub runs: Option<u64>,
-    /// Time for the whole series, such as 90m or 2h; a higher budget continues a series that has used up its budget
+    /// Time for the whole series, such as 90m or 2h; a higher budget continues a series that has used up its
+    /// budget
     #[arg(long, value_name = "TIME", help_heading = HEADING)]
     pub budget: Option<Span>,
 
@@ -75,7 +76,8 @@ impl SeriesArgs {
         }
         let cases = cases(&suite.entries)?;
         if !self.print_spec {
-            // Each run logs into its own directory. This process has only the decisions of the series, which appear on request.
+            // Each run logs into its own directory. This process has only the decisions of the series, which
+            // appear on request.
             if std::env::var_os("RUST_LOG").is_some() {
                 logger(std::io::stderr).init();
             }

@@ -25,8 +25,8 @@ use crate::spec::Span;
 
 #[derive(clap::Args)]
 pub(super) struct ShrinkArgs {
-    /// Name or file of a failure, a failed run or its history, or a series (for its first failure) [default: the
-    /// last test or series]
+    /// Name or file of a failure, a failed run or its history, or a series (for its first failure) [default:
+    /// the last test or series]
     #[arg(value_name = "RUN")]
     run: Option<PathBuf>,
     /// Number of runs at the same time [default: as many as fit on the CPUs]
@@ -53,7 +53,8 @@ pub(super) fn run(args: &ShrinkArgs) -> Result<ExitCode> {
     super::print_wrapped(&local.to_text())?;
     plan.check_machine()?;
     plan.commands().iter().for_each(|command| print_progress(command));
-    // What an earlier search has learned holds only for its build, and for its plan: the file may have been replaced since.
+    // What an earlier search has learned holds only for its build, and for its plan: the file may have been
+    // replaced since.
     let inputs = sha256_of(json!([build_of(&plan), failure.plan]).to_string().as_bytes());
     let directory = args.locations.prepared().join(format!("shrink/{}-{inputs:.6}", occurrence.name()));
     print_progress(&format!("shrinking {}", occurrence.title()));
@@ -114,7 +115,8 @@ pub(super) fn run(args: &ShrinkArgs) -> Result<ExitCode> {
     super::print(&checkers::plain::lines(&(text + &others))).map(|()| ExitCode::SUCCESS)
 }
 
-/// Describes the violations that the runs of the shrinker have had instead of the sought one, each with a run.
+/// Describes the violations that the runs of the shrinker have had instead of the sought one, each with a
+/// run.
 fn other_violations(shrunk: &RunFailure, found: &[(RunFailure, PathBuf)]) -> String {
     let mut known = shrunk.occurrence.symptoms();
     let forms = shrunk.occurrence.lead().symptom.forms();

@@ -31,7 +31,8 @@ impl<'a> SingleRun<'a> {
         Ok(Self { plan, sandbox, directory })
     }
 
-    /// Runs the cluster and judges its record. Writes the findings, and also the page unless the run is valid.
+    /// Runs the cluster and judges its record. Writes the findings, and also the page unless the run is
+    /// valid.
     pub(super) fn perform(&self, options: RunOptions<'_>, keeps_files: bool) -> Result<(Record, Judgement)> {
         let Self { plan, sandbox, directory } = self;
         sandbox.warnings.iter().for_each(event::warn);
@@ -70,14 +71,15 @@ impl<'a> SingleRun<'a> {
     }
 }
 
-/// The settings of a plan may have been edited. Checks them, and derives the expectations that depend on them again.
+/// The settings of a plan may have been edited. Checks them, and derives the expectations that depend on them
+/// again.
 pub(super) fn with_derived_expectations(plan: &Admitted<Plan>) -> Result<Admitted<Plan>> {
     plan.check_system()?;
     plan.admit(Plan::clone(plan).with_raft_settings())
 }
 
-/// The program files may have changed since the plan was drawn. That is an error for a downloaded one. A user's own program may
-/// change: the run then shows whether the new build still fails.
+/// The program files may have changed since the plan was drawn. That is an error for a downloaded one. A
+/// user's own program may change: the run then shows whether the new build still fails.
 pub(super) fn with_current_programs(admitted: &Admitted<Plan>) -> Result<Admitted<Plan>> {
     let mut plan = Plan::clone(admitted);
     for program in plan.program.iter_mut().chain(&mut plan.other_program) {

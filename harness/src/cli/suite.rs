@@ -1,6 +1,7 @@
 //! `harness suite`, `harness nightly` and `harness init`.
 //!
-//! `suite` and `nightly` both run a suite. A night always tracks failures, whatever its options, and `suite` never does.
+//! `suite` and `nightly` both run a suite. A night always tracks failures, whatever its options, and `suite`
+//! never does.
 
 use std::fs::File;
 use std::io::Write;
@@ -50,7 +51,8 @@ struct CommonArgs {
     /// List the cases with their options and expectations, and exit
     #[arg(long, conflicts_with_all = ["json", "print_spec", "budget", "shard", "jobs", "keep_files"])]
     list: bool,
-    /// Run the entries with these options instead of their own variations, such as system=./mykv.toml; can be repeated
+    /// Run the entries with these options instead of their own variations, such as system=./mykv.toml; can be
+    /// repeated
     #[arg(long, value_name = "LIST", value_parser = crate::spec::list)]
     vary: Vec<String>,
     /// Run all entries in this mode

@@ -1,8 +1,8 @@
 //! `harness up`: runs a cluster without faults until Ctrl-C.
 //!
-//! The nodes are in network namespaces that a shell cannot reach. So each node gets a listener on the host, by default
-//! on the loopback address. The listeners are opened before the sandbox is entered. Their connections are forwarded to
-//! the nodes.
+//! The nodes are in network namespaces that a shell cannot reach. So each node gets a listener on the host,
+//! by default on the loopback address. The listeners are opened before the sandbox is entered. Their
+//! connections are forwarded to the nodes.
 
 use std::net::{IpAddr, SocketAddr};
 use std::process::ExitCode;

@@ -1,8 +1,8 @@
 //! A failure in one run, as a value that outlives the run directory.
 //!
-//! A rule may be committed weeks later, so an occurrence has everything that a rule can ask for. Journals, the nightly state
-//! and the file `failure.toml` all contain occurrences. Unknown fields are ignored and most may be missing, so that adding
-//! one needs no new format.
+//! A rule may be committed weeks later, so an occurrence has everything that a rule can ask for. Journals,
+//! the nightly state and the file `failure.toml` all contain occurrences. Unknown fields are ignored and most
+//! may be missing, so that adding one needs no new format.
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
@@ -51,7 +51,8 @@ pub(crate) struct Occurrence {
     pub log: Vec<String>,
 }
 
-/// A run's first violation with a given symptom. Doubts such as a failed boot count too, unless they are noise.
+/// A run's first violation with a given symptom. Doubts such as a failed boot count too, unless they are
+/// noise.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct SavedViolation {

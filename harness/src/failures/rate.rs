@@ -1,6 +1,7 @@
 //! How often a failure occurs, and how many runs must pass before its absence is unlikely to be chance.
 //!
-//! A bug that fails one run in ten passes five replays in a row more often than not, so no fixed number of passes would do.
+//! A bug that fails one run in ten passes five replays in a row more often than not, so no fixed number of
+//! passes would do.
 
 use std::fmt;
 
@@ -19,11 +20,11 @@ impl Rate {
         self.runs += 1;
     }
 
-    /// The smallest number of successive passes that has a probability of at most `risk` if the bug is still there.
-    /// `None` without any hit, because the rate may then be arbitrarily low.
+    /// The smallest number of successive passes that has a probability of at most `risk` if the bug is still
+    /// there. `None` without any hit, because the rate may then be arbitrarily low.
     ///
-    /// The measured rate is uncertain itself. Laplace's rule of succession allows for that: after `h` hits in `n` runs, the
-    /// next run hits with the probability `(h + 1) / (n + 2)`. Each pass increments `n`.
+    /// The measured rate is uncertain itself. Laplace's rule of succession allows for that: after `h` hits in
+    /// `n` runs, the next run hits with the probability `(h + 1) / (n + 2)`. Each pass increments `n`.
     pub(crate) fn passes_needed(self, risk: f64) -> Option<u32> {
         let mut all_miss = 1.0;
         (1..1_000_000).take_while(|_| self.hits > 0).find(|&passes| {

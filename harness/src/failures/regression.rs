@@ -24,7 +24,8 @@ use super::signature::Signature;
 use crate::spec::RunSpec;
 use crate::spec::scenario::REGRESSION;
 
-/// All that is needed to provoke a failure again. Unlike a plan, it holds for any build, machine and checkout.
+/// All that is needed to provoke a failure again. Unlike a plan, it holds for any build, machine and
+/// checkout.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "kebab-case")]
 pub(crate) struct Reproduction {
@@ -34,7 +35,8 @@ pub(crate) struct Reproduction {
     /// The faults of the scenario that need not take effect, because the failure occurred without them.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub optional_faults: BTreeSet<String>,
-    /// Whether outages that Raft has without PreVote or CheckQuorum are excused, as in the search that drew these faults.
+    /// Whether outages that Raft has without PreVote or CheckQuorum are excused, as in the search that drew
+    /// these faults.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub excuses_disruption: bool,
     /// How often the scenario has failed with new randomness, if shrinking has measured that.

@@ -9,7 +9,8 @@
 //! reason = "issue 1234"
 //! ```
 //!
-//! A rule describes symptoms. It also hides any other bug that has them, so a draft is as narrow as the failure allows.
+//! A rule describes symptoms. It also hides any other bug that has them, so a draft is as narrow as the
+//! failure allows.
 
 use std::collections::BTreeSet;
 
@@ -22,7 +23,8 @@ use super::regression::{Date, lines};
 use super::symptom::SavedSymptom;
 use crate::plan::{SettingSet, is_setting};
 
-/// A rule matches a violation that meets all its conditions. A misspelled field would drop one, so it is an error.
+/// A rule matches a violation that meets all its conditions. A misspelled field would drop one, so it is an
+/// error.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct Acceptance {

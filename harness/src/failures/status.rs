@@ -32,7 +32,8 @@ pub(crate) struct Facts<'a> {
     pub is_incomplete: bool,
 }
 
-/// Whether more than a third of the runs are inconclusive, or there is none. A healthy night has a few percent.
+/// Whether more than a third of the runs are inconclusive, or there is none. A healthy night has a few
+/// percent.
 pub(crate) fn is_too_noisy((inconclusive, runs): (u64, u64)) -> bool {
     3 * inconclusive > runs || runs == 0
 }

@@ -29,7 +29,8 @@ const ALIKE: [&[ViolationKind]; 4] = [
 
 /// A [`Symptom`] without its checker. Files have it as `KIND` or `KIND: MESSAGE`.
 ///
-/// Both parts are text, so that a kind which this build no longer knows can still be read, accepted and closed.
+/// Both parts are text, so that a kind which this build no longer knows can still be read, accepted and
+/// closed.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(from = "String", into = "String")]
 pub(crate) struct SavedSymptom {
@@ -64,8 +65,8 @@ impl SavedSymptom {
         Self::from(LOST_HISTORY.to_owned())
     }
 
-    /// This symptom, and the one that a checker reports for the same event if no later read shows whether an old value came from
-    /// a stale read or from a lost write.
+    /// This symptom, and the one that a checker reports for the same event if no later read shows whether an
+    /// old value came from a stale read or from a lost write.
     pub(crate) fn forms(&self) -> Vec<Self> {
         let mut forms = vec![self.clone()];
         if matches!(self.kind.parse(), Ok(ViolationKind::LostWrite | ViolationKind::StaleRead)) {

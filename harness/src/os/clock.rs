@@ -1,8 +1,8 @@
 //! The clock that the harness uses during a run. Faults do not affect this clock.
 //!
-//! The harness reads `CLOCK_MONOTONIC` with a direct system call. Clock faults skew the clocks of nodes with a hook in
-//! the vDSO, which does not affect direct system calls. Histories and traces use the same clock, so their timestamps
-//! can be compared.
+//! The harness reads `CLOCK_MONOTONIC` with a direct system call. Clock faults skew the clocks of nodes with
+//! a hook in the vDSO, which does not affect direct system calls. Histories and traces use the same clock, so
+//! their timestamps can be compared.
 
 use nemesis::clock::stepped;
 
@@ -12,7 +12,8 @@ pub(crate) fn monotonic_ns() -> u64 {
         return ns;
     }
     let mut now = libc::timespec { tv_sec: 0, tv_nsec: 0 };
-    // SAFETY: `now` is a valid timespec that outlives the system call, and the system call writes only to `now`.
+    // SAFETY: `now` is a valid timespec that outlives the system call, and the system call writes only to
+    // `now`.
     let status = unsafe { libc::syscall(libc::SYS_clock_gettime, libc::CLOCK_MONOTONIC, &raw mut now) };
     assert_eq!(status, 0, "CLOCK_MONOTONIC exists on every Linux");
     u64::try_from(now.tv_sec).expect("monotonic time is not negative") * 1_000_000_000

@@ -1,7 +1,8 @@
-//! Forwards TCP connections to a node, so that the nodes of `harness up` are reachable from outside the sandbox.
+//! Forwards TCP connections to a node, so that the nodes of `harness up` are reachable from outside the
+//! sandbox.
 //!
-//! Each connection uses two file descriptors of this process, which also needs descriptors for the cluster. So the
-//! number of connections and the idle time of a connection are limited.
+//! Each connection uses two file descriptors of this process, which also needs descriptors for the cluster.
+//! So the number of connections and the idle time of a connection are limited.
 
 use std::io;
 use std::net::SocketAddr;
@@ -20,15 +21,15 @@ use tokio::time::sleep;
 pub(crate) struct ConnectionLimits {
     /// Maximum number of open connections. Extra clients wait until a connection ends.
     pub connections_max: usize,
-    /// Minimum idle time after which a connection is closed. The harness checks for idle connections at this interval,
-    /// so a connection may stay idle for up to twice this time.
+    /// Minimum idle time after which a connection is closed. The harness checks for idle connections at this
+    /// interval, so a connection may stay idle for up to twice this time.
     pub idle_max: Duration,
 }
 
 impl ConnectionLimits {
-    /// The limits for one node in a cluster of `nodes` nodes. All connections together use at most half of the 1,024
-    /// descriptors that a process may usually open. The idle time is ten minutes, because a user may type commands
-    /// manually.
+    /// The limits for one node in a cluster of `nodes` nodes. All connections together use at most half of
+    /// the 1,024 descriptors that a process may usually open. The idle time is ten minutes, because a user
+    /// may type commands manually.
     pub(crate) fn for_each_of(nodes: usize) -> ConnectionLimits {
         ConnectionLimits { connections_max: (256 / nodes.max(1)).max(1), idle_max: Duration::from_secs(600) }
     }
@@ -87,8 +88,8 @@ mod tests {
 
     const DEADLINE: Duration = Duration::from_secs(20);
 
-    /// Starts an echo server in place of a node, and forwards connections to this server with these limits. Returns the
-    /// address for clients.
+    /// Starts an echo server in place of a node, and forwards connections to this server with these limits.
+    /// Returns the address for clients.
     async fn echo(limits: ConnectionLimits) -> SocketAddr {
         let node = TcpListener::bind("127.0.0.1:0").await.expect("there are ports");
         let outside = TcpListener::bind("127.0.0.1:0").await.expect("there are ports");

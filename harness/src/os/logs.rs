@@ -1,8 +1,9 @@
-//! Limits the size of the nodes' logs (standard output and standard error) during a run, and reads their last lines.
+//! Limits the size of the nodes' logs (standard output and standard error) during a run, and reads their last
+//! lines.
 //!
-//! Each node writes directly to its log file, without a process in between. The harness deletes the middle of a long
-//! log in place, which leaves a hole in the file. When the nodes have ended, the harness replaces the hole by a line
-//! that reports the number of deleted bytes:
+//! Each node writes directly to its log file, without a process in between. The harness deletes the middle of
+//! a long log in place, which leaves a hole in the file. When the nodes have ended, the harness replaces the
+//! hole by a line that reports the number of deleted bytes:
 //!
 //! ```text
 //! |- HEAD_BYTES -|······ deleted ······|- TAIL_BYTES -|  ← the node appends here
@@ -42,8 +43,8 @@ pub(crate) struct BoundedLog {
     growth: Vec<Growth>,
 }
 
-/// The time at which the harness read the length of a log (`CLOCK_MONOTONIC`, in nanoseconds), and this length in
-/// bytes.
+/// The time at which the harness read the length of a log (`CLOCK_MONOTONIC`, in nanoseconds), and this
+/// length in bytes.
 type Growth = (u64, u64);
 
 impl BoundedLog {
@@ -52,8 +53,8 @@ impl BoundedLog {
         Self { path, file: None, length: 0, deleted_to: HEAD_BYTES, growth: Vec::new() }
     }
 
-    /// Deletes the middle of the log. Data that was written after the previous call is kept. So a reader that reads to
-    /// the end of the log between two calls misses no data.
+    /// Deletes the middle of the log. Data that was written after the previous call is kept. So a reader that
+    /// reads to the end of the log between two calls misses no data.
     pub(crate) fn trim(&mut self) {
         if let Err(error) = self.try_trim() {
             let path = self.path.display();
@@ -83,8 +84,8 @@ impl BoundedLog {
         Ok(())
     }
 
-    /// Replaces the deleted middle of the log by a line that reports the number of deleted bytes. Call this function
-    /// only after the node has ended.
+    /// Replaces the deleted middle of the log by a line that reports the number of deleted bytes. Call this
+    /// function only after the node has ended.
     pub(crate) fn finish(self) {
         if let Err(error) = self.try_finish() {
             // If a log cannot be shortened, it stays as it is, with zeros in place of the deleted bytes.
@@ -112,8 +113,8 @@ impl BoundedLog {
         })
     }
 
-    /// Writes the recorded lengths of the log to a file next to the log. `convert` converts a length of the original
-    /// log to the length in the shortened log.
+    /// Writes the recorded lengths of the log to a file next to the log. `convert` converts a length of the
+    /// original log to the length in the shortened log.
     fn write_growth(&self, convert: impl Fn(u64) -> u64) -> io::Result<()> {
         let lines = self.growth.iter().map(|&(at, length)| format!("{at} {}\n", convert(length)));
         fs::write(times_path(&self.path), lines.collect::<String>())
@@ -143,8 +144,8 @@ fn read_growth(run: &Path, log: &Path) -> Vec<Growth> {
     growth.collect()
 }
 
-/// Returns the lines of a log, each with the time at which the harness noticed its beginning (`CLOCK_MONOTONIC`, in nanoseconds). Returns
-/// no lines if these times were not recorded.
+/// Returns the lines of a log, each with the time at which the harness noticed its beginning
+/// (`CLOCK_MONOTONIC`, in nanoseconds). Returns no lines if these times were not recorded.
 pub(crate) fn timed_lines(run: &Path, log: &Path) -> Vec<(u64, String)> {
     let growth = read_growth(run, log);
     let Some(&(_, length)) = growth.last() else { return Vec::new() };

@@ -20,8 +20,8 @@ use nix::sys::stat::{Mode, umask};
 
 use crate::error::{Error, Result};
 
-/// The runtime for clients and signals. A run must call this inside the sandbox, because a process with several threads cannot enter a
-/// sandbox.
+/// The runtime for clients and signals. A run must call this inside the sandbox, because a process with
+/// several threads cannot enter a sandbox.
 pub(crate) fn runtime() -> Result<tokio::runtime::Runtime> {
     tokio::runtime::Builder::new_multi_thread()
         .worker_threads(if stepped::is_on() { 1 } else { 2 })

@@ -9,13 +9,14 @@ use systems::file::replace;
 
 use crate::error::{Error, Result};
 
-/// Writes the output of an option, such as `--picture`, to the file that the option names. Devices and pipes, such as
-/// `/dev/stdout`, are written to directly. An existing file is replaced only if it is empty, already contains this
-/// text, or is an earlier result according to `is_older`.
+/// Writes the output of an option, such as `--picture`, to the file that the option names. Devices and pipes,
+/// such as `/dev/stdout`, are written to directly. An existing file is replaced only if it is empty, already
+/// contains this text, or is an earlier result according to `is_older`.
 ///
 /// # Errors
 ///
-/// Returns a usage error if the file exists and is not an earlier result. The existing file is then unchanged.
+/// Returns a usage error if the file exists and is not an earlier result. The existing file is then
+/// unchanged.
 pub(crate) fn write_named(
     option: &str,
     path: &Path,
@@ -34,8 +35,8 @@ pub(crate) fn write_named(
     replace(path, text.as_bytes()).map_err(failed)
 }
 
-/// Returns whether the path is a device or a pipe. Symbolic links are followed only in `/dev` and `/proc`, where
-/// ordinary users cannot create links.
+/// Returns whether the path is a device or a pipe. Symbolic links are followed only in `/dev` and `/proc`,
+/// where ordinary users cannot create links.
 fn is_stream(path: &Path) -> bool {
     let is_stream = |found: fs::Metadata| found.file_type().is_char_device() || found.file_type().is_fifo();
     let is_system_directory = path

@@ -17,8 +17,8 @@ pub(crate) struct Periodic {
 }
 
 impl Periodic {
-    /// Calls `work(false)` after each period. The drop calls `work(true)` at once and waits for it, so that no late event
-    /// is missed.
+    /// Calls `work(false)` after each period. The drop calls `work(true)` at once and waits for it, so that
+    /// no late event is missed.
     pub(crate) fn start(name: &str, period: Duration, mut work: Box<dyn FnMut(bool) + Send>) -> Result<Self> {
         let period = if stepped::is_on() { period.max(STEPPED_PERIOD_MIN) } else { period };
         let (end, ended) = mpsc::channel();

@@ -8,10 +8,11 @@ use std::time::{Duration, Instant};
 use nemesis::os::cpus;
 use parking_lot::Mutex;
 
-/// Calls `work` for each item, on `jobs` threads. Items are started in order. The iterator may wait before it returns one.
+/// Calls `work` for each item, on `jobs` threads. Items are started in order. The iterator may wait before it
+/// returns one.
 ///
-/// Each item is processed by a single thread from start to end. So `work` may start a child process that gets a signal
-/// when its parent thread ends (`PR_SET_PDEATHSIG`).
+/// Each item is processed by a single thread from start to end. So `work` may start a child process that gets
+/// a signal when its parent thread ends (`PR_SET_PDEATHSIG`).
 pub(crate) fn work_on<T>(items: impl Iterator<Item = T> + Send, jobs: usize, work: impl Fn(T) + Sync) {
     let items = Mutex::new(items.fuse());
     let next = || items.lock().next();
@@ -27,8 +28,8 @@ pub(crate) fn cores() -> usize {
     thread::available_parallelism().map_or(1, usize::from)
 }
 
-/// Returns a function that tells how many of these CPUs have been idle since this call, on average. Under the quota of a
-/// container, all work of the host counts against them.
+/// Returns a function that tells how many of these CPUs have been idle since this call, on average. Under the
+/// quota of a container, all work of the host counts against them.
 pub(crate) fn measure_idle_cores() -> impl FnOnce() -> f64 {
     let allowed = cpus::allowed();
     let beyond_quota = allowed.len().saturating_sub(cores());

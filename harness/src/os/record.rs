@@ -1,8 +1,8 @@
 //! Opens the files of a record: the directory of a run, of a series, or of the history of nights.
 //!
-//! A record may come from anyone, as an archive or a checkout. A symbolic link in it could copy a private file into results
-//! that CI uploads, a pipe could block forever, and a small compressed or sparse file could fill the memory. So all readers
-//! and copiers go through [`open`].
+//! A record may come from anyone, as an archive or a checkout. A symbolic link in it could copy a private
+//! file into results that CI uploads, a pipe could block forever, and a small compressed or sparse file could
+//! fill the memory. So all readers and copiers go through [`open`].
 
 use std::fs::{self, File};
 use std::io::{self, ErrorKind, Read};
@@ -38,22 +38,24 @@ impl Versioned {
     }
 }
 
-/// The content of a file may have this many bytes, plus [`EXPANSION_MAX`] times its size on the disk. So the history of a long
-/// run has no limit, but its sender must pay for it.
+/// The content of a file may have this many bytes, plus [`EXPANSION_MAX`] times its size on the disk. So the
+/// history of a long run has no limit, but its sender must pay for it.
 const BYTES_FREE: u64 = 64 << 20;
 const EXPANSION_MAX: u64 = 32;
 
-/// Opens the regular file `path` below the directory `record`, and decompresses it if its name ends with `.gz`. Only the path of
-/// `record`, which the user has chosen, may contain symbolic links.
+/// Opens the regular file `path` below the directory `record`, and decompresses it if its name ends with
+/// `.gz`. Only the path of `record`, which the user has chosen, may contain symbolic links.
 ///
 /// # Errors
 ///
-/// The kind [`ErrorKind::InvalidInput`] means that the file is refused. A read fails when the content exceeds its limit.
+/// The kind [`ErrorKind::InvalidInput`] means that the file is refused. A read fails when the content exceeds
+/// its limit.
 pub(crate) fn open(record: &Path, path: &Path) -> io::Result<impl Read + use<>> {
     let refuse = |reason| io::Error::new(ErrorKind::InvalidInput, reason);
     let mut parts =
         path.strip_prefix(record).map_err(|_| refuse("it is outside its record"))?.components().peekable();
-    // Each part is opened relative to its parent, so a link that appears after the check is not followed either.
+    // Each part is opened relative to its parent, so a link that appears after the check is not followed
+    // either.
     let flags = OFlag::O_RDONLY | OFlag::O_CLOEXEC | OFlag::O_NONBLOCK;
     let mut opened = fcntl::open(&record.join("."), flags | OFlag::O_DIRECTORY, Mode::empty())?;
     while let Some(part) = parts.next() {
@@ -85,7 +87,8 @@ pub(crate) fn read_text(record: &Path, path: &Path) -> Result<String> {
     open(record, path).and_then(io::read_to_string).map_err(|error| unreadable(path, &error))
 }
 
-/// Returns the paths in a directory, sorted. A missing directory is empty, but one that cannot be read is an error.
+/// Returns the paths in a directory, sorted. A missing directory is empty, but one that cannot be read is an
+/// error.
 pub(crate) fn list(directory: &Path) -> Result<Vec<std::path::PathBuf>> {
     let paths = fs::read_dir(directory).and_then(|entries| entries.map(|entry| Ok(entry?.path())).collect());
     let mut paths = match paths {
@@ -96,7 +99,8 @@ pub(crate) fn list(directory: &Path) -> Result<Vec<std::path::PathBuf>> {
     Ok(paths)
 }
 
-/// Copies a file out of a record, and compresses it if the name `to` ends with `.gz`. Creates its directory if necessary.
+/// Copies a file out of a record, and compresses it if the name `to` ends with `.gz`. Creates its directory
+/// if necessary.
 pub(crate) fn copy(record: &Path, from: &Path, to: &Path) -> Result<()> {
     let mut content: Box<dyn Read> = Box::new(open(record, from).map_err(|error| unreadable(from, &error))?);
     if is_compressed(to) {

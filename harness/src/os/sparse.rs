@@ -1,7 +1,8 @@
 //! Frees the disk space that zeros occupy in the files of the nodes.
 //!
-//! Databases allocate their files in advance: each etcd node has two log segments of 64 MB, which contain almost only
-//! zeros after a short run. A hole in a file reads as zeros, so the lengths and the contents of the files do not change.
+//! Databases allocate their files in advance: each etcd node has two log segments of 64 MB, which contain
+//! almost only zeros after a short run. A hole in a file reads as zeros, so the lengths and the contents of
+//! the files do not change.
 
 use std::fs::{self, File};
 use std::io;
@@ -16,8 +17,8 @@ use nix::unistd::{Whence, lseek};
 const BLOCK_BYTES: usize = 64 << 10;
 static ZEROS: [u8; BLOCK_BYTES] = [0; BLOCK_BYTES];
 
-/// Replaces blocks of zeros by holes in all files below `path`, without following links. No process may write to these
-/// files. Errors are only logged, because a file without holes is still correct.
+/// Replaces blocks of zeros by holes in all files below `path`, without following links. No process may write
+/// to these files. Errors are only logged, because a file without holes is still correct.
 pub(crate) fn punch_holes(path: &Path) {
     let punched = fs::symlink_metadata(path).and_then(|found| {
         if found.is_dir() {

@@ -1,10 +1,10 @@
 //! Requests to end a run early: Ctrl-C, SIGTERM, or an error in the harness itself.
 //!
-//! The first signal ends the run cleanly: all faults are healed, and the recorded events are judged. A second signal,
-//! more than one second later, ends the process at once. The kernel then kills all processes in the pid namespace of
-//! the harness, including the nodes. Signals within one second are treated as one request, because a run receives the
-//! signal of Ctrl-C twice. The terminal sends this signal to every foreground process, and the sandbox also forwards it
-//! to the run.
+//! The first signal ends the run cleanly: all faults are healed, and the recorded events are judged. A second
+//! signal, more than one second later, ends the process at once. The kernel then kills all processes in the
+//! pid namespace of the harness, including the nodes. Signals within one second are treated as one request,
+//! because a run receives the signal of Ctrl-C twice. The terminal sends this signal to every foreground
+//! process, and the sandbox also forwards it to the run.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
@@ -51,7 +51,8 @@ impl StopRequest {
         self.0.subscribe().wait_for(Option::is_some).await.expect("the sender outlives this future");
     }
 
-    /// Sleeps for this time, or until the end of the run is requested. Returns `false` if the end was requested.
+    /// Sleeps for this time, or until the end of the run is requested. Returns `false` if the end was
+    /// requested.
     pub(crate) async fn sleep(&self, time: Duration) -> bool {
         tokio::select! {
             () = tokio::time::sleep(time) => !self.requested(),

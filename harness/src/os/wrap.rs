@@ -30,7 +30,8 @@ pub(crate) fn prose_for_stream(text: &str, stream: impl AsFd) -> String {
     Vec::from_iter(wrapped).join("\n")
 }
 
-/// Continuations are indented, so quoted text cannot look like a verdict. A long word, such as a path, stays whole.
+/// Continuations are indented, so quoted text cannot look like a verdict. A long word, such as a path, stays
+/// whole.
 fn wrap(line: &str, width: usize, indent: usize) -> String {
     // The row of a table continues in its last column, if that leaves enough space.
     let last_column = line.trim_end().rfind("  ").map_or(0, |gap| line[..gap].chars().count() + 2);

@@ -1,8 +1,8 @@
 //! What short calibration runs have shown about one system on one machine. `run::calibrate` performs them.
 //!
-//! A series must choose a mode and a number of nodes, and only running the system shows which of them work. If it
-//! learned that from the runs of a search, the plan of a seed would depend on the runs before it. So the calibration comes
-//! first, and its result is an input of every plan, like the options.
+//! A series must choose a mode and a number of nodes, and only running the system shows which of them work.
+//! If it learned that from the runs of a search, the plan of a seed would depend on the runs before it. So
+//! the calibration comes first, and its result is an input of every plan, like the options.
 
 use std::collections::BTreeMap;
 

@@ -1,7 +1,8 @@
 //! Decides which programs may start.
 //!
-//! Plans, suites and the state of a search name programs, and users exchange these files. So whatever starts a program takes
-//! an [`Admitted`] value, which only this module creates. Three kinds of programs are admitted without a new consent:
+//! Plans, suites and the state of a search name programs, and users exchange these files. So whatever starts
+//! a program takes an [`Admitted`] value, which only this module creates. Three kinds of programs are
+//! admitted without a new consent:
 //!
 //! - Programs that the user has specified on a command line before, even if they were rebuilt since then.
 //! - Programs that the harness has downloaded itself for a bundled description, in a version that it lists.
@@ -25,8 +26,8 @@ use crate::error::{Error, Result};
 use crate::plan::Plan;
 use crate::spec::RunSpec;
 
-/// Maximum size of the file `allowed-programs`. A larger file is truncated, and the user must then allow the programs
-/// again.
+/// Maximum size of the file `allowed-programs`. A larger file is truncated, and the user must then allow the
+/// programs again.
 const RECORD_BYTES_MAX: u64 = 1 << 20;
 
 /// [`fetch::program`] or [`fetch::placeholder`].
@@ -80,8 +81,9 @@ impl Admitted<RunSpec> {
         Ok(Self(spec))
     }
 
-    /// Returns a plan that has only the system, its programs and the date. Downloads the programs, or starts them to learn their versions. Call this
-    /// function before the process enters the sandbox, which has no access to the internet.
+    /// Returns a plan that has only the system, its programs and the date. Downloads the programs, or starts
+    /// them to learn their versions. Call this function before the process enters the sandbox, which has no
+    /// access to the internet.
     pub(super) fn programs(&self, obtain: Obtain) -> Result<Admitted<Plan>> {
         let (system, version) = self.cluster.system()?;
         let plan = Plan {
@@ -121,7 +123,8 @@ impl Admitted<RunSpec> {
 }
 
 impl Admitted<Plan> {
-    /// Admits a plan from a file. If the harness can download its program, the admitted plan uses the download.
+    /// Admits a plan from a file. If the harness can download its program, the admitted plan uses the
+    /// download.
     ///
     /// # Errors
     ///
@@ -143,7 +146,8 @@ impl Admitted<Plan> {
     pub(crate) fn commands(mut plan: Plan, is_allowed: bool) -> Result<Self> {
         require(&fingerprint(&plan), is_allowed, plan.commands().into_iter())?;
         remember_description(plan.described.as_ref());
-        // The packages of a foreign description are downloaded only after the consent. This changes the path of the program.
+        // The packages of a foreign description are downloaded only after the consent. This changes the path
+        // of the program.
         use_download(&mut plan)?;
         remember(&fingerprint(&plan));
         Ok(Self(plan))
@@ -212,7 +216,8 @@ fn require(fingerprint: &str, is_allowed: bool, commands: impl Iterator<Item = S
     Ok(())
 }
 
-/// Replaces the programs of a plan by this machine's downloads. Returns `false` if one of them was not downloaded.
+/// Replaces the programs of a plan by this machine's downloads. Returns `false` if one of them was not
+/// downloaded.
 fn use_download(plan: &mut Plan) -> Result<bool> {
     let system = plan.system();
     let mut are_downloads = true;
@@ -260,8 +265,9 @@ fn record_path() -> Option<PathBuf> {
     Some(fetch::cache().ok()?.join("allowed-programs"))
 }
 
-/// The SHA-256 of everything that determines the executed command. The content of the program is not included, so that
-/// a new build needs no new consent. The version of a package is, because it selects the download.
+/// The SHA-256 of everything that determines the executed command. The content of the program is not
+/// included, so that a new build needs no new consent. The version of a package is, because it selects the
+/// download.
 fn fingerprint(config: &Plan) -> String {
     let programs = [&config.program, &config.other_program].map(|program| {
         program.as_ref().map(|known| (&known.path, known.package.as_ref().map(|_| &known.version)))

@@ -2,8 +2,8 @@
 //! allowed.
 //!
 //! A fault that a system never claimed to tolerate would produce a false alarm. So every generator asks
-//! [`ScheduleContext::allows`] before it uses a fault, and the answer depends on whether the user has asked for it
-//! ([`ChosenBy`]).
+//! [`ScheduleContext::allows`] before it uses a fault, and the answer depends on whether the user has asked
+//! for it ([`ChosenBy`]).
 
 use checkers::{NodeGroup, Observable};
 use nemesis::faults::{Fault, Needs, Params};
@@ -21,14 +21,15 @@ use crate::spec::left_out::LeftOut;
 /// Why a run lacks the [omitted](ScheduleContext::omitted) faults.
 pub(crate) const OMITTED: &str = "an accepted failure needs it, so half of the runs omit it";
 
-/// The limit of a wait, in election timeouts. `until served` uses the system's limit for a failover instead, if it has one.
+/// The limit of a wait, in election timeouts. `until served` uses the system's limit for a failover instead,
+/// if it has one.
 const WAIT_TIMEOUTS: u64 = 12;
 
 /// Fails with the reason why the machine that will execute a plan cannot inject a fault with these settings.
 pub type FaultSupport = fn(&Fault, &Params) -> Result<()>;
 
-/// The state for drawing one schedule. It serves the plan of a single run, or the plans of all sides of a comparison, which
-/// must get the same faults.
+/// The state for drawing one schedule. It serves the plan of a single run, or the plans of all sides of a
+/// comparison, which must get the same faults.
 pub(crate) struct ScheduleContext<'a> {
     /// The first plan gives the number of nodes and the times.
     pub(crate) plan: &'a Plan,
@@ -40,15 +41,16 @@ pub(crate) struct ScheduleContext<'a> {
     pub(crate) shows_leader: bool,
     /// The random numbers of the schedule.
     pub(crate) rng: nemesis::Rng,
-    /// How many passes over the named scenarios count as done. It begins at the seed minus 1, so that runs with successive
-    /// seeds continue the rotation through alternatives and crash points instead of repeating its start.
+    /// How many passes over the named scenarios count as done. It begins at the seed minus 1, so that runs
+    /// with successive seeds continue the rotation through alternatives and crash points instead of repeating
+    /// its start.
     pub(crate) turn: u64,
     /// What the user has asked for, but the schedule does not contain.
     pub(crate) left_out: LeftOut,
 }
 
-/// Who has chosen a fault. The less specific the user's request, the more certain it must be that a correct system tolerates
-/// it.
+/// Who has chosen a fault. The less specific the user's request, the more certain it must be that a correct
+/// system tolerates it.
 #[derive(Clone, Copy, PartialEq)]
 pub(crate) enum ChosenBy {
     /// The user has named the fault, or a scenario that contains it.
@@ -104,7 +106,8 @@ impl<'a> ScheduleContext<'a> {
         Ok(())
     }
 
-    /// Returns the useful targets of a fault that are possible, beginning with the one that exposes the most bugs.
+    /// Returns the useful targets of a fault that are possible, beginning with the one that exposes the most
+    /// bugs.
     pub(crate) fn targets(&self, fault: &Fault) -> Vec<Target> {
         let is_possible = |target: &&Target| {
             target.check_in(&self.plan.topology()).is_ok() && (self.shows_leader || !target.needs_leader())
@@ -117,8 +120,8 @@ impl<'a> ScheduleContext<'a> {
         Instruction::Inject(Injection { fault, params: params.complete(fault.params, &mut self.rng), target })
     }
 
-    /// Draws from a scenario line that the planner has generated. Returns `None` for a fault that the harness may not choose for
-    /// these plans.
+    /// Draws from a scenario line that the planner has generated. Returns `None` for a fault that the harness
+    /// may not choose for these plans.
     pub(crate) fn step(&mut self, line: &str) -> Option<Instruction> {
         let line = self.pick(&alternatives(line).expect("the planner writes only valid lines"));
         match line.draw(self.plan.settings.election_ms, &mut self.rng)? {
@@ -191,7 +194,8 @@ fn risk(
             return None;
         }
     }
-    // A `disk-crash` that keeps unsynced data is only a kill at a chosen moment, so it needs no more tolerance than `kill`.
+    // A `disk-crash` that keeps unsynced data is only a kill at a chosen moment, so it needs no more
+    // tolerance than `kill`.
     let is_kill = chosen == ChosenBy::Seed && params.has_word("unsynced", "kept");
     opt_in_reason(if is_kill { nemesis::faults::find("kill").expect("it is a fault") } else { fault }, system)
 }

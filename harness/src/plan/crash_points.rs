@@ -1,9 +1,11 @@
-//! Expands the scenario line `crash-point` into a `disk-crash` fault, which kills a node just before a chosen disk operation.
+//! Expands the scenario line `crash-point` into a `disk-crash` fault, which kills a node just before a chosen
+//! disk operation.
 //!
-//! A bug in recovery usually needs a crash between two particular disk operations of a rare procedure, such as installing a
-//! snapshot. A kill at a random time almost never hits that window (Pillai and others, "All File Systems Are Not Created
-//! Equal", 2014). So the crash points are enumerated: the nth script that is generated from a scenario, its nth *repetition*,
-//! crashes at the nth point of a fixed list. A search draws a point, more often an early one.
+//! A bug in recovery usually needs a crash between two particular disk operations of a rare procedure, such
+//! as installing a snapshot. A kill at a random time almost never hits that window (Pillai and others, "All
+//! File Systems Are Not Created Equal", 2014). So the crash points are enumerated: the nth script that is
+//! generated from a scenario, its nth *repetition*, crashes at the nth point of a fixed list. A search draws
+//! a point, more often an early one.
 
 use nemesis::script::{Line, alternatives};
 use nemesis::target::Target;
@@ -18,9 +20,10 @@ type Sweep = [(&'static str, std::ops::RangeInclusive<u64>, &'static str)];
 
 /// The points that leave the most distinct disk states come first, because a short search reaches only a few.
 ///
-/// A power loss discards all writes since the last sync, so one point per sync represents all operations before it. The first
-/// sync comes after the next four, because a crash before it leaves the same disk as an ordinary power loss. The exhaustive
-/// ranges end at 48, which covers the installation of a snapshot (about 30 operations).
+/// A power loss discards all writes since the last sync, so one point per sync represents all operations
+/// before it. The first sync comes after the next four, because a crash before it leaves the same disk as an
+/// ordinary power loss. The exhaustive ranges end at 48, which covers the installation of a snapshot (about
+/// 30 operations).
 const SWEEP: &Sweep = &[
     ("fsync", 2..=5, "lost"),
     ("fsync", 1..=1, "lost"),
@@ -31,8 +34,8 @@ const SWEEP: &Sweep = &[
     ("any", 1..=48, "lost"),
 ];
 
-/// The points for a system that does not promise to survive a power loss: all of them keep unsynced data. Creating or renaming
-/// a file changes most what the next start finds, so these operations come first.
+/// The points for a system that does not promise to survive a power loss: all of them keep unsynced data.
+/// Creating or renaming a file changes most what the next start finds, so these operations come first.
 const LOSSLESS_SWEEP: &Sweep = &[
     ("create", 1..=1, "kept"),
     ("rename", 1..=3, "kept"),
@@ -40,15 +43,17 @@ const LOSSLESS_SWEEP: &Sweep = &[
     ("any", 1..=48, "kept"),
 ];
 
-/// Draws a repetition. Half of the draws are among the first five points, and a quarter among the first twelve.
+/// Draws a repetition. Half of the draws are among the first five points, and a quarter among the first
+/// twelve.
 pub(super) fn draw(rng: &mut nemesis::Rng) -> u64 {
     let all = SWEEP.iter().map(|(_, numbers, _)| numbers.clone().count() as u64).sum();
     let points = [5, 5, 12, all][rng.random_range(0..4)];
     rng.random_range(0..points)
 }
 
-/// Returns two alternative lines for a repetition, counted from 0. The planner takes the first that the system allows, so the
-/// second, which keeps unsynced data, is the fallback. After its last point, each list starts over.
+/// Returns two alternative lines for a repetition, counted from 0. The planner takes the first that the
+/// system allows, so the second, which keeps unsynced data, is the fallback. After its last point, each list
+/// starts over.
 pub(super) fn lines(repetition: u64, target: &Target) -> Vec<Line> {
     let line = |sweep: &Sweep| {
         let mut points = Vec::new();

@@ -1,8 +1,9 @@
 //! Derives what the checkers require of a run from its options and its schedule.
 //!
-//! A run in which no fault took effect would pass every safety checker without testing anything. So the plan states a minimum
-//! of faults, successful operations and events, below which the verdict is unknown. The minimum is strict for scenarios that
-//! the user has named, and lenient for those that the harness has chosen. The plan also states how soon a majority must serve.
+//! A run in which no fault took effect would pass every safety checker without testing anything. So the plan
+//! states a minimum of faults, successful operations and events, below which the verdict is unknown. The
+//! minimum is strict for scenarios that the user has named, and lenient for those that the harness has
+//! chosen. The plan also states how soon a majority must serve.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -27,8 +28,8 @@ impl Plan {
         match source {
             FaultSource::Named(scenarios) => {
                 self.time_limit_ms = self.time_limit_ms.max(self.schedule.length_ms(0));
-                // Every kill, pause and partition must take effect, and so must every change of version, since each builds on
-                // the earlier ones. For other faults, once is enough.
+                // Every kill, pause and partition must take effect, and so must every change of version,
+                // since each builds on the earlier ones. For other faults, once is enough.
                 self.expect_scripts(|name, times| {
                     if BASIC_FAULTS.contains(&name) || name == "change-version" { times } else { 1 }
                 });
@@ -44,7 +45,8 @@ impl Plan {
                 if self.expectations.bounds.iter().any(|bound| bound.is_asserted) {
                     self.expect_faults(|_, times| times);
                 }
-                // A scenario with its own `expect answers` replaces the default minimum of successful operations.
+                // A scenario with its own `expect answers` replaces the default minimum of successful
+                // operations.
                 if self.expectations.bounds.iter().any(|bound| bound.counter == "answers" && !bound.is_upper)
                 {
                     self.expectations.ok_operations_min = 1;
@@ -87,15 +89,16 @@ impl Plan {
         self.settings.reads == Reads::Lease || restricted.any(|fault| fault.starts_with("clock-"))
     }
 
-    /// Sets the expectations for scripts that the harness has chosen: half of their kills, pauses and partitions must take
-    /// effect. Any other fault may find nothing to act on.
+    /// Sets the expectations for scripts that the harness has chosen: half of their kills, pauses and
+    /// partitions must take effect. Any other fault may find nothing to act on.
     pub(crate) fn expect_drawn_scripts(&mut self) {
         self.time_limit_ms = self.schedule.length_ms(0).max(1);
         self.deadline_ms = None;
         self.expect_scripts(|name, times| if BASIC_FAULTS.contains(&name) { times / 2 } else { 0 });
     }
 
-    /// Requires a change of leader instead of faults and operations. Between random step commands, faults often have no effect.
+    /// Requires a change of leader instead of faults and operations. Between random step commands, faults
+    /// often have no effect.
     fn expect_elections(&mut self) {
         self.expectations.faults.clear();
         self.expectations.operation_kinds.clear();
@@ -116,7 +119,8 @@ impl Plan {
         self.expectations.last_scenario = (of_last > 0).then(|| self.schedule.injections().count() - of_last);
     }
 
-    /// `required` receives the name of a fault and its planned injections, and returns how many of them must take effect.
+    /// `required` receives the name of a fault and its planned injections, and returns how many of them must
+    /// take effect.
     fn expect_faults(&mut self, required: fn(&str, u64) -> u64) {
         let mut planned = BTreeMap::new();
         for injection in self.schedule.injections() {
@@ -128,8 +132,9 @@ impl Plan {
         self.expectations.faults = faults.collect();
     }
 
-    /// Adds the `expect` and `assert` lines of the scenarios whose `if` matches the settings. An `expect` of a counter that the
-    /// system does not report is left out. An `assert` never is, so that the verdict becomes unknown.
+    /// Adds the `expect` and `assert` lines of the scenarios whose `if` matches the settings. An `expect` of
+    /// a counter that the system does not report is left out. An `assert` never is, so that the verdict
+    /// becomes unknown.
     fn expect_bounds(&mut self, scenarios: &[Arc<Scenario>]) {
         let mut unseen = Vec::new();
         'expectations: for Expectation { bound, when } in
@@ -156,7 +161,8 @@ impl Plan {
                 _ => self.expectations.bounds.push(bound.clone()),
             }
         }
-        // If the system can show nothing that the scenario expects, the run can find a violation, but cannot be valid.
+        // If the system can show nothing that the scenario expects, the run can find a violation, but cannot
+        // be valid.
         let shows_nothing = self.expectations.bounds.is_empty();
         for (bound, fields) in unseen {
             if shows_nothing {
@@ -179,16 +185,17 @@ impl Plan {
         named.expectations != self.expectations
     }
 
-    /// Sets whether and how soon a connected majority must serve, and the exceptions to that. `is_drawn` says that the harness
-    /// has chosen the faults.
+    /// Sets whether and how soon a connected majority must serve, and the exceptions to that. `is_drawn` says
+    /// that the harness has chosen the faults.
     pub(crate) fn expect_service(&mut self, is_drawn: bool) {
         let system = self.system();
         let has_leases = self.client_options().lease.is_some();
         let write_timeout_ms = self.write_timeout_ms();
         let Self { settings, expectations: expected, .. } = self;
         expected.exceptions.extend(system.quirks());
-        // Without PreVote or CheckQuorum, even correct Raft can be unavailable in a partial partition. A named scenario is
-        // meant to demonstrate that, so it gets no exception. Faults that the harness has chosen would only meet it by chance.
+        // Without PreVote or CheckQuorum, even correct Raft can be unavailable in a partial partition. A
+        // named scenario is meant to demonstrate that, so it gets no exception. Faults that the harness has
+        // chosen would only meet it by chance.
         let is_weakened = [settings.pre_vote, settings.check_quorum].contains(&Some(false)) && is_drawn;
         if is_weakened {
             let weakness = "without PreVote or CheckQuorum, a partial partition may prevent every election";

@@ -2,8 +2,8 @@
 
 use serde::{Deserialize, Serialize};
 
-/// What one script of a plan is meant to cover. The plan of a search has one goal per script, in the same order. Only the
-/// script that ends the run (see `search/endings.rs`) has none.
+/// What one script of a plan is meant to cover. The plan of a search has one goal per script, in the same
+/// order. Only the script that ends the run (see `search/endings.rs`) has none.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct CoverageGoal {
@@ -11,10 +11,12 @@ pub struct CoverageGoal {
     pub(crate) combination: String,
     /// The number of earlier visits of the combination.
     pub(crate) visit: u64,
-    /// The index of its load level, if the phase takes one. The first of `counters` shows whether this load was enough.
+    /// The index of its load level, if the phase takes one. The first of `counters` shows whether this load
+    /// was enough.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) load_level: Option<usize>,
-    /// The indexes of the injections in the script that must take effect. If it is empty, any one of them must.
+    /// The indexes of the injections in the script that must take effect. If it is empty, any one of them
+    /// must.
     pub(crate) injections: Vec<usize>,
     /// The counters that must rise.
     pub(crate) counters: Vec<String>,

@@ -40,8 +40,8 @@ pub(crate) fn check(config: &Plan, schedule: &Schedule, system: &System) -> Resu
         return Err(error.help("choose other versions with --system and --other-version"));
     }
     let Some(no_way_back) = refusal(&other.version, &first.version) else { return Ok(()) };
-    // The upgrade is one-way, so the schedule must never imply a downgrade. The nemesis skips a random target that is already
-    // upgraded, but a line that names such a node would change it back.
+    // The upgrade is one-way, so the schedule must never imply a downgrade. The nemesis skips a random target
+    // that is already upgraded, but a line that names such a node would change it back.
     let mut upgraded = BTreeSet::new();
     let mut is_mixed = false;
     for script in &schedule.0 {

@@ -1,8 +1,9 @@
-//! The plan of a run: its options, its fault schedule and what the checkers expect, all fixed before the nodes start.
+//! The plan of a run: its options, its fault schedule and what the checkers expect, all fixed before the
+//! nodes start.
 //!
-//! A failure is useful only if it can be replayed and shrunk. So a run makes no decisions about what to test: the [`Planner`]
-//! makes them beforehand, from the seed, and records them as data in a [`Plan`]. A replay executes the same plan again, and the
-//! shrinker executes edited copies.
+//! A failure is useful only if it can be replayed and shrunk. So a run makes no decisions about what to test:
+//! the [`Planner`] makes them beforehand, from the seed, and records them as data in a [`Plan`]. A replay
+//! executes the same plan again, and the shrinker executes edited copies.
 //!
 //! ```text
 //! options ─ consent ─▶ Planner ─ seed ─▶ options: layers of defaults
@@ -10,11 +11,13 @@
 //!                                        expectations of the checkers
 //! ```
 //!
-//! A *scenario* is a template with ranges and alternatives. Drawing it, that is, choosing these at random, gives a *script*,
-//! and the scripts of a run are its *schedule*. They come from the tour (`tour.toml`), from named scenarios
-//! (`scenarios.rs`) or from random faults (`random.rs`). A caller such as the search can also supply them.
+//! A *scenario* is a template with ranges and alternatives. Drawing it, that is, choosing these at random,
+//! gives a *script*, and the scripts of a run are its *schedule*. They come from the tour (`tour.toml`), from
+//! named scenarios (`scenarios.rs`) or from random faults (`random.rs`). A caller such as the search can also
+//! supply them.
 //!
-//! Users may edit a plan, so one that is read from a file passes the same checks as the command line (`validate.rs`).
+//! Users may edit a plan, so one that is read from a file passes the same checks as the command line
+//! (`validate.rs`).
 
 mod calibration;
 mod changes;
@@ -125,15 +128,16 @@ pub struct Plan {
     /// The size of the large values of registers, if there are any.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub value_bytes: Option<u32>,
-    /// The minimum duration of the drive stage, in which clients send requests. The stage also lasts until the schedule has
-    /// ended.
+    /// The minimum duration of the drive stage, in which clients send requests. The stage also lasts until
+    /// the schedule has ended.
     pub time_limit_ms: u64,
     /// The time after which no further script begins. Only random faults have one.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub deadline_ms: Option<u64>,
     /// Time after which a client stops waiting for a response.
     pub operation_timeout_ms: u64,
-    /// The shorter timeout that some clients use, if any do: see [`TimeoutPolicy`](crate::workload::TimeoutPolicy).
+    /// The shorter timeout that some clients use, if any do: see
+    /// [`TimeoutPolicy`](crate::workload::TimeoutPolicy).
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub short_timeout_ms: Option<u64>,
     /// Maximum time from the end of the last fault until every node serves requests again.
@@ -159,8 +163,8 @@ pub struct Plan {
     pub measures_disks: bool,
 }
 
-/// The purposes of random numbers. Each has its own stream, so that adding a fault does not change the operations of the
-/// clients.
+/// The purposes of random numbers. Each has its own stream, so that adding a fault does not change the
+/// operations of the clients.
 #[derive(Clone, Copy, Debug)]
 pub enum RandomStream {
     /// The operations of the clients.
@@ -213,7 +217,8 @@ impl Plan {
         Ok(plan)
     }
 
-    /// Copies the current Raft settings and the mode into the expectations, from which the checkers of timers read them.
+    /// Copies the current Raft settings and the mode into the expectations, from which the checkers of timers
+    /// read them.
     #[must_use]
     pub(crate) fn with_raft_settings(mut self) -> Self {
         self.expectations.raft = Some(RaftSettings {
@@ -272,24 +277,25 @@ impl Plan {
         }
     }
 
-    /// How long a script keeps a leader cut off while it waits for the step-down. That is longer than the limit
-    /// of the checker `check-quorum`, which begins to count when earlier faults have settled.
+    /// How long a script keeps a leader cut off while it waits for the step-down. That is longer than the
+    /// limit of the checker `check-quorum`, which begins to count when earlier faults have settled.
     fn step_down_wait_ms(&self) -> Option<u64> {
         let raft = self.expectations.raft.filter(|raft| raft.check_quorum)?;
         let slack = self.expectations.slack(raft.election_ms * 1_000_000);
         Some(raft.step_down_limit_ms() + raft.election_ms + (slack + SETTLING) / 1_000_000)
     }
 
-    /// How long the nemesis keeps a fault on the leader in force while it waits for a new leader to serve; `None` if it does
-    /// not wait.
+    /// How long the nemesis keeps a fault on the leader in force while it waits for a new leader to serve;
+    /// `None` if it does not wait.
     fn failover(&self, boot: Duration) -> Option<Failover> {
         let MajorityService::Required(times) = &self.expectations.majority_service else { return None };
         // A client of the old leader may hold the lock that all others need.
         if matches!(self.client_options().object, Object::Lock | Object::Election) {
             return None;
         }
-        // The wait must outlast the limit of the checker `availability`, or the heal would hide an outage. The checker extends
-        // that limit for delays and for a booting node, and the last request proves nothing until it has timed out.
+        // The wait must outlast the limit of the checker `availability`, or the heal would hide an outage.
+        // The checker extends that limit for delays and for a booting node, and the last request proves
+        // nothing until it has timed out.
         let limit = 2 * Duration::from_nanos(times.limit.total())
             + boot
             + Duration::from_millis(self.write_timeout_ms());
@@ -303,8 +309,8 @@ impl Plan {
             .unwrap_or(self.operation_timeout_ms)
     }
 
-    /// Minimum number of successful operations: a tenth of the planned requests. With fewer successful operations, the
-    /// verdict is unknown, because the run has tested too little.
+    /// Minimum number of successful operations: a tenth of the planned requests. With fewer successful
+    /// operations, the verdict is unknown, because the run has tested too little.
     pub(crate) fn ok_operations_min(&self) -> u64 {
         u64::from(self.rate) * self.time_limit_ms / 10_000
     }
@@ -361,7 +367,8 @@ impl Plan {
     pub fn start_generator(&self, workload: &Workload) -> Result<Box<dyn workload::Generator>> {
         let mut generator = (workload.generator)();
         generator.start(self.system(), self.program.as_ref(), self.seed_of(RandomStream::Operations))?;
-        // With deletes, the checker `sequential` would have to search all keys together, which takes too long.
+        // With deletes, the checker `sequential` would have to search all keys together, which takes too
+        // long.
         if self.system().supports(OpKind::Delete) && self.expectations.consistency != Consistency::Sequential
         {
             generator.enable_deletes();
@@ -385,7 +392,8 @@ impl Plan {
             lease: workload.lease,
             padding: value_bytes.map_or_else(Padding::default, |bytes| Padding {
                 bytes: bytes as usize,
-                // Pad only as many values as the byte rate allows, given that about half of the operations are writes.
+                // Pad only as many values as the byte rate allows, given that about half of the operations
+                // are writes.
                 one_in: (u64::from(bytes) * u64::from(self.rate) / (2 * LARGE_BYTES_PER_S))
                     .clamp(1, self.ok_operations_min().max(1)),
             }),
@@ -403,8 +411,8 @@ impl Plan {
         )
     }
 
-    /// The commands that the plan starts, and the configuration files that the harness writes for these commands. Empty
-    /// if the system is built into harness.
+    /// The commands that the plan starts, and the configuration files that the harness writes for these
+    /// commands. Empty if the system is built into harness.
     pub(crate) fn commands(&self) -> Vec<String> {
         let Some(program) = &self.program else { return Vec::new() };
         let mut commands = self.system().file.commands(&program.path);

@@ -1,4 +1,5 @@
-//! Resolves the options of a run, once. Each option gets its value from the first of these layers that has one:
+//! Resolves the options of a run, once. Each option gets its value from the first of these layers that has
+//! one:
 //!
 //! 1. the command line, or the entry of a suite;
 //! 2. what the seed draws in a search, or what the sides of a comparison share;
@@ -33,7 +34,8 @@ const RATE_MAX: u64 = 300;
 const CONCURRENCY_MIN: u32 = 10;
 pub(crate) const OPERATION_TIMEOUT_MS: u64 = 2000;
 const RECOVERY_LIMIT_S: u64 = 20;
-/// The time limit, in seconds or in election timeouts, whichever is longer. That is enough for about eight faults.
+/// The time limit, in seconds or in election timeouts, whichever is longer. That is enough for about eight
+/// faults.
 const TIME_LIMIT: u64 = 30;
 /// The requests per election timeout.
 pub(crate) const RATE_PER_ELECTION: u64 = 35;
@@ -83,8 +85,8 @@ impl RunSpec {
     }
 }
 
-/// Returns a checked plan without faults. `programs` has the system, its programs, their calibration and the date. `chosen` has
-/// the layers 2 and 3.
+/// Returns a checked plan without faults. `programs` has the system, its programs, their calibration and the
+/// date. `chosen` has the layers 2 and 3.
 pub(super) fn resolve(
     programs: &Plan,
     given: &RunSpec,
@@ -149,8 +151,9 @@ pub(super) fn resolve(
 fn set_clients(plan: &mut Plan, spec: &RunSpec, workload: &Workload) {
     let system = plan.system();
     let election_ms = plan.settings.election_ms;
-    // A client with the short timeout gives up on a stuck leader before its successor is elected, and so is free to use the
-    // successor at once. A client program gets more time, because it must be restarted after a timeout.
+    // A client with the short timeout gives up on a stuck leader before its successor is elected, and so is
+    // free to use the successor at once. A client program gets more time, because it must be restarted after
+    // a timeout.
     let short_ms = if system.client.is_program() {
         (2 * election_ms).max(1000)
     } else {
@@ -166,8 +169,8 @@ fn set_clients(plan: &mut Plan, spec: &RunSpec, workload: &Workload) {
     let concurrency = (u32::from(plan.servers()) * per_node).max(CONCURRENCY_MIN);
     plan.concurrency = spec.concurrency.or(workload.load.map(|load| load.concurrency)).unwrap_or(concurrency);
     plan.rate = spec.rate.or(workload.load.map(|load| load.rate)).unwrap_or(rate);
-    // The other clients wait long enough to see what a node answers after its own internal timeout. That needs some who keep
-    // writing meanwhile, and a client with a lock or a watch cannot move to another node.
+    // The other clients wait long enough to see what a node answers after its own internal timeout. That
+    // needs some who keep writing meanwhile, and a client with a lock or a watch cannot move to another node.
     let timeouts = if workload.is_plain() && TimeoutPolicy::are_all_used(plan.concurrency, plan.servers()) {
         ClientTimeouts((8 * election_ms).clamp(OPERATION_TIMEOUT_MS, systems::TIMEOUT_MAX_MS), Some(short_ms))
     } else {
@@ -183,8 +186,8 @@ fn tcp(given: &Assignments) -> Result<Tcp> {
 }
 
 impl Plan {
-    /// Returns what a scenario for this number of nodes must prefer to get the options of this plan: only what differs from the
-    /// defaults.
+    /// Returns what a scenario for this number of nodes must prefer to get the options of this plan: only
+    /// what differs from the defaults.
     pub(crate) fn scenario_options(&self) -> Vec<String> {
         let all = self.options();
         let given = RunSpec::with(|spec| spec.cluster.nodes = Some(self.nodes));
@@ -201,7 +204,8 @@ impl Plan {
         needed
     }
 
-    /// Returns the options that give another run the cluster and the clients of this one. The reverse of [`resolve`].
+    /// Returns the options that give another run the cluster and the clients of this one. The reverse of
+    /// [`resolve`].
     pub(crate) fn options(&self) -> RunSpec {
         let settings = &self.settings;
         let tcp = json!(self.tcp);

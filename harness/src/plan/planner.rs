@@ -1,11 +1,11 @@
 //! Draws the plan of a seed.
 //!
-//! The [`Planner`] resolves the user's options once, into a base plan without faults. For each seed, it copies that plan and
-//! draws a schedule. Options that the user has set are binding, and an impossible one is an error. Options that a scenario or
-//! the caller only prefers are dropped if they are impossible.
+//! The [`Planner`] resolves the user's options once, into a base plan without faults. For each seed, it
+//! copies that plan and draws a schedule. Options that the user has set are binding, and an impossible one is
+//! an error. Options that a scenario or the caller only prefers are dropped if they are impossible.
 //!
-//! The same options, calibration, date and seed give the same plan, byte for byte, whatever has run before. A planted bug does
-//! not change the schedule, so a run and its control get the same faults.
+//! The same options, calibration, date and seed give the same plan, byte for byte, whatever has run before. A
+//! planted bug does not change the schedule, so a run and its control get the same faults.
 
 use checkers::Observable;
 use checkers::text::joined;
@@ -27,15 +27,16 @@ use crate::spec::{Mode, RunSpec, Span};
 const TRIAL_MS: u64 = 2000;
 const STEPPED_TRIAL_TIMEOUTS: u64 = 15;
 
-/// The heartbeats per election timeout if the harness chooses to step; etcd allows no fewer. Heartbeats are most of the
-/// messages, and so most of the cost, of such a run. Few are enough, because machine load cannot delay them in stepped time.
+/// The heartbeats per election timeout if the harness chooses to step; etcd allows no fewer. Heartbeats are
+/// most of the messages, and so most of the cost, of such a run. Few are enough, because machine load cannot
+/// delay them in stepped time.
 const STEPPED_HEARTBEATS: u64 = 5;
 
 /// Draws the plans for one set of options.
 #[derive(Clone)]
 pub struct Planner {
-    /// The plan with only the user's options and their defaults, and no faults. Drawn plans have its programs, so they are
-    /// [admitted](Admitted::admit) through it.
+    /// The plan with only the user's options and their defaults, and no faults. Drawn plans have its
+    /// programs, so they are [admitted](Admitted::admit) through it.
     pub base: Admitted<Plan>,
     pub(crate) source: FaultSource,
     pub(crate) given: RunSpec,
@@ -104,8 +105,8 @@ impl Planner {
         Ok(planner)
     }
 
-    /// Resolves the user's options over these, and over the preferences of the named scenarios. A preference that is not
-    /// possible is left out, and the plan says so.
+    /// Resolves the user's options over these, and over the preferences of the named scenarios. A preference
+    /// that is not possible is left out, and the plan says so.
     pub(crate) fn prefer(&mut self, options: &RunSpec) -> Result<()> {
         let scenarios = if let FaultSource::Named(scenarios) = &self.source { &scenarios[..] } else { &[] };
         self.preferred = options.over(&self.preferred);
@@ -135,9 +136,9 @@ impl Planner {
         self.prefer(&RunSpec::default())
     }
 
-    /// Returns the plan of a calibration run, or why it is not possible. It uses the defaults of the description, so that one
-    /// stored result serves all commands. It takes only those of the user's options that identify the system, its timers and its
-    /// guarantees.
+    /// Returns the plan of a calibration run, or why it is not possible. It uses the defaults of the
+    /// description, so that one stored result serves all commands. It takes only those of the user's options
+    /// that identify the system, its timers and its guarantees.
     pub(crate) fn trial(&self, trial: Trial) -> Result<Admitted<Plan>> {
         let system = self.base.system();
         let election_ms = self.given.cluster.settings(system).election_ms;
@@ -185,7 +186,8 @@ impl Planner {
         self.base.admit(plan)
     }
 
-    /// Fails unless the logs show Raft elections. Other protocols may not support a cluster of one or two nodes.
+    /// Fails unless the logs show Raft elections. Other protocols may not support a cluster of one or two
+    /// nodes.
     pub(crate) fn check_small_cluster(&self) -> Result<()> {
         if self.base.expectations.shown.contains(Observable::Role) {
             return Ok(());
@@ -232,7 +234,8 @@ impl Planner {
         inputs(self) == inputs(other)
     }
 
-    /// Draws a plan with the schedule that all `sides` get for this seed, from the faults that each of them allows.
+    /// Draws a plan with the schedule that all `sides` get for this seed, from the faults that each of them
+    /// allows.
     pub(crate) fn plan_among(&self, sides: &[&Self], seed: u64) -> Result<Plan> {
         let plan = self.without_faults(seed);
         let mut plans = vec![plan.clone()];
@@ -284,8 +287,8 @@ impl Planner {
         for script in &schedule.0 {
             check_script(script, &plan.topology())?;
         }
-        // `kill:before=boot` works only in the first script. That is an error if the user has named the scenarios; otherwise
-        // the fault is skipped.
+        // `kill:before=boot` works only in the first script. That is an error if the user has named the
+        // scenarios; otherwise the fault is skipped.
         if let FaultSource::Named(_) = self.source
             && let Some(script) = schedule.0.iter().skip(1).find(|script| script.late_founder().is_some())
         {
@@ -342,8 +345,8 @@ impl Planner {
         })
     }
 
-    /// Adds to `chosen` those `options` that the user's options, the system, the machine and `check` allow. Later ones override
-    /// earlier ones. Also returns the refused options, each with its reason.
+    /// Adds to `chosen` those `options` that the user's options, the system, the machine and `check` allow.
+    /// Later ones override earlier ones. Also returns the refused options, each with its reason.
     pub(crate) fn allowed(
         &self,
         mut chosen: RunSpec,
@@ -352,7 +355,8 @@ impl Planner {
     ) -> (RunSpec, LeftOut) {
         let attempt = |options: &RunSpec| check(&self.with_options(options)?);
         let mut refused = LeftOut::default();
-        // Try all at once first: some options are possible only together, such as a heartbeat and an election timeout.
+        // Try all at once first: some options are possible only together, such as a heartbeat and an election
+        // timeout.
         let all = options.iter().fold(chosen.clone(), |all, option| option.over(&all));
         if options.is_empty() || attempt(&all).is_ok() {
             return (all, refused);

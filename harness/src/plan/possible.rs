@@ -1,8 +1,8 @@
 //! Computes whether a scenario is possible, from the description, the options and the machine.
 //!
-//! The answer does not depend on a seed. A scenario is possible if each required line has an alternative whose
-//! fault is allowed and whose nodes exist. `scenarios.rs` applies the same test to the alternatives that it
-//! draws, so it finds one for each line.
+//! The answer does not depend on a seed. A scenario is possible if each required line has an alternative
+//! whose fault is allowed and whose nodes exist. `scenarios.rs` applies the same test to the alternatives
+//! that it draws, so it finds one for each line.
 
 use nemesis::faults::{FAULTS, Fault};
 use nemesis::script::{Injection, Instruction, Line, Schedule, Script};

@@ -6,9 +6,10 @@
 //!                                                     |--clock-rate--|
 //! ```
 //!
-//! Each named fault, and one of each named group, is first injected alone on its most effective target, so that even a short
-//! run tests everything that the user has asked for. `all` stands for the basic faults and a random half of the others, because
-//! runs that omit some faults reach states that runs with all of them never reach (Groce and others, "Swarm Testing", 2012).
+//! Each named fault, and one of each named group, is first injected alone on its most effective target, so
+//! that even a short run tests everything that the user has asked for. `all` stands for the basic faults and
+//! a random half of the others, because runs that omit some faults reach states that runs with all of them
+//! never reach (Groce and others, "Swarm Testing", 2012).
 //!
 //! A single fault may affect a majority. Two overlapping faults never do.
 
@@ -25,8 +26,8 @@ use super::context::{ChosenBy, ScheduleContext};
 use crate::error::{Error, Result};
 use crate::spec::left_out::Omitted;
 
-/// The probability of a second fault, and the probability that it hits the same nodes as the first. For instance, a leader
-/// with a slow clock serves stale reads only if it is also cut off.
+/// The probability of a second fault, and the probability that it hits the same nodes as the first. For
+/// instance, a leader with a slow clock serves stale reads only if it is also cut off.
 const OVERLAP: f64 = 0.8;
 
 /// These faults silence a node. On the leader, they stay in force until a new leader has taken over.
@@ -55,7 +56,8 @@ impl ScheduleContext<'_> {
 
     /// Fills the time limit with these faults.
     pub(super) fn random(&mut self, choices: &[Choice]) -> Result<Schedule> {
-        // A fault outlasts the longest election timeout, which is twice the minimum, and the quiet time allows another election.
+        // A fault outlasts the longest election timeout, which is twice the minimum, and the quiet time
+        // allows another election.
         let quiet_min_ms = self.plan.settings.election_ms;
         let fault_min_ms = quiet_min_ms * 5 / 2;
         let round_ms = quiet_min_ms + fault_min_ms;
@@ -65,7 +67,8 @@ impl ScheduleContext<'_> {
         while left_ms >= round_ms && !pools.is_empty() {
             let round = schedule.0.len();
             let is_first = round < pools.len();
-            // Reserve the minimum time for each pool that has not had a script yet. Only the rest may lengthen this script.
+            // Reserve the minimum time for each pool that has not had a script yet. Only the rest may
+            // lengthen this script.
             let spare_ms = left_ms - round_ms * pools.len().saturating_sub(round).max(1) as u64;
             let quiet_ms = quiet_min_ms + self.timeouts(0.0, 0.6).min(spare_ms / 3);
             let fault_ms = fault_min_ms + self.timeouts(0.1, 1.1).min(spare_ms * 2 / 3);
@@ -73,7 +76,8 @@ impl ScheduleContext<'_> {
             let position = if is_first { round } else { self.rng.random_range(0..pools.len()) };
             pools[position].rotate_left(1);
             let choice = pools[position][0];
-            // The first injection of a fault is alone, except under `all`, which rarely has time for a second one.
+            // The first injection of a fault is alone, except under `all`, which rarely has time for a second
+            // one.
             let overlaps = (!is_first || choice.group == Some("all")) && self.rng.random_bool(OVERLAP);
             let targets = self.targets_of(choice);
             let is_best = is_first || self.rng.random_bool(if overlaps { OVERLAP } else { 0.5 });
@@ -103,7 +107,8 @@ impl ScheduleContext<'_> {
                 possible.push(choice);
                 continue;
             };
-            // A named fault must be possible. Of a group, one possible fault is enough, and the others are left out.
+            // A named fault must be possible. Of a group, one possible fault is enough, and the others are
+            // left out.
             let works = |other: &Choice| other.group == choice.group && self.check_choice(other).is_ok();
             if choice.group.is_none() || !choices.iter().any(works) {
                 return Err(error.within(format!("{} cannot be injected", choice.fault.name)));
@@ -175,7 +180,8 @@ impl ScheduleContext<'_> {
             *target == Target::Leader && SILENCING.contains(&first.fault.name) && self.plan.nodes >= 3;
         if let Some((second, other_nodes)) = self.second(first.fault, target, others) {
             script.name += &format!("+{}", second.fault.name);
-            // Faults on the same nodes usually have their combined effect after an election, so both begin before it.
+            // Faults on the same nodes usually have their combined effect after an election, so both begin
+            // before it.
             let offset_ms = self.timeouts(0.0, if other_nodes.is_some() { 2.0 } else { 0.5 });
             fault_ms -= offset_ms;
             has_successor &= other_nodes.is_none();
@@ -195,8 +201,8 @@ impl ScheduleContext<'_> {
         script
     }
 
-    /// Draws a second fault that, together with the first, leaves a quorum unaffected. Also returns its target, or `None` if it
-    /// hits the same nodes as the first.
+    /// Draws a second fault that, together with the first, leaves a quorum unaffected. Also returns its
+    /// target, or `None` if it hits the same nodes as the first.
     fn second<'c>(
         &mut self,
         first: &Fault,
@@ -246,7 +252,8 @@ fn combines(first: &Fault, target: &Target, second: &Fault) -> bool {
         && (keeps_writing || !second.waits_for_writes)
 }
 
-/// Gives the target of the last injection a role, so that another fault can hit the same nodes. Returns that role.
+/// Gives the target of the last injection a role, so that another fault can hit the same nodes. Returns that
+/// role.
 fn same_nodes(script: &mut Script) -> Option<Target> {
     let Instruction::Inject(last) =
         script.steps.iter_mut().rfind(|step| matches!(step, Instruction::Inject(_)))?

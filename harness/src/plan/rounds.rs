@@ -1,13 +1,16 @@
-//! Expands the scenario line `rounds` into random step commands (`elect`, `deliver`, `lose`, `write`, `read`).
+//! Expands the scenario line `rounds` into random step commands (`elect`, `deliver`, `lose`, `write`,
+//! `read`).
 //!
-//! Most deep bugs in Raft need a few short terms that leave different logs behind, as in Figure 8 of the paper. Delivering
-//! single messages in random order almost never gets there. So the unit of choice is a whole *round*, one term (compare Bano
-//! and others, "Twins", 2021): its winner, its voters, its requests, how far these are replicated, and which node crashes.
+//! Most deep bugs in Raft need a few short terms that leave different logs behind, as in Figure 8 of the
+//! paper. Delivering single messages in random order almost never gets there. So the unit of choice is a
+//! whole *round*, one term (compare Bano and others, "Twins", 2021): its winner, its voters, its requests,
+//! how far these are replicated, and which node crashes.
 //!
-//! Each script first draws its own probabilities, often 0 or high. With one fixed set of low probabilities, several rare events
-//! would hardly ever meet in one script.
+//! Each script first draws its own probabilities, often 0 or high. With one fixed set of low probabilities,
+//! several rare events would hardly ever meet in one script.
 //!
-//! The commands are drawn without knowing the logs, so a chosen candidate may be unable to win. Therefore all are optional.
+//! The commands are drawn without knowing the logs, so a chosen candidate may be unable to win. Therefore all
+//! are optional.
 
 use super::context::ScheduleContext;
 use checkers::history::NodeId;
@@ -17,11 +20,12 @@ use nemesis::target::Target;
 use rand::RngExt;
 use rand::seq::SliceRandom;
 
-/// The time allowed for a fault to take effect or a node to restart, in milliseconds. It is far below any election timeout.
+/// The time allowed for a fault to take effect or a node to restart, in milliseconds. It is far below any
+/// election timeout.
 const FAULT_MS: u64 = 30;
-/// The faults that can hit a node in a round, each with whether it is injected before the messages of the round are delivered.
-/// A paused node then receives all of them at once when it resumes. While a sync hangs, the other threads of the node process
-/// them.
+/// The faults that can hit a node in a round, each with whether it is injected before the messages of the
+/// round are delivered. A paused node then receives all of them at once when it resumes. While a sync hangs,
+/// the other threads of the node process them.
 const FAULTS: [(&str, bool); 7] = [
     ("kill", false),
     ("power-loss", false),
@@ -44,7 +48,8 @@ struct Rounds<'s, 'a> {
     late: f64,
     /// The probability that a fault hits a node in a round.
     fault: f64,
-    /// The probability that one connection of the new leader is held, so that its later messages overtake earlier ones.
+    /// The probability that one connection of the new leader is held, so that its later messages overtake
+    /// earlier ones.
     overtaken: f64,
     /// The nodes that leaders may still be asked to remove.
     removable: Vec<NodeId>,
@@ -97,8 +102,8 @@ impl Rounds<'_, '_> {
             voters = self.context.some_of(&others, size);
         }
         self.add(StepCommand::Elect { candidate: target(&[winner]), voters: Some(target(&voters)) });
-        // Read at the new leader now, and at the deposed one below. Neither is sure to know the latest commit, so an answer
-        // from its local state could be stale (Raft paper, §8).
+        // Read at the new leader now, and at the deposed one below. Neither is sure to know the latest
+        // commit, so an answer from its local state could be stale (Raft paper, §8).
         self.add(StepCommand::Read(target(&[winner])));
         if self.context.rng.random()
             && let Some(member) = self.removable.pop()
@@ -131,8 +136,8 @@ impl Rounds<'_, '_> {
         }
     }
 
-    /// Holds the leader's busy connections to `receiver`. Its messages on other connections, and a client's write, then arrive
-    /// before the messages that it sent earlier.
+    /// Holds the leader's busy connections to `receiver`. Its messages on other connections, and a client's
+    /// write, then arrive before the messages that it sent earlier.
     fn overtake(&mut self, leader: NodeId, receiver: NodeId) {
         let Some(stall) = self.context.step(&format!("hold:connections=busy {leader}->{receiver}")) else {
             return;
@@ -151,10 +156,11 @@ impl Rounds<'_, '_> {
         self.script.steps.push(Instruction::Heal([self.script.injections().count()].into()));
     }
 
-    /// Draws how far the entries of a term are replicated: not at all (0), for a few round trips to some followers (1), until a
-    /// commit that only the leader knows of (2), or to all nodes (3).
+    /// Draws how far the entries of a term are replicated: not at all (0), for a few round trips to some
+    /// followers (1), until a commit that only the leader knows of (2), or to all nodes (3).
     fn replicate(&mut self, leader: NodeId, others: &[NodeId], quorum: &[NodeId]) {
-        // If a leader got ahead twice in a row, its rivals could never win again. So its second term replicates to all nodes.
+        // If a leader got ahead twice in a row, its rivals could never win again. So its second term
+        // replicates to all nodes.
         let end = if self.ahead.contains(&leader) { 3 } else { self.context.rng.random_range(0..4) };
         match end {
             0 => {}

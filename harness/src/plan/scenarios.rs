@@ -1,9 +1,9 @@
 //! Draws scripts from scenarios: one alternative of each line, and a value from each range.
 //!
-//! A scenario is written for any system, so some of its alternatives may be impossible in a given run. These are skipped, and a
-//! scenario fails to draw only if a required line has no possible alternative. Ranges are random, but alternatives rotate with
-//! the *repetition*, the number of scripts drawn from the scenario before, so that a few repetitions try them all. A
-//! search draws the repetition.
+//! A scenario is written for any system, so some of its alternatives may be impossible in a given run. These
+//! are skipped, and a scenario fails to draw only if a required line has no possible alternative. Ranges are
+//! random, but alternatives rotate with the *repetition*, the number of scripts drawn from the scenario
+//! before, so that a few repetitions try them all. A search draws the repetition.
 
 use std::sync::{Arc, LazyLock};
 
@@ -22,11 +22,12 @@ use crate::error::{Error, Result};
 use crate::spec::left_out::Omitted;
 use crate::spec::scenario::{self, Scenario};
 
-/// The fixed wait that replaces a wait for an event which the system does not report, in election timeouts. It covers the
-/// longest randomized timeout and an election.
+/// The fixed wait that replaces a wait for an event which the system does not report, in election timeouts.
+/// It covers the longest randomized timeout and an election.
 const FALLBACK_WAIT_TIMEOUTS: u64 = 3;
 
-/// The limit of a burst of writes if the client is an external program, since each concurrent write then needs a process.
+/// The limit of a burst of writes if the client is an external program, since each concurrent write then
+/// needs a process.
 const PROGRAM_WRITES_MAX: u64 = 8;
 /// The limit of a schedule: about a day of scripts that take a second each.
 const SCRIPTS_MAX: usize = 100_000;
@@ -56,8 +57,8 @@ impl ScheduleContext<'_> {
         self.in_order(&parts, ChosenBy::Seed)
     }
 
-    /// Draws the scenarios in order, and repeats that pass while it fits into the time limit. The first pass need not fit.
-    /// Scenarios with assertions are not repeated, since counters add up over the run.
+    /// Draws the scenarios in order, and repeats that pass while it fits into the time limit. The first pass
+    /// need not fit. Scenarios with assertions are not repeated, since counters add up over the run.
     pub(super) fn in_order(&mut self, scenarios: &[Arc<Scenario>], chosen: ChosenBy) -> Result<Schedule> {
         let mut is_repeated = !scenarios.iter().any(|scenario| scenario.has_assertions());
         let mut schedule = Schedule::default();
@@ -79,13 +80,14 @@ impl ScheduleContext<'_> {
         }
     }
 
-    /// Cuts off the healthiest minority, then heals all earlier faults, and waits for a write of the remaining bare majority.
+    /// Cuts off the healthiest minority, then heals all earlier faults, and waits for a write of the
+    /// remaining bare majority.
     pub(crate) fn leave_bare_majority(&mut self, script: &mut Script) {
         let faults = script.injections().count();
         script.steps.extend(self.step("partition healthiest"));
         script.steps.extend((faults > 0).then(|| Instruction::Heal((1..=faults).collect())));
-        // The wait is optional because the checker `availability` judges a missing write. Unlike the script, it knows when an
-        // unfinished membership change explains one.
+        // The wait is optional because the checker `availability` judges a missing write. Unlike the script,
+        // it knows when an unfinished membership change explains one.
         script.steps.push(self.until(Condition::Served).optional());
     }
 
@@ -109,8 +111,8 @@ impl ScheduleContext<'_> {
         for (name, choice) in &scenario.roles {
             script.roles.insert(name.clone(), self.pick(&choice.0));
         }
-        // Heals refer to faults by their number in the scenario. These are the numbers of the faults that were left out, for
-        // which the heals must be renumbered.
+        // Heals refer to faults by their number in the scenario. These are the numbers of the faults that
+        // were left out, for which the heals must be renumbered.
         let mut missing = Vec::new();
         for (position, lines) in scenario.lines.iter().enumerate() {
             // These lines generate heals with the numbers of the script, so renumber the earlier heals first.
@@ -197,8 +199,8 @@ impl ScheduleContext<'_> {
             {
                 *times = PROGRAM_WRITES_MAX.min(*times);
             }
-            // Without `actions.status`, only an acknowledged write shows a commit. No client waits for an entry of an old term
-            // any more, so its commit may go unnoticed.
+            // Without `actions.status`, only an acknowledged write shows a commit. No client waits for an
+            // entry of an old term any more, so its commit may go unnoticed.
             if let Some(Instruction::StepCommand(StepCommand::Deliver { until_commit: true, .. })) = step
                 && !self.plan.system().file.has(systems::Action::Status)
             {
@@ -234,8 +236,8 @@ impl ScheduleContext<'_> {
     fn any_faults(&mut self, target: Option<&Target>) -> Vec<Line> {
         let mut lines = Vec::new();
         for &fault in FAULTS {
-            // Filter out impossible faults here. Otherwise each would fall back to its neighbour in the rotation, which would
-            // then be chosen twice as often.
+            // Filter out impossible faults here. Otherwise each would fall back to its neighbour in the
+            // rotation, which would then be chosen twice as often.
             if self.can_be_any(fault, target) {
                 let target = target.cloned().unwrap_or_else(|| self.pick(&self.targets(fault)));
                 lines.push(Line::Inject(Injection { fault, params: Params::default(), target }, Vec::new()));
@@ -244,8 +246,9 @@ impl ScheduleContext<'_> {
         lines
     }
 
-    /// Adapts a script to a system that does not report its leader: targets such as `leader` become random nodes, and waits for
-    /// Raft events become fixed waits. A scenario that the user has named is refused instead, if it targets the leader.
+    /// Adapts a script to a system that does not report its leader: targets such as `leader` become random
+    /// nodes, and waits for Raft events become fixed waits. A scenario that the user has named is refused
+    /// instead, if it targets the leader.
     pub(super) fn adapt_to_unknown_leader(&self, script: &mut Script, chosen: ChosenBy) -> Result<()> {
         for target in script.targets_mut().into_iter().filter(|target| target.needs_leader()) {
             if chosen == ChosenBy::Name {
@@ -272,9 +275,9 @@ impl ScheduleContext<'_> {
     }
 }
 
-/// Orders the alternatives of a line, so that in each block of `lines.len()` repetitions every alternative comes first once.
-/// Each block and each `position` in the scenario has its own shuffle; otherwise two lines would always make the same pair of
-/// choices.
+/// Orders the alternatives of a line, so that in each block of `lines.len()` repetitions every alternative
+/// comes first once. Each block and each `position` in the scenario has its own shuffle; otherwise two lines
+/// would always make the same pair of choices.
 fn rotate_alternatives(lines: &mut [Line], repetition: u64, position: usize) {
     let length = lines.len().max(1) as u64;
     lines.shuffle(&mut nemesis::Rng::new(repetition / length, position as u64));

@@ -26,7 +26,8 @@ const PROCESSES_MAX: u32 = 10_000;
 pub(crate) const RATE_MAX: u32 = 1_000_000;
 /// Maximum duration of a stage of the run: one day.
 const STAGE_MAX_S: u64 = 86_400;
-/// Limits of the TCP parameters. The kernel limits each retransmission timeout to 120 s and each name to 15 bytes.
+/// Limits of the TCP parameters. The kernel limits each retransmission timeout to 120 s and each name to 15
+/// bytes.
 const TCP_RTO_MIN_MAX_MS: u64 = 60_000;
 const TCP_WINDOW_MAX: u64 = 5000;
 const TCP_NAME_BYTES_MAX: usize = 15;
@@ -44,19 +45,21 @@ pub fn raft_kv_rules(bug: Option<&str>) -> Result<&'static Rules> {
 }
 
 impl Plan {
-    /// Checks the values of the plan like options of the command line, because a plan may have been edited. Does not
-    /// check whether this machine and the system can run the plan, because some commands read a plan without starting
-    /// nodes (see [`systems::System::check`]).
+    /// Checks the values of the plan like options of the command line, because a plan may have been edited.
+    /// Does not check whether this machine and the system can run the plan, because some commands read a plan
+    /// without starting nodes (see [`systems::System::check`]).
     ///
     /// # Errors
     ///
-    /// Returns a usage error that names the invalid field and the file at `path`, from which the plan was read.
+    /// Returns a usage error that names the invalid field and the file at `path`, from which the plan was
+    /// read.
     pub(crate) fn check(&self, path: &Path) -> Result<()> {
         self.check_fields().map_err(|error| error.within(path.display()))
     }
 
     fn check_fields(&self) -> Result<()> {
-        // The names of the system and of the bug must be known, because they are used as names of directories.
+        // The names of the system and of the bug must be known, because they are used as names of
+        // directories.
         let name = &systems::of(&self.system, self.described.as_ref())?.name;
         raft_kv_rules(self.settings.bug.as_deref())?;
         self.check_ranges()?;
@@ -210,7 +213,8 @@ impl Plan {
         workload::operation_kinds(workload, system)
     }
 
-    /// Refuses a consistency level that no checker supports for the workload, because every verdict would be unknown.
+    /// Refuses a consistency level that no checker supports for the workload, because every verdict would be
+    /// unknown.
     pub(super) fn check_consistency(&self) -> Result<()> {
         workload::find_all(&self.workload)?
             .into_iter()
@@ -265,7 +269,8 @@ impl Plan {
         Err(Error::usage(reason).help(help))
     }
 
-    /// Checks that the system has the process, the action and the failpoint that the settings of a fault name.
+    /// Checks that the system has the process, the action and the failpoint that the settings of a fault
+    /// name.
     pub(super) fn check_injection(&self, fault: &Fault, params: &Params) -> Result<()> {
         let name = &self.system;
         let is_late = is_before_boot(params);

@@ -1,7 +1,7 @@
 //! Judges a record, and writes the result into its run directory.
 //!
-//! The same code judges new and old runs, and reads all evidence from the run directory. So `harness check` reports the
-//! same findings for an old run, byte for byte.
+//! The same code judges new and old runs, and reads all evidence from the run directory. So `harness check`
+//! reports the same findings for an old run, byte for byte.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -17,19 +17,20 @@ use crate::results::record::Record;
 use crate::results::recorded::STDIN;
 use crate::results::run_dir::RunDir;
 
-/// Judges a run directory and writes `findings.json`. Also writes `counterexample.svg` if there is a counterexample,
-/// and `report.html` if the run is not valid or already has a report. If a file cannot be written, this function still
-/// returns the verdict.
+/// Judges a run directory and writes `findings.json`. Also writes `counterexample.svg` if there is a
+/// counterexample, and `report.html` if the run is not valid or already has a report. If a file cannot be
+/// written, this function still returns the verdict.
 ///
 /// # Errors
 ///
-/// Fails if the plan, the history or a trace is damaged. The error reports the file, line and field, and no file is
-/// overwritten.
+/// Fails if the plan, the history or a trace is damaged. The error reports the file, line and field, and no
+/// file is overwritten.
 pub fn judge_run(run: &RunDir) -> Result<Judgement> {
     Ok(judge_record(&Record::of_run(run)?, false))
 }
 
-/// Writes the page of a record, and returns its path. The page of a history is beside that file, and has its name with `.html`.
+/// Writes the page of a record, and returns its path. The page of a history is beside that file, and has its
+/// name with `.html`.
 ///
 /// # Errors
 ///
@@ -49,7 +50,8 @@ pub(crate) fn write_page(record: &Record) -> Result<PathBuf> {
     write_named("the page", &path, &page, |old| old.starts_with(b"<!doctype html>")).map(|()| path)
 }
 
-/// Judges a record. If it has a run directory, writes the files like [`judge_run`], and with `always` also the page of a valid run.
+/// Judges a record. If it has a run directory, writes the files like [`judge_run`], and with `always` also
+/// the page of a valid run.
 pub(crate) fn judge_record(record: &Record, always: bool) -> Judgement {
     let Record { run: Some(run), plan: Some(plan), evidence, warnings, .. } = record else {
         return record.judge(Budget::default());
@@ -84,7 +86,8 @@ pub(crate) fn judge_record(record: &Record, always: bool) -> Judgement {
     let written =
         [replace(&run.findings(), Some(&findings)), replace(&run.picture(), judgement.picture.as_deref())];
     judgement.unwritten.extend(written.into_iter().filter_map(Result::err));
-    // If the run already has a report, replace it, because the old report could contradict the current judgement.
+    // If the run already has a report, replace it, because the old report could contradict the current
+    // judgement.
     if always || judgement.verdict != Verdict::Valid || run.report().symlink_metadata().is_ok() {
         add_page(record, run, &mut judgement);
     }
@@ -98,8 +101,8 @@ pub(crate) fn add_page(record: &Record, run: &RunDir, judgement: &mut Judgement)
     judgement.unwritten.extend(written.err());
 }
 
-/// Writes `text` to the file. Without a text, deletes the file, because a file from an earlier judgement could
-/// contradict the current judgement.
+/// Writes `text` to the file. Without a text, deletes the file, because a file from an earlier judgement
+/// could contradict the current judgement.
 fn replace(path: &Path, text: Option<&str>) -> Result<()> {
     match text {
         Some(text) => crate::os::write(path, text),

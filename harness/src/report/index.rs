@@ -193,8 +193,8 @@ fn link(directory: &Path, file: &str) -> String {
     format!("{}/{file}", utf8_percent_encode(&directory.to_string_lossy(), ENCODED))
 }
 
-/// Deletes all runs of a results directory except the newest `keep` ones, and returns the deleted ones. Keeps saved
-/// failures, and runs that were not judged, because they may still be in progress.
+/// Deletes all runs of a results directory except the newest `keep` ones, and returns the deleted ones. Keeps
+/// saved failures, and runs that were not judged, because they may still be in progress.
 ///
 /// # Errors
 ///

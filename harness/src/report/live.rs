@@ -1,7 +1,8 @@
 //! The live display of every long command, on standard error.
 //!
-//! Results scroll by, one line each. On a terminal, a few lines below them are redrawn: one for each [`Task`], and one for each
-//! run in a child process; or, if this process performs a run itself, one for each node.
+//! Results scroll by, one line each. On a terminal, a few lines below them are redrawn: one for each
+//! [`Task`], and one for each run in a child process; or, if this process performs a run itself, one for each
+//! node.
 //!
 //! ```text
 //!   nightly  ██████░░░░░░░░░░ 14 runs done · 1 failed · up to 2 min left
@@ -22,8 +23,8 @@ use parking_lot::Mutex;
 use crate::os::wrap;
 use crate::run::event::{DriveState, Leader, RunEvent, Stage};
 
-/// Without a terminal, a single run prints its stage after this long a silence, and a command with many runs after the second
-/// time. CI servers end jobs that print nothing.
+/// Without a terminal, a single run prints its stage after this long a silence, and a command with many runs
+/// after the second time. CI servers end jobs that print nothing.
 const SILENCE_MAX: [Duration; 2] = [Duration::from_secs(5), Duration::from_secs(60)];
 /// The maximum number of redrawn lines, which must fit on the screen.
 const LINES_MAX: usize = 16;
@@ -145,8 +146,8 @@ impl Display {
         self.write(&wrap::for_stream(&format!("  {}\n", one_line(text)), stderr()), self.area.clone());
     }
 
-    /// Replaces the redrawn lines, and puts a text above them. The cursor rests below them, where the echo of Ctrl-C cannot
-    /// shift them. Errors such as a closed pipe are ignored, because they must not end a run.
+    /// Replaces the redrawn lines, and puts a text above them. The cursor rests below them, where the echo of
+    /// Ctrl-C cannot shift them. Errors such as a closed pipe are ignored, because they must not end a run.
     fn write(&mut self, above: &str, area: String) {
         // Move up, and erase the rest of the screen (ECMA-48, CUU and ED).
         let erase = if self.area.is_empty() {

@@ -1,4 +1,5 @@
-//! Renders what runs and series have found. No other module draws or lays out a result, and `run` does not know this one.
+//! Renders what runs and series have found. No other module draws or lays out a result, and `run` does not
+//! know this one.
 //!
 //! - `live` shows the events of runs while they proceed.
 //! - `terminal`, `json` and `page` show one judged run, and [`files`] writes them into its directory.

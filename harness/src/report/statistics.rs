@@ -1,4 +1,5 @@
-//! Statistics of a sample of runs: medians and rates, each with a confidence interval. No distribution is assumed.
+//! Statistics of a sample of runs: medians and rates, each with a confidence interval. No distribution is
+//! assumed.
 
 use serde::Serialize;
 use statrs::distribution::{Binomial, DiscreteCDF};
@@ -21,13 +22,13 @@ impl std::fmt::Display for Estimate {
     }
 }
 
-/// The maximum probability that the true value is below the interval. The same maximum applies to the probability that
-/// the true value is above the interval.
+/// The maximum probability that the true value is below the interval. The same maximum applies to the
+/// probability that the true value is above the interval.
 const TAIL: f64 = 0.025;
 
-/// The median of the values, with the interval between two order statistics (sign test interval). With fewer than six
-/// values, no interval between order statistics has 95 % confidence, so the interval is the whole range of the values.
-/// Returns `None` if there are no values.
+/// The median of the values, with the interval between two order statistics (sign test interval). With fewer
+/// than six values, no interval between order statistics has 95 % confidence, so the interval is the whole
+/// range of the values. Returns `None` if there are no values.
 pub fn median(values: &[f64]) -> Option<Estimate> {
     if values.is_empty() {
         return None;
@@ -36,40 +37,45 @@ pub fn median(values: &[f64]) -> Option<Estimate> {
     sorted.sort_unstable_by(f64::total_cmp);
     let n = sorted.len();
     let value = f64::midpoint(sorted[(n - 1) / 2], sorted[n / 2]);
-    // The number of values below the true median has a binomial distribution with p = ½. At each end, the interval
-    // excludes as many values as possible, provided that their cumulative probability is at most `TAIL`.
+    // The number of values below the true median has a binomial distribution with p = ½. At each end, the
+    // interval excludes as many values as possible, provided that their cumulative probability is at most
+    // `TAIL`.
     let below = Binomial::new(0.5, n as u64).expect("½ is a probability");
     let excluded = (1..).take_while(|&count| below.cdf(count) <= TAIL).count();
     Some(Estimate { value, low: sorted[excluded], high: sorted[n - 1 - excluded] })
 }
 
-/// The rate of `hits` in `tries`, with the exact interval of Clopper and Pearson (1934). Returns `None` if there were no
-/// tries.
+/// The rate of `hits` in `tries`, with the exact interval of Clopper and Pearson (1934). Returns `None` if
+/// there were no tries.
 pub(crate) fn rate(hits: usize, tries: usize) -> Option<Estimate> {
     if tries == 0 {
         return None;
     }
-    // The smallest rate with which at least `hits` hits have the probability `TAIL`. The upper end follows by symmetry.
+    // The smallest rate with which at least `hits` hits have the probability `TAIL`. The upper end follows by
+    // symmetry.
     let lowest =
         |hits| if hits == 0 { 0.0 } else { inv_beta_reg(hits as f64, (tries - hits + 1) as f64, TAIL) };
     let (low, high) = (lowest(hits), 1.0 - lowest(tries - hits));
     Some(Estimate { value: hits as f64 / tries as f64, low, high })
 }
 
-/// Whether the differences within successive pairs show that one side is higher more often than the other. Differences of
-/// zero are ignored.
+/// Whether the differences within successive pairs show that one side is higher more often than the other.
+/// Differences of zero are ignored.
 ///
-/// This is a sequential sign test: the caller may ask after every pair, and stop at the first `true`. If both sides are
-/// equally likely to be higher, the ratio of the likelihoods is a martingale with the mean 1, so it ever reaches `1 / p` with
-/// a probability of at most `p` (Ville's inequality). The caller tests `measures` measures, which share the 5 %.
+/// This is a sequential sign test: the caller may ask after every pair, and stop at the first `true`. If both
+/// sides are equally likely to be higher, the ratio of the likelihoods is a martingale with the mean 1, so it
+/// ever reaches `1 / p` with a probability of at most `p` (Ville's inequality). The caller tests `measures`
+/// measures, which share the 5 %.
 pub fn differs(differences: &[f64], measures: usize) -> bool {
-    /// The alternatives: how often one side is higher, and the weight of this guess. Each side gets half of the weight.
+    /// The alternatives: how often one side is higher, and the weight of this guess. Each side gets half of
+    /// the weight.
     const ALTERNATIVES: [(f64, f64); 3] = [(1.0, 0.5), (0.9, 0.25), (0.75, 0.25)];
     let (mut above, mut below) = (0, 0);
     differences.iter().any(|difference| {
         above += i32::from(*difference > 0.0);
         below += i32::from(*difference < 0.0);
-        // Logarithms keep the powers of long series in range. No pair against a side is a factor of 1, also if p is 1.
+        // Logarithms keep the powers of long series in range. No pair against a side is a factor of 1, also
+        // if p is 1.
         let logarithm = |p: f64, pairs: i32| if pairs == 0 { 0.0 } else { f64::from(pairs) * (2.0 * p).ln() };
         let ratio = |p: f64| (logarithm(p, above) + logarithm(1.0 - p, below)).exp();
         let mixed = ALTERNATIVES.iter().map(|&(p, weight)| weight * f64::midpoint(ratio(p), ratio(1.0 - p)));
@@ -94,7 +100,8 @@ mod tests {
         let of = |n| median(&up_to(n)).map(|median| (median.value, median.low, median.high));
         assert_eq!(of(0), None);
         assert_eq!(of(1), Some((1.0, 1.0, 1.0)));
-        // From tables of the sign test: n = 6 gives x(1)..x(6), n = 10 gives x(2)..x(9), n = 20 gives x(6)..x(15).
+        // From tables of the sign test: n = 6 gives x(1)..x(6), n = 10 gives x(2)..x(9), n = 20 gives
+        // x(6)..x(15).
         assert_eq!(of(6), Some((3.5, 1.0, 6.0)));
         assert_eq!(of(10), Some((5.5, 2.0, 9.0)));
         assert_eq!(of(20), Some((10.5, 6.0, 15.0)));

@@ -201,7 +201,8 @@ fn held(text: &mut String, findings: &[Finding]) {
     }
 }
 
-/// Appends one failure: its worst harm in full, then the first broken rule, and the names of its other symptoms.
+/// Appends one failure: its worst harm in full, then the first broken rule, and the names of its other
+/// symptoms.
 fn failure(text: &mut String, symptoms: &[Diagnosis], next: &NextSteps) {
     let headline = checkers::headline(symptoms);
     let worst = headline[0];
@@ -210,7 +211,8 @@ fn failure(text: &mut String, symptoms: &[Diagnosis], next: &NextSteps) {
     for symptom in &headline {
         line(text, "", &symptom.observed);
     }
-    // No further command is suggested for a history without a plan, so show its proof here. Its first line is the observation.
+    // No further command is suggested for a history without a plan, so show its proof here. Its first line is
+    // the observation.
     for sentence in worst.violation().text.iter().skip(1).filter(|_| next.run.is_none()) {
         line(text, "", sentence);
     }
@@ -266,7 +268,8 @@ fn run_summary(judgement: &Judgement) -> String {
         operations.fail,
         operations.info,
     );
-    // If the traces contain no term, they do not show the leaders either, so "0 leader changes" would be wrong.
+    // If the traces contain no term, they do not show the leaders either, so "0 leader changes" would be
+    // wrong.
     if summary.terms > 0 {
         write!(
             text,

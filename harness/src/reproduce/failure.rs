@@ -1,4 +1,5 @@
-//! Reads the failures of one run from its record: their violations, the faults before each, and a plan that aims at them.
+//! Reads the failures of one run from its record: their violations, the faults before each, and a plan that
+//! aims at them.
 
 use std::collections::BTreeMap;
 use std::time::SystemTime;
@@ -22,8 +23,8 @@ use crate::results::symptom::{
     Background, ObservedSymptom, Symptom, SymptomKind, backgrounds, failures, system_of,
 };
 
-/// How many times a replay in real time repeats the script that failed. One execution hits a narrow timing window only
-/// occasionally.
+/// How many times a replay in real time repeats the script that failed. One execution hits a narrow timing
+/// window only occasionally.
 const REPETITIONS: usize = 8;
 
 /// An occurrence, with what shrinking needs to know about its run.
@@ -38,14 +39,14 @@ pub(crate) struct RunFailure {
     pub injection: Option<usize>,
     /// How long its run had lasted when it was proven.
     pub shown_ms: Option<u64>,
-    /// Whether its run stopped early at a violation of linearizability. The runs that shrink it then do so too, which saves
-    /// time.
+    /// Whether its run stopped early at a violation of linearizability. The runs that shrink it then do so
+    /// too, which saves time.
     pub ends_early: bool,
 }
 
 impl RunFailure {
-    /// Returns the failures of a run, one for each group of related symptoms. It omits noise, and the symptoms for which
-    /// `counts` does not hold.
+    /// Returns the failures of a run, one for each group of related symptoms. It omits noise, and the
+    /// symptoms for which `counts` does not hold.
     pub(crate) fn all(
         run: &RunDir,
         findings: &[Finding],
@@ -57,7 +58,8 @@ impl RunFailure {
         Self::in_record(&Record::of_run(run)?, findings, counts)
     }
 
-    /// Returns the failure of a run that consists of the violation or unexpected exit with a symptom like `sought`.
+    /// Returns the failure of a run that consists of the violation or unexpected exit with a symptom like
+    /// `sought`.
     pub(crate) fn find(run: &RunDir, sought: &SavedSymptom) -> Result<Option<Self>> {
         let counts = |symptom: &Symptom| symptom.is_of_system() && sought.is_like(&SavedSymptom::of(symptom));
         Ok(Self::all(run, &read_findings(run.path())?.findings, &counts)?.into_iter().next())
@@ -79,8 +81,9 @@ impl RunFailure {
             let Some(ObservedSymptom { symptom, period, .. }) = symptoms.first().cloned() else { continue };
             let violations = violations(symptoms, evidence, &backgrounds);
 
-            // A symptom begins at `onset`, and the history proves it at `proof`, which may be much later, as for a lost write.
-            // Any fault before `proof` may be a cause. The likely ones are those from the script that ran at `onset` onward.
+            // A symptom begins at `onset`, and the history proves it at `proof`, which may be much later, as
+            // for a lost write. Any fault before `proof` may be a cause. The likely ones are those from the
+            // script that ran at `onset` onward.
             let (onset, proof) = period.unwrap_or((0, Time::MAX));
             let script_of = |number: &usize| recorded.schedule.script_of(*number);
             let first_script = injections(evidence, onset).keys().last().and_then(script_of);
@@ -107,7 +110,8 @@ impl RunFailure {
     }
 }
 
-/// Returns the occurrences of a run that has ended with an error, and so has no verdict. `plan` serves if it left no record.
+/// Returns the occurrences of a run that has ended with an error, and so has no verdict. `plan` serves if it
+/// left no record.
 pub(crate) fn of_error(error: &Error, plan: &Plan) -> Vec<Occurrence> {
     let record = error.run.as_ref().and_then(|run| Record::of_run(&RunDir::open(run).ok()?).ok());
     let mut all = Vec::new();
@@ -194,8 +198,8 @@ fn violations(
     violations
 }
 
-/// Whether it is a doubt, a crash with a message, or the outage after an exit, which is reported by itself. A node that dies
-/// silently has only its exit status in the symptom, and any segmentation fault has the same.
+/// Whether it is a doubt, a crash with a message, or the outage after an exit, which is reported by itself. A
+/// node that dies silently has only its exit status in the symptom, and any segmentation fault has the same.
 fn is_named_by_message(symptom: &Symptom, evidence: &Evidence) -> bool {
     let SymptomKind::Violation(kind) = symptom.kind else { return true };
     let is_silent = evidence.history.incidents().iter().any(|(_, event)| {
@@ -206,8 +210,8 @@ fn is_named_by_message(symptom: &Symptom, evidence: &Evidence) -> bool {
 
 /// Returns the faults whose receipts prove that they took effect by this time.
 ///
-/// A bug in restarts shows under every fault that ends a process, and shrinks to `kill`. So a fault also counts as `kill`,
-/// `power-loss` or `partition` if its recorded effect includes theirs.
+/// A bug in restarts shows under every fault that ends a process, and shrinks to `kill`. So a fault also
+/// counts as `kill`, `power-loss` or `partition` if its recorded effect includes theirs.
 pub(crate) fn faults_before(evidence: &Evidence, until: Time) -> FaultNames {
     let mut names = Vec::new();
     for (_, event) in evidence.history.incidents() {
@@ -262,12 +266,12 @@ fn injections(evidence: &Evidence, until: Time) -> BTreeMap<usize, String> {
     all
 }
 
-/// Adjusts the plan of a run so that it is more likely to reproduce a failure that came after this injection. The scripts
-/// before the failure stay, the one that failed is repeated, and the later ones are dropped.
+/// Adjusts the plan of a run so that it is more likely to reproduce a failure that came after this injection.
+/// The scripts before the failure stay, the one that failed is repeated, and the later ones are dropped.
 fn targeted(recorded: &Plan, evidence: &Evidence, injection: Option<usize>) -> Plan {
     let mut plan = Plan { schedule: with_recorded_roles(recorded, evidence), ..recorded.clone() };
-    // Only a sequence of drawn scripts is changed. A named scenario has expectations about its whole run. Random faults begin
-    // at any time, so their whole schedule offers as many chances as a repetition would.
+    // Only a sequence of drawn scripts is changed. A named scenario has expectations about its whole run.
+    // Random faults begin at any time, so their whole schedule offers as many chances as a repetition would.
     let is_drawn = plan.scenario.is_none() && plan.deadline_ms.is_none() && plan.schedule.0.len() > 1;
     if is_drawn && let Some(failed) = plan.schedule.script_of(injection.unwrap_or(0)) {
         let script = plan.schedule.0[failed].clone();

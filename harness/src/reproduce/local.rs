@@ -1,8 +1,9 @@
 //! Adapts a recorded plan to the programs of this checkout, and says how they differ from the recorded ones.
 //!
-//! The paths in a plan are those of the machine that recorded it. They may not exist here, or may belong to another checkout,
-//! in which case a replay would silently test the wrong build. So each file is first looked up in the current checkout, by the
-//! end of its path. The faults of scenarios are part of the plan, so their files are not needed.
+//! The paths in a plan are those of the machine that recorded it. They may not exist here, or may belong to
+//! another checkout, in which case a replay would silently test the wrong build. So each file is first looked
+//! up in the current checkout, by the end of its path. The faults of scenarios are part of the plan, so their
+//! files are not needed.
 //!
 //! A record may come from anyone, so none of its programs starts before the plan is admitted
 //! (`plan/consent.rs`). Nor is a file read only because the record names it: an error would quote it, perhaps
@@ -31,7 +32,8 @@ const HELP: &str =
 /// What the user names in place of the recorded system.
 #[derive(Clone, Debug, Default, PartialEq, clap::Args)]
 pub(crate) struct Replacements {
-    /// System to run, as NAME[@VERSION] or FILE.toml [default: the recorded one, as the current directory has it]
+    /// System to run, as NAME[@VERSION] or FILE.toml [default: the recorded one, as the current directory has
+    /// it]
     #[arg(long, value_name = "NAME")]
     pub system: Option<String>,
     /// Program file of the system
@@ -94,7 +96,8 @@ pub(crate) fn localize(
         None => (find_system(recorded, record, allows_programs)?, None),
     };
 
-    // Until the plan is admitted, only paths are looked up, because asking a program for its version starts it.
+    // Until the plan is admitted, only paths are looked up, because asking a program for its version starts
+    // it.
     let mut plan = with_system(recorded, system);
     let keeps_version = version.is_none() && plan.system == recorded.system;
     let kept =
@@ -169,7 +172,8 @@ fn other_program(plan: &Plan, record: &Path, named: &Replacements) -> Result<Opt
     }
 }
 
-/// Admits the plan of the run directory `record` with the description of this checkout, in order to run its `workload.check`.
+/// Admits the plan of the run directory `record` with the description of this checkout, in order to run its
+/// `workload.check`.
 pub(crate) fn admit_checker(recorded: &Plan, record: &Path, allows_programs: bool) -> Result<Admitted<Plan>> {
     Admitted::commands(
         with_system(recorded, find_system(recorded, record, allows_programs)?),
@@ -196,7 +200,8 @@ fn with_system(recorded: &Plan, system: &System) -> Plan {
     plan
 }
 
-/// Admits a recorded plan with the description and the programs of another one. Fails if they or this machine cannot run it.
+/// Admits a recorded plan with the description and the programs of another one. Fails if they or this machine
+/// cannot run it.
 pub(crate) fn with_programs(recorded: &Plan, programs: &Admitted<Plan>) -> Result<Admitted<Plan>> {
     let mut plan = with_system(recorded, programs.system());
     plan.program.clone_from(&programs.program);
@@ -207,7 +212,8 @@ pub(crate) fn with_programs(recorded: &Plan, programs: &Admitted<Plan>) -> Resul
     programs.admit(plan)
 }
 
-/// Returns a plan without faults that has the programs which the file of a failure names, or their replacements.
+/// Returns a plan without faults that has the programs which the file of a failure names, or their
+/// replacements.
 pub(crate) fn programs_for(
     occurrence: &Occurrence,
     named: &Replacements,
@@ -256,7 +262,8 @@ pub(crate) fn build_of(plan: &Plan) -> String {
     sha256_of(json!([plan.system().file.description, files, built_in]).to_string().as_bytes())
 }
 
-/// Whether the program was given with `--binary` or by an edit of the plan, so that the description does not lead to it.
+/// Whether the program was given with `--binary` or by an edit of the plan, so that the description does not
+/// lead to it.
 pub(super) fn was_given(plan: &Plan, program: &Program) -> bool {
     let has_option = plan.spec.as_ref().is_some_and(|spec| spec.cluster.binary.is_some());
     let is_described = plan.described.as_ref().is_some_and(|file| {
@@ -266,8 +273,8 @@ pub(super) fn was_given(plan: &Plan, program: &Program) -> bool {
     program.package.is_none() && (has_option || !is_described)
 }
 
-/// Finds the description of a recorded plan: at the relative path that the user typed, at one of the [`places`] of its recorded
-/// path, or else as the copy in the plan.
+/// Finds the description of a recorded plan: at the relative path that the user typed, at one of the
+/// [`places`] of its recorded path, or else as the copy in the plan.
 fn find_system(recorded: &Plan, record: &Path, allows_programs: bool) -> Result<&'static System> {
     let Some(file) = recorded.described.as_ref().filter(|file| file.path.is_absolute()) else {
         return systems::find(&recorded.system);
@@ -300,8 +307,9 @@ fn find_program(recorded: &Path, record: &Path) -> Result<PathBuf> {
     places(recorded, record).into_iter().next().ok_or_else(|| Error::usage(message).help(HELP))
 }
 
-/// Returns the existing files whose paths end like the recorded one, the best first: those in the current checkout, then those
-/// below the ancestors of the record. The last ancestor is the root, which gives the recorded path itself.
+/// Returns the existing files whose paths end like the recorded one, the best first: those in the current
+/// checkout, then those below the ancestors of the record. The last ancestor is the root, which gives the
+/// recorded path itself.
 fn places(recorded: &Path, record: &Path) -> Vec<PathBuf> {
     let current = std::env::current_dir().unwrap_or_default();
     let depth = current.ancestors().position(|directory| directory.join(".git").exists()).unwrap_or(0);

@@ -4,12 +4,13 @@
 //! failed run ──▶ failure ──▶ shrink ──▶ scenario ──▶ replay
 //! ```
 //!
-//! A stepped run repeats exactly, but only with the same programs. After any change, the same plan fails only in some of its
-//! runs, and no number of passing runs proves a fix. This module counts runs, and leaves the conclusion to a person.
+//! A stepped run repeats exactly, but only with the same programs. After any change, the same plan fails only
+//! in some of its runs, and no number of passing runs proves a fix. This module counts runs, and leaves the
+//! conclusion to a person.
 //!
 //! `named` opens what the user passes to a command, and `listing` the report that lists it. `local` adapts a
-//! recorded plan to the programs of this checkout, and `settings` gives it other options. `saved` keeps failed
-//! runs as regression tests of the checkers.
+//! recorded plan to the programs of this checkout, and `settings` gives it other options. `saved` keeps
+//! failed runs as regression tests of the checkers.
 
 pub(crate) mod failure;
 pub(crate) mod listing;

@@ -1,8 +1,8 @@
 //! Runs the plan of a failure again, and counts how often it recurs.
 //!
-//! The first replay has the recorded randomness, and is the most likely to fail. If it passes, that proves little: any change of
-//! the program can shift its random numbers, and repeating it gives copies of one run. So each later replay has new randomness,
-//! and only these count for a rate.
+//! The first replay has the recorded randomness, and is the most likely to fail. If it passes, that proves
+//! little: any change of the program can shift its random numbers, and repeating it gives copies of one run.
+//! So each later replay has new randomness, and only these count for a rate.
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
@@ -25,7 +25,8 @@ use crate::spec::Mode;
 
 /// The number of replays with new randomness for a failure whose rate is not known.
 pub(crate) const REPLAYS: u32 = 10;
-/// How successive replays move a crash point. It is the nth operation of a node, so any change of the program can shift it.
+/// How successive replays move a crash point. It is the nth operation of a node, so any change of the program
+/// can shift it.
 const NEIGHBOURS: [i64; 7] = [0, 1, -1, 2, -2, 3, -3];
 
 /// What a replay looks for.
@@ -72,7 +73,8 @@ impl Replay {
 }
 
 impl Sought {
-    /// Looks for these symptoms in a plan that was made from a scenario, whose expectations name the required faults.
+    /// Looks for these symptoms in a plan that was made from a scenario, whose expectations name the required
+    /// faults.
     pub(crate) fn in_scenario(symptoms: BTreeSet<SavedSymptom>, plan: &Plan) -> Self {
         let faults = plan.expectations.faults.iter().map(|fault| fault.name.clone()).collect();
         Self { symptoms, faults, regression: None }
@@ -175,8 +177,8 @@ impl Replays {
         Rate { hits, runs: hits + number(ReplayOutcome::Passed) }
     }
 
-    /// Whether fewer than about a third of the replays with new randomness were conclusive, so that further ones would waste
-    /// time. It takes at least three replays.
+    /// Whether fewer than about a third of the replays with new randomness were conclusive, so that further
+    /// ones would waste time. It takes at least three replays.
     pub(crate) fn are_mostly_inconclusive(&self) -> bool {
         self.varied().count() as u32 >= 3 * (self.rate().runs + 1)
     }
@@ -199,14 +201,16 @@ impl Replays {
     }
 }
 
-/// Returns the plan with its `nth` new randomness; with 0, as it is. The faults stay, because they are part of the plan. The
-/// operations, the choices among nodes, and in a stepped run the random bytes of the nodes change.
+/// Returns the plan with its `nth` new randomness; with 0, as it is. The faults stay, because they are part
+/// of the plan. The operations, the choices among nodes, and in a stepped run the random bytes of the nodes
+/// change.
 pub(crate) fn varied(plan: &Plan, nth: u32) -> Plan {
     // The large stride keeps the variations of neighboring seeds apart.
     Plan { seed: plan.seed.wrapping_add(u64::from(nth) * 1_000_003), ..plan.clone() }
 }
 
-/// The number of replays that try a plan with each of its neighbouring crash points; 1 if it has no crash point.
+/// The number of replays that try a plan with each of its neighbouring crash points; 1 if it has no crash
+/// point.
 pub(crate) fn neighbours(plan: &Plan) -> u32 {
     if plan.schedule.injections().any(|injection| has_ordinal(injection.fault)) {
         NEIGHBOURS.len() as u32
@@ -215,7 +219,8 @@ pub(crate) fn neighbours(plan: &Plan) -> u32 {
     }
 }
 
-/// Returns the plan of the `nth` replay: it is [`varied`], and its crash points are moved to the next neighbour.
+/// Returns the plan of the `nth` replay: it is [`varied`], and its crash points are moved to the next
+/// neighbour.
 pub(crate) fn nth_replay(plan: &Plan, nth: u32) -> Plan {
     let mut plan = varied(plan, nth);
     for step in plan.schedule.0.iter_mut().flat_map(|script| &mut script.steps) {

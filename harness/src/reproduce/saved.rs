@@ -1,8 +1,8 @@
 //! Permanent copies of failed runs.
 //!
-//! A saved run is a regression test of the checkers: `harness check` in every later build must report the saved findings again.
-//! It has only the files that are needed for that, such as the plan, the history and the traces. Logs, packets and data
-//! directories are not saved.
+//! A saved run is a regression test of the checkers: `harness check` in every later build must report the
+//! saved findings again. It has only the files that are needed for that, such as the plan, the history and
+//! the traces. Logs, packets and data directories are not saved.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -50,8 +50,8 @@ fn check_name(name: &str) -> Result<()> {
         .help("use letters, digits and hyphens, as in stale-read-after-partition"))
 }
 
-/// Copies the files that are needed to judge a run into an existing directory, and judges the copy. Files that
-/// will be committed are worth compressing.
+/// Copies the files that are needed to judge a run into an existing directory, and judges the copy. Files
+/// that will be committed are worth compressing.
 ///
 /// # Errors
 ///
@@ -88,8 +88,8 @@ pub fn all(directory: &Path) -> Result<Vec<PathBuf>> {
     Ok(places)
 }
 
-/// Checks the saved runs in a directory again. Returns a message for each run in which other checkers fail now than when it was
-/// saved.
+/// Checks the saved runs in a directory again. Returns a message for each run in which other checkers fail
+/// now than when it was saved.
 pub(crate) fn check_all(directory: &Path) -> Result<Vec<String>> {
     let mut changed = Vec::new();
     let places = all(directory)?;

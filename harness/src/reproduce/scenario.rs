@@ -1,7 +1,7 @@
 //! Converts a plan to a scenario file, and such a file back to a plan.
 //!
-//! Shrinking, replays and regression tests all plan from the text, so a file is exactly what was tested. It keeps the options,
-//! limits and exceptions of the original, so a correct system passes it.
+//! Shrinking, replays and regression tests all plan from the text, so a file is exactly what was tested. It
+//! keeps the options, limits and exceptions of the original, so a correct system passes it.
 
 use std::path::Path;
 
@@ -25,8 +25,9 @@ pub(crate) const FILE: &str = crate::results::locate::SCENARIO;
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct Candidate {
-    /// The options that differ from their defaults, such as `pre-vote=off`. The promises of the system rest on them: without
-    /// `sync=on`, a correct one loses writes too. So edits remove only small limits and extra workloads.
+    /// The options that differ from their defaults, such as `pre-vote=off`. The promises of the system rest
+    /// on them: without `sync=on`, a correct one loses writes too. So edits remove only small limits and
+    /// extra workloads.
     pub options: Vec<String>,
     pub nodes: u16,
     pub schedule: Schedule,
@@ -59,7 +60,8 @@ impl Candidate {
         self.schedule.injections().map(|injection| injection.fault.name.to_owned()).collect()
     }
 
-    /// Returns this scenario with the programs and the seed of a plan. The `required` faults must take effect in a replay.
+    /// Returns this scenario with the programs and the seed of a plan. The `required` faults must take effect
+    /// in a replay.
     pub(super) fn reproduction(&self, plan: &Plan, required: &FaultNames) -> Reproduction {
         let mut programs = programs_of(plan);
         programs.other_version.take_if(|_| !self.schedule.needs(Needs::Versions));
@@ -114,7 +116,8 @@ fn field(name: &str, value: &impl Serialize) -> String {
     toml::Value::try_from(value).map(|value| format!("{name} = {value}\n")).unwrap_or_default()
 }
 
-/// The options that select the programs of a plan and its planted bug. Paths in the current directory are relative.
+/// The options that select the programs of a plan and its planted bug. Paths in the current directory are
+/// relative.
 pub(crate) fn programs_of(plan: &Plan) -> RunSpec {
     let current = std::env::current_dir().unwrap_or_default();
     let short =
@@ -139,12 +142,14 @@ pub(crate) fn programs_of(plan: &Plan) -> RunSpec {
 ///
 /// # Errors
 ///
-/// Fails if the scenario has a mistake, or if these programs or this machine cannot run it with all its options.
+/// Fails if the scenario has a mistake, or if these programs or this machine cannot run it with all its
+/// options.
 pub(crate) fn plan(reproduction: &Reproduction, programs: &Admitted<Plan>) -> Result<Admitted<Plan>> {
     let source = FaultSource::Named(scenario::read(FILE, &reproduction.scenario)?);
     let given = RunSpec { other_version: None, ..programs_of(programs) };
     let planner = Planner::with_programs(programs, &given, source)?;
-    // An ordinary scenario only prefers its options. Without one of them, this run would pass for the wrong reason.
+    // An ordinary scenario only prefers its options. Without one of them, this run would pass for the wrong
+    // reason.
     if let Some(option) = planner.base.left_out.lines().first() {
         return Err(Error::usage(format!("the scenario cannot have its option {option}")));
     }
@@ -161,7 +166,8 @@ pub(crate) fn plan(reproduction: &Reproduction, programs: &Admitted<Plan>) -> Re
     programs.admit(plan)
 }
 
-/// Writes the scenario into a directory. Its first line is the command that runs it; returns the options of that command.
+/// Writes the scenario into a directory. Its first line is the command that runs it; returns the options of
+/// that command.
 pub(crate) fn write(directory: &Path, reproduction: &Reproduction) -> Result<String> {
     let options = format!("{} --seed {}", reproduction.programs.to_options(), reproduction.seed);
     let options = checkers::plain::one_line(options.trim_start()).into_owned();

@@ -1,7 +1,7 @@
 //! Keeps the earlier findings when a run is judged again.
 //!
-//! A copy of a run may lack a trace or the end of a file. The checkers then find less, or report what only a missing event
-//! explains. So the violations of such a copy are those in its `findings.json`.
+//! A copy of a run may lack a trace or the end of a file. The checkers then find less, or report what only a
+//! missing event explains. So the violations of such a copy are those in its `findings.json`.
 
 use std::collections::BTreeMap;
 
@@ -30,7 +30,8 @@ impl EarlierJudgement {
         Self { text, ..parsed }
     }
 
-    /// Returns the judgement of evidence that lacks events which were judged earlier; `None` if it has all of them.
+    /// Returns the judgement of evidence that lacks events which were judged earlier; `None` if it has all of
+    /// them.
     pub(crate) fn of_incomplete(
         &self,
         evidence: &Evidence,

@@ -12,15 +12,16 @@ use crate::plan::Plan;
 use crate::results::recorded;
 use crate::results::run_dir::RunDir;
 
-/// Reads the evidence of a run for the checkers. The warnings report defects in the files that do not prevent a
-/// judgement.
+/// Reads the evidence of a run for the checkers. The warnings report defects in the files that do not prevent
+/// a judgement.
 ///
 /// # Errors
 ///
 /// Fails if the plan, the history or a trace is damaged. The error reports the file, line and field.
 pub fn read_evidence(run: &RunDir) -> Result<(Evidence, Vec<Warning>)> {
     let (plan, history, warnings) = read_plan_and_history(run)?;
-    // A report does without a log that it cannot read. But it links to these files, so a forged one must not go unnoticed.
+    // A report does without a log that it cannot read. But it links to these files, so a forged one must not
+    // go unnoticed.
     for path in run.diagnostics(&plan).into_iter().chain([run.steps(), run.pcap()]) {
         if let Err(error) = record::open(run.path(), &path)
             && error.kind() == io::ErrorKind::InvalidInput
@@ -73,8 +74,8 @@ fn read_checker_output(run: &RunDir) -> Result<Option<CheckerOutput>> {
     })
 }
 
-/// Checks that plan and history belong to the same run. The plan contains the expectations for the history, so the plan
-/// of another run could hide a violation or cause a false alarm.
+/// Checks that plan and history belong to the same run. The plan contains the expectations for the history,
+/// so the plan of another run could hide a violation or cause a false alarm.
 pub(super) fn check_belongs(plan: &Plan, history: &History) -> Result<()> {
     let header = history.header();
     let of_plan = (plan.system_label(), &plan.workload, plan.seed);
@@ -111,7 +112,8 @@ pub(super) fn check_belongs(plan: &Plan, history: &History) -> Result<()> {
 /// The number of bytes of a history that are read at a time, plus the rest of their last line.
 const CHUNK_BYTES: u64 = 8 << 20;
 
-/// Reads a history in the format of the harness. It is read in chunks, because its text may be larger than the memory.
+/// Reads a history in the format of the harness. It is read in chunks, because its text may be larger than
+/// the memory.
 pub(super) fn read_history(
     input: &mut dyn BufRead,
     path: &Path,

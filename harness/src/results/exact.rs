@@ -71,7 +71,8 @@ pub(crate) enum Change {
 type Lines = Vec<(Time, String)>;
 
 impl Record {
-    /// What a stepped run has recorded about itself; `None` for a run in real time, and for one that was killed.
+    /// What a stepped run has recorded about itself; `None` for a run in real time, and for one that was
+    /// killed.
     pub(crate) fn stepping(&self) -> Option<&Stepping> {
         self.evidence.history.incidents().iter().find_map(|(_, event)| match event {
             Event::Stepped { stepping, .. } => Some(&**stepping),
@@ -79,7 +80,8 @@ impl Record {
         })
     }
 
-    /// The violation that the run was watching for. The watch takes part in the run, so an exact replay needs it too.
+    /// The violation that the run was watching for. The watch takes part in the run, so an exact replay needs
+    /// it too.
     pub(crate) fn watched(&self) -> Option<Symptom> {
         serde_json::from_str(self.stepping()?.watched.as_ref()?).ok()
     }
@@ -138,8 +140,9 @@ impl Exactness {
         Ok(Self { events, steps, until, difference, changes: changes(recorded, replayed) })
     }
 
-    /// Compares the steps of a frozen replay with as many recorded ones. The freeze may have held back other steps of
-    /// its last millisecond, so the nanoseconds that order the events within a millisecond are ignored.
+    /// Compares the steps of a frozen replay with as many recorded ones. The freeze may have held back other
+    /// steps of its last millisecond, so the nanoseconds that order the events within a millisecond are
+    /// ignored.
     pub(crate) fn of_steps(recorded: &[StepRecord], replayed: &[StepRecord], origin_ns: u64) -> Self {
         let length = recorded.len().min(replayed.len());
         let [recorded, replayed] = [recorded, replayed].map(|steps| {

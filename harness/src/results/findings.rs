@@ -52,13 +52,14 @@ impl From<Vec<Finding>> for SavedFindings {
 }
 
 impl SavedFindings {
-    /// Whether something went wrong that neither an early end nor an unexercised scenario explains. Such a record is never
-    /// pruned.
+    /// Whether something went wrong that neither an early end nor an unexercised scenario explains. Such a
+    /// record is never pruned.
     pub(crate) fn has_failure(&self) -> bool {
         symptoms(&self.findings).iter().any(|(symptom, _)| symptom.is_of_system() || symptom.always_counts())
     }
 
-    /// Whether a failure could have shown: nothing but an unexercised scenario has kept the run from being judged.
+    /// Whether a failure could have shown: nothing but an unexercised scenario has kept the run from being
+    /// judged.
     pub(crate) fn is_judged(&self) -> bool {
         symptoms(&self.findings)
             .iter()
@@ -83,8 +84,8 @@ impl SavedFindings {
         invalid.map(|finding| finding.checker.clone()).collect()
     }
 
-    /// The part of the findings that must not change between builds: the checkers that found a violation, and the
-    /// kinds of their violations. The explanations may change, and new checkers may be added.
+    /// The part of the findings that must not change between builds: the checkers that found a violation, and
+    /// the kinds of their violations. The explanations may change, and new checkers may be added.
     pub fn violations(&self) -> Vec<(&str, ViolationKind)> {
         let invalid = self.findings.iter().filter(|finding| finding.verdict() == Verdict::Invalid);
         let kinds = invalid.flat_map(|finding| {

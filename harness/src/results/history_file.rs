@@ -57,7 +57,8 @@ pub(super) fn read(source: &HistorySource, options: &CheckOptions) -> Result<Rec
     }
 }
 
-/// Reads the first file that can be read. If there is none, the error about the first file is the most useful.
+/// Reads the first file that can be read. If there is none, the error about the first file is the most
+/// useful.
 fn read_first(files: &[impl AsRef<Path>]) -> Result<(HistoryContent, Vec<Warning>)> {
     let first = files[0].as_ref();
     read_file(first).or_else(|error| {
@@ -93,8 +94,8 @@ fn read_file(path: &Path) -> Result<(HistoryContent, Vec<Warning>)> {
     Ok((content, warnings))
 }
 
-/// Reads a history of the harness. A plan that cannot be used, such as that of a later version, only causes a warning, because
-/// the operations can still be judged.
+/// Reads a history of the harness. A plan that cannot be used, such as that of a later version, only causes a
+/// warning, because the operations can still be judged.
 fn read_own(input: &mut dyn BufRead, path: &Path, name: &str) -> Result<(HistoryContent, Vec<Warning>)> {
     let mut header = Vec::new();
     input.read_until(b'\n', &mut header).map_err(|error| unreadable(path, &error))?;

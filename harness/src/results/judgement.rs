@@ -23,8 +23,8 @@ pub struct Judgement {
     pub(crate) summary: Summary,
     /// The symptoms of each failure, beginning with its lead.
     pub(crate) failures: Vec<Vec<Diagnosis>>,
-    /// The position of the symptom, among those of all failures, at which `explain` and the page open. By default, it is the
-    /// most harmful one.
+    /// The position of the symptom, among those of all failures, at which `explain` and the page open. By
+    /// default, it is the most harmful one.
     pub(crate) shown: usize,
     /// What happened, in a few paragraphs.
     pub(crate) narrative: Vec<narrative::Line>,
@@ -120,8 +120,8 @@ pub(super) fn judgement(
     }
 }
 
-/// Returns an `unknown` finding if the end of the history is missing. The missing part could contain a violation, so
-/// the history must not be reported as valid.
+/// Returns an `unknown` finding if the end of the history is missing. The missing part could contain a
+/// violation, so the history must not be reported as valid.
 fn truncated_history(evidence: &Evidence, findings: &[Finding], warnings: &[Warning]) -> Option<Finding> {
     let history = &evidence.history;
     let is_recorded_run = history.stage_start(RunStage::Drive).is_some();

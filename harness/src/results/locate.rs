@@ -111,8 +111,8 @@ pub(crate) fn find_failure(root: &Path, name: &str) -> Option<PathBuf> {
     Some(latest.strip_prefix(".").unwrap_or(&latest).join(EXAMPLES).join(name))
 }
 
-/// Returns the directories of nights and shards that have a report, oldest first. Each comes with its date, and
-/// whether it has the whole night.
+/// Returns the directories of nights and shards that have a report, oldest first. Each comes with its date,
+/// and whether it has the whole night.
 pub(crate) fn reports_in(directory: &Path) -> Vec<(PathBuf, String, bool)> {
     let mut reports = Vec::new();
     for report in folders(directory.to_owned()).filter(|report| report.join(SUMMARY).exists()) {

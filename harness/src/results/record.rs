@@ -6,7 +6,8 @@
 //! | a history of the harness anywhere else | from its header, if that has one | only the elections, from its [appendix] |
 //! | a history of another tool | no | no |
 //!
-//! Each becomes a [`Record`]. A command asks the record for the part that it needs, and never looks at the kind of the argument.
+//! Each becomes a [`Record`]. A command asks the record for the part that it needs, and never looks at the
+//! kind of the argument.
 
 use std::path::{Path, PathBuf};
 
@@ -41,8 +42,8 @@ pub(crate) struct Record {
     pub(super) imported: Option<Imported>,
 }
 
-/// The result for the history of another tool. It is judged while it is read, because its model determines what its
-/// operations mean.
+/// The result for the history of another tool. It is judged while it is read, because its model determines
+/// what its operations mean.
 pub(super) struct Imported {
     pub findings: Vec<Finding>,
     /// The model, and the options that can change it.
@@ -66,7 +67,8 @@ impl Record {
         }
     }
 
-    /// Reads only the history at a path, even if it belongs to a run. A run in progress has incomplete traces.
+    /// Reads only the history at a path, even if it belongs to a run. A run in progress has incomplete
+    /// traces.
     pub(crate) fn of_history(source: &HistorySource, options: &CheckOptions) -> Result<Self> {
         history_file::read(source, options)
     }

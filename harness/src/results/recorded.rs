@@ -1,5 +1,5 @@
-//! Finds and reads histories that other tools recorded: files, compressed files, standard input, and the store directories
-//! of Jepsen and Maelstrom.
+//! Finds and reads histories that other tools recorded: files, compressed files, standard input, and the
+//! store directories of Jepsen and Maelstrom.
 
 use std::fs::File;
 use std::io::{self, Cursor, Read};
@@ -12,8 +12,8 @@ use crate::error::{Error, Result};
 /// The path that stands for standard input.
 pub(crate) const STDIN: &str = "-";
 
-/// The files of a directory that contain a history, the most complete first. Jepsen writes `history.txt` and `jepsen.log` also
-/// if a test is interrupted.
+/// The files of a directory that contain a history, the most complete first. Jepsen writes `history.txt` and
+/// `jepsen.log` also if a test is interrupted.
 const NAMES: [&str; 4] = ["history.jsonl", "history.edn", "history.txt", "jepsen.log"];
 
 /// A history to judge.
@@ -51,8 +51,8 @@ impl HistorySource {
     }
 }
 
-/// The decompressed content of a file or of standard input. A file of a tool that was interrupted ends early, and the part
-/// before the end is still useful. So an error after the first bytes counts as the end.
+/// The decompressed content of a file or of standard input. A file of a tool that was interrupted ends early,
+/// and the part before the end is still useful. So an error after the first bytes counts as the end.
 pub(super) struct HistoryInput {
     /// The first bytes, which show the format.
     pub(super) start: Vec<u8>,

@@ -77,7 +77,8 @@ impl RunDir {
 
     /// Opens the directory of an earlier run.
     pub fn open(path: &Path) -> Result<Self> {
-        // Resolve links: messages must show the run itself, because `results/latest` may refer to another run later.
+        // Resolve links: messages must show the run itself, because `results/latest` may refer to another run
+        // later.
         let path = path.canonicalize().map_err(|error| {
             Error::usage(format!("cannot open the run {}: {error}", path.display()))
                 .help("name a run directory or a history; `harness test` records a run as results/latest")
@@ -103,14 +104,16 @@ impl RunDir {
         fs::remove_dir_all(&self.path).map_err(|error| Error::io("remove", &self.path, &error))
     }
 
-    /// Frees the space that the nodes have allocated but not used. Call this function only after the nodes have ended.
+    /// Frees the space that the nodes have allocated but not used. Call this function only after the nodes
+    /// have ended.
     pub(crate) fn free_space(&self, plan: &Plan) {
         for node in plan.node_ids() {
             crate::os::sparse::punch_holes(&self.node(node));
         }
     }
 
-    /// The paths of the logs and of what belongs to them. No checker reads these files, and some may be missing.
+    /// The paths of the logs and of what belongs to them. No checker reads these files, and some may be
+    /// missing.
     pub(crate) fn diagnostics(&self, plan: &Plan) -> Vec<PathBuf> {
         let mut paths = vec![self.log()];
         for node in plan.node_ids() {
@@ -142,7 +145,8 @@ impl RunDir {
         crate::os::write(&self.path.join("traffic.json"), &format!("{traffic}\n"))
     }
 
-    /// A field of `traffic.json`: `packets` or `nodes_cpu_s`. `None` if the run ended before it could count them.
+    /// A field of `traffic.json`: `packets` or `nodes_cpu_s`. `None` if the run ended before it could count
+    /// them.
     pub(crate) fn read_traffic(&self, field: &str) -> Option<f64> {
         let text = record::read_text(&self.path, &self.path.join("traffic.json")).ok()?;
         serde_json::from_str::<serde_json::Value>(&text).ok()?[field].as_f64()
@@ -208,7 +212,8 @@ impl RunDir {
         self.path.join("nodes").join(node.to_string())
     }
 
-    /// The paths of a node's logs: its standard output, its standard error, and the standard error of its client program.
+    /// The paths of a node's logs: its standard output, its standard error, and the standard error of its
+    /// client program.
     pub(crate) fn logs(&self, node: NodeId) -> [PathBuf; 3] {
         ["stdout.log", "stderr.log", "client.log"].map(|name| self.node(node).join(name))
     }
@@ -254,8 +259,8 @@ impl RunDir {
     }
 }
 
-/// The date and time of a run in UTC, for example `2026-11-24 10:15`, from the name of its directory. Empty if the
-/// directory was renamed.
+/// The date and time of a run in UTC, for example `2026-11-24 10:15`, from the name of its directory. Empty
+/// if the directory was renamed.
 pub(crate) fn date_of(run: &Path) -> String {
     let name = run.file_name().and_then(|name| name.to_str()).unwrap_or_default();
     let digits = name.split('-').next().unwrap_or_default();

@@ -1,4 +1,5 @@
-//! The record of a stepped run, `steps.jsonl`. Each line is one step, and the number of a step is that of its line.
+//! The record of a stepped run, `steps.jsonl`. Each line is one step, and the number of a step is that of its
+//! line.
 
 use crate::error::{Error, Result};
 use crate::os::record;
@@ -83,7 +84,8 @@ pub(crate) fn read(run: &RunDir) -> Result<Vec<StepRecord>> {
 }
 
 impl StepRecord {
-    /// The state afterwards, such as `leader in term 3`. The term is left out while it is unknown, which is recorded as 0.
+    /// The state afterwards, such as `leader in term 3`. The term is left out while it is unknown, which is
+    /// recorded as 0.
     pub(crate) fn state(&self) -> Option<String> {
         let role = serde_json::json!(self.role?).as_str()?.replace('_', "-");
         Some(if self.term == 0 { role } else { format!("{role} in term {}", self.term) })

@@ -1,10 +1,10 @@
 //! What keeps a run from being valid, without the details that differ from run to run.
 //!
-//! A run has one [`Symptom`] for each kind of violation, each different crash, and each reason for an unknown verdict. All of
-//! them count, because a frequent failure would otherwise hide a rare one.
+//! A run has one [`Symptom`] for each kind of violation, each different crash, and each reason for an unknown
+//! verdict. All of them count, because a frequent failure would otherwise hide a rare one.
 //!
-//! A *crash* is a violation. An *unexpected exit* of a node, without a crash, only makes the verdict unknown. A
-//! *doubt* is a checker's reason for an unknown verdict.
+//! A *crash* is a violation. An *unexpected exit* of a node, without a crash, only makes the verdict unknown.
+//! A *doubt* is a checker's reason for an unknown verdict.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -24,17 +24,19 @@ pub(crate) enum SymptomKind {
     Violation(ViolationKind),
 }
 
-/// What identifies a violation, an unexpected exit or a doubt in any run. Seeds, times, nodes, keys and values are not part of it.
+/// What identifies a violation, an unexpected exit or a doubt in any run. Seeds, times, nodes, keys and
+/// values are not part of it.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) struct Symptom {
     pub checker: String,
     pub kind: SymptomKind,
-    /// What distinguishes symptoms of the same kind: the message and place of a crash or unexpected exit, or the counter that a
-    /// scenario's `assert` limits. Empty for other kinds.
+    /// What distinguishes symptoms of the same kind: the message and place of a crash or unexpected exit, or
+    /// the counter that a scenario's `assert` limits. Empty for other kinds.
     pub identity: String,
 }
 
-/// Returns the symptoms of a run, each with a line about its first occurrence. Violations come first, in causal order.
+/// Returns the symptoms of a run, each with a line about its first occurrence. Violations come first, in
+/// causal order.
 pub(crate) fn symptoms(findings: &[Finding]) -> Vec<(Symptom, String)> {
     let mut all = Vec::<(Symptom, String)>::new();
     let mut add = |symptom: Symptom, text| {
@@ -64,7 +66,8 @@ pub(crate) fn symptoms(findings: &[Finding]) -> Vec<(Symptom, String)> {
             );
         }
     }
-    // Drop each reason for an unknown verdict that is only a consequence of a violation, exit or shortage in the same run.
+    // Drop each reason for an unknown verdict that is only a consequence of a violation, exit or shortage in
+    // the same run.
     let ended_early =
         all.iter().any(|(symptom, _)| symptom.kind == SymptomKind::Unknown(UnknownReason::Incomplete));
     let mut causes = Vec::from_iter(all.iter().map(|(symptom, _)| symptom.clone()));
@@ -85,8 +88,8 @@ pub(crate) struct ObservedSymptom {
     pub period: Option<(Time, Time)>,
 }
 
-/// Returns a run's symptoms except noise, [grouped](checkers::finding::failures) into failures, the most harmful
-/// first. Each failure is named after the first symptom in its list.
+/// Returns a run's symptoms except noise, [grouped](checkers::finding::failures) into failures, the most
+/// harmful first. Each failure is named after the first symptom in its list.
 pub(crate) fn failures(findings: &[Finding]) -> Vec<Vec<ObservedSymptom>> {
     let owned = |found: checkers::finding::Symptom<'_>| ObservedSymptom {
         symptom: Symptom::of(found.finding, found.violation),
@@ -161,8 +164,8 @@ impl Symptom {
         self.kind == SymptomKind::Unknown(UnknownReason::NotExercised)
     }
 
-    /// Whether it is a doubt that says nothing against the system: the machine was too slow or too small, a checker or the run ran out of
-    /// time, or the run missed its aim.
+    /// Whether it is a doubt that says nothing against the system: the machine was too slow or too small, a
+    /// checker or the run ran out of time, or the run missed its aim.
     pub(crate) fn is_noise(&self) -> bool {
         use UnknownReason::{Incomplete, NotExercised, Overload, Shortage, Undecided};
         matches!(self.kind, SymptomKind::Unknown(Overload | Shortage | Undecided | Incomplete | NotExercised))
@@ -176,13 +179,15 @@ impl Symptom {
         self.kind == SymptomKind::Unknown(UnknownReason::Shortage)
     }
 
-    /// Whether it is a violation or an unexpected exit, as opposed to something that kept the run from being judged.
+    /// Whether it is a violation or an unexpected exit, as opposed to something that kept the run from being
+    /// judged.
     pub(crate) fn is_of_system(&self) -> bool {
         matches!(self.kind, SymptomKind::Violation(_) | SymptomKind::Unknown(UnknownReason::UnexpectedExit))
     }
 
-    /// Whether it is a reason for an unknown verdict that counts against a case even if the run also has an allowed violation:
-    /// an unexpected exit, a possible busy loop, an unreadable response, contrary evidence, or a checker that has failed.
+    /// Whether it is a reason for an unknown verdict that counts against a case even if the run also has an
+    /// allowed violation: an unexpected exit, a possible busy loop, an unreadable response, contrary
+    /// evidence, or a checker that has failed.
     pub(crate) fn always_counts(&self) -> bool {
         use UnknownReason::{
             CheckerFailed, ContraryEvidence, PossibleSpin, UnexpectedExit, UnreadableResponse,
@@ -195,8 +200,8 @@ impl Symptom {
         )
     }
 
-    /// Whether this violation, exit or shortage is the likely reason why the same run is also unknown. A run that `ended_early` has
-    /// been stopped at its violation.
+    /// Whether this violation, exit or shortage is the likely reason why the same run is also unknown. A run
+    /// that `ended_early` has been stopped at its violation.
     fn explains(&self, other: &Self, ended_early: bool) -> bool {
         let SymptomKind::Unknown(reason) = other.kind else { return false };
         let leaves_node_down = matches!(
@@ -229,8 +234,8 @@ impl Symptom {
         }
     }
 
-    /// Whether it is a violation of one of these kinds: `any`, `CHECKER`, `CHECKER: KIND`, or `CHECKER: KIND: TEXT` for an
-    /// identity that contains the text.
+    /// Whether it is a violation of one of these kinds: `any`, `CHECKER`, `CHECKER: KIND`, or
+    /// `CHECKER: KIND: TEXT` for an identity that contains the text.
     pub(crate) fn is_of_kind(&self, kinds: &[String]) -> bool {
         let SymptomKind::Violation(own) = self.kind else { return false };
         kinds.iter().any(|kind| {

@@ -1,9 +1,9 @@
-//! Starts a cluster and waits until every node serves requests. If a node does not serve requests in time, [`boot`]
-//! returns an error with the reason.
+//! Starts a cluster and waits until every node serves requests. If a node does not serve requests in time,
+//! [`boot`] returns an error with the reason.
 //!
-//! A node counts as serving when it has completed an operation of the workload on a key that the run does not use.
-//! A node that has never joined can answer a local read too, so it may also have to show a write: see [`Marker`].
-//! Operations during the boot are not recorded in the history and do not affect the verdict.
+//! A node counts as serving when it has completed an operation of the workload on a key that the run does not
+//! use. A node that has never joined can answer a local read too, so it may also have to show a write: see
+//! [`Marker`]. Operations during the boot are not recorded in the history and do not affect the verdict.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -31,7 +31,8 @@ use crate::workload::{self, Workload};
 const OBSERVER_LIMIT: Duration = Duration::from_secs(2);
 /// A node that has exited this often during the boot is in a crash loop.
 const CRASH_LOOP: usize = 10;
-/// With `kill:before=boot`, the boot limit divided by this is the time for the other nodes to serve without the withheld one.
+/// With `kill:before=boot`, the boot limit divided by this is the time for the other nodes to serve without
+/// the withheld one.
 const LATE_FOUNDER_PART: u32 = 3;
 /// Time between two attempts to complete an operation through a starting node.
 const RETRY_PERIOD: Duration = Duration::from_millis(25);
@@ -48,8 +49,8 @@ const USUAL_BOOT: Duration = Duration::from_secs(3);
 ///
 /// # Errors
 ///
-/// Fails if a node ends or does not serve requests in time. The error contains the last error of the client and
-/// excerpts of the nodes' logs.
+/// Fails if a node ends or does not serve requests in time. The error contains the last error of the client
+/// and excerpts of the nodes' logs.
 pub async fn boot(plan: &Plan, cluster: &RunningCluster, stop: &StopRequest) -> Result<()> {
     check_client_port(cluster)?;
     let probe = Probe::of(plan)?;
@@ -86,8 +87,8 @@ pub async fn boot(plan: &Plan, cluster: &RunningCluster, stop: &StopRequest) -> 
             let limit = Duration::from_secs(cluster.system().node.boot_limit_s) / LATE_FOUNDER_PART;
             match timeout(limit, serve(&nodes)).await {
                 Ok(served) => served?,
-                // Some systems do not serve until all initial members have started. Start the last one too; its fault is
-                // skipped.
+                // Some systems do not serve until all initial members have started. Start the last one too;
+                // its fault is skipped.
                 Err(_) => {
                     cluster.start_first(late)?;
                     nodes = all;
@@ -129,7 +130,8 @@ pub(super) fn leader(cluster: &RunningCluster) -> Option<Leader> {
     Some(Leader { node, term: cluster.system().has_terms().then_some(term) })
 }
 
-/// Without namespaces, the nodes share the ports of this machine. They would report a conflict later, and less clearly.
+/// Without namespaces, the nodes share the ports of this machine. They would report a conflict later, and
+/// less clearly.
 fn check_client_port(cluster: &RunningCluster) -> Result<()> {
     let Some(port) = cluster.system().client.port() else {
         return Ok(());
@@ -140,7 +142,8 @@ fn check_client_port(cluster: &RunningCluster) -> Result<()> {
     })
 }
 
-/// Waits for the startup commands of a node, and until a server completes an operation. At last, all members must be voters.
+/// Waits for the startup commands of a node, and until a server completes an operation. At last, all members
+/// must be voters.
 async fn wait_until_serving(
     plan: &Plan,
     cluster: &RunningCluster,
@@ -193,7 +196,8 @@ async fn wait_until_serving(
     Ok(())
 }
 
-/// Whether the boot cannot succeed after this exit. `exits` counts those of each node during the wait for the node `awaited`.
+/// Whether the boot cannot succeed after this exit. `exits` counts those of each node during the wait for the
+/// node `awaited`.
 fn is_fatal(
     plan: &Plan,
     cluster: &RunningCluster,
@@ -204,8 +208,8 @@ fn is_fatal(
     if !cluster.system_of(exit.node).node.restart && exit.intent != Some(ExitIntent::Retry) {
         return true;
     }
-    // A crash loop of another node is not fatal yet, because that node may be waiting for the awaited one. It is fatal once the
-    // looping nodes leave no majority.
+    // A crash loop of another node is not fatal yet, because that node may be waiting for the awaited one. It
+    // is fatal once the looping nodes leave no majority.
     let is_looping = |node: NodeId| exits.get(&node).is_some_and(|&times| times >= CRASH_LOOP);
     let voters = plan.topology().voters();
     let looping_voters = voters.iter().filter(|&&voter| is_looping(voter)).count();
@@ -248,8 +252,8 @@ fn timeout_error(
     Error { origin, ..Error::harness(message) }.help(help)
 }
 
-/// Whether another node serves while the description has no `not_leader` pattern. This node is then probably a follower that
-/// refuses requests.
+/// Whether another node serves while the description has no `not_leader` pattern. This node is then probably
+/// a follower that refuses requests.
 async fn serves_elsewhere(plan: &Plan, cluster: &RunningCluster, probe: &Probe, node: NodeId) -> bool {
     let system = cluster.system();
     if system.client.store().is_none_or(|store| store.not_leader.is_some()) {
@@ -263,8 +267,8 @@ async fn serves_elsewhere(plan: &Plan, cluster: &RunningCluster, probe: &Probe, 
     false
 }
 
-/// Fails until the node reports all nodes as voters, if the description lists members. A system may serve while it
-/// still promotes its members, but it then tolerates fewer faults.
+/// Fails until the node reports all nodes as voters, if the description lists members. A system may serve
+/// while it still promotes its members, but it then tolerates fewer faults.
 fn all_vote(cluster: &RunningCluster, node: NodeId) -> std::result::Result<(), String> {
     let nodes = cluster.member_ids();
     let node = if nodes.contains(&node) {
@@ -323,8 +327,8 @@ impl Probe {
 
 /// A key that is written through a node, or through another server if it refuses, and then read through it.
 ///
-/// This shows that the node belongs to a cluster that commits. In an ordered start, the first node is the only
-/// server, so the second one starts when there is a leader to join. If nodes commit separately, the boot
+/// This shows that the node belongs to a cluster that commits. In an ordered start, the first node is the
+/// only server, so the second one starts when there is a leader to join. If nodes commit separately, the boot
 /// succeeds, and the checkers report the split.
 struct Marker<'a> {
     plan: &'a Plan,
@@ -392,14 +396,14 @@ const LINES_SEARCHED: usize = 200;
 /// Maximum number of lines with errors that are shown from a log, in addition to its last lines.
 const ERROR_LINES_SHOWN: usize = 4;
 const LAST_LINES_SHOWN: usize = 6;
-/// Maximum number of nodes whose log lines an error shows. If more nodes logged errors, only the paths of their logs
-/// are shown.
+/// Maximum number of nodes whose log lines an error shows. If more nodes logged errors, only the paths of
+/// their logs are shown.
 const NODES_SHOWN: usize = 5;
 const LINE_CHARS: usize = 300;
 const REASON_CHARS: usize = 1000;
 
-/// Returns excerpts of the logs of the `suspect` node and of every other node that logged an error. Each excerpt
-/// follows the path of its log file.
+/// Returns excerpts of the logs of the `suspect` node and of every other node that logged an error. Each
+/// excerpt follows the path of its log file.
 fn log_excerpts<'a>(specs: impl Iterator<Item = &'a NodeSpec>, suspect: NodeId) -> String {
     let (mut text, mut shown) = (String::new(), 0);
     let (first, others) = specs.partition::<Vec<_>, _>(|spec| spec.id == suspect);
@@ -421,8 +425,8 @@ fn log_excerpts<'a>(specs: impl Iterator<Item = &'a NodeSpec>, suspect: NodeId) 
     text
 }
 
-/// Returns the path and the last lines of each log of the node: standard output, standard error, and the standard error
-/// of its client program.
+/// Returns the path and the last lines of each log of the node: standard output, standard error, and the
+/// standard error of its client program.
 fn streams(spec: &NodeSpec) -> Vec<(PathBuf, Vec<String>)> {
     let client = Some(spec.client_log()).filter(|path| path.exists());
     let paths = [spec.stdout(), spec.stderr()].into_iter().chain(client);

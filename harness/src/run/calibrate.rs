@@ -1,10 +1,13 @@
 //! Performs the runs of a [`Calibration`] (each a [`Trial`]), once for each description, program and machine.
 //!
-//! A calibration run is an ordinary run, so its record is kept and checked. A bug that it reveals must not be stored as a mere
-//! limitation of the system, which would hide it from later commands. So it can end in three ways:
+//! A calibration run is an ordinary run, so its record is kept and checked. A bug that it reveals must not be
+//! stored as a mere limitation of the system, which would hide it from later commands. So it can end in three
+//! ways:
 //!
-//! - The system works, or has a limitation: it refuses to start alone, say, or never becomes idle. The result is stored.
-//! - The system fails: a node crashes, a boot hangs, or a write is lost. The caller reports that, and the next command tries again.
+//! - The system works, or has a limitation: it refuses to start alone, say, or never becomes idle. The result
+//!   is stored.
+//! - The system fails: a node crashes, a boot hangs, or a write is lost. The caller reports that, and the
+//!   next command tries again.
 //! - The command ends first, or the machine is overloaded. Nothing is stored.
 //!
 //! Load never rules out a mode or a size: a trial is limited by its CPU time, and one that was starved counts
@@ -160,7 +163,8 @@ impl Calibrator<'_> {
             Ok(_) => return (unfinished, false),
             Err(mut error) => {
                 let result = refused(&error.message);
-                // A node that exits in order has refused. A hang may be a limitation or a bug, and only the user knows which.
+                // A node that exits in order has refused. A hang may be a limitation or a bug, and only the
+                // user knows which.
                 let is_refusal = trial.nodes().is_some() && error.origin == ErrorOrigin::ExitAtBoot;
                 if error.origin == ErrorOrigin::SlowBoot && (trial != Trial::RealTime || plan.measures_disks)
                 {
@@ -169,15 +173,16 @@ impl Calibrator<'_> {
                 if !is_refusal {
                     failures.push(Err(error.within(format!("the calibration run with {trial}"))));
                 }
-                // After an earlier failure, this refusal may have the same cause, such as a missing file. It is then not
-                // stored.
+                // After an earlier failure, this refusal may have the same cause, such as a missing file. It
+                // is then not stored.
                 return (result, failures.is_empty());
             }
         };
         let symptoms = symptoms(&ran.found.findings);
         // Only an unknown verdict rules out a mode. A violation is a bug of the system, and is reported.
         let doubts = symptoms.iter().filter(|(symptom, _)| symptom.verdict() == Verdict::Unknown);
-        // A run that cannot be stepped has also ended early and checked nothing, but these are only consequences.
+        // A run that cannot be stepped has also ended early and checked nothing, but these are only
+        // consequences.
         let cause = doubts.min_by_key(|(symptom, _)| {
             (symptom.kind != SymptomKind::Unknown(UnknownReason::NotSteppable), symptom.kind)
         });
@@ -237,7 +242,8 @@ impl Meter {
     }
 }
 
-/// A digest of all that the result of a trial depends on: the system, the build of the harness, and the machine.
+/// A digest of all that the result of a trial depends on: the system, the build of the harness, and the
+/// machine.
 fn key(trial: Trial, plan: &Plan) -> Result<String> {
     let machine = machine()?;
     let lacks = [Needs::Packets, Needs::Clocks, Needs::Steps].map(|needs| machine.missing(needs).is_some());
@@ -260,7 +266,8 @@ fn key(trial: Trial, plan: &Plan) -> Result<String> {
     Ok(sha256_of(inputs.to_string().as_bytes()))
 }
 
-/// Opens and locks the file of a result, so that shards on one machine share one trial. `None` if there is no cache.
+/// Opens and locks the file of a result, so that shards on one machine share one trial. `None` if there is no
+/// cache.
 fn open_stored(key: &str, is_over: &dyn Fn() -> bool) -> Option<File> {
     let directory = systems::fetch::cache().ok()?.join("calibrations");
     fs::create_dir_all(&directory).ok()?;

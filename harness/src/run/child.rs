@@ -1,13 +1,14 @@
 //! Runs a plan in a child process: the harness starts itself with a hidden command (`cli/child.rs`).
 //!
-//! All commands that execute many runs use this module. Each run needs its own process, because a run enters Linux
-//! namespaces. A process can enter namespaces only once, and only before it starts threads. Separate processes also
-//! prevent an error in one run from affecting the next run.
+//! All commands that execute many runs use this module. Each run needs its own process, because a run enters
+//! Linux namespaces. A process can enter namespaces only once, and only before it starts threads. Separate
+//! processes also prevent an error in one run from affecting the next run.
 //!
-//! The child writes its [events](super::event) to standard output. The last one has its directory or its error.
+//! The child writes its [events](super::event) to standard output. The last one has its directory or its
+//! error.
 //!
-//! Runs share no state: each run has its own sandbox and run directory. A run waits most of the time, so several runs
-//! can proceed in parallel.
+//! Runs share no state: each run has its own sandbox and run directory. A run waits most of the time, so
+//! several runs can proceed in parallel.
 
 use std::collections::BTreeSet;
 use std::io::{self, BufRead, BufReader, Read, Write};
@@ -73,7 +74,8 @@ pub(crate) struct Runner {
     pub results: PathBuf,
     /// What the live display calls the runs.
     pub name: String,
-    /// Whether a run continues until its time limit even after a violation, so that all runs have the same length.
+    /// Whether a run continues until its time limit even after a violation, so that all runs have the same
+    /// length.
     pub keep_going: bool,
     /// A violation that ends a run.
     pub until: Option<Symptom>,
@@ -113,8 +115,8 @@ impl Runner {
         self.run_child(&ChildProcesses::new(), plan)
     }
 
-    /// Like [`run`](Self::run), but ends the run as soon as `is_over` holds. Returns `None` if that leaves it without a verdict,
-    /// as during its boot. Its record stays.
+    /// Like [`run`](Self::run), but ends the run as soon as `is_over` holds. Returns `None` if that leaves it
+    /// without a verdict, as during its boot. Its record stays.
     pub(crate) fn run_until(
         &self,
         plan: &Admitted<Plan>,
@@ -140,9 +142,9 @@ impl Runner {
         }
     }
 
-    /// Runs plans that have the programs of `admitted`, several at a time. `judge` receives the label and the result of each, and
-    /// returns whether further ones start. When `is_over` holds, the runs in progress are cut short, and `judge` receives only
-    /// those that have failed.
+    /// Runs plans that have the programs of `admitted`, several at a time. `judge` receives the label and the
+    /// result of each, and returns whether further ones start. When `is_over` holds, the runs in progress are
+    /// cut short, and `judge` receives only those that have failed.
     ///
     /// # Errors
     ///
@@ -159,7 +161,8 @@ impl Runner {
         pool::work_on(plans.take_while(|_| goes_on()), self.jobs as usize, |(label, plan)| {
             let ran = match admitted.admit(plan).and_then(|plan| self.run_until(&plan, is_over)).transpose() {
                 Some(Ok(ran)) if ran.is_cut_short && !ran.found.has_failure() => return drop(ran.prune()),
-                // An interruption can cause unexpected exits and an unknown verdict, but not a violation, so that still counts.
+                // An interruption can cause unexpected exits and an unknown verdict, but not a violation, so
+                // that still counts.
                 Some(Err(error)) if is_interrupted() => match RunResult::invalid_despite(&error) {
                     Some(ran) => Ok(ran),
                     None => return,
@@ -184,9 +187,9 @@ impl Runner {
             .args(self.keep_files.then_some("--keep-files"))
             .args(self.watches_programs.then_some("--watches-programs"));
         command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
-        // SAFETY: prctl is async-signal-safe and allocates no memory. The kernel sends SIGTERM to the child process
-        // when the thread that started the child process ends. This thread waits for the child process, so the thread
-        // ends earlier only if the whole harness process dies.
+        // SAFETY: prctl is async-signal-safe and allocates no memory. The kernel sends SIGTERM to the child
+        // process when the thread that started the child process ends. This thread waits for the child
+        // process, so the thread ends earlier only if the whole harness process dies.
         unsafe { command.pre_exec(|| set_pdeathsig(Signal::SIGTERM).map_err(Into::into)) };
         let mut child = command.spawn().map_err(|error| Error {
             origin: ErrorOrigin::Exhausted,
@@ -214,8 +217,8 @@ impl Runner {
             error
         })?)?;
         if is_interrupted() {
-            // A job scheduler sends its signal to the nodes too, so their exits say nothing about the system. Violations still
-            // count: the callers collect them from the directories of interrupted runs.
+            // A job scheduler sends its signal to the nodes too, so their exits say nothing about the system.
+            // Violations still count: the callers collect them from the directories of interrupted runs.
             return Err(Error { run: Some(run.path().to_owned()), ..Error::harness("interrupted") });
         }
         let found = read_findings(run.path())?;
@@ -223,7 +226,8 @@ impl Runner {
         Ok(RunResult { found, run, cpu_s, is_cut_short })
     }
 
-    /// Passes the events of a run on. Returns how it has ended, if it could still say so, and its standard error.
+    /// Passes the events of a run on. Returns how it has ended, if it could still say so, and its standard
+    /// error.
     fn follow(&self, child: &mut Child, seed: u64) -> (Option<Result<PathBuf>>, Vec<u8>) {
         let errors = BufReader::new(child.stderr.take().expect("the stream is a pipe"));
         let events = BufReader::new(child.stdout.take().expect("the stream is a pipe"));
@@ -263,7 +267,8 @@ pub(crate) fn this_program() -> Command {
 
 /// Waits for a child. Returns its status, and the CPU seconds of it and its descendants.
 ///
-/// Only wait4(2) tells these apart from those of other children, such as the compiler that has just built the system.
+/// Only wait4(2) tells these apart from those of other children, such as the compiler that has just built the
+/// system.
 fn reap(child: Pid) -> io::Result<(ExitStatus, f64)> {
     let mut status = 0;
     // SAFETY: the struct consists of numbers.
@@ -300,8 +305,8 @@ impl ChildProcesses {
         }
     }
 
-    /// Removes the pid of a child process that has been reaped. The kernel may give this pid to another process, which
-    /// the harness must not terminate.
+    /// Removes the pid of a child process that has been reaped. The kernel may give this pid to another
+    /// process, which the harness must not terminate.
     fn remove(&self, pid: Pid) {
         self.0.lock().pids.remove(&pid);
     }
@@ -323,7 +328,8 @@ pub(crate) fn is_interrupted() -> bool {
     ALL.is_cancelled()
 }
 
-/// Terminates the runs in progress after Ctrl-C or SIGTERM, so that the command can report the runs that have ended.
+/// Terminates the runs in progress after Ctrl-C or SIGTERM, so that the command can report the runs that have
+/// ended.
 pub(crate) fn cancel_on_signals() -> Result<()> {
     let runtime = crate::os::runtime()?;
     let stop = StopRequest::on_signals(&runtime)?;

@@ -1,7 +1,8 @@
 //! The progress events of a run. They are data; the command decides how to show them.
 //!
-//! A process has one listener, as it has one subscriber for `tracing`. In a command that a person has started, the listener is
-//! the live display. In a [child process](super::child), it writes each event to the parent as a line of JSON.
+//! A process has one listener, as it has one subscriber for `tracing`. In a command that a person has
+//! started, the listener is the live display. In a [child process](super::child), it writes each event to the
+//! parent as a line of JSON.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -31,8 +32,8 @@ pub(crate) enum RunEvent {
         seed: u64,
         stage: Option<Stage>,
     },
-    /// About a second has passed. The display cannot have a thread of its own, because a process with threads cannot enter
-    /// namespaces.
+    /// About a second has passed. The display cannot have a thread of its own, because a process with threads
+    /// cannot enter namespaces.
     Tick,
     /// The last event of a child process, with the directory of its judged run.
     Ended(Result<PathBuf>),

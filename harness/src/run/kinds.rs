@@ -21,8 +21,8 @@ pub(super) enum SinceHeal {
 }
 
 impl AnsweredKinds {
-    /// Notes that all faults are healed, so that earlier answers no longer count. A node may never have drawn a
-    /// rare kind, so it gets all that any node has answered in its workload.
+    /// Notes that all faults are healed, so that earlier answers no longer count. A node may never have drawn
+    /// a rare kind, so it gets all that any node has answered in its workload.
     pub(super) fn heal(&mut self) {
         let mut answered = BTreeMap::<usize, BTreeMap<_, _>>::new();
         for (&(workload, _), kinds) in &self.0 {

@@ -1,8 +1,9 @@
-//! Checks the recorder: the clients keep their own list of operations, which is compared with the history on disk.
+//! Checks the recorder: the clients keep their own list of operations, which is compared with the history on
+//! disk.
 //!
-//! Every verdict relies on the history, so a lost or misdated event could hide a bug or invent one. A client therefore reads
-//! the clock before and after it calls the recorder, and the recorded time must lie between the two readings. This holds
-//! however slow the machine is, so the comparison needs no tolerance.
+//! Every verdict relies on the history, so a lost or misdated event could hide a bug or invent one. A client
+//! therefore reads the clock before and after it calls the recorder, and the recorded time must lie between
+//! the two readings. This holds however slow the machine is, so the comparison needs no tolerance.
 
 use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -18,7 +19,8 @@ use crate::os::clock::monotonic_ns;
 #[derive(Default)]
 pub(crate) struct Ledger(Mutex<BTreeMap<ProcessId, Vec<NotedEvent>>>);
 
-/// One invocation or completion. An entry has only a digest of the content, because a long run has millions of them.
+/// One invocation or completion. An entry has only a digest of the content, because a long run has millions
+/// of them.
 struct NotedEvent {
     digest: u64,
     earliest_ns: u64,
@@ -93,7 +95,8 @@ mod tests {
 
     use super::*;
 
-    /// Compares the ledger of a write that timed out with a history in which `record` decides about the completion.
+    /// Compares the ledger of a write that timed out with a history in which `record` decides about the
+    /// completion.
     fn compare(record: fn(u64, Completion) -> Option<(u64, Completion)>) -> Result<(), String> {
         let (ledger, process, node) = (Ledger::default(), ProcessId(0), NodeId(1));
         let op = Op::Write { key: "x".into(), value: 1 };

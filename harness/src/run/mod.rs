@@ -1,8 +1,10 @@
-//! Executes one plan on real processes: boots the cluster, drives clients and faults, stops the nodes, and reads the record.
+//! Executes one plan on real processes: boots the cluster, drives clients and faults, stops the nodes, and
+//! reads the record.
 //!
-//! A run can end in many ways, such as a failed boot, a violation or Ctrl-C, and each of them may have left evidence of a bug.
-//! So the nodes are always stopped and the recorded events are checked. The checkers read the files of the run, and not the
-//! memory of this process, so `harness check` later reaches the same verdict.
+//! A run can end in many ways, such as a failed boot, a violation or Ctrl-C, and each of them may have left
+//! evidence of a bug. So the nodes are always stopped and the recorded events are checked. The checkers read
+//! the files of the run, and not the memory of this process, so `harness check` later reaches the same
+//! verdict.
 
 pub mod boot;
 pub(crate) mod calibrate;
@@ -54,8 +56,8 @@ use crate::spec::left_out::{LeftOut, Omitted};
 /// Options of a run that are not part of the plan.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct RunOptions<'a> {
-    /// Whether the run continues until its time limit even if a violation has been found. Otherwise, the violation ends
-    /// the run.
+    /// Whether the run continues until its time limit even if a violation has been found. Otherwise, the
+    /// violation ends the run.
     pub keep_going: bool,
     /// A violation that ends the run as soon as a [watch] sees it.
     pub until: Option<&'a Symptom>,
@@ -66,11 +68,13 @@ pub(crate) struct RunOptions<'a> {
 /// A run that has ended.
 pub(crate) struct EndedRun {
     pub record: Record,
-    /// What has gone wrong while it was booted, driven or stopped. The record may prove a violation nevertheless.
+    /// What has gone wrong while it was booted, driven or stopped. The record may prove a violation
+    /// nevertheless.
     pub error: Option<Error>,
 }
 
-/// Runs a plan in a sandbox. Whatever ends it early, such as Ctrl-C or a failed boot, the events recorded so far are returned.
+/// Runs a plan in a sandbox. Whatever ends it early, such as Ctrl-C or a failed boot, the events recorded so
+/// far are returned.
 pub(crate) async fn run(
     plan: &Admitted<Plan>,
     run: &RunDir,
@@ -204,7 +208,8 @@ impl RunContext<'_> {
             cluster.record_configurations()?;
         }
         let spinning = spins.finish(self.stop).await;
-        // A Go program exits when it dumps its stacks. Stop the supervisor first, so that this is not recorded as a crash.
+        // A Go program exits when it dumps its stacks. Stop the supervisor first, so that this is not
+        // recorded as a crash.
         drop(supervisor);
         if is_stuck || !spinning.is_empty() {
             warn(cluster.record_stacks(Intrusion::Abort, &spinning));
@@ -257,11 +262,12 @@ impl RunContext<'_> {
         observed.map_err(|error| Error::harness(format!("failed to write the traces of the nodes: {error}")))
     }
 
-    /// Reads the files of the run. If the history is damaged or differs from the ledger of the clients, the harness is at fault,
-    /// and the run must not be judged.
+    /// Reads the files of the run. If the history is damaged or differs from the ledger of the clients, the
+    /// harness is at fault, and the run must not be judged.
     fn read_record(&self) -> Result<Record> {
         event::enter(Stage::Checking { violated_key: self.recorder.violation() });
-        // A history that could not be written completely is never valid, and comparing it with the ledger would be pointless.
+        // A history that could not be written completely is never valid, and comparing it with the ledger
+        // would be pointless.
         let ledger = warn(self.recorder.finish()).and(Some(&self.recorder.ledger));
         let wrong = |error: Error| {
             Error::harness(format!("the harness recorded a wrong history: {}", error.message))
@@ -309,12 +315,12 @@ pub fn network(plan: &Plan, sandbox: &Sandbox, pcap: Option<PathBuf>) -> Result<
     sandbox.network(&plan.node_ids(), options).map_err(|error| Error::harness(&error).help(error.help()))
 }
 
-/// Maximum size of a node's log that is kept after a valid run, in bytes. Larger logs are deleted, but the traces still
-/// contain the events that were derived from these logs.
+/// Maximum size of a node's log that is kept after a valid run, in bytes. Larger logs are deleted, but the
+/// traces still contain the events that were derived from these logs.
 const KEPT_LOG_BYTES_MAX: u64 = 1 << 20;
 
-/// Deletes files that are needed only to analyze a failure: the data and the long logs of the nodes, and the packet
-/// capture. With `keep_pcap`, deletes only the data.
+/// Deletes files that are needed only to analyze a failure: the data and the long logs of the nodes, and the
+/// packet capture. With `keep_pcap`, deletes only the data.
 pub(crate) fn remove_unneeded_files(run: &RunDir, plan: &Plan, keep_pcap: bool) -> Result<()> {
     for node in plan.node_ids() {
         let data = run.data(node);

@@ -1,7 +1,8 @@
-//! Runs the program `workload.check` of a description on a history, and records its output in the run directory.
+//! Runs the program `workload.check` of a description on a history, and records its output in the run
+//! directory.
 //!
-//! The checker `workload` then judges that record. So `explain`, `report` and the summary of a night start no program, and need no
-//! consent.
+//! The checker `workload` then judges that record. So `explain`, `report` and the summary of a night start no
+//! program, and need no consent.
 
 use std::fs::File;
 use std::io::{self, BufWriter, Read, Seek, Write};
@@ -25,11 +26,13 @@ const POLL_PERIOD: Duration = Duration::from_millis(10);
 /// The number of bytes of each stream that are recorded.
 const OUTPUT_BYTES_MAX: u64 = 4 << 20;
 
-/// Checks a history, if it has a workload of the user. The output is also saved in the run directory, if there is one.
+/// Checks a history, if it has a workload of the user. The output is also saved in the run directory, if
+/// there is one.
 ///
 /// # Errors
 ///
-/// Fails if the program does not exist, or if its output cannot be saved. Any failure of the program is part of that output.
+/// Fails if the program does not exist, or if its output cannot be saved. Any failure of the program is part
+/// of that output.
 pub(crate) fn check(
     plan: &Admitted<Plan>,
     run: Option<&RunDir>,
@@ -99,7 +102,8 @@ fn execute(mut command: Command, history: &History, limit: Duration) -> io::Resu
     Ok(CheckerOutput { operations, failure, stdout: read(stdout)?, stderr: read(stderr)? })
 }
 
-/// An operation with its result. Checkers such as Porcupine want the two together, although a history has them apart.
+/// An operation with its result. Checkers such as Porcupine want the two together, although a history has
+/// them apart.
 fn line(operation: &Operation, is_final: bool) -> serde_json::Value {
     let mut line = if let Op::Other(other) = &operation.op { json!(other) } else { json!(operation.op) };
     line["id"] = json!(operation.index);

@@ -1,10 +1,11 @@
 //! Writes the history of a run to disk during the run.
 //!
-//! Each event is one line, written with one `write` call. So if the harness dies, the history contains all events up to
-//! that moment. The recorder sets the time of an event while it holds the lock that orders the lines. An invocation is
-//! recorded before the client sends the request, and a completion after the client has received the response. So the
-//! recorded interval of an operation contains its real interval. A recorded interval that is too wide can hide a
-//! violation. A recorded interval that is too narrow could make the checkers report a violation that did not happen.
+//! Each event is one line, written with one `write` call. So if the harness dies, the history contains all
+//! events up to that moment. The recorder sets the time of an event while it holds the lock that orders the
+//! lines. An invocation is recorded before the client sends the request, and a completion after the client
+//! has received the response. So the recorded interval of an operation contains its real interval. A recorded
+//! interval that is too wide can hide a violation. A recorded interval that is too narrow could make the
+//! checkers report a violation that did not happen.
 
 use std::fs::File;
 use std::io::{self, Write};
@@ -51,11 +52,11 @@ pub(crate) struct Recorder {
     stop: StopRequest,
 }
 
-/// The history file, and the checker that reads the events during the run. One lock protects the file and the checker,
-/// so that both receive all events in the same order.
+/// The history file, and the checker that reads the events during the run. One lock protects the file and the
+/// checker, so that both receive all events in the same order.
 struct HistoryWriter {
-    /// The file, or the first write error. A write error ends the run, because the checkers cannot judge events that are
-    /// not recorded.
+    /// The file, or the first write error. A write error ends the run, because the checkers cannot judge
+    /// events that are not recorded.
     file: io::Result<File>,
     /// Checks operations during the run, if requested by [`Recorder::judge_live`].
     live_check: Option<LiveCheck>,
@@ -66,8 +67,8 @@ struct HistoryWriter {
 }
 
 impl Recorder {
-    /// Creates the history file with its header, which carries the plan. Returns an error if the file exists, so that no history is
-    /// overwritten.
+    /// Creates the history file with its header, which carries the plan. Returns an error if the file exists,
+    /// so that no history is overwritten.
     pub(crate) fn create(path: &Path, header: &Header, plan: &Plan, stop: StopRequest) -> Result<Self> {
         let failed = |error| Error::io("create the history", path, &error);
         let mut file = File::options().append(true).create_new(true).open(path).map_err(failed)?;
@@ -92,8 +93,8 @@ impl Recorder {
         })
     }
 
-    /// Enables the check of operations during the run. The recorder stops the run as soon as the recorded events prove
-    /// a violation.
+    /// Enables the check of operations during the run. The recorder stops the run as soon as the recorded
+    /// events prove a violation.
     pub(crate) fn judge_live(&self) {
         self.writer.lock().live_check = Some(LiveCheck::default());
     }
@@ -137,8 +138,9 @@ impl Recorder {
         }
         self.record(|time| {
             let mut record = record.clone();
-            // In a stepped run, the nanoseconds of a timestamp only order the events within a millisecond, and `took` does not
-            // include them. Add them, so that the start of the fault is dated at the beginning of its millisecond.
+            // In a stepped run, the nanoseconds of a timestamp only order the events within a millisecond,
+            // and `took` does not include them. Add them, so that the start of the fault is dated at the
+            // beginning of its millisecond.
             if stepped::is_on() {
                 record.took += Duration::from_nanos((self.origin_ns + time) % 1_000_000);
             }
@@ -161,8 +163,8 @@ impl Recorder {
         Some(self.stop.requested_at_ns()?.saturating_sub(self.origin_ns))
     }
 
-    /// Records how the run was stepped. The event has the time of the one before, because the checkers take the last
-    /// time for the end of what was observed.
+    /// Records how the run was stepped. The event has the time of the one before, because the checkers take
+    /// the last time for the end of what was observed.
     pub(super) fn stepping(&self, stepping: Stepping) {
         let time = self.writer.lock().last_time;
         self.record(|_| Event::Stepped { time, stepping: Box::new(stepping) });
@@ -212,9 +214,9 @@ impl Recorder {
     /// Records an event, which gets the current time.
     pub(super) fn record(&self, event: impl FnOnce(Time) -> Event) {
         let mut writer = self.writer.lock();
-        // After a write error, record no more events. The write error may have left a partly written line in the
-        // history. Readers ignore a partly written line at the end of the history, but reject a history with a partly
-        // written line in the middle.
+        // After a write error, record no more events. The write error may have left a partly written line in
+        // the history. Readers ignore a partly written line at the end of the history, but reject a history
+        // with a partly written line in the middle.
         let Ok(file) = &mut writer.file else { return };
         let now = self.now();
         let event = event(if mutant::is("recorder-misdates-events") { now - now % 10_000_000 } else { now });
@@ -230,8 +232,8 @@ impl Recorder {
         }
         if let Some(violation) = writer.live_check.as_mut().and_then(|live_check| live_check.on_event(&event))
         {
-            // The first violation stops the run. Events that are recorded while the run stops are judged after the run,
-            // with the whole history.
+            // The first violation stops the run. Events that are recorded while the run stops are judged
+            // after the run, with the whole history.
             writer.live_check = None;
             writer.violation = Some(violation);
             self.stop.request();

@@ -31,7 +31,8 @@ enum Seen {
 ///
 /// # Errors
 ///
-/// Fails if the description has no patterns or belongs to another system, or if the run lacks a part of its logs.
+/// Fails if the description has no patterns or belongs to another system, or if the run lacks a part of its
+/// logs.
 pub(crate) fn reread(run: &RunDir, system: &System) -> Result<RunDir> {
     let plan = corrected(run.read_plan()?, system)?;
     let mut seen = Vec::new();
@@ -82,8 +83,8 @@ pub(crate) fn reread(run: &RunDir, system: &System) -> Result<RunDir> {
         }
         traces.push((translator, String::new()));
     }
-    // Translate the lines of all nodes in their original order: a node's log reveals its ID, by which the logs of the others
-    // refer to it.
+    // Translate the lines of all nodes in their original order: a node's log reveals its ID, by which the
+    // logs of the others refer to it.
     seen.sort_by_key(|(at, ..)| *at);
     for (at, node, seen) in seen {
         let (translator, trace) = &mut traces[usize::from(node.0) - 1];
@@ -94,8 +95,8 @@ pub(crate) fn reread(run: &RunDir, system: &System) -> Result<RunDir> {
     write(run, &plan, traces.into_iter().map(|(_, trace)| trace))
 }
 
-/// Replaces the log patterns in the description of a plan. Its other fields have influenced the run, and cannot change
-/// afterwards.
+/// Replaces the log patterns in the description of a plan. Its other fields have influenced the run, and
+/// cannot change afterwards.
 fn corrected(mut plan: Plan, system: &System) -> Result<Plan> {
     let Some(file) = plan.described.as_mut().filter(|file| file.description.name == system.name) else {
         return Err(Error::usage(format!(

@@ -1,14 +1,16 @@
 //! Takes and records the steps of a stepped run.
 //!
-//! A log alone does not show which message or timeout has caused a line. In a stepped run, the switch keeps the TCP data of each link
-//! until the step controller delivers it. So a *step* can give one node one input, wait until the run is idle, and then read what the node
-//! has logged, sent and synced. Whatever a node does between two steps was caused by its timers, and is recorded as a step too.
+//! A log alone does not show which message or timeout has caused a line. In a stepped run, the switch keeps
+//! the TCP data of each link until the step controller delivers it. So a *step* can give one node one input,
+//! wait until the run is idle, and then read what the node has logged, sent and synced. Whatever a node does
+//! between two steps was caused by its timers, and is recorded as a step too.
 //!
-//! A background thread delivers the data of each link when its latency has passed. It leaves out the links that the fault `hold` has
-//! taken: there, the step commands of a script (`elect`, `deliver`, …) choose the steps, through the methods of [`StepController`].
+//! A background thread delivers the data of each link when its latency has passed. It leaves out the links
+//! that the fault `hold` has taken: there, the step commands of a script (`elect`, `deliver`, …) choose the
+//! steps, through the methods of [`StepController`].
 //!
-//! The invariant is that the output of a node is read before it gets its next input. So the lock of the [`StepRecorder`] is held for
-//! the whole of a step.
+//! The invariant is that the output of a node is read before it gets its next input. So the lock of the
+//! [`StepRecorder`] is held for the whole of a step.
 
 use super::{Error, RunDir, monotonic_ns};
 use crate::error::Result;
@@ -31,19 +33,21 @@ use std::time::{Duration, Instant};
 use systems::program::sha256_of;
 use tokio::sync::Notify;
 
-/// The record of a step has at most this number of log lines, each cut to `LINE_CHARS`. The log files have the rest.
+/// The record of a step has at most this number of log lines, each cut to `LINE_CHARS`. The log files have
+/// the rest.
 const LINES_MAX: usize = 12;
 const LINE_CHARS: usize = 240;
 /// A client may need several messages before its request, such as the settings of HTTP/2.
 const REQUEST_DELIVERIES_MAX: usize = 8;
-/// A message storm is a chain of more than this number of hops, each of which follows the last within the usual latency. It would
-/// take minutes of real time, so the network becomes slower during it.
+/// A message storm is a chain of more than this number of hops, each of which follows the last within the
+/// usual latency. It would take minutes of real time, so the network becomes slower during it.
 const STORM_HOPS: u32 = 1000;
 /// Each later hop of a storm adds this latency.
 const STORM_LATENCY: Duration = Duration::from_micros(10);
 /// The latency in a storm is at most the election timeout divided by this number, which Raft must tolerate.
 const STORM_LATENCY_DIVISOR: u32 = 25;
-/// The longest sleep of the delivering thread. So a timeout that sends no message is recorded within this time.
+/// The longest sleep of the delivering thread. So a timeout that sends no message is recorded within this
+/// time.
 const QUIET_MAX: Duration = Duration::from_millis(100);
 
 /// Owns the delivering thread, and takes the steps that a script asks for.
@@ -51,13 +55,14 @@ pub(super) struct StepController {
     shared: Arc<Mutex<StepRecorder>>,
     freeze: Freeze,
     thread: Option<JoinHandle<()>>,
-    /// The request that a script wants a client to send, and its node. `is_wanted` wakes the task that starts such clients.
+    /// The request that a script wants a client to send, and its node. `is_wanted` wakes the task that starts
+    /// such clients.
     wanted: Mutex<(NodeId, Request)>,
     is_wanted: Notify,
 }
 
-/// For `replay --until`: the step after which the time is frozen, and the task to notify then. It has a lock of its
-/// own, because waiting for that of a step would change the order of the threads.
+/// For `replay --until`: the step after which the time is frozen, and the task to notify then. It has a lock
+/// of its own, because waiting for that of a step would change the order of the threads.
 type Freeze = Arc<Mutex<Option<(usize, Arc<Notify>)>>>;
 
 /// The state of the steps. The thread that holds its lock takes the next step.
@@ -166,7 +171,8 @@ impl StepController {
         recorder.network.set_watched(link, !is_held);
     }
 
-    /// Takes one step that delivers the first segment of a link, or with `all`, those that are due within the usual latency.
+    /// Takes one step that delivers the first segment of a link, or with `all`, those that are due within the
+    /// usual latency.
     pub(super) fn deliver(&self, link: Link, all: bool) {
         self.shared.lock().deliver(link, all.then(|| Instant::now() + LATENCY_MAX));
     }
@@ -235,7 +241,8 @@ impl Drop for StepController {
 }
 
 impl StepRecorder {
-    /// Takes the steps that are due. Returns the time at which to call it again; `None` after the end of the run.
+    /// Takes the steps that are due. Returns the time at which to call it again; `None` after the end of the
+    /// run.
     fn take_due_steps(&mut self) -> Option<Instant> {
         self.record_timers();
         let ends: Vec<_> = self.cursors.keys().map(|&node| node.into()).chain([Endpoint::Harness]).collect();
@@ -255,7 +262,8 @@ impl StepRecorder {
                     let links = waiting.iter().take_while(|(due, _)| *due <= now).map(|&(_, link)| link);
                     self.deliver_together(links, now);
                 }
-                // The next message arrives within the usual latency, so the current chain of messages continues.
+                // The next message arrives within the usual latency, so the current chain of messages
+                // continues.
                 Some(&(due, _)) if due <= now + LATENCY_MAX => {
                     self.hops += 1;
                     self.no_delivery_before =
@@ -271,8 +279,8 @@ impl StepRecorder {
         }
     }
 
-    /// Takes one step at each receiver of these links. Nodes cannot affect each other within a step, because what they send
-    /// stays in the switch. So one wait for idleness serves them all.
+    /// Takes one step at each receiver of these links. Nodes cannot affect each other within a step, because
+    /// what they send stays in the switch. So one wait for idleness serves them all.
     fn deliver_together(&mut self, links: impl Iterator<Item = Link>, now: Instant) {
         self.record_timers();
         // `replay --until` must not deliver beyond its last step.
@@ -316,7 +324,8 @@ impl StepRecorder {
     /// Records what timers have caused. It must precede each input, or the input would get their effects.
     fn record_timers(&mut self) {
         for node in Vec::from_iter(self.cursors.keys().copied()) {
-            // Only a node that has run has new output. But a line without a newline becomes complete as time passes.
+            // Only a node that has run has new output. But a line without a newline becomes complete as time
+            // passes.
             let NodeCursor { runs, read_at, .. } = self.cursors[&node];
             if runs != stepped::runs(node.0.into()) || read_at.elapsed() >= QUIET_MAX {
                 self.record_effects(node, Cause::Timer);
@@ -324,7 +333,8 @@ impl StepRecorder {
         }
     }
 
-    /// Records a step with all output of the node since its last step. A timer or a reset without an effect is not recorded.
+    /// Records a step with all output of the node since its last step. A timer or a reset without an effect
+    /// is not recorded.
     fn record_effects(&mut self, node: NodeId, cause: Cause) {
         let (state, transitions) = self.observer.refresh(node);
         let sent = self.cursors.keys().map(|&to| self.network.waiting(Link::new(node, to)).sent).sum();
@@ -355,7 +365,8 @@ impl StepRecorder {
         };
         let has_sent = std::mem::replace(&mut cursor.sent, sent) != sent;
         let has_changed = std::mem::replace(&mut cursor.state, state) != state;
-        // Each start and each end of the node is a step of its own. If there is one, it explains the output better than a timer.
+        // Each start and each end of the node is a step of its own. If there is one, it explains the output
+        // better than a timer.
         let mut causes = Vec::new();
         for transition in std::mem::replace(&mut cursor.transitions, transitions)..transitions {
             causes.push(if transition % 2 == 0 { Cause::Start } else { Cause::Crash });
@@ -396,7 +407,8 @@ impl StepRecorder {
         }
     }
 
-    /// Freezes the time, and delivers only the requests of clients, so that the user can query the nodes. Returns after Ctrl-C.
+    /// Freezes the time, and delivers only the requests of clients, so that the user can query the nodes.
+    /// Returns after Ctrl-C.
     fn freeze_time(&mut self, frozen: &Notify) {
         // The flush at the end of the run reports an error.
         let _ = self.file.as_mut().map(Write::flush);

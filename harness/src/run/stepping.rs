@@ -29,8 +29,9 @@ pub(crate) fn on_seeded_thread<T: Send>(work: impl FnOnce() -> T + Send) -> T {
     })
 }
 
-/// Returns the directory of a stepped run at the path at which its nodes see it, or why it has no such path. The mere
-/// length of a path can change when a program collects its garbage, so the path depends only on the plan.
+/// Returns the directory of a stepped run at the path at which its nodes see it, or why it has no such path.
+/// The mere length of a path can change when a program collects its garbage, so the path depends only on the
+/// plan.
 pub(super) fn at_fixed_path(run: &RunDir, sandbox: &Sandbox, seed: u64) -> Result<RunDir, String> {
     if !sandbox.kind().has_namespaces() {
         return Err("the machine refuses namespaces".to_owned());
@@ -51,8 +52,8 @@ pub(super) fn with_outer_paths(mut error: Error, seen_by_nodes: &RunDir, run: &R
     error
 }
 
-/// Ends the fixed order of the threads, and returns what the history must say about the run. `inexact` is a reason
-/// that the stepper cannot know.
+/// Ends the fixed order of the threads, and returns what the history must say about the run. `inexact` is a
+/// reason that the stepper cannot know.
 pub(super) fn finish(inexact: Option<String>, stopped: Option<Time>, options: RunOptions<'_>) -> Stepping {
     let inexact = stepped::end_fixed_order().map(|reason| reason.to_string()).or(inexact);
     let read = |path| std::fs::read_to_string(path).unwrap_or_default();

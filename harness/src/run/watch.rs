@@ -1,10 +1,11 @@
 //! Ends a run as soon as it shows one particular violation.
 //!
-//! The shrinker only asks whether a violation occurs. After it has, the rest of the run can take far longer than its beginning,
-//! because a damaged cluster lets each wait last until its time limit.
+//! The shrinker only asks whether a violation occurs. After it has, the rest of the run can take far longer
+//! than its beginning, because a damaged cluster lets each wait last until its time limit.
 //!
-//! The watch gives the files of the unfinished run to the checker of that violation. It decides nothing: the run is judged
-//! afterwards like any other, so a violation that only a half-written trace suggests costs one inconclusive run.
+//! The watch gives the files of the unfinished run to the checker of that violation. It decides nothing: the
+//! run is judged afterwards like any other, so a violation that only a half-written trace suggests costs one
+//! inconclusive run.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -31,7 +32,8 @@ pub(super) fn start(run: RunDir, sought: Symptom, recorder: Arc<Recorder>) -> Re
         if is_last || now < due || recorder.is_abandoned() {
             return;
         }
-        // Each check reads the whole run. With intervals that grow by a quarter, all of them together cost five final checks.
+        // Each check reads the whole run. With intervals that grow by a quarter, all of them together cost
+        // five final checks.
         due = now + now / 4;
         let Ok((evidence, _)) = read_evidence(&run) else { return };
         let findings = checkers::check(&checkers, &evidence, Budget::default());

@@ -1,8 +1,9 @@
 //! Background activity that a search adds to a phase.
 //!
-//! In stepped time, computing and syncing take no time, so a procedure such as the installation of a snapshot is over before a
-//! fault can hit it. A second fault that slows the victim opens that window. And a compaction takes away the history from which
-//! watches and followers would otherwise catch up. Both can also hide a bug, so only some scripts have them.
+//! In stepped time, computing and syncing take no time, so a procedure such as the installation of a snapshot
+//! is over before a fault can hit it. A second fault that slows the victim opens that window. And a
+//! compaction takes away the history from which watches and followers would otherwise catch up. Both can also
+//! hide a bug, so only some scripts have them.
 
 use nemesis::script::{Instruction, Script};
 use rand::RngExt;
@@ -13,7 +14,8 @@ const SLOWED: f64 = 1.0 / 3.0;
 const COMPACTED: f64 = 0.25;
 
 impl ScheduleContext<'_> {
-    /// Adds faults to the beginning of the script of a phase. Only a run that `has_disks` anyway gets slow syncs.
+    /// Adds faults to the beginning of the script of a phase. Only a run that `has_disks` anyway gets slow
+    /// syncs.
     pub(super) fn add_background(&mut self, script: &mut Script, has_disks: bool) {
         let mut lines = Vec::new();
         if self.rng.random_bool(COMPACTED) {

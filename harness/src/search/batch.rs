@@ -24,11 +24,14 @@ use crate::spec::scenario::Scenario;
 use crate::spec::{Mode, RunSpec, Span};
 use crate::workload;
 
-/// The length of a run in a search, in election timeouts. Short runs have more combinations of settings, and shrink sooner.
+/// The length of a run in a search, in election timeouts. Short runs have more combinations of settings, and
+/// shrink sooner.
 const SEARCH_TIMEOUTS: u64 = 60;
-/// The share of the runs that get faulty disks although no visit needs them, for slow syncs and for their endings.
+/// The share of the runs that get faulty disks although no visit needs them, for slow syncs and for their
+/// endings.
 const FURTHER_DISKS: f64 = 0.25;
-/// With `--time-limit`, a run takes visits from up to this many rounds of the queue, so that a few scenarios can fill it too.
+/// With `--time-limit`, a run takes visits from up to this many rounds of the queue, so that a few scenarios
+/// can fill it too.
 const ROUNDS_MAX: f64 = 100.0;
 /// The requests per second of a run in real time, however long its election timeout is.
 const RATE_MIN: u64 = 20;
@@ -42,8 +45,8 @@ struct Setup {
     wanted: RunSpec,
     /// Whether the run must be stepped or must not; `None` if both modes are possible.
     is_stepped: Option<bool>,
-    /// The mechanisms that slow down a whole run, such as faulty disks. Scripts that do not need them get separate, faster
-    /// runs.
+    /// The mechanisms that slow down a whole run, such as faulty disks. Scripts that do not need them get
+    /// separate, faster runs.
     costly: Vec<Needs>,
 }
 
@@ -116,8 +119,8 @@ impl Search {
         queue.next(if self.planner().given.time_limit.is_some() { ROUNDS_MAX } else { 1.0 }, &requirements)
     }
 
-    /// Returns the batches of the first runs of a search, assuming that every script begins. They do not depend on results, so
-    /// the runs can be performed in any order.
+    /// Returns the batches of the first runs of a search, assuming that every script begins. They do not
+    /// depend on results, so the runs can be performed in any order.
     pub fn first_batches(&self, runs: usize, seed: u64) -> Vec<Batch> {
         let mut queue = self.queue(&Coverage::default(), 0, 1, seed);
         let next = |_| {
@@ -139,14 +142,15 @@ impl Search {
         // An example shows how long and how costly the script is. `plan_batch` reports a malformed scenario.
         let script = self.context(plans[0]).visit(visit, scenario).unwrap_or_default();
 
-        // Faulty disks separate runs only among the many scripts with default options. Scripts with other options are too few
-        // to fill two kinds of runs, and the basics should need few boots.
+        // Faulty disks separate runs only among the many scripts with default options. Scripts with other
+        // options are too few to fill two kinds of runs, and the basics should need few boots.
         let mut costly = vec![Needs::Threads, Needs::Steps];
         if *wanted == RunSpec::default() && !visit.is_basic {
             costly.push(Needs::Disks);
         }
         costly.retain(|&mechanism| needs(&script, mechanism));
-        // A change of version restricts all later faults, assertions are about a whole run, and a raised load takes long.
+        // A change of version restricts all later faults, assertions are about a whole run, and a raised load
+        // takes long.
         let is_alone = needs(&script, Needs::Versions)
             || scenario.is_some_and(Scenario::has_assertions)
             || visit.load_level > Some(0);
@@ -167,7 +171,8 @@ impl Search {
         script.length_ms(election_ms) as f64 / run_ms as f64
     }
 
-    /// Draws the plan of a run of the search. The same options, calibration, date, visits and seed give the same plan.
+    /// Draws the plan of a run of the search. The same options, calibration, date, visits and seed give the
+    /// same plan.
     ///
     /// # Errors
     ///
@@ -177,8 +182,8 @@ impl Search {
         let first = visits.first().ok_or_else(|| Error::usage("no scenario is possible in this shard"))?;
         let scenarios = Vec::from_iter(visits.iter().map(Visit::scenario));
         if let Some(scenario) = scenarios[0].clone().filter(|own| own.has_assertions()) {
-            // Such a scenario is alone in its batch, and runs as if the user had named it. `--time-limit` and `--other-version`
-            // are meant for the other runs of the search, and could make this plan invalid.
+            // Such a scenario is alone in its batch, and runs as if the user had named it. `--time-limit` and
+            // `--other-version` are meant for the other runs of the search, and could make this plan invalid.
             let given = RunSpec { time_limit: None, other_version: None, ..self.planner().given.clone() };
             let mut plan =
                 Planner::with_programs(&self.planner().base, &given, FaultSource::Named(vec![scenario]))?
@@ -230,14 +235,14 @@ impl Search {
         self.planner().complete(plan, schedule, &context.left_out)
     }
 
-    /// Returns what must happen in the script of a visit to cover its combination. Call it before the ending is appended, whose
-    /// faults are not required.
+    /// Returns what must happen in the script of a visit to cover its combination. Call it before the ending
+    /// is appended, whose faults are not required.
     fn goal_of(&self, visit: &Visit, script: &Script) -> CoverageGoal {
         let combination = &visit.combination;
         let counters = combination.counters();
-        // The fault of the combination must take effect. In a phase without a counter, so must all others, since they
-        // constitute the phase. A named scenario requires no particular fault, because many of its faults may find nothing to
-        // act on.
+        // The fault of the combination must take effect. In a phase without a counter, so must all others,
+        // since they constitute the phase. A named scenario requires no particular fault, because many of its
+        // faults may find nothing to act on.
         let is_required = |fault| combination.fault().is_some_and(|own| own == fault || counters.is_empty());
         let injections =
             script.injections().enumerate().filter(|(_, injection)| is_required(injection.fault));
@@ -251,7 +256,8 @@ impl Search {
         }
     }
 
-    /// Draws the options of the run that begins with this visit. Each is kept only if `allows_all` accepts it.
+    /// Draws the options of the run that begins with this visit. Each is kept only if `allows_all` accepts
+    /// it.
     fn draw_options(
         &self,
         first: &Visit,
@@ -265,10 +271,12 @@ impl Search {
         let is_stepped = is_stepped.unwrap_or(first.is_basic || !rng.random_bool(options::REAL_TIME));
         wanted.mode = is_stepped.then_some(Mode::Stepped);
 
-        // Later options override earlier ones. The basics keep the usual cluster and one workload, so that an obvious bug shows soon.
+        // Later options override earlier ones. The basics keep the usual cluster and one workload, so that an
+        // obvious bug shows soon.
         let mut drawn = options::draw_limits(system, rng);
         if wanted.rate.is_some() || wanted.value_bytes.or(self.planner().given.value_bytes).is_some() {
-            // Tiny limits suit only a tiny load. A correct node needs minutes for megabytes in chunks of a kilobyte.
+            // Tiny limits suit only a tiny load. A correct node needs minutes for megabytes in chunks of a
+            // kilobyte.
             drawn.retain(|option| option.cluster.param.is_none());
         }
         if !first.is_basic {
@@ -335,7 +343,8 @@ impl Search {
     }
 }
 
-/// Whether an element of `defaults.vary` only names a special workload, which runs beside the main one and not in its place.
+/// Whether an element of `defaults.vary` only names a special workload, which runs beside the main one and
+/// not in its place.
 fn is_further_workload(option: &RunSpec) -> bool {
     let Some(name) = &option.workload else { return false };
     option.split().len() == 1
@@ -347,8 +356,9 @@ fn needs(script: &Script, needs: Needs) -> bool {
     script.injections().any(|injection| injection.fault.needs == needs)
 }
 
-/// Orders the scripts of a run. One that needs a fresh cluster comes first. Those that remove members come late, because some
-/// properties cannot be checked afterwards. Changes of version come last, because no member can be replaced after one.
+/// Orders the scripts of a run. One that needs a fresh cluster comes first. Those that remove members come
+/// late, because some properties cannot be checked afterwards. Changes of version come last, because no
+/// member can be replaced after one.
 fn place_in_run(visit: &Visit, script: &Script) -> (bool, bool, bool) {
     let removes_members = script.injections().any(|injection| injection.fault.removes_members());
     (!visit.combination.is_first(), needs(script, Needs::Versions), removes_members)
@@ -363,7 +373,8 @@ impl ScheduleContext<'_> {
         }
     }
 
-    /// Adds the background and the ending to the script of a visit. Returns the number of faults that now precede its own.
+    /// Adds the background and the ending to the script of a visit. Returns the number of faults that now
+    /// precede its own.
     fn complete_visit(&mut self, visit: &Visit, script: &mut Script, has_disks: bool) -> usize {
         let own = script.injections().count();
         // The phases that begin a run are about a cluster that nothing has disturbed.

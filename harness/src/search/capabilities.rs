@@ -136,7 +136,8 @@ impl Capabilities {
                 }
             }
         }
-        // A workload that the clients do not support needs no mention. One that only lacks a declaration gets a hint.
+        // A workload that the clients do not support needs no mention. One that only lacks a declaration gets
+        // a hint.
         for workload in options::workloads().filter(|_| self.chooses_workloads()) {
             let option = RunSpec::with(|spec| spec.workload = Some(workload.name.to_owned()));
             if !self.is_promised(&option) && self.planner.with_options(&option).is_ok() {
@@ -208,10 +209,10 @@ impl Capabilities {
         context
     }
 
-    /// Whether the system is expected to be correct under an option, so that the harness may choose it. Another kind of reads,
-    /// a special workload, or any workload other than the description's default must be listed in `defaults.vary`: a system
-    /// with its own workload may not offer the guarantees that others check, and a client protocol may have leases or watches
-    /// that the server lacks.
+    /// Whether the system is expected to be correct under an option, so that the harness may choose it.
+    /// Another kind of reads, a special workload, or any workload other than the description's default must
+    /// be listed in `defaults.vary`: a system with its own workload may not offer the guarantees that others
+    /// check, and a client protocol may have leases or watches that the server lacks.
     pub(super) fn is_promised(&self, option: &RunSpec) -> bool {
         let own = self.planner.base.system().defaults.workload.as_deref();
         let is_other = |name: &str| own.map_or(options::is_special(name), |own| own != name);
@@ -225,7 +226,8 @@ impl Capabilities {
         self.planner.given.workload.is_none() && self.planner.given.consistency.is_none()
     }
 
-    /// The fields that the description must add before a run can show the phase of a combination; `None` if nothing is missing.
+    /// The fields that the description must add before a run can show the phase of a combination; `None` if
+    /// nothing is missing.
     pub(super) fn lacks(&self, combination: &Combination) -> Option<String> {
         let mut counters = combination.counters();
         counters.extend(combination.needs_leader().then(|| "leader_changes".to_owned()));
@@ -271,7 +273,8 @@ pub(super) fn check_visit(
         return Err(Error::usage("it is written for another number of nodes"));
     }
     context.check_scenario(scenario, ChosenBy::Seed)?;
-    // A scenario with assertions runs as if the user had named it, so its targets must be possible as written.
+    // A scenario with assertions runs as if the user had named it, so its targets must be possible as
+    // written.
     if scenario.has_assertions() {
         context.check_scenario(scenario, ChosenBy::Name)?;
     }
@@ -306,7 +309,8 @@ impl Space {
         self.possible.iter().any(|(other, _)| other.fault() == combination.fault())
     }
 
-    /// Hundreds of combinations may be impossible, so this reports a missing row or fault once, with its first reason.
+    /// Hundreds of combinations may be impossible, so this reports a missing row or fault once, with its
+    /// first reason.
     fn leave_out(&mut self, mut refused: Vec<(&Combination, Error)>) {
         // Faults that work in other rows come first: their error is about the row, and not about the fault.
         refused.sort_by_cached_key(|(combination, _)| !self.has_fault_of(combination));

@@ -1,15 +1,16 @@
 //! Determines from the record of a run what its scripts have covered.
 //!
-//! A *script* provokes the phase and injects the fault; a run executes several scripts in turn. A *receipt* is the recorded
-//! outcome of an injection, with its evidence.
+//! A *script* provokes the phase and injects the fault; a run executes several scripts in turn. A *receipt*
+//! is the recorded outcome of an injection, with its evidence.
 //!
-//! A script can fail to exercise its combination in many ways: the crash point is never reached, the system needs no snapshot,
-//! or a failure ends the run first. Counting planned scripts would overstate what was tested. So a combination is covered only
-//! if the receipt of its fault proves that it took effect ([`Outcome::Installed`]), and the counter of its phase rose while its
-//! script was the current one. That does not prove that the fault hit the very instant of the event; further visits try other
-//! instants.
+//! A script can fail to exercise its combination in many ways: the crash point is never reached, the system
+//! needs no snapshot, or a failure ends the run first. Counting planned scripts would overstate what was
+//! tested. So a combination is covered only if the receipt of its fault proves that it took effect
+//! ([`Outcome::Installed`]), and the counter of its phase rose while its script was the current one. That
+//! does not prove that the fault hit the very instant of the event; further visits try other instants.
 //!
-//! The same pass collects two kinds of feedback: which load level provokes a snapshot, and which operator actions always fail.
+//! The same pass collects two kinds of feedback: which load level provokes a snapshot, and which operator
+//! actions always fail.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -24,8 +25,8 @@ use serde::{Deserialize, Serialize};
 use super::space::load_levels;
 use crate::plan::CoverageGoal;
 
-/// An operator action, such as a backup, is reported as broken if it has failed this often on a healthy cluster and never
-/// succeeded.
+/// An operator action, such as a backup, is reported as broken if it has failed this often on a healthy
+/// cluster and never succeeded.
 const FAILURES_MIN: u64 = 2;
 
 impl CoverageGoal {
@@ -41,13 +42,15 @@ impl CoverageGoal {
     }
 }
 
-/// What some runs of a search have covered. `add` is commutative, so runs and shards can be merged in any order.
+/// What some runs of a search have covered. `add` is commutative, so runs and shards can be merged in any
+/// order.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Coverage {
     /// The combinations whose script has begun, by name.
     pub combinations: BTreeMap<String, Visits>,
-    /// By counter and load level: the number of scripts that ran to their end, and the number in which the phase occurred.
+    /// By counter and load level: the number of scripts that ran to their end, and the number in which the
+    /// phase occurred.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     by_load_level: BTreeMap<String, BTreeMap<usize, (u64, u64)>>,
     /// The outcomes of operator actions, by the name of their fault.
@@ -82,7 +85,8 @@ struct Requests {
 struct ScriptRecord<'a> {
     /// The start of its first fault, and the time of its last record. `None` if the script has not begun.
     period: Option<(Time, Time)>,
-    /// The receipts of its injections in the order of time, each with the index of the injection in the script.
+    /// The receipts of its injections in the order of time, each with the index of the injection in the
+    /// script.
     receipts: Vec<(usize, &'a Receipt)>,
 }
 
@@ -98,9 +102,9 @@ impl Coverage {
         let recovery = history.stage_start(RunStage::Recovery);
         let final_reads = history.stage_start(RunStage::FinalReads).unwrap_or(history.last_time());
 
-        // First, give each script that has begun a window of time. It extends to the first fault of the next script, because
-        // the victim may still be catching up after the heal. It opens at the script's own first fault, or, if waits or load
-        // precede that fault, at the end of the previous script.
+        // First, give each script that has begun a window of time. It extends to the first fault of the next
+        // script, because the victim may still be catching up after the heal. It opens at the script's own
+        // first fault, or, if waits or load precede that fault, at the end of the previous script.
         let mut windows = Vec::new();
         let mut previous_end = history.stage_start(RunStage::Drive).unwrap_or(0);
         for (position, script) in schedule.0.iter().enumerate().take(goals.len()) {
@@ -120,7 +124,8 @@ impl Coverage {
             &BTreeSet::from_iter(windows.iter().flat_map(|&(from, until)| [from, until])),
         );
 
-        // Then compare each goal with the receipts of its script, and with the counters at both ends of its window.
+        // Then compare each goal with the receipts of its script, and with the counters at both ends of its
+        // window.
         for (position, (goal, (from, until))) in goals.iter().zip(&windows).enumerate() {
             let receipts = &records[position].receipts;
             let is_installed = goal.is_installed(receipts);
@@ -129,16 +134,17 @@ impl Coverage {
                     counts[until].get(counter.name, None) > counts[from].get(counter.name, None)
                 })
             };
-            // A phase without a counter consists of faults, such as the removal of a member, so their receipts are its
-            // evidence.
+            // A phase without a counter consists of faults, such as the removal of a member, so their
+            // receipts are its evidence.
             let has_occurred = goal.is_provable
                 && goal.counters.iter().all(has_risen)
                 && (is_installed || !goal.counters.is_empty());
             let is_covered = has_occurred && is_installed;
             coverage.count(&goal.combination, has_occurred, is_covered);
 
-            // If the run ended before its recovery stage, its last script was interrupted. It might still have provoked the
-            // phase or completed the action, so it must not raise the load or count as a failed action.
+            // If the run ended before its recovery stage, its last script was interrupted. It might still
+            // have provoked the phase or completed the action, so it must not raise the load or count as a
+            // failed action.
             if position + 1 == windows.len() && recovery.is_none() {
                 continue;
             }
@@ -153,8 +159,8 @@ impl Coverage {
         coverage
     }
 
-    /// Counts the goals of a run that failed before its first script as attempted. Otherwise they would stay due, and the
-    /// search would repeat the same failing run.
+    /// Counts the goals of a run that failed before its first script as attempted. Otherwise they would stay
+    /// due, and the search would repeat the same failing run.
     pub(crate) fn of_prevented(goals: &[CoverageGoal]) -> Self {
         let mut coverage = Self::default();
         for goal in goals {
@@ -178,10 +184,11 @@ impl Coverage {
         visits.covered += u64::from(is_covered);
     }
 
-    /// Counts the operator actions of a script: membership changes, compactions, defragmentations and backups.
+    /// Counts the operator actions of a script: membership changes, compactions, defragmentations and
+    /// backups.
     ///
-    /// A correct system may refuse an action during a fault. So a failure counts only if no other fault of the script can have
-    /// been in force before the request ended.
+    /// A correct system may refuse an action during a fault. So a failure counts only if no other fault of
+    /// the script can have been in force before the request ended.
     fn count_action(&mut self, script: &Script, receipts: &[(usize, &Receipt)]) {
         let injections = Vec::from_iter(script.injections());
         // A background compaction leaves the cluster healthy.
@@ -193,7 +200,8 @@ impl Coverage {
                 fault.needs,
                 Needs::Membership | Needs::Compaction | Needs::Defragmentation | Needs::Backups
             );
-            // With `expect=abandoned` or `ask=…`, the script deliberately makes a request that need not succeed.
+            // With `expect=abandoned` or `ask=…`, the script deliberately makes a request that need not
+            // succeed.
             let may_fail = params.optional_word("expect").is_some() || params.optional_word("ask").is_some();
             if !is_request || may_fail {
                 continue;
@@ -201,14 +209,14 @@ impl Coverage {
             // No disturbing fault precedes this one in the script, and no later one got its receipt first.
             let is_healthy = first_disturbing.is_none_or(|first| nth <= first)
                 && receipts[..order].iter().all(|(earlier, _)| *earlier < nth);
-            // A later fault may be in force before it has a receipt. That is excluded only if the script waits for this action
-            // before it injects anything else.
+            // A later fault may be in force before it has a receipt. That is excluded only if the script
+            // waits for this action before it injects anything else.
             let mut later = script.steps.iter().filter(|step| !matches!(step, Instruction::Wait(_)));
             let is_awaited = later
                 .any(|step| matches!(step, Instruction::Inject(own) if std::ptr::eq(own, injections[nth])))
                 && later.next().is_some_and(|step| matches!(step.unmarked(), Instruction::Until(..)));
-            // If an optional wait expired (`Waived`) before the system had refused any request (`Retry`), the action may only
-            // be slow.
+            // If an optional wait expired (`Waived`) before the system had refused any request (`Retry`), the
+            // action may only be slow.
             let has = |source| receipt.evidence.iter().any(|seen| seen.source == source);
             let has_ended = has(Source::Retry) || !has(Source::Waived);
             let requests = self.actions.entry(fault.name.to_owned()).or_default();
@@ -263,14 +271,15 @@ impl Coverage {
         self.visits(combination).covered > 0
     }
 
-    /// The load level for the next script that must raise `counter`: the lowest that is untried, or has worked in at least a
-    /// third of its scripts. `None` if all levels have failed.
+    /// The load level for the next script that must raise `counter`: the lowest that is untried, or has
+    /// worked in at least a third of its scripts. `None` if all levels have failed.
     pub(super) fn load_level(&self, counter: &str) -> Option<usize> {
         let tried = |level| self.by_load_level.get(counter)?.get(&level).copied();
         (0..load_levels()).find(|&level| tried(level).is_none_or(|(ended, risen)| 3 * risen >= ended))
     }
 
-    /// Describes each action that a healthy cluster has always refused. Either the system or its description is broken.
+    /// Describes each action that a healthy cluster has always refused. Either the system or its description
+    /// is broken.
     pub(crate) fn broken_actions(&self) -> Vec<String> {
         let mut lines = Vec::new();
         for (fault, Requests { succeeded, failed, example }) in &self.actions {
@@ -285,7 +294,8 @@ impl Coverage {
 
 /// Groups the fault events of the history by script.
 fn script_records<'a>(schedule: &Schedule, evidence: &'a Evidence) -> Vec<ScriptRecord<'a>> {
-    // The history numbers injections across the whole schedule. Map each number to its script and its index in that script.
+    // The history numbers injections across the whole schedule. Map each number to its script and its index
+    // in that script.
     let mut places = Vec::new();
     for (position, script) in schedule.0.iter().enumerate() {
         places.extend((0..script.injections().count()).map(|nth| (position, nth)));
@@ -297,7 +307,8 @@ fn script_records<'a>(schedule: &Schedule, evidence: &'a Evidence) -> Vec<Script
         };
         let Some(&(position, nth)) = places.get(*number) else { continue };
         let record = &mut records[position];
-        // Injections of a script that never began have receipts too. Only a script that began has one with a `Trigger`.
+        // Injections of a script that never began have receipts too. Only a script that began has one with a
+        // `Trigger`.
         if receipt.evidence.iter().any(|seen| seen.source == Source::Trigger) {
             record.period = Some((*began, *time));
         }

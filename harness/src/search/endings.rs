@@ -1,16 +1,18 @@
 //! The lines that a search appends to its scripts and runs, so that damage becomes visible.
 //!
-//! Raft hides a damaged node: a majority works without it, and the leader soon repairs it. A fault could thus break a node
-//! without any client noticing. The endings make the cluster depend on each part of a node:
+//! Raft hides a damaged node: a majority works without it, and the leader soon repairs it. A fault could thus
+//! break a node without any client noticing. The endings make the cluster depend on each part of a node:
 //!
-//! - Its vote and its log: after each script, the healthiest nodes are cut off. That leaves a *bare majority*, which can serve
-//!   only if every node in it works, including the victim of the fault.
-//! - Its files: some scripts restart the victim at once, before a snapshot replaces what the fault has damaged.
+//! - Its vote and its log: after each script, the healthiest nodes are cut off. That leaves a *bare
+//!   majority*, which can serve only if every node in it works, including the victim of the fault.
+//! - Its files: some scripts restart the victim at once, before a snapshot replaces what the fault has
+//!   damaged.
 //! - Its state machine: at the end of a run, each node becomes the leader and answers clients.
-//! - Its disk: alternatively, all nodes crash at the end of a run, and the final reads see only what was stored.
+//! - Its disk: alternatively, all nodes crash at the end of a run, and the final reads see only what was
+//!   stored.
 //!
-//! An ending also causes elections, which cure most clusters that are stuck. So half of the scripts first wait
-//! until the cluster has recovered.
+//! An ending also causes elections, which cure most clusters that are stuck. So half of the scripts first
+//! wait until the cluster has recovered.
 //!
 //! The endings are ordinary script lines, so the shrinker removes those that a failure does not need.
 
@@ -20,17 +22,18 @@ use rand::RngExt;
 
 use crate::plan::ScheduleContext;
 
-/// The share of the scripts that restart their victim. A restart also repairs damage in memory, so most do not.
+/// The share of the scripts that restart their victim. A restart also repairs damage in memory, so most do
+/// not.
 const RESTARTED: f64 = 0.3;
 
 impl ScheduleContext<'_> {
-    /// Ends a script with a bare majority that includes its victim. A script that `is_patient` first heals its
-    /// faults and waits for the recovery. Most others cut off the healthy nodes before the heal, so that no
-    /// leader can repair the victim first. A run that `has_disks` restarts a victim by a power loss.
+    /// Ends a script with a bare majority that includes its victim. A script that `is_patient` first heals
+    /// its faults and waits for the recovery. Most others cut off the healthy nodes before the heal, so that
+    /// no leader can repair the victim first. A run that `has_disks` restarts a victim by a power loss.
     pub(super) fn end_with_bare_majority(&mut self, script: &mut Script, is_patient: bool, has_disks: bool) {
         let is_restarted = self.rng.random_bool(RESTARTED) && script.roles.contains_key("victim");
-        // If the last fault takes down all nodes, none is healthier. If the script ends with `until served`, it has its own
-        // ending.
+        // If the last fault takes down all nodes, none is healthier. If the script ends with `until served`,
+        // it has its own ending.
         let hits_all = script
             .injections()
             .last()
@@ -43,8 +46,9 @@ impl ScheduleContext<'_> {
         {
             return;
         }
-        // A removal with `ask=once` may still be pending, and needs the script's own final heal and wait to be committed or
-        // lost. If it were committed only after its own heal, nothing would add the node again.
+        // A removal with `ask=once` may still be pending, and needs the script's own final heal and wait to
+        // be committed or lost. If it were committed only after its own heal, nothing would add the node
+        // again.
         let is_undecided = script.injections().any(|fault| fault.params.has_word("ask", "once"));
         if is_patient || is_restarted || is_undecided {
             script.steps.extend([Instruction::Heal([].into()), Instruction::Wait(self.timeouts(0.3, 1.0))]);
@@ -67,15 +71,17 @@ impl ScheduleContext<'_> {
         self.leave_bare_majority(script);
     }
 
-    /// A power loss needs faulty disks, which slow down the whole run, so it is used only if the run `has_disks` anyway.
+    /// A power loss needs faulty disks, which slow down the whole run, so it is used only if the run
+    /// `has_disks` anyway.
     fn crash(&mut self, target: &str, has_disks: bool) -> Option<Instruction> {
         self.step(&format!("power-loss {target}"))
             .filter(|_| has_disks)
             .or_else(|| self.step(&format!("kill {target}")))
     }
 
-    /// Makes each node the leader in turn, and waits until it serves. Uses the step command `elect` if possible, or else a
-    /// leadership transfer. Without either, it leaves a bare majority once per node, so that each node is needed for a quorum.
+    /// Makes each node the leader in turn, and waits until it serves. Uses the step command `elect` if
+    /// possible, or else a leadership transfer. Without either, it leaves a bare majority once per node, so
+    /// that each node is needed for a quorum.
     pub(super) fn each_node_leads(&mut self) -> Script {
         let mut script = Script { name: "each-node-leads".to_owned(), ..Script::default() };
         for node in self.plan.topology().members() {

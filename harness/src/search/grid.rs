@@ -1,7 +1,7 @@
 //! The coverage of a search: a grid with phases and scenarios as rows, and faults as columns.
 //!
-//! "No failure" means little unless the reader knows what was tested. So the grid has a cell for each combination that the
-//! system supports, and names the rows that never occurred, with the reason.
+//! "No failure" means little unless the reader knows what was tested. So the grid has a cell for each
+//! combination that the system supports, and names the rows that never occurred, with the reason.
 
 use std::collections::BTreeMap;
 
@@ -19,8 +19,8 @@ pub(crate) enum Gap<'a> {
     Untried,
 }
 
-/// The possible combinations of one search. The journal of a series records them, because reports are written from the journal
-/// alone, without a planner.
+/// The possible combinations of one search. The journal of a series records them, because reports are written
+/// from the journal alone, without a planner.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Grid {
     pub rows: Vec<Row>,
@@ -69,8 +69,8 @@ impl Row {
 }
 
 impl Grid {
-    /// Builds the grid from combinations that are grouped by row. Each comes with the fields that the description must add
-    /// before the logs can show its phase.
+    /// Builds the grid from combinations that are grouped by row. Each comes with the fields that the
+    /// description must add before the logs can show its phase.
     pub(crate) fn of(possible: &[(Combination, Option<String>)]) -> Self {
         let row = |same: &[(Combination, Option<String>)]| Row {
             name: same[0].0.row.clone(),
@@ -94,7 +94,8 @@ impl Grid {
             .collect()
     }
 
-    /// The rows that no script has shown, by their reason, the most frequent one first. Phases are in the order of their importance.
+    /// The rows that no script has shown, by their reason, the most frequent one first. Phases are in the
+    /// order of their importance.
     pub(crate) fn gaps(&self, coverage: &Coverage) -> Vec<(Gap<'_>, Vec<&Row>)> {
         let mut gaps = BTreeMap::<_, Vec<_>>::new();
         for row in self.rows.iter().filter(|row| row.sum(|name| coverage.visits(name).occurred) == 0) {

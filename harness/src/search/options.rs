@@ -1,10 +1,11 @@
 //! The options that a search draws for each run, unless the user or the scripts of the run have set them.
 //!
-//! Each run gets only some of the workloads and of the small limits. A feature can hide a bug as well as expose it, so runs with
-//! few features reach states that runs with all of them never do (Groce and others, "Swarm Testing", 2012).
+//! Each run gets only some of the workloads and of the small limits. A feature can hide a bug as well as
+//! expose it, so runs with few features reach states that runs with all of them never do (Groce and others,
+//! "Swarm Testing", 2012).
 //!
-//! Only values that a correct system must tolerate are drawn, so that every failure is a bug. The planner drops each value that
-//! the system or a fault of the run does not allow.
+//! Only values that a correct system must tolerate are drawn, so that every failure is a bug. The planner
+//! drops each value that the system or a fault of the run does not allow.
 
 use checkers::model::Object;
 use rand::RngExt;
@@ -16,8 +17,8 @@ use systems::{Lease, System};
 use crate::spec::RunSpec;
 use crate::workload::{CUSTOM, WORKLOADS, WRITES, Workload};
 
-/// The share of the runs that use real time although they could be stepped. That costs two to four times as much, but exposes
-/// races between threads and the behaviour of TCP.
+/// The share of the runs that use real time although they could be stepped. That costs two to four times as
+/// much, but exposes races between threads and the behaviour of TCP.
 pub(crate) const REAL_TIME: f64 = 1.0 / 7.0;
 /// The share of the runs with four or five nodes, which cost twice as much as three.
 const LARGER: f64 = 0.25;
@@ -29,8 +30,8 @@ fn sometimes<T: Clone>(rng: &mut Pcg64Mcg, probability: f64, values: &[T]) -> Op
     values.choose(rng).cloned().filter(|_| rng.random_bool(probability))
 }
 
-/// The workloads that a search may use. Two kinds are excluded: a bare lease is unsafe under any fault that delays its owner, so
-/// its violations are not bugs; and the write-only workload checks less than any other.
+/// The workloads that a search may use. Two kinds are excluded: a bare lease is unsafe under any fault that
+/// delays its owner, so its violations are not bugs; and the write-only workload checks less than any other.
 pub(crate) fn workloads() -> impl Iterator<Item = &'static Workload> {
     WORKLOADS
         .iter()
@@ -56,7 +57,8 @@ pub(crate) fn draw_cluster(system: &System, rng: &mut Pcg64Mcg) -> [RunSpec; 2] 
     ]
 }
 
-/// Draws small limits, as FoundationDB does with its knobs: the snapshot interval, and the parameters that have values to try.
+/// Draws small limits, as FoundationDB does with its knobs: the snapshot interval, and the parameters that
+/// have values to try.
 pub(crate) fn draw_limits(system: &System, rng: &mut Pcg64Mcg) -> Vec<RunSpec> {
     let mut limits =
         vec![RunSpec::with(|spec| spec.cluster.snapshot_entries = sometimes(rng, 0.5, &[20, 50]))];
@@ -70,7 +72,8 @@ pub(crate) fn draw_limits(system: &System, rng: &mut Pcg64Mcg) -> Vec<RunSpec> {
     limits
 }
 
-/// Draws candidates for the main workload. The last one that the system supports wins, and without one, the default stays.
+/// Draws candidates for the main workload. The last one that the system supports wins, and without one, the
+/// default stays.
 pub(crate) fn draw_main_workload(rng: &mut Pcg64Mcg) -> [RunSpec; 4] {
     [
         // This one updates each key only a few times, so that later writes do not hide a damaged replica.
@@ -83,7 +86,8 @@ pub(crate) fn draw_main_workload(rng: &mut Pcg64Mcg) -> [RunSpec; 4] {
     .map(|name| RunSpec::with(|spec| spec.workload = name.map(str::to_owned)))
 }
 
-/// Draws the workloads that run beside the main one, in random order. A special one runs only this way, and so is drawn more often.
+/// Draws the workloads that run beside the main one, in random order. A special one runs only this way, and
+/// so is drawn more often.
 pub(crate) fn draw_further_workloads(rng: &mut Pcg64Mcg) -> Vec<&'static str> {
     let mut names = Vec::from_iter(workloads().map(|workload| workload.name));
     names.retain(|name| rng.random_bool(if is_special(name) { 0.3 } else { 0.1 }));

@@ -1,4 +1,5 @@
-//! Tests that a night of the search has no blind spot: whatever two of its dimensions can be, some script has both.
+//! Tests that a night of the search has no blind spot: whatever two of its dimensions can be, some script has
+//! both.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,25 +1,29 @@
-//! Chooses the visits of the next run: first the basics (see `space.toml`), then those that have waited longest.
+//! Chooses the visits of the next run: first the basics (see `space.toml`), then those that have waited
+//! longest.
 //!
 //! The *basics* are a few cheap combinations that expose most bugs of new implementations.
 //!
 //! Some phases occur only under enough client requests. A *load level* says how many a
 //! script waits for. The search raises it if the counter of the phase rises in too few scripts.
 //!
-//! The budget of a search is not known in advance. A short one should try every phase and every kind of fault once, and a long
-//! one every variation. So the queue is a stride scheduler (Waldspurger and Weihl, 1995), whose virtual time is measured in
-//! *rounds*. In one round, each row gets `turns` visits for each family of similar faults, where `turns` is the product of the
-//! weights of the row and the family. The faults of the family share these visits round-robin. Each visit is thus due at a
-//! fixed virtual time, and the one that is due first runs next:
+//! The budget of a search is not known in advance. A short one should try every phase and every kind of fault
+//! once, and a long one every variation. So the queue is a stride scheduler (Waldspurger and Weihl, 1995),
+//! whose virtual time is measured in *rounds*. In one round, each row gets `turns` visits for each family of
+//! similar faults, where `turns` is the product of the weights of the row and the family. The faults of the
+//! family share these visits round-robin. Each visit is thus due at a fixed virtual time, and the one that is
+//! due first runs next:
 //!
 //! ```text
 //! due = (earlier visits × faults in the family + index in the family + position of the row and family) / turns
 //! ```
 //!
-//! For example, a family of four faults with two turns visits each of them every second round. The position, from 0 to 1, comes
-//! from the order of the rows and families in `space.toml`, and only orders the visits within a round.
+//! For example, a family of four faults with two turns visits each of them every second round. The position,
+//! from 0 to 1, comes from the order of the rows and families in `space.toml`, and only orders the visits
+//! within a round.
 //!
-//! The queue stores no list of pending work: the due times follow from the number of visits whose script has begun. So if a
-//! failure, the end of a budget or a lost shard prevents a visit, it stays due and runs first next time.
+//! The queue stores no list of pending work: the due times follow from the number of visits whose script has
+//! begun. So if a failure, the end of a budget or a lost shard prevents a visit, it stays due and runs first
+//! next time.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -41,10 +45,11 @@ pub struct Visit {
     pub(crate) combination: Combination,
     /// The number of earlier visits of the combination.
     pub(crate) number: u64,
-    /// The seed of its victim, its size and its alternatives. Without one, it is the *plain* visit, which has the first of each.
+    /// The seed of its victim, its size and its alternatives. Without one, it is the *plain* visit, which has
+    /// the first of each.
     pub(crate) seed: Option<u64>,
-    /// The index of its load level; `None` in three cases: its phase needs no load, the logs cannot show the phase, or no level
-    /// has provoked it. Only the last case postpones the visit.
+    /// The index of its load level; `None` in three cases: its phase needs no load, the logs cannot show the
+    /// phase, or no level has provoked it. Only the last case postpones the visit.
     pub(crate) load_level: Option<usize>,
     /// Whether it is one of the basics, which precede all other visits and get runs of their own.
     pub(crate) is_basic: bool,
@@ -93,19 +98,19 @@ pub(crate) struct Queue {
     seed: u64,
     /// The number of runs that have started.
     runs: u64,
-    /// What the finished runs of this series have covered. Earlier nights are not included, so each night begins at the lowest
-    /// load level.
+    /// What the finished runs of this series have covered. Earlier nights are not included, so each night
+    /// begins at the lowest load level.
     coverage: Coverage,
-    /// The number of visits in unfinished runs, by combination. They count as begun, so that parallel runs get different
-    /// visits.
+    /// The number of visits in unfinished runs, by combination. They count as begun, so that parallel runs
+    /// get different visits.
     running: BTreeMap<String, u64>,
 }
 
 /// The scheduling state of one combination.
 struct Entry {
     combination: Combination,
-    /// The seeds of its visits follow from this one. So a visit that must wait for another run keeps its draws. If it drew again,
-    /// it would soon fit the usual options, and the rare ones would starve.
+    /// The seeds of its visits follow from this one. So a visit that must wait for another run keeps its
+    /// draws. If it drew again, it would soon fit the usual options, and the rare ones would starve.
     seed: u64,
     /// Whether the logs can show its phase.
     is_provable: bool,
@@ -125,8 +130,9 @@ impl Entry {
 }
 
 impl Queue {
-    /// Begins a search, which continues the `earlier` nights. `all` has every selected combination. `possible` has those that
-    /// this system and machine support, each with whether the logs can show its phase. `shard` counts from 0.
+    /// Begins a search, which continues the `earlier` nights. `all` has every selected combination.
+    /// `possible` has those that this system and machine support, each with whether the logs can show its
+    /// phase. `shard` counts from 0.
     pub(crate) fn new(
         all: &[Combination],
         possible: &[(Combination, bool)],
@@ -143,8 +149,8 @@ impl Queue {
         for family in families {
             rows.insert(&family[0].0.row);
             for (member, (combination, is_provable)) in family.iter().enumerate() {
-                // Each row starts its rotation at another fault, so that the first round tries different faults of a family in
-                // different rows, and all of them if there are enough rows.
+                // Each row starts its rotation at another fault, so that the first round tries different
+                // faults of a family in different rows, and all of them if there are enough rows.
                 let place = (member + rows.len() - 1) % family.len();
                 let (_, turns) = combination.share();
                 entries.push(Entry {
@@ -158,9 +164,10 @@ impl Queue {
             }
         }
         limit_backlog(&mut entries);
-        // Divide the combinations among the shards round-robin. Shards do not communicate and their machines may support
-        // different faults, so the division uses `all` and not `possible`. The combinations that a lost shard has missed have
-        // fewer visits. Sorting by visits makes them adjacent, so the next night deals them evenly to its shards.
+        // Divide the combinations among the shards round-robin. Shards do not communicate and their machines
+        // may support different faults, so the division uses `all` and not `possible`. The combinations that
+        // a lost shard has missed have fewer visits. Sorting by visits makes them adjacent, so the next night
+        // deals them evenly to its shards.
         let mut names = Vec::from_iter(all.iter().map(|combination| &combination.name));
         names.sort_by_key(|name| earlier.attempts(name));
         let own_part = BTreeSet::from_iter(names.into_iter().skip(shard).step_by(shards));
@@ -178,8 +185,9 @@ impl Queue {
         }
     }
 
-    /// Returns the batch for the next run: the visit that is due first, and further ones that can share its run and are due at
-    /// most `rounds` later. `requirements` returns `None` for a visit that is not possible.
+    /// Returns the batch for the next run: the visit that is due first, and further ones that can share its
+    /// run and are due at most `rounds` later. `requirements` returns `None` for a visit that is not
+    /// possible.
     ///
     /// The queue does not change until [`start`](Self::start), so the caller may discard the batch.
     pub(crate) fn next<T: PartialEq>(
@@ -189,11 +197,12 @@ impl Queue {
     ) -> Batch {
         let mut waiting = Vec::from_iter(self.entries.iter().map(|entry| self.visit(entry, 0)));
         let mut batch = Vec::<Visit>::new();
-        // The first visit of the batch fixes the setup of the run, and the round before which all others must be due.
+        // The first visit of the batch fixes the setup of the run, and the round before which all others must
+        // be due.
         let mut chosen: Option<(T, f64)> = None;
         let mut length = 0.0;
-        // Each element is the due time, the entry and its next visit. They are sorted by descending due time, so that `pop`
-        // returns the most urgent visit.
+        // Each element is the due time, the entry and its next visit. They are sorted by descending due time,
+        // so that `pop` returns the most urgent visit.
         waiting.sort_by(|one, other| other.0.total_cmp(&one.0));
         while let Some((due, entry, mut visit)) = waiting.pop() {
             let name = entry.combination.name.as_str();
@@ -203,8 +212,9 @@ impl Queue {
                 tracing::debug!(next = name, due, is_late, "batch ends: no further visit is as urgent");
                 break;
             }
-            // A later visit may need a victim or a setting that the system does not support. If it were skipped, the count of
-            // visits would never rise, and the combination would be stuck. So take the plain visit, which is known to be possible.
+            // A later visit may need a victim or a setting that the system does not support. If it were
+            // skipped, the count of visits would never rise, and the combination would be stuck. So take the
+            // plain visit, which is known to be possible.
             let own = requirements(&visit).or_else(|| {
                 tracing::debug!(
                     combination = name,
@@ -215,8 +225,8 @@ impl Queue {
                 requirements(&visit)
             });
             let Some(own) = own else { continue };
-            // Some scripts must be the first of their run, such as those of the phase `booting`, so a batch has at most one of
-            // them. A visit that is skipped here stays due, and soon begins its own batch.
+            // Some scripts must be the first of their run, such as those of the phase `booting`, so a batch
+            // has at most one of them. A visit that is skipped here stays due, and soon begins its own batch.
             let has_rival =
                 visit.combination.is_first() && batch.iter().any(|other| other.combination.is_first());
             if has_rival || chosen.as_ref().is_some_and(|(setup, _)| *setup != own.setup) {
@@ -246,8 +256,8 @@ impl Queue {
         Batch { visits: batch, ends_with_crash: is_drawn_in_pair(self.seed, self.runs) }
     }
 
-    /// Returns the next visit of an entry with the round in which it is due. `ahead` of its visits are already in the batch
-    /// that is being built.
+    /// Returns the next visit of an entry with the round in which it is due. `ahead` of its visits are
+    /// already in the batch that is being built.
     fn visit<'a>(&self, entry: &'a Entry, ahead: u64) -> (f64, &'a Entry, Visit) {
         let Entry { combination, earlier, .. } = entry;
         let name = &combination.name;
@@ -265,9 +275,9 @@ impl Queue {
             is_basic: false,
             is_patient: is_drawn_in_pair(!entry.seed, earlier + tonight),
         };
-        // Each series runs each basic once, whatever earlier nights did. If the lowest load has not provoked its phase, so that
-        // the level has risen to 1, it gets a second attempt at once. Higher levels are too expensive to precede all other
-        // visits.
+        // Each series runs each basic once, whatever earlier nights did. If the lowest load has not provoked
+        // its phase, so that the level has risen to 1, it gets a second attempt at once. Higher levels are
+        // too expensive to precede all other visits.
         let attempts_max =
             if load_level == Some(1) && !self.coverage.is_covered(name) && busy == 0 { 2 } else { 1 };
         if let Some(rank) = combination.basic_rank().filter(|_| tonight < attempts_max) {
@@ -280,9 +290,10 @@ impl Queue {
         let due = entry.due(visit.number);
         let delay = match (counter, load_level) {
             (Some(_), None) => GIVEN_UP_ROUNDS,
-            // Each load level waits for many times more requests than the one before, so its visits should be rarer. The
-            // formula is a heuristic: a delay of level² times the due time within this series makes the stride 2 times as long
-            // at level 1, and 5 times at level 2. The 0.1 also delays a visit that is due at time 0.
+            // Each load level waits for many times more requests than the one before, so its visits should be
+            // rarer. The formula is a heuristic: a delay of level² times the due time within this series
+            // makes the stride 2 times as long at level 1, and 5 times at level 2. The 0.1 also delays a
+            // visit that is due at time 0.
             (_, Some(load_level)) => (load_level * load_level) as f64 * (entry.due(tonight) + 0.1),
             (None, None) => 0.0,
         };
@@ -298,7 +309,8 @@ impl Queue {
         }
     }
 
-    /// Records that a run has ended, and what it has covered. A planned visit that `shown` does not count becomes due again.
+    /// Records that a run has ended, and what it has covered. A planned visit that `shown` does not count
+    /// becomes due again.
     pub(crate) fn finish(&mut self, planned: &[CoverageGoal], shown: &Coverage) {
         for goal in planned {
             self.running.entry(goal.combination.clone()).and_modify(|running| *running -= 1);
@@ -331,16 +343,18 @@ fn is_drawn_in_pair(seed: u64, nth: u64) -> bool {
     derive(seed, nth / 2) % 2 == nth % 2
 }
 
-/// Moves the start of combinations that are far behind. A combination that is added after many nights would be overdue by
-/// thousands of rounds, and would starve all others until it had caught up. Afterwards, none is more than two rounds behind.
+/// Moves the start of combinations that are far behind. A combination that is added after many nights would
+/// be overdue by thousands of rounds, and would starve all others until it had caught up. Afterwards, none is
+/// more than two rounds behind.
 fn limit_backlog(entries: &mut [Entry]) {
-    // The queue stores no current round. Estimate it as the median of the rounds in which the latest visits were due.
+    // The queue stores no current round. Estimate it as the median of the rounds in which the latest visits
+    // were due.
     let mut served = Vec::from_iter(entries.iter().map(|entry| entry.due(entry.earlier) - entry.stride));
     served.sort_by(f64::total_cmp);
     let present = served.get(served.len() / 2).copied().unwrap_or(0.0);
     for entry in entries {
-        // Shifting by whole rounds keeps the order within a round. The entry stays behind by one round, plus less than one from
-        // rounding down.
+        // Shifting by whole rounds keeps the order within a round. The entry stays behind by one round, plus
+        // less than one from rounding down.
         entry.start += (present - 1.0 - entry.due(entry.earlier)).floor().max(0.0);
     }
 }

@@ -1,13 +1,14 @@
 //! The combinations that a search can try, and the scenario of each visit.
 //!
-//! The [queue](super::queue) works in *rounds*, and *turns* are the visits that a family of faults gets in one row per round.
+//! The [queue](super::queue) works in *rounds*, and *turns* are the visits that a family of faults gets in
+//! one row per round.
 //!
-//! Hand-written scenarios for every phase and fault would number about a thousand. Instead, `space.toml` has one script
-//! template per phase, and [`Combination::scenario`] fills in the fault and its victim. The result is an ordinary scenario,
-//! which is planned, executed and shrunk like any other.
+//! Hand-written scenarios for every phase and fault would number about a thousand. Instead, `space.toml` has
+//! one script template per phase, and [`Combination::scenario`] fills in the fault and its victim. The result
+//! is an ordinary scenario, which is planned, executed and shrunk like any other.
 //!
-//! Nothing here depends on the system: the combination, the seed of the visit and the load level determine the
-//! scenario. `capabilities.rs` decides which combinations a given system and machine support.
+//! Nothing here depends on the system: the combination, the seed of the visit and the load level determine
+//! the scenario. `capabilities.rs` decides which combinations a given system and machine support.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, LazyLock};
@@ -61,7 +62,8 @@ struct Family {
     name: String,
     faults: Vec<String>,
     #[serde(default)]
-    /// Whether its fault takes the place `EARLY` in a template, before the event of the phase, instead of `LATE`.
+    /// Whether its fault takes the place `EARLY` in a template, before the event of the phase, instead of
+    /// `LATE`.
     is_early: bool,
     turns: Option<f64>,
     /// What replaces `WAIT` in a template, and so determines how long the fault lasts.
@@ -132,8 +134,8 @@ pub(crate) struct Combination {
     pub name: String,
     /// The name of its row, which is the part of `name` before the `+`.
     pub(crate) row: String,
-    /// The mean of the relative positions of its row and its family in `space.toml`, from 0 to 1. It orders the visits within a
-    /// round of the queue, so what is listed first runs first.
+    /// The mean of the relative positions of its row and its family in `space.toml`, from 0 to 1. It orders
+    /// the visits within a round of the queue, so what is listed first runs first.
     pub(super) position: f64,
     source: Source,
 }
@@ -177,8 +179,8 @@ fn named(scenario: Arc<Scenario>, position: f64) -> Combination {
     }
 }
 
-/// Returns the built-in combinations, row by row. The queue and the grid rely on the cells of a row, and within it those of a
-/// family, being adjacent.
+/// Returns the built-in combinations, row by row. The queue and the grid rely on the cells of a row, and
+/// within it those of a family, being adjacent.
 fn all(has_groups: bool) -> Vec<Combination> {
     let fraction = |nth: usize, of: usize| nth as f64 / of as f64;
     let mut all = Vec::new();
@@ -268,7 +270,8 @@ impl Combination {
         if let Source::Generated { phase, .. } = self.source { Some(phase) } else { None }
     }
 
-    /// Its index in `basics`, the few cheap combinations with which every search begins; `None` for all others.
+    /// Its index in `basics`, the few cheap combinations with which every search begins; `None` for all
+    /// others.
     pub(crate) fn basic_rank(&self) -> Option<usize> {
         SPACE.basics.iter().position(|name| *name == self.name)
     }
@@ -285,21 +288,23 @@ impl Combination {
         }
     }
 
-    /// Whether its script must be the first of its run, for example because it keeps a node down from the boot on (a *late
-    /// founder*).
+    /// Whether its script must be the first of its run, for example because it keeps a node down from the
+    /// boot on (a *late founder*).
     pub(crate) fn is_first(&self) -> bool {
         self.phase().is_some_and(|phase| phase.is_first)
             || self.named().is_some_and(|own| own.has_late_founder())
     }
 
-    /// Whether all its victims are named by their Raft role, such as `leader`. The system must then report its leader.
+    /// Whether all its victims are named by their Raft role, such as `leader`. The system must then report
+    /// its leader.
     pub(crate) fn needs_leader(&self) -> bool {
         let is_by_role = |victim: &String| victim.parse().is_ok_and(|target: Target| target.needs_leader());
         self.phase().is_some_and(|phase| phase.victims.iter().all(is_by_role))
     }
 
-    /// The counters that must rise during its script, as evidence that the phase occurred. For a named scenario, these come
-    /// from its unconditional lower bounds, as far as their counters can be read in the middle of a run.
+    /// The counters that must rise during its script, as evidence that the phase occurred. For a named
+    /// scenario, these come from its unconditional lower bounds, as far as their counters can be read in the
+    /// middle of a run.
     pub(crate) fn counters(&self) -> Vec<String> {
         let Source::Named(scenario) = &self.source else {
             return Vec::from_iter(self.phase().and_then(|phase| phase.counter.clone()));
@@ -317,12 +322,14 @@ impl Combination {
             .collect()
     }
 
-    /// The counter that shows whether the load was high enough; `None` unless the template of the phase has a `LOAD` line.
+    /// The counter that shows whether the load was high enough; `None` unless the template of the phase has a
+    /// `LOAD` line.
     pub(crate) fn load_counter(&self) -> Option<&'static str> {
         self.phase().filter(|phase| phase.steps.lines().any(|line| line == "LOAD"))?.counter.as_deref()
     }
 
-    /// Returns the key (row, family) of the group with which it shares its visits, and the visits of that group per round.
+    /// Returns the key (row, family) of the group with which it shares its visits, and the visits of that
+    /// group per round.
     pub(super) fn share(&self) -> ((&str, &str), f64) {
         match &self.source {
             Source::Named(scenario) => {
@@ -357,8 +364,9 @@ impl Combination {
         prefers
     }
 
-    /// Returns the scenario of a visit; `None` for random faults. Without a seed, it has the first element of each list in
-    /// `space.toml`. `load_level` is an index into `load_levels`, and matters only for a phase with a `LOAD` line.
+    /// Returns the scenario of a visit; `None` for random faults. Without a seed, it has the first element of
+    /// each list in `space.toml`. `load_level` is an index into `load_levels`, and matters only for a phase
+    /// with a `LOAD` line.
     pub(crate) fn scenario(&self, seed: Option<u64>, load_level: usize) -> Option<Arc<Scenario>> {
         let Source::Generated { phase, family, fault } = self.source else { return self.named().cloned() };
         let rng = &mut seed.map(|seed| nemesis::Rng::new(seed, 0));
@@ -368,20 +376,22 @@ impl Combination {
 
         let usual = [format!("{} VICTIM", fault.name)];
         let lines = SPACE.lines.get(fault.name).map_or(&usual[..], Vec::as_slice);
-        // `pause-thread` stops either in code that runs all the time (`usual`) or in code that first runs later (`rare`). A
-        // template with `FAULT` provokes no event after the injection, so a breakpoint in rare code would not be reached.
+        // `pause-thread` stops either in code that runs all the time (`usual`) or in code that first runs
+        // later (`rare`). A template with `FAULT` provokes no event after the injection, so a breakpoint in
+        // rare code would not be reached.
         let is_steady = phase.steps.lines().any(|line| line == "FAULT");
         let injection = format!("fault = {}", draw(lines, rng).expect("a fault has a line"))
             .replace("VICTIM", if victim == "all" { victim } else { "@victim" })
             .replace("CODE", if is_steady { "usual" } else { "{rare|usual}" });
-        // A template has a place for the fault before its event (`EARLY`) and one after it (`LATE`); the family uses one of
-        // them.
+        // A template has a place for the fault before its event (`EARLY`) and one after it (`LATE`); the
+        // family uses one of them.
         let fill = |line| match line {
             "FAULT" => &injection,
             "EARLY" if family.is_early => &injection,
             "LATE" if !family.is_early => &injection,
             "EARLY" | "LATE" => "",
-            // By default, the fault outlasts the longest randomized election timeout (twice the minimum) plus an election.
+            // By default, the fault outlasts the longest randomized election timeout (twice the minimum) plus
+            // an election.
             "WAIT" => family.wait.as_deref().unwrap_or("wait 3.5..4"),
             "LOAD" => &load_level.load,
             _ => line,

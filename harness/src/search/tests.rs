@@ -59,7 +59,8 @@ impl Search {
 fn every_fault_is_in_the_space_and_every_script_can_be_generated() {
     let all = all();
     for (nth, combination) in all.iter().enumerate() {
-        // Generating every visit of every combination would be slow, so vary the visit and the load level across combinations.
+        // Generating every visit of every combination would be slow, so vary the visit and the load level
+        // across combinations.
         combination.scenario(Some(nth as u64), nth % space::load_levels());
     }
     for fault in FAULTS {

@@ -1,11 +1,12 @@
-//! Prepares a case for its runs: checks that the user permits its programs to run, calibrates it, and draws the plan of each
-//! seed.
+//! Prepares a case for its runs: checks that the user permits its programs to run, calibrates it, and draws
+//! the plan of each seed.
 //!
-//! To *calibrate* is to learn from short runs without faults ([`Trial`]) what the system supports, such as stepped time,
-//! and how much CPU and memory it needs.
+//! To *calibrate* is to learn from short runs without faults ([`Trial`]) what the system supports, such as
+//! stepped time, and how much CPU and memory it needs.
 //!
-//! All cases are prepared before the first run, so that a mistake in a suite shows at once and not hours later. The programs
-//! under test are hashed at that time, so that the series notices if one is rebuilt while it runs.
+//! All cases are prepared before the first run, so that a mistake in a suite shows at once and not hours
+//! later. The programs under test are hashed at that time, so that the series notices if one is rebuilt while
+//! it runs.
 
 use std::collections::BTreeMap;
 use std::os::unix::fs::MetadataExt;
@@ -58,8 +59,8 @@ type ProgramFile = (PathBuf, Option<String>, ChangedAt);
 type ChangedAt = Option<(i64, i64)>;
 
 impl PreparedCase {
-    /// Prepares all cases, so that a mistake in the suite ends the series before its first run. `is_built_in` says that the
-    /// harness has supplied the suite, so that there is no file of the user to blame.
+    /// Prepares all cases, so that a mistake in the suite ends the series before its first run. `is_built_in`
+    /// says that the harness has supplied the suite, so that there is no file of the user to blame.
     pub(super) fn all(
         entries: &[SuiteEntry],
         is_built_in: bool,
@@ -73,8 +74,8 @@ impl PreparedCase {
             Admitted::spec(case.spec.clone(), options.allows_programs).map_err(|error| named(case, error))
         };
         let specs = cases.iter().map(admit).collect::<Result<Vec<_>>>()?;
-        // Probe the capabilities of the machine here. If the probe itself is broken, the whole series must fail; below, the
-        // error would only mark single cases as unable to run.
+        // Probe the capabilities of the machine here. If the probe itself is broken, the whole series must
+        // fail; below, the error would only mark single cases as unable to run.
         crate::spec::faults::machine()?;
         let mut all = Vec::new();
         let reasons =
@@ -91,8 +92,8 @@ impl PreparedCase {
                 planner.plan(seed)?.check_machine()?;
                 Ok(planner)
             });
-            // A usage error in the user's own suite ends the series, because the user can correct it. Any other error, and any
-            // error in a built-in suite, only disables this case, and is reported.
+            // A usage error in the user's own suite ends the series, because the user can correct it. Any
+            // other error, and any error in a built-in suite, only disables this case, and is reported.
             let planner = match planner {
                 Err(error) if error.origin == error::ErrorOrigin::Usage && !is_built_in => {
                     return Err(named(&case, error));
@@ -127,8 +128,8 @@ impl PreparedCase {
         Some((self.case.name.clone(), self.inapplicable.clone()?))
     }
 
-    /// Calibrates the planner. With `measures_demand`, also measures what a run needs. Returns the calibration runs that
-    /// failed.
+    /// Calibrates the planner. With `measures_demand`, also measures what a run needs. Returns the
+    /// calibration runs that failed.
     pub(super) fn calibrate(
         &mut self,
         entry: &SuiteEntry,
@@ -147,11 +148,12 @@ impl PreparedCase {
             planner.calibrate(calibration)?;
         }
         if may_step {
-            // A preference is a default: it yields to the options of the user, and is dropped if it is not possible.
+            // A preference is a default: it yields to the options of the user, and is dropped if it is not
+            // possible.
             planner.prefer(&planner.stepping())?;
         }
-        // This calibration run is made only to schedule parallel runs. The planner does not see its result: otherwise, the same
-        // seed would give different plans with and without `--jobs`.
+        // This calibration run is made only to schedule parallel runs. The planner does not see its result:
+        // otherwise, the same seed would give different plans with and without `--jobs`.
         if measures_demand && !planner.base.stepped {
             let measured = calibrator.calibrate(planner, &[Trial::RealTime])?;
             self.demand = measured.demand;
@@ -170,8 +172,8 @@ impl PreparedCase {
         Ok(failures)
     }
 
-    /// Finds the rules that its runs cannot check. This follows the calibration, which may rule out what their
-    /// scenario needs, such as stepping.
+    /// Finds the rules that its runs cannot check. This follows the calibration, which may rule out what
+    /// their scenario needs, such as stepping.
     pub(super) fn find_uncheckable(&mut self, entry: &SuiteEntry) {
         if entry.rules.is_empty() || self.inapplicable.is_some() {
             return;
@@ -179,7 +181,8 @@ impl PreparedCase {
         let plan = self.planner().and_then(|planner| planner.plan(entry.seed.unwrap_or_default()));
         for rule in &entry.rules {
             let reason = match &plan {
-                // The faults of a scenario last for a number of election timeouts. With a guess, no timer may fire.
+                // The faults of a scenario last for a number of election timeouts. With a guess, no timer may
+                // fire.
                 Ok(plan) if !plan.system().knows_election_timeout() => {
                     Some("it needs `settings.election_ms`".to_owned())
                 }
@@ -194,7 +197,8 @@ impl PreparedCase {
     }
 
     /// Gives the two cases of a comparison (its sides) the same mode and request rate. The defaults of these
-    /// depend on other options, such as the election timeout, so the comparison would otherwise measure their effect too.
+    /// depend on other options, such as the election timeout, so the comparison would otherwise measure their
+    /// effect too.
     pub(super) fn align(sides: &mut [Self]) -> Result<()> {
         if sides.iter().all(|side| side.planner.is_err()) {
             return Ok(());
@@ -203,7 +207,8 @@ impl PreparedCase {
         // The options that the user has set for either side. If both set one, the first side wins.
         let given = sides.iter().fold(RunSpec::default(), |all, side| all.over(&side.case.spec));
         let own = bases(sides);
-        // Unless the user has chosen, take what both sides can do: stepped time only if both have it, and the lower rate.
+        // Unless the user has chosen, take what both sides can do: stepped time only if both have it, and the
+        // lower rate.
         let is_stepped = own.iter().all(|plan| plan.stepped);
         let mode = given.mode.unwrap_or(if is_stepped { Mode::Stepped } else { Mode::RealTime });
         let shared = RunSpec::with(|spec| {
@@ -219,7 +224,8 @@ impl PreparedCase {
         Err(Error::usage("the sides of a comparison must have one mode").help("set --mode for both"))
     }
 
-    /// The number of CPUs to reserve for a run of this case. A stepped run skips all idle time, and so keeps one CPU busy.
+    /// The number of CPUs to reserve for a run of this case. A stepped run skips all idle time, and so keeps
+    /// one CPU busy.
     pub(super) fn processors(&self, plan: &Plan) -> f64 {
         let per_node = self.demand.processors.filter(|_| !plan.stepped);
         per_node.map_or(1.0, |per_node| per_node * plan.node_ids().len() as f64)
@@ -238,14 +244,14 @@ impl PreparedCase {
         self.planner.as_ref().map_err(|error| Error::harness(&error.message))
     }
 
-    /// The resolved options, as a plan without a schedule, whose programs the user has permitted to run; `None` if this machine
-    /// cannot run the case.
+    /// The resolved options, as a plan without a schedule, whose programs the user has permitted to run;
+    /// `None` if this machine cannot run the case.
     pub(super) fn config(&self) -> Option<&Admitted<Plan>> {
         Some(&self.planner.as_ref().ok()?.base)
     }
 
-    /// The digests of the programs, the description and the scenarios. They have no paths, so that they are the same for shards
-    /// on different machines. `None` if the case cannot run.
+    /// The digests of the programs, the description and the scenarios. They have no paths, so that they are
+    /// the same for shards on different machines. `None` if the case cannot run.
     pub(super) fn digest(&self) -> Option<BTreeMap<String, String>> {
         let planner = self.planner.as_ref().ok()?;
         let mut scenarios = Vec::new();
@@ -269,16 +275,17 @@ impl PreparedCase {
         Some(digests)
     }
 
-    /// Whether a program under test has changed since the case was prepared. A file is hashed only if its ctime differs.
+    /// Whether a program under test has changed since the case was prepared. A file is hashed only if its
+    /// ctime differs.
     pub(super) fn has_changed(&self) -> bool {
         self.files.iter().any(|(path, known, time)| changed_at(path) != *time && sha256(path).ok() != *known)
     }
 
-    /// Draws the plan of a seed. A search takes its scripts from `queue`, and does without the `omitted` faults if it has any
-    /// script that can.
+    /// Draws the plan of a seed. A search takes its scripts from `queue`, and does without the `omitted`
+    /// faults if it has any script that can.
     ///
-    /// `all` are the cases of the suite entry. Cases whose counters are compared get the same schedule of faults, so that a
-    /// difference comes from their settings and not from different faults.
+    /// `all` are the cases of the suite entry. Cases whose counters are compared get the same schedule of
+    /// faults, so that a difference comes from their settings and not from different faults.
     pub(super) fn plan(
         &self,
         entry: &SuiteEntry,
@@ -300,8 +307,9 @@ impl PreparedCase {
         }
         let mut sides = Vec::new();
         for other in all {
-            // A shared schedule has only the faults that all sides support. Cases of different systems would lose faults that
-            // way, so they share a schedule only if the entry compares them, and not if it just reports their counters.
+            // A shared schedule has only the faults that all sides support. Cases of different systems would
+            // lose faults that way, so they share a schedule only if the entry compares them, and not if it
+            // just reports their counters.
             let is_same_system = self.case.spec.cluster.system == other.case.spec.cluster.system;
             if let Ok(side) = &other.planner
                 && (!entry.compare.is_empty() || (entry.is_measured() && is_same_system))
@@ -311,8 +319,8 @@ impl PreparedCase {
             }
         }
         let mut plan = planner.plan_among(&sides, seed)?;
-        // Keep the faults of the scenario, but drop its limits on counters, which assume Raft. The report lists them as left
-        // out.
+        // Keep the faults of the scenario, but drop its limits on counters, which assume Raft. The report
+        // lists them as left out.
         if entry.faults_only {
             for bound in plan.expectations.bounds.drain(..) {
                 plan.left_out.add(
@@ -326,7 +334,8 @@ impl PreparedCase {
     }
 }
 
-/// The programs of a plan, including the other version of an upgrade test, and the files that its description names.
+/// The programs of a plan, including the other version of an upgrade test, and the files that its description
+/// names.
 fn files(config: &Plan) -> Vec<ProgramFile> {
     let programs = config.program.iter().chain(&config.other_program);
     let programs = programs.map(|program| (program.path.clone(), Some(program.sha256.clone())));

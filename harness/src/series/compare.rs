@@ -1,7 +1,7 @@
 //! Compares the two cases of an entry within pairs of runs that have the same seed.
 //!
-//! One run cannot show whether a setting such as PreVote helps, because elections are random. The sign test over the pairs
-//! is sequential, so an entry can end as soon as it shows a difference.
+//! One run cannot show whether a setting such as PreVote helps, because elections are random. The sign test
+//! over the pairs is sequential, so an entry can end as soon as it shows a difference.
 
 use checkers::text::count;
 use serde::Serialize;
@@ -10,8 +10,8 @@ use super::suite::SuiteEntry;
 use super::tally::{Sample, Tally};
 use crate::report::statistics::{self, Estimate, median};
 
-/// The counters that `harness compare` tests, each with its phrase in the answer. The tested counters share the error
-/// probability of 5 %, so each later one would make a comparison need more pairs.
+/// The counters that `harness compare` tests, each with its phrase in the answer. The tested counters share
+/// the error probability of 5 %, so each later one would make a comparison need more pairs.
 pub(crate) const DECISIVE: [(&str, &str); 5] = [
     ("lost_writes", "lost write"),
     ("term_rise", "new term"),
@@ -20,8 +20,8 @@ pub(crate) const DECISIVE: [(&str, &str); 5] = [
     ("write_gap_ms", "without writes"),
 ];
 
-/// The statistics of one counter, over all pairs in which both runs have a value for it. A is the first case of the entry,
-/// which is its control if it has one, and B the second. `a` and `b` are their medians.
+/// The statistics of one counter, over all pairs in which both runs have a value for it. A is the first case
+/// of the entry, which is its control if it has one, and B the second. `a` and `b` are their medians.
 #[derive(Debug, Serialize)]
 pub(super) struct CounterRow {
     pub counter: String,
@@ -36,7 +36,8 @@ pub(super) struct CounterRow {
     pub differs: Option<bool>,
 }
 
-/// The number by which the replaced pairs may outnumber the used ones. Beyond that, the used pairs are not representative.
+/// The number by which the replaced pairs may outnumber the used ones. Beyond that, the used pairs are not
+/// representative.
 const SPARE_PAIRS: u64 = 2;
 
 /// The numbers of pairs of a comparison.
@@ -178,8 +179,9 @@ pub(super) fn answer(labels: [&str; 2], rows: &[CounterRow]) -> String {
     format!("undecided after {pairs}: too few to show a difference between {} and {}", labels[0], labels[1])
 }
 
-/// Says what each run of a single pair did to the cluster: `PreVote off: 8 new terms, leader deposed. On: none`.
-/// `None` if the logs do not show that, or if neither run had any such event.
+/// Says what each run of a single pair did to the cluster:
+/// `PreVote off: 8 new terms, leader deposed. On: none`. `None` if the logs do not show that, or if neither
+/// run had any such event.
 pub(super) fn one_pair(labels: [&str; 2], samples: [&Sample; 2]) -> Option<String> {
     let events = |sample: &Sample| {
         sample.values.get("leader_changes")?;

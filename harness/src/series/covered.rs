@@ -2,7 +2,8 @@
 //!
 //! A run has *exercised* a fault or an event if it really occurred, and was not just planned.
 //!
-//! They show what a valid verdict is worth. No plan depends on them; the coverage that guides a search is in `search/`.
+//! They show what a valid verdict is worth. No plan depends on them; the coverage that guides a search is in
+//! `search/`.
 
 use std::collections::BTreeMap;
 
@@ -12,7 +13,8 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub(super) enum Dimension {
-    /// The injections that took effect, by fault. A fault that was planned but never took effect has the count 0.
+    /// The injections that took effect, by fault. A fault that was planned but never took effect has the
+    /// count 0.
     Faults,
     /// The sum of each event counter, such as `leader_changes`, including those that stayed 0.
     Counters,

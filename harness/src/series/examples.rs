@@ -1,7 +1,7 @@
 //! The example of a failure: a directory with all that is needed to study, replay, accept or close it.
 //!
-//! It has a copy of one failed run without the data directories of its nodes, the file of the occurrence, and its scenario.
-//! Violations that the suite allows, and noise, get examples too, which have only a run.
+//! It has a copy of one failed run without the data directories of its nodes, the file of the occurrence, and
+//! its scenario. Violations that the suite allows, and noise, get examples too, which have only a run.
 
 use std::path::{Path, PathBuf};
 
@@ -29,7 +29,8 @@ pub(super) fn linked(series: &Path, name: &str) -> Option<String> {
     has_run(&series.join(path(name))).then(|| path(name).display().to_string())
 }
 
-/// Writes the example of a failure into the directory of a series. It has no run if the failure has only occurred earlier.
+/// Writes the example of a failure into the directory of a series. It has no run if the failure has only
+/// occurred earlier.
 pub(super) fn write(shards: &[PathBuf], failure: &Failure, series: &Path) -> Result<()> {
     let place = series.join(path(&failure.name));
     named::write(&place.join(named::FILE), &failure.example)?;
@@ -50,15 +51,15 @@ pub(super) fn gather(shards: &[PathBuf], source: &Path, sought: &SavedSymptom, p
     let Some(shard) = shards.iter().find(|shard| !has_run(place) && has_run(&shard.join(source))) else {
         return Ok(());
     };
-    // Shards are untrusted input. This refuses a `source` that leads outside the shard, for example through a symbolic link,
-    // which would copy private files into the report.
+    // Shards are untrusted input. This refuses a `source` that leads outside the shard, for example through a
+    // symbolic link, which would copy private files into the report.
     let run = shard.join(source);
     record::open(shard, &run.join("findings.json")).map_err(|error| record::unreadable(&run, &error))?;
     copy(&RunDir::open(&run)?, sought, place)
 }
 
-/// Copies the files that are needed to judge a run, its logs, and its packet capture if the symptom is a violation or an
-/// unexpected exit. The file [`EXAMPLE_OF`] says which symptom the run is an example of.
+/// Copies the files that are needed to judge a run, its logs, and its packet capture if the symptom is a
+/// violation or an unexpected exit. The file [`EXAMPLE_OF`] says which symptom the run is an example of.
 pub(super) fn copy(run: &RunDir, sought: &SavedSymptom, place: &Path) -> Result<()> {
     let mut files = run.diagnostics(&run.read_plan()?);
     let symptoms = symptoms(&read_findings(run.path())?.findings);
@@ -67,7 +68,7 @@ pub(super) fn copy(run: &RunDir, sought: &SavedSymptom, place: &Path) -> Result<
         files.extend(symptom.is_of_system().then(|| run.pcap()));
     }
     run.share(files, place)?;
-    // This copies the plan, history and traces without compression (`false`), runs the checkers on the copy, and writes its
-    // report, which shows the logs. So the logs must be in place first.
+    // This copies the plan, history and traces without compression (`false`), runs the checkers on the copy,
+    // and writes its report, which shows the logs. So the logs must be in place first.
     saved::copy(run, place, false)
 }

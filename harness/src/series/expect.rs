@@ -2,8 +2,9 @@
 //!
 //! A *planted* bug is a deliberate one, selected with `--bug`; a *known* bug is one of a released system.
 //!
-//! Most cases expect valid runs. A case for a planted or known bug expects a violation instead. Because different bugs have the
-//! same symptoms, it can add conditions, such as a preceding fault, without which the violation counts as another bug.
+//! Most cases expect valid runs. A case for a planted or known bug expects a violation instead. Because
+//! different bugs have the same symptoms, it can add conditions, such as a preceding fault, without which the
+//! violation counts as another bug.
 
 use checkers::finding::ViolationKind;
 use checkers::history::{Event, FaultAction, Outcome, Time};
@@ -19,9 +20,9 @@ use crate::spec::refuse_unused;
 
 /// What the runs of a case must show. By default, all must be valid.
 ///
-/// A *kind* of violation is written as `any`, `CHECKER`, `CHECKER: KIND` or `CHECKER: KIND: TEXT`; see [`Symptom::is_of_kind`].
-/// A suite may also write `"valid"` for the default, and `"invalid"` for `violations = ["any"]`. `suite::entry` expands these
-/// two into tables before they are deserialized.
+/// A *kind* of violation is written as `any`, `CHECKER`, `CHECKER: KIND` or `CHECKER: KIND: TEXT`; see
+/// [`Symptom::is_of_kind`]. A suite may also write `"valid"` for the default, and `"invalid"` for
+/// `violations = ["any"]`. `suite::entry` expands these two into tables before they are deserialized.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(
     default,
@@ -30,7 +31,8 @@ use crate::spec::refuse_unused;
     expecting = "\"valid\", \"invalid\" or a table"
 )]
 pub(crate) struct Expect {
-    /// At least one run must have a violation of one of these kinds, and meet the conditions in the next four fields.
+    /// At least one run must have a violation of one of these kinds, and meet the conditions in the next four
+    /// fields.
     pub violations: Vec<String>,
     /// A fault was injected whose name begins with one of these, unless the list is empty.
     pub faults: Vec<String>,
@@ -43,8 +45,8 @@ pub(crate) struct Expect {
     /// Other kinds of violations that do not fail the case.
     pub allowed: Vec<String>,
 
-    /// One of the counters in the entry's `compare` must be significantly higher than in the *control*, the other case of the
-    /// entry, which its `controls` names. This can stand in for a violation.
+    /// One of the counters in the entry's `compare` must be significantly higher than in the *control*, the
+    /// other case of the entry, which its `controls` names. This can stand in for a violation.
     pub higher: bool,
     /// Whether the case passes even if no run shows the violation.
     pub optional: bool,
@@ -68,8 +70,8 @@ impl Expect {
         }
     }
 
-    /// The expectation for a planted bug. It counts as found only by a violation of a kind that the bug lists in `breaks`.
-    /// Other violations are allowed, but do not count as finding it.
+    /// The expectation for a planted bug. It counts as found only by a violation of a kind that the bug lists
+    /// in `breaks`. Other violations are allowed, but do not count as finding it.
     pub(super) fn of_bug(bug: &Bug) -> Self {
         let violations = bug.breaks.iter().map(ToString::to_string).collect();
         Self { violations, allowed: vec!["any".to_owned()], ..Self::default() }
@@ -101,8 +103,8 @@ impl Expect {
         !self.violations.is_empty() || self.higher
     }
 
-    /// Whether a symptom does not count against the case. An expected kind of violation is allowed only in a run that
-    /// [`fits`](Self::fits) the conditions; otherwise, it is another bug.
+    /// Whether a symptom does not count against the case. An expected kind of violation is allowed only in a
+    /// run that [`fits`](Self::fits) the conditions; otherwise, it is another bug.
     pub(super) fn allows(&self, symptom: &Symptom, fits: bool) -> bool {
         (fits && symptom.is_of_kind(&self.violations)) || symptom.is_of_kind(&self.allowed)
     }
@@ -112,10 +114,11 @@ impl Expect {
         self.violations.iter().chain(&self.allowed).any(|kind| kind == "any")
     }
 
-    /// Whether a run meets the conditions of the expected violation. `findings` has the result of each checker, and `evidence`
-    /// is what the run has recorded.
+    /// Whether a run meets the conditions of the expected violation. `findings` has the result of each
+    /// checker, and `evidence` is what the run has recorded.
     pub(super) fn fits(&self, findings: &[Finding], evidence: &Evidence, run: &RunDir) -> bool {
-        // A fault after the violation has not caused it. For example, a run of a search may end with a crash of all nodes.
+        // A fault after the violation has not caused it. For example, a run of a search may end with a crash
+        // of all nodes.
         let mut shown_at = Time::MAX;
         for finding in findings {
             for violation in finding.proven_violations() {
@@ -165,11 +168,11 @@ pub(crate) struct ProtocolRule {
     /// Where the rule is stated or tested, such as a section of the Raft thesis.
     #[serde(default)]
     pub source: String,
-    /// The kinds of violations that break it. The first kind names the checker that can confirm the rule: the rule holds only
-    /// if that checker has reached a verdict in some run.
+    /// The kinds of violations that break it. The first kind names the checker that can confirm the rule: the
+    /// rule holds only if that checker has reached a verdict in some run.
     pub broken_by: Vec<String>,
-    /// The events that must have occurred. Each is the name of a counter, or else a key of `checked`, in which a checker
-    /// counts what it has examined (such as `grants to former leaders`).
+    /// The events that must have occurred. Each is the name of a counter, or else a key of `checked`, in
+    /// which a checker counts what it has examined (such as `grants to former leaders`).
     #[serde(default)]
     pub needs: Vec<String>,
     /// The kinds of events that the logs must show, in addition to those of its checker and its counters.

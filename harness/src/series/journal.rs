@@ -1,14 +1,17 @@
-//! The journal of one shard: an append-only file of JSON lines, from which a series resumes and its report is made.
+//! The journal of one shard: an append-only file of JSON lines, from which a series resumes and its report is
+//! made.
 //!
-//! A series runs for hours and may be killed at any moment. So each result is appended and synced before it counts, as in a
-//! write-ahead log, and a torn last line is ignored. The file has a header, then one line per finished run and per observation
-//! about a failure, and an `End` for each attempt that ends. Only an `End` in the last line counts.
+//! A series runs for hours and may be killed at any moment. So each result is appended and synced before it
+//! counts, as in a write-ahead log, and a torn last line is ignored. The file has a header, then one line per
+//! finished run and per observation about a failure, and an `End` for each attempt that ends. Only an `End`
+//! in the last line counts.
 //!
 //! Two invariants:
 //!
-//! - A journal has only results for the inputs in its header. If a program or the suite changes, the directory is moved to
-//!   `replaced` and the series starts again.
-//! - Starting again loses no failure that has not been reported: the new journal copies those from the old one.
+//! - A journal has only results for the inputs in its header. If a program or the suite changes, the
+//!   directory is moved to `replaced` and the series starts again.
+//! - Starting again loses no failure that has not been reported: the new journal copies those from the old
+//!   one.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File, TryLockError};
@@ -53,7 +56,8 @@ pub(crate) struct Shard {
 #[serde(rename_all = "kebab-case")]
 pub(super) enum JournalLine {
     Header(SeriesHeader),
-    /// The index of a case that is a search, and the combinations of phase and fault that are possible on this machine.
+    /// The index of a case that is a search, and the combinations of phase and fault that are possible on
+    /// this machine.
     Grid(usize, Grid),
     /// The index of a case, and those of its rules that this description and machine cannot check.
     Uncheckable(usize, super::rules::Uncheckable),
@@ -96,8 +100,8 @@ pub(super) struct SeriesHeader {
 pub(super) struct Record {
     /// The index of the case.
     pub case: usize,
-    /// The number of the run within its case. `None` for a calibration run, and for a run that was stopped early and must be
-    /// repeated.
+    /// The number of the run within its case. `None` for a calibration run, and for a run that was stopped
+    /// early and must be repeated.
     pub unit: Option<u64>,
     pub seed: u64,
     /// The run directory, if it was kept, relative to the directory of the series.
@@ -133,8 +137,9 @@ pub(super) struct SeriesJournal {
 impl SeriesJournal {
     /// Opens or creates the journal, and returns it with the runs that it already has.
     ///
-    /// An existing journal is resumed if its series was interrupted, or was ended by a smaller budget than this one. If it is
-    /// complete, damaged or has another header, its directory is moved away and the series starts again.
+    /// An existing journal is resumed if its series was interrupted, or was ended by a smaller budget than
+    /// this one. If it is complete, damaged or has another header, its directory is moved away and the series
+    /// starts again.
     pub(super) fn open(
         directory: &Path,
         header: SeriesHeader,
@@ -149,7 +154,8 @@ impl SeriesJournal {
             .custom_flags(libc::O_NOFOLLOW | libc::O_NONBLOCK)
             .open(&path)
             .map_err(failed)?;
-        // Only a lock that another process holds is an error, because some network file systems do not support locks.
+        // Only a lock that another process holds is an error, because some network file systems do not
+        // support locks.
         if let Err(TryLockError::WouldBlock) = file.try_lock() {
             return Err(Error::usage(format!("{}: another process runs this series", directory.display()))
                 .help("wait for it, or choose another directory with --results"));
@@ -163,7 +169,8 @@ impl SeriesJournal {
         };
         if journal.file.metadata().map_err(failed)?.len() == 0 {
             journal.append(&JournalLine::Header(journal.header.clone()))?;
-            // A night that was killed has not stored its failures in the nightly state, so this night inherits them.
+            // A night that was killed has not stored its failures in the nightly state, so this night
+            // inherits them.
             for killed in journal.killed_nights() {
                 journal.take_over(&move_away(&killed)?)?;
             }
@@ -195,11 +202,13 @@ impl SeriesJournal {
         Ok((journal, done))
     }
 
-    /// Truncates the file to its complete lines, which end at byte `length`, and loads them. Returns the finished runs.
+    /// Truncates the file to its complete lines, which end at byte `length`, and loads them. Returns the
+    /// finished runs.
     fn resume(&self, lines: Vec<JournalLine>, length: u64) -> Result<Vec<Record>> {
         self.file.set_len(length).map_err(|error| Error::io("write", &self.directory.join(FILE), &error))?;
-        // If this attempt is killed, the `End` line and the reports of the previous one must not make the series look complete.
-        // So supersede that line by one that says "interrupted", and delete the reports.
+        // If this attempt is killed, the `End` line and the reports of the previous one must not make the
+        // series look complete. So supersede that line by one that says "interrupted", and delete the
+        // reports.
         self.append(&JournalLine::End(SeriesEnd { is_interrupted: true, ..SeriesEnd::default() }))?;
         for name in REPORTS {
             let _ = fs::remove_file(self.directory.join(name));
@@ -246,7 +255,8 @@ impl SeriesJournal {
         killed
     }
 
-    /// Copies the occurrences of a replaced journal and their examples into this one, unless a report has shown them already.
+    /// Copies the occurrences of a replaced journal and their examples into this one, unless a report has
+    /// shown them already.
     ///
     /// A rare bug may not occur again, and a new build is no evidence that it is fixed. A night keeps even
     /// those, because its machine may not keep the nightly state.
@@ -254,7 +264,8 @@ impl SeriesJournal {
         if self.header.night().is_none() && is_reported(replaced) {
             return Ok(());
         }
-        // The journal may be damaged or come from another build of the harness, so use whichever lines can be parsed.
+        // The journal may be damaged or come from another build of the harness, so use whichever lines can be
+        // parsed.
         let bytes = record::read(replaced, &replaced.join(FILE)).unwrap_or_default();
         let lines = Vec::from_iter(
             bytes.split(|byte| *byte == b'\n').flat_map(serde_json::from_slice::<JournalLine>),
@@ -290,7 +301,8 @@ impl SeriesJournal {
         self.observations.lock()
     }
 
-    /// Appends an observation and adds it to the others. The lock is held across both, so that both have the same order.
+    /// Appends an observation and adds it to the others. The lock is held across both, so that both have the
+    /// same order.
     pub(super) fn observe(&self, observation: Observation) -> Result<()> {
         let mut observations = self.observations();
         self.append(&JournalLine::Failures(observation.clone()))?;
@@ -307,8 +319,8 @@ impl SeriesJournal {
 }
 
 impl Drop for SeriesJournal {
-    /// Unlocks explicitly. A child that another thread has forked shares the lock until its `exec`, so closing the file is not
-    /// enough (see `flock(2)`).
+    /// Unlocks explicitly. A child that another thread has forked shares the lock until its `exec`, so
+    /// closing the file is not enough (see `flock(2)`).
     fn drop(&mut self) {
         let _ = self.file.unlock();
     }
@@ -331,9 +343,9 @@ fn move_away(directory: &Path) -> Result<PathBuf> {
     Ok(place)
 }
 
-/// Reads and validates a journal, which is untrusted input: `record::read` refuses a path that leads outside the directory.
-/// Returns its header, its other complete lines, and the byte offset of their end. A last line without a newline is a torn
-/// write, and is ignored.
+/// Reads and validates a journal, which is untrusted input: `record::read` refuses a path that leads outside
+/// the directory. Returns its header, its other complete lines, and the byte offset of their end. A last line
+/// without a newline is a torn write, and is ignored.
 pub(super) fn read(directory: &Path) -> Result<(SeriesHeader, Vec<JournalLine>, u64)> {
     let path = directory.join(FILE);
     let refuse = |reason: String| Error::usage(format!("{}: {reason}", path.display()));
@@ -361,7 +373,8 @@ pub(super) fn read(directory: &Path) -> Result<(SeriesHeader, Vec<JournalLine>, 
     };
     let count = cases(&header.entries).map_err(|error| error.within(path.display()))?.len();
     let is_digest = header.label.len() == 8 && header.label.bytes().all(|digit| digit.is_ascii_hexdigit());
-    // Reports use these names in paths and these numbers as indexes, so a forged journal must not get any further.
+    // Reports use these names in paths and these numbers as indexes, so a forged journal must not get any
+    // further.
     if !is_plain_name(&header.suite)
         || header.night().is_none() && !is_digest
         || !header.shard.is_valid()
@@ -432,8 +445,8 @@ impl Shard {
         (1..=self.of).contains(&self.number) && self.of <= 10_000
     }
 
-    /// Whether this shard performs the run with this number. Runs are assigned round-robin. The index of the suite entry is an
-    /// offset, so that entries with a single run do not all fall to the first shard.
+    /// Whether this shard performs the run with this number. Runs are assigned round-robin. The index of the
+    /// suite entry is an offset, so that entries with a single run do not all fall to the first shard.
     pub(super) fn has(self, entry: usize, run: u64) -> bool {
         (run + entry as u64) % self.of == self.number - 1
     }

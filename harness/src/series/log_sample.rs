@@ -1,4 +1,5 @@
-//! The lines of its logs that an occurrence keeps, so that a rule with `log` can be tested after the run has been deleted.
+//! The lines of its logs that an occurrence keeps, so that a rule with `log` can be tested after the run has
+//! been deleted.
 
 use std::collections::BTreeSet;
 use std::io::{BufRead, BufReader};
@@ -13,8 +14,8 @@ use crate::results::run_dir::RunDir;
 const LINES_MAX: usize = 300;
 const LINE_CHARS_MAX: usize = 300;
 
-/// Returns a matching line for each of tonight's rules that has one. For rules that are written later, it adds the first line of
-/// each form, up to a limit. A line that is missing can only keep a failure open.
+/// Returns a matching line for each of tonight's rules that has one. For rules that are written later, it
+/// adds the first line of each form, up to a limit. A line that is missing can only keep a failure open.
 pub(super) fn of_run(run: &RunDir, saved: &Saved) -> Vec<String> {
     let mut unmatched = Vec::from_iter(saved.rules.iter().filter_map(|(_, rule)| rule.log.as_ref()));
     let mut forms = BTreeSet::new();

@@ -1,8 +1,10 @@
-//! A series is many runs with one report. `harness suite`, `nightly`, `compare` and `test --runs` each start one.
+//! A series is many runs with one report. `harness suite`, `nightly`, `compare` and `test --runs` each start
+//! one.
 //!
-//! One run rarely finds a rare bug, and cannot show that a setting helps. Hundreds of runs can, but they take hours, may be
-//! interrupted or spread over machines, and report the same bug many times. This module schedules the runs, records their
-//! results durably, and reduces them to a short list of failures and one exit status.
+//! One run rarely finds a rare bug, and cannot show that a setting helps. Hundreds of runs can, but they take
+//! hours, may be interrupted or spread over machines, and report the same bug many times. This module
+//! schedules the runs, records their results durably, and reduces them to a short list of failures and one
+//! exit status.
 //!
 //! # What runs
 //!
@@ -16,13 +18,14 @@
 //! - A **shard** is one machine's part of a series: with n shards, every nth run of each case.
 //! - A **night** is the series of `harness nightly`. Its seeds come from the date, and it passes its failures
 //!   and its coverage on to the next night through the **nightly state**, in the directory of `--history`.
-//! - The **journal** is the append-only log of one shard: a line per finished run, and a line per observation about a failure.
-//!   An interrupted shard resumes from it. Each start or resumption is an **attempt**.
+//! - The **journal** is the append-only log of one shard: a line per finished run, and a line per observation
+//!   about a failure. An interrupted shard resumes from it. Each start or resumption is an **attempt**.
 //!
 //! # What fails
 //!
-//! An **occurrence** is a group of related violations in one run that its case does not allow. [`crate::failures`] says which
-//! of them are open, accepted or closed, and gives the exit status. Outside a night, all are open.
+//! An **occurrence** is a group of related violations in one run that its case does not allow.
+//! [`crate::failures`] says which of them are open, accepted or closed, and gives the exit status. Outside a
+//! night, all are open.
 //!
 //! # The flow between the files
 //!
@@ -32,14 +35,16 @@
 //! ```
 //!
 //! 1. `suite` parses the entries and expands them into cases. `case` gives each a calibrated planner.
-//! 2. `runner` decides which run starts next. `work` performs it, compares it with `expect`, and journals its `tally` and its
-//!    `observations`.
+//! 2. `runner` decides which run starts next. `work` performs it, compares it with `expect`, and journals its
+//!    `tally` and its `observations`.
 //! 3. `triage` runs the regression scenarios, and replays and shrinks the open failures.
 //! 4. `summary` adds up the journals, evaluates `compare` and `rules`, and derives the verdict.
-//! 5. `report` writes the result in the words of `wording`, copies the `examples`, and updates the `nightly_state`.
+//! 5. `report` writes the result in the words of `wording`, copies the `examples`, and updates the
+//!    `nightly_state`.
 //!
-//! The invariant: a report takes all results of its series from the journals, never from the memory of the runner. An
-//! uninterrupted series, a resumed one and merged shards are therefore all judged by the same code.
+//! The invariant: a report takes all results of its series from the journals, never from the memory of the
+//! runner. An uninterrupted series, a resumed one and merged shards are therefore all judged by the same
+//! code.
 
 mod case;
 mod compare;
@@ -99,7 +104,8 @@ use crate::series::encode::digest;
 use crate::series::work::{RunJob, Worker};
 use crate::spec::faults::{check_machine, machine};
 
-/// The default time budget, which applies if some suite entry has neither a number of runs nor a budget of its own.
+/// The default time budget, which applies if some suite entry has neither a number of runs nor a budget of
+/// its own.
 const BUDGET: Duration = Duration::from_secs(3600);
 /// The maximum number of restarts of a series whose programs under test change on disk while it runs.
 const RESTARTS_MAX: u32 = 3;
@@ -125,10 +131,11 @@ pub(crate) fn run(suite: &Suite, options: &SeriesOptions) -> Result<SeriesOutput
     let label = night.clone().unwrap_or_else(|| digest(&entries)[..8].to_owned());
     let directory = options.results.join(&suite.name).join(format!("{label}-{shard}"));
     let harness = sha256(Path::new("/proc/self/exe"))?;
-    // Results of different builds must not be mixed. If a program changes, the next iteration has another header, and opening
-    // the journal then moves the earlier results away.
+    // Results of different builds must not be mixed. If a program changes, the next iteration has another
+    // header, and opening the journal then moves the earlier results away.
     for restarts in 0..=RESTARTS_MAX {
-        // This probes the capabilities of the machine, which is only possible while the process has a single thread.
+        // This probes the capabilities of the machine, which is only possible while the process has a single
+        // thread.
         let mut cases = PreparedCase::all(&entries, suite.is_built_in, options)?;
         let committed = night.as_ref().map(|_| read_committed(suite, options)).transpose()?;
         let nightly_state = match night {
@@ -168,7 +175,8 @@ pub(crate) fn run(suite: &Suite, options: &SeriesOptions) -> Result<SeriesOutput
         let calibrator = Calibrator { results: &directory, is_anew: false, is_over: &is_interrupted };
         let failed_trials = calibrate(&mut cases, &entries, &calibrator, options)?;
         announce_uncheckable(&cases, &journal)?;
-        // The calibration does not count against the budget, or a short first search of a slow system would have no run.
+        // The calibration does not count against the budget, or a short first search of a slow system would
+        // have no run.
         began += calibration_began.elapsed();
         let attempt_began = Instant::now();
         let worker = Worker::new(&cases, &journal, options);
@@ -182,7 +190,8 @@ pub(crate) fn run(suite: &Suite, options: &SeriesOptions) -> Result<SeriesOutput
         for (job, ran) in failed_trials {
             runner.finish(&job, &[], worker.record(&job, ran.map(Some))?)?;
         }
-        // An earlier attempt may have been killed in the middle of runs that had already recorded a violation.
+        // An earlier attempt may have been killed in the middle of runs that had already recorded a
+        // violation.
         worker.collect_interrupted(true)?;
         print_progress(&format!(
             "{}; results are in {}",
@@ -271,8 +280,8 @@ fn start_night(journal: &SeriesJournal, saved: Saved, nightly_state: &NightlySta
     journal.observe(Observation::Start { saved, faults: faults.collect() })
 }
 
-/// Returns the queue of scripts for each case that is a search, and journals its grid of possible combinations of phase and
-/// fault. In a night, the queue starts from the coverage of the earlier nights.
+/// Returns the queue of scripts for each case that is a search, and journals its grid of possible
+/// combinations of phase and fault. In a night, the queue starts from the coverage of the earlier nights.
 fn queues(
     cases: &[PreparedCase],
     journal: &SeriesJournal,
@@ -296,8 +305,8 @@ fn queues(
     Ok(queues)
 }
 
-/// Returns the time limit for shrinking one failure. By default, a series shrinks only if it looks for new bugs: if it has a
-/// budget, is a night, or has a search without a budget of its own.
+/// Returns the time limit for shrinking one failure. By default, a series shrinks only if it looks for new
+/// bugs: if it has a budget, is a night, or has a search without a budget of its own.
 fn shrink_time(
     suite: &Suite,
     cases: &[PreparedCase],
@@ -314,7 +323,8 @@ fn shrink_time(
     })
 }
 
-/// Returns the options of each case as TOML, with all defaults. It starts no cluster, and so uses only stored calibrations.
+/// Returns the options of each case as TOML, with all defaults. It starts no cluster, and so uses only stored
+/// calibrations.
 pub(crate) fn specifications(suite: &Suite, options: &SeriesOptions) -> Result<String> {
     let mut cases = PreparedCase::all(&suite.entries, suite.is_built_in, options)?;
     let calibrator = Calibrator { results: &options.results, is_anew: false, is_over: &|| true };
@@ -324,15 +334,16 @@ pub(crate) fn specifications(suite: &Suite, options: &SeriesOptions) -> Result<S
     Ok(cases.iter().map(text).collect::<Result<Vec<_>>>()?.join("\n"))
 }
 
-/// Calibrates all cases, so that their plans no longer depend on measurements of the machine. Returns the calibration runs that
-/// failed, which are reported as failures or errors of their cases.
+/// Calibrates all cases, so that their plans no longer depend on measurements of the machine. Returns the
+/// calibration runs that failed, which are reported as failures or errors of their cases.
 fn calibrate(
     cases: &mut [PreparedCase],
     entries: &[suite::SuiteEntry],
     calibrator: &Calibrator<'_>,
     options: &SeriesOptions,
 ) -> Result<Vec<(RunJob, Result<RunResult>)>> {
-    // The demand of a run only decides how many run in parallel, so it is not measured for a single run or with `--jobs`.
+    // The demand of a run only decides how many run in parallel, so it is not measured for a single run or
+    // with `--jobs`.
     let is_single = cases.len() == 1 && entries[0].runs == Some(1);
     let mut failed = Vec::new();
     for (case, prepared) in cases.iter_mut().enumerate() {

@@ -1,4 +1,5 @@
-//! The nightly state (`--history`), through which a night passes its failures and its coverage on to the next.
+//! The nightly state (`--history`), through which a night passes its failures and its coverage on to the
+//! next.
 //!
 //! A rare failure does not occur every night. Without this state, the next night would pass although nothing
 //! was fixed.
@@ -53,7 +54,8 @@ pub(super) struct Night {
 #[derive(Debug, Default)]
 pub(super) struct NightlyState {
     pub directory: PathBuf,
-    /// The nights before this one, oldest first. So a night starts from the same coverage when it is repeated.
+    /// The nights before this one, oldest first. So a night starts from the same coverage when it is
+    /// repeated.
     pub nights: Vec<Night>,
     /// The occurrences of all nights, by their ID.
     pub occurrences: BTreeMap<String, Occurrence>,

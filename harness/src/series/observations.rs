@@ -1,4 +1,5 @@
-//! What the journals of a series say about failures: the inputs of [`crate::failures`], and the results of replays.
+//! What the journals of a series say about failures: the inputs of [`crate::failures`], and the results of
+//! replays.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -96,8 +97,8 @@ impl Observations {
     }
 }
 
-/// The name under which the runs of a regression scenario are journaled. A file that is edited before its night resumes gets
-/// another, and so runs again.
+/// The name under which the runs of a regression scenario are journaled. A file that is edited before its
+/// night resumes gets another, and so runs again.
 pub(super) fn regression_name(file: &str, regression: &Regression) -> String {
     format!("{file} {:.8}", digest(regression))
 }

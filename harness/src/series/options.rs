@@ -16,9 +16,11 @@ pub(crate) struct SeriesOptions {
     pub budget: Option<Duration>,
     /// The time limit for shrinking one failure. `None`: it is derived from the budget.
     pub shrink_budget: Option<Duration>,
-    /// The number of parallel runs. `None`: as many as the CPUs and the memory allow, according to the calibration.
+    /// The number of parallel runs. `None`: as many as the CPUs and the memory allow, according to the
+    /// calibration.
     pub jobs: Option<u32>,
-    /// Whether every case gets all its runs, even after its suite entry has shown the expected violation or difference.
+    /// Whether every case gets all its runs, even after its suite entry has shown the expected violation or
+    /// difference.
     pub is_exhaustive: bool,
     pub keeps_runs: bool,
     pub allows_programs: bool,

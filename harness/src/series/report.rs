@@ -24,11 +24,11 @@ pub(crate) struct SeriesOutput {
     pub status: u8,
 }
 
-/// Writes all reports. A shard that reports on itself passes its directory as `own`, and gets them there. With `None`, the
-/// `shards` are merged, and the reports go into the directory of the whole series.
+/// Writes all reports. A shard that reports on itself passes its directory as `own`, and gets them there.
+/// With `None`, the `shards` are merged, and the reports go into the directory of the whole series.
 ///
-/// Shards that are missing or have not ended are named in the report. Fails if a journal is damaged, or if the shards belong to
-/// different series.
+/// Shards that are missing or have not ended are named in the report. Fails if a journal is damaged, or if
+/// the shards belong to different series.
 pub(crate) fn write(
     shards: &[PathBuf],
     own: Option<&Path>,
@@ -86,7 +86,8 @@ fn write_state(summary: &SeriesSummary) -> Result<()> {
     if is_whole { nightly_state.write_night(&summary.night) } else { Ok(()) }
 }
 
-/// Writes an example of each failure, and gathers the others from the shards. An error does not prevent the report.
+/// Writes an example of each failure, and gathers the others from the shards. An error does not prevent the
+/// report.
 fn write_examples(summary: &SeriesSummary, shards: &[PathBuf], directory: &Path) {
     let mut written = Vec::new();
     for failure in summary.failures.iter().filter(|failure| failure.state != State::Closed) {

@@ -1,14 +1,16 @@
-//! The rules of a protocol that an entry tests, and the row that a report has for each: held, broken, not checked, or does not
-//! apply.
+//! The rules of a protocol that an entry tests, and the row that a report has for each: held, broken, not
+//! checked, or does not apply.
 //!
-//! A *protocol rule* is a statement that the entry names, and is judged separately for each case. A *promise*, in contrast, is
-//! the property that a checker tests in any run.
+//! A *protocol rule* is a statement that the entry names, and is judged separately for each case. A
+//! *promise*, in contrast, is the property that a checker tests in any run.
 //!
-//! A valid run does not show that a rule holds. The events that test it must have occurred, and its checker must have had the
-//! evidence to judge it. And no violation goes without a broken row: one that no rule of the entry names gets a row of its own.
+//! A valid run does not show that a rule holds. The events that test it must have occurred, and its checker
+//! must have had the evidence to judge it. And no violation goes without a broken row: one that no rule of
+//! the entry names gets a row of its own.
 //!
-//! Some rules are *uncheckable*: it is known before the runs that the description lacks a log pattern for them,
-//! or that their scenario cannot run. They get no runs, and the suite can pass without those that are optional.
+//! Some rules are *uncheckable*: it is known before the runs that the description lacks a log pattern for
+//! them, or that their scenario cannot run. They get no runs, and the suite can pass without those that are
+//! optional.
 
 use std::collections::BTreeMap;
 
@@ -62,8 +64,8 @@ pub(super) type Uncheckable = BTreeMap<String, String>;
 
 /// Returns why a case does not apply to its system; `None` if it does. `all` are the cases of the suite.
 ///
-/// Only rules, entries with `if-supported` and the comparisons of a built-in suite are written for any system. Elsewhere, an
-/// option that the system lacks is a mistake of the user.
+/// Only rules, entries with `if-supported` and the comparisons of a built-in suite are written for any
+/// system. Elsewhere, an option that the system lacks is a mistake of the user.
 pub(super) fn why_inapplicable(
     case: &SuiteCase,
     all: &[SuiteCase],
@@ -81,8 +83,8 @@ pub(super) fn why_inapplicable(
     if entry.rules.is_empty() && !entry.if_supported { None } else { lacking_feature(case, entry) }
 }
 
-/// Describes a switch that the case sets, or a fault that it injects, but that its system does not have. Any other mistake in the
-/// options is left to the planner.
+/// Describes a switch that the case sets, or a fault that it injects, but that its system does not have. Any
+/// other mistake in the options is left to the planner.
 fn lacking_feature(case: &SuiteCase, entry: &SuiteEntry) -> Option<String> {
     let (system, _) = case.spec.cluster.system().ok()?;
     let wanted = case.spec.cluster.settings(system);
@@ -92,7 +94,8 @@ fn lacking_feature(case: &SuiteCase, entry: &SuiteEntry) -> Option<String> {
         ("CheckQuorum", "check_quorum", wanted.check_quorum, fixed.check_quorum),
     ];
     for (name, field, wanted, fixed) in switches {
-        // A rule may well apply to a system whose description is silent about the setting, so it is not checked.
+        // A rule may well apply to a system whose description is silent about the setting, so it is not
+        // checked.
         if wanted != fixed && !system.passes(field) && (fixed.is_some() || entry.rules.is_empty()) {
             return Some(match fixed {
                 Some(true) => format!("{name} is always on"),
@@ -113,7 +116,8 @@ fn lacking_feature(case: &SuiteCase, entry: &SuiteEntry) -> Option<String> {
     None
 }
 
-/// Returns a row for each rule of an entry, by the runs of one case. `inapplicable` is the reason why it has none.
+/// Returns a row for each rule of an entry, by the runs of one case. `inapplicable` is the reason why it has
+/// none.
 pub(super) fn judge(
     entry: &SuiteEntry,
     tally: &Tally,
@@ -137,8 +141,8 @@ pub(super) fn judge(
 
 /// Returns a broken row for each checker that has found a violation which no rule of the entry names.
 ///
-/// A bug rarely shows only where a rule expects it. But to call the rules of the entry broken would be a guess, so the row states
-/// the promise of the checker.
+/// A bug rarely shows only where a rule expects it. But to call the rules of the entry broken would be a
+/// guess, so the row states the promise of the checker.
 pub(super) fn broken_promises(entry: &SuiteEntry, tally: &Tally) -> Vec<RuleResult> {
     let mut rows = Vec::<RuleResult>::new();
     for group in tally.failures.iter().filter(|group| group.is_violation()) {
@@ -170,8 +174,8 @@ impl ProtocolRule {
         }
     }
 
-    /// The name of the checker that must supply the evidence that the rule holds. It is that of the first kind,
-    /// which has the form `CHECKER` or `CHECKER: KIND`; the other kinds can only break the rule.
+    /// The name of the checker that must supply the evidence that the rule holds. It is that of the first
+    /// kind, which has the form `CHECKER` or `CHECKER: KIND`; the other kinds can only break the rule.
     fn checker(&self) -> &str {
         self.broken_by[0].split(':').next().unwrap_or_default()
     }
@@ -206,7 +210,8 @@ impl ProtocolRule {
             return self.result(RuleState::Broken, group.id.symptom.to_string());
         }
         let checker = self.checker();
-        // How often a needed event has occurred: by the counter with that name, or else as a checker has counted it.
+        // How often a needed event has occurred: by the counter with that name, or else as a checker has
+        // counted it.
         let times = |what: &String| {
             if Counter::find(what).is_some() {
                 return tally.covered.times(Dimension::Counters, what);
@@ -223,7 +228,8 @@ impl ProtocolRule {
         } else if tally.checkers.get(checker).is_none_or(|judged| judged.runs == 0) {
             format!("the checker {checker} lacked evidence")
         } else if tally.covered.times(Dimension::Exceptions, &Exception::Load.to_string()) > 0 {
-            // The tally does not say which checker has used the exception, so any use leaves every rule unchecked.
+            // The tally does not say which checker has used the exception, so any use leaves every rule
+            // unchecked.
             "a violation was ignored, because load can cause it in real time".to_owned()
         } else if let Some(counter) = self.needs.iter().find(|counter| times(counter) == 0) {
             format!("the logs show no {counter}")

@@ -1,15 +1,18 @@
 //! The scheduler of a series: which run starts next, and when a case needs no more.
 //!
-//! The budget should go where it is useful, and the load of the machine must not favor one case. So cases take turns, and a
-//! suite entry ends as soon as it has its answer: the expected violation, a result for each rule, or a significant difference.
+//! The budget should go where it is useful, and the load of the machine must not favor one case. So cases
+//! take turns, and a suite entry ends as soon as it has its answer: the expected violation, a result for each
+//! rule, or a significant difference.
 //!
-//! One thread selects runs and spawns a thread for each, as soon as there is *room*: a free slot of `--jobs`, or else as much
-//! CPU and memory as the calibration says that the run needs. After a failure, that thread shrinks it before it starts further runs.
-//! The end of the budget stops the runs in progress. A search also has a [`Queue`], which chooses the scripts of each run.
+//! One thread selects runs and spawns a thread for each, as soon as there is *room*: a free slot of `--jobs`,
+//! or else as much CPU and memory as the calibration says that the run needs. After a failure, that thread
+//! shrinks it before it starts further runs. The end of the budget stops the runs in progress. A search also
+//! has a [`Queue`], which chooses the scripts of each run.
 //!
 //! The replays of a night go through the same loop, before the ordinary runs.
 //!
-//! The invariant: a run is in the journal before it is counted here, so a resumed series can rebuild these counts.
+//! The invariant: a run is in the journal before it is counted here, so a resumed series can rebuild these
+//! counts.
 
 use std::collections::BTreeSet;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -31,12 +34,12 @@ use crate::report::{Task, print_labelled};
 use crate::run::child::is_interrupted;
 use crate::search::Queue;
 
-/// A case is abandoned after this many successive runs that ended with an error. If it has had a conclusive run, its
-/// errors are intermittent, and it takes the second number.
+/// A case is abandoned after this many successive runs that ended with an error. If it has had a conclusive
+/// run, its errors are intermittent, and it takes the second number.
 const ERRORS_MAX: [u32; 2] = [3, 20];
 
-/// A run often uses less than it has reserved: one in real time reserves its peak, and a stepped one sleeps through a long outage.
-/// So a search also starts a run if this many CPUs have been idle for this time.
+/// A run often uses less than it has reserved: one in real time reserves its peak, and a stepped one sleeps
+/// through a long outage. So a search also starts a run if this many CPUs have been idle for this time.
 const IDLE_CORES_MIN: f64 = 0.6;
 const IDLE_PERIOD: Duration = Duration::from_secs(1);
 
@@ -137,7 +140,8 @@ impl<'a> SeriesRunner<'a> {
         Some(self.budget?.saturating_sub(Duration::from_secs_f64(self.elapsed_s())))
     }
 
-    /// Performs runs until no case needs another, or the budget is used up. Returns `None` if a program under test has changed.
+    /// Performs runs until no case needs another, or the budget is used up. Returns `None` if a program under
+    /// test has changed.
     pub(super) fn run(&self, triage: &Triage<'_>) -> Result<Option<SeriesEnd>> {
         let all_runs: Option<u64> = (0..self.cases.len()).map(|case| self.worker.entry(case).runs).sum();
         let done = self.state().tallies.iter().map(|tally| tally.runs).sum();
@@ -145,8 +149,8 @@ impl<'a> SeriesRunner<'a> {
         let task = Task::begin(&self.worker.journal.header.suite, runs_left, self.left());
 
         let has_ended = Condvar::new();
-        // The thread of one run. It must leave `running` and signal the loop below even after a panic, or that would wait
-        // forever.
+        // The thread of one run. It must leave `running` and signal the loop below even after a panic, or
+        // that would wait forever.
         let perform = |job: RunJob, plan, planned: Vec<CoverageGoal>| {
             let perform = AssertUnwindSafe(|| self.perform(&job, plan, &planned, triage, &task));
             let finished = catch_unwind(perform)
@@ -160,14 +164,16 @@ impl<'a> SeriesRunner<'a> {
         std::thread::scope(|scope| {
             let mut state = self.state();
             while !is_interrupted() && !state.has_changed && state.error.is_none() {
-                // Shrink a failure before further runs start. Rules are decided first, because shrinking can take minutes.
+                // Shrink a failure before further runs start. Rules are decided first, because shrinking can
+                // take minutes.
                 if !self.has_open_rules(&state) && !std::mem::replace(&mut state.is_triaged, true) {
                     let shrunk = MutexGuard::unlocked(&mut state, || triage.shrink_open());
                     state.error = state.error.take().or(shrunk.err());
                     state.has_changed |= self.cases.iter().any(PreparedCase::has_changed);
                     continue;
                 }
-                // If the selected run does not fit, wait for it. Starting a smaller one instead could starve the larger case.
+                // If the selected run does not fit, wait for it. Starting a smaller one instead could starve
+                // the larger case.
                 if let Some(job) = next_replay(&state, triage).or_else(|| self.select(&state)) {
                     let plan = match job.replay {
                         Some((subject, _)) => Ok(triage.subjects[subject].plan.clone()),
@@ -185,8 +191,8 @@ impl<'a> SeriesRunner<'a> {
                 } else if state.running.is_empty() {
                     break;
                 }
-                // Wait for a run to end. That frees room, and may create work even if none is left now: a comparison gets a
-                // further seed for each pair of runs that turns out to be unusable.
+                // Wait for a run to end. That frees room, and may create work even if none is left now: a
+                // comparison gets a further seed for each pair of runs that turns out to be unusable.
                 self.wait_for_room(&mut state, &has_ended);
             }
         });
@@ -232,7 +238,8 @@ impl<'a> SeriesRunner<'a> {
         }
     }
 
-    /// Whether runs may start beyond their reservations. Only a search does that, and never beside a run whose counters are measured.
+    /// Whether runs may start beyond their reservations. Only a search does that, and never beside a run
+    /// whose counters are measured.
     fn may_fill_idle_cores(&self, state: &RunnerState) -> bool {
         self.worker.options.jobs.is_none()
             && state.queues.iter().any(Option::is_some)
@@ -246,15 +253,16 @@ impl<'a> SeriesRunner<'a> {
         with_rules.any(|case| is_running(case) || self.next_seed(state, case).is_some())
     }
 
-    /// Journals and counts a finished run. `planned` has the scripts that it took from the queue of its search.
+    /// Journals and counts a finished run. `planned` has the scripts that it took from the queue of its
+    /// search.
     pub(super) fn finish(&self, job: &RunJob, planned: &[CoverageGoal], mut record: Record) -> Result<()> {
         let case = &self.cases[job.case].case;
         let has_changed = self.cases[job.case].has_changed();
         let mut state = self.state();
         state.has_changed |= has_changed;
         if is_interrupted() || has_changed {
-            // The result may be an effect of the signal or of the changed program, so the run stays undone and will be
-            // repeated. The worker has already journaled its occurrences.
+            // The result may be an effect of the signal or of the changed program, so the run stays undone
+            // and will be repeated. The worker has already journaled its occurrences.
             return Ok(());
         }
         record.ended_s = self.elapsed_s();
@@ -263,7 +271,8 @@ impl<'a> SeriesRunner<'a> {
         print_labelled(label, &format!("{}, seed {}{remark}", case.name, record.seed));
         self.worker.journal.append(&JournalLine::Run(record.clone().into()))?;
         if let (Some(number), None) = (job.number, record.unit) {
-            // The run had a number but its record has none: it was stopped early, so its number is free again.
+            // The run had a number but its record has none: it was stopped early, so its number is free
+            // again.
             let progress = &mut state.cases[job.case];
             progress.started.remove(&number);
             progress.next = progress.next.min(number);
@@ -293,7 +302,8 @@ impl<'a> SeriesRunner<'a> {
                     .insert(case, "it was abandoned, because run after run ended with an error".to_owned());
             } else if self.next_seed(state, case).is_some() && !end.is_interrupted {
                 end.budget = self.budget;
-                // A case without a number of runs is meant to end with the budget. It is unfinished only if it got no run.
+                // A case without a number of runs is meant to end with the budget. It is unfinished only if
+                // it got no run.
                 if self.worker.entry(case).runs.is_some() || state.tallies[case].runs == 0 {
                     end.unfinished.insert(
                         case,
@@ -306,13 +316,15 @@ impl<'a> SeriesRunner<'a> {
         end
     }
 
-    /// Returns the job slots or CPUs that a run will occupy; `None` if it must wait. On an idle machine, any run may start.
+    /// Returns the job slots or CPUs that a run will occupy; `None` if it must wait. On an idle machine, any
+    /// run may start.
     fn room_for(&self, state: &RunnerState, job: &RunJob, plan: Option<&Plan>) -> Option<f64> {
         let (needed, capacity) = match self.worker.options.jobs {
             Some(jobs) => (1.0, f64::from(jobs)),
             None => (plan.map_or(1.0, |plan| self.cases[job.case].processors(plan)), cores() as f64),
         };
-        // A case with its own budget has the machine to itself: for other cases, each of its runs counts as the whole capacity.
+        // A case with its own budget has the machine to itself: for other cases, each of its runs counts as
+        // the whole capacity.
         let is_alone =
             |other: &RunJob| other.case != job.case && self.worker.entry(other.case).budget.is_some();
         let occupied: f64 =
@@ -346,14 +358,16 @@ impl<'a> SeriesRunner<'a> {
         end_s.min(own_end_s) - self.elapsed_s()
     }
 
-    /// Whether the runs in progress of a case should stop: it has shown its expected violation, or its time is up.
+    /// Whether the runs in progress of a case should stop: it has shown its expected violation, or its time
+    /// is up.
     fn is_over(&self, case: usize) -> bool {
         let state = self.state();
         let is_found = self.has_shown_expected_violation(&state, case) && !self.worker.options.is_exhaustive;
         is_found || self.left_s(&state, case) <= 0.0
     }
 
-    /// Returns the next run of the case that is furthest behind, among those that still need runs and have time.
+    /// Returns the next run of the case that is furthest behind, among those that still need runs and have
+    /// time.
     fn select(&self, state: &RunnerState) -> Option<RunJob> {
         let has_time = |case: usize| self.left_s(state, case) > 0.0;
         let order = |&case: &usize| {
@@ -361,10 +375,11 @@ impl<'a> SeriesRunner<'a> {
             let started = state.cases[case].started.len();
             // Cases with their own budget run first, one after the other.
             let place = if entry.budget.is_some() { case } else { usize::MAX };
-            // In each round, a case gets as many runs as its weight. Rounding up gives every case its first run before any gets
-            // a second.
+            // In each round, a case gets as many runs as its weight. Rounding up gives every case its first
+            // run before any gets a second.
             let round = started.div_ceil(entry.weight.unwrap_or(1) as usize);
-            // The cases of an entry alternate in going first (AB, BA, AB), so that the order cannot bias a comparison.
+            // The cases of an entry alternate in going first (AB, BA, AB), so that the order cannot bias a
+            // comparison.
             let turn = if started.is_multiple_of(2) { case } else { usize::MAX - case };
             (place, round, self.cases[case].case.entry, started, turn)
         };
@@ -390,7 +405,8 @@ impl<'a> SeriesRunner<'a> {
             compare::replacements(entry, &state.tallies[self.worker.cases_of(suite_case.entry)]);
         // This shard performs only every nth number, so each replacement extends the range by n.
         let end = entry.runs.map_or(u64::MAX, |runs| runs + replacements * self.worker.options.shard.of);
-        // Even a decided entry finishes the seeds that another of its cases has started, so that each run has its control.
+        // Even a decided entry finishes the seeds that another of its cases has started, so that each run has
+        // its control.
         let is_in_round = || {
             self.worker
                 .cases_of(suite_case.entry)
@@ -437,16 +453,16 @@ impl<'a> SeriesRunner<'a> {
         state.tallies[case].add(tally);
     }
 
-    /// Marks a suite entry as decided if all cases that expect a violation have shown it, all its rules have a result, or its
-    /// two cases differ significantly.
+    /// Marks a suite entry as decided if all cases that expect a violation have shown it, all its rules have
+    /// a result, or its two cases differ significantly.
     fn decide(&self, state: &mut RunnerState, entry: usize) {
         let cases = self.worker.cases_of(entry);
         let mut expecting =
             cases.clone().filter(|&case| self.cases[case].case.expect.is_violation_expected()).peekable();
         let is_found = expecting.peek().is_some()
             && expecting.all(|case| self.has_shown_expected_violation(state, case));
-        // The sequential test may use only the seeds below the lowest one that still runs. How long a run takes depends on its
-        // result, so the pairs that happen to end first are a biased sample.
+        // The sequential test may use only the seeds below the lowest one that still runs. How long a run
+        // takes depends on its result, so the pairs that happen to end first are a biased sample.
         let running = state.running.iter().map(|(job, _)| job).filter(|job| cases.contains(&job.case));
         let end = running.map(|job| job.seed).min().unwrap_or(u64::MAX);
         let rules = &self.worker.journal.header.entries[entry].rules;
@@ -465,8 +481,8 @@ impl<'a> SeriesRunner<'a> {
     }
 }
 
-/// Returns the next replay of the subject that has had the fewest. Each depends on the result of the one before, so a subject has
-/// one at a time.
+/// Returns the next replay of the subject that has had the fewest. Each depends on the result of the one
+/// before, so a subject has one at a time.
 fn next_replay(state: &RunnerState, triage: &Triage<'_>) -> Option<RunJob> {
     let mut due = Vec::new();
     for (index, subject) in triage.subjects.iter().enumerate() {

@@ -1,7 +1,7 @@
 //! A suite says what a series runs and expects. This module parses it and expands its entries into cases.
 //!
-//! A new set of tests is thus a TOML file and needs no code. Commands such as `harness compare` build a suite with one entry.
-//! `docs/suites.md` describes the format.
+//! A new set of tests is thus a TOML file and needs no code. Commands such as `harness compare` build a suite
+//! with one entry. `docs/suites.md` describes the format.
 
 use std::path::{Path, PathBuf};
 
@@ -29,8 +29,8 @@ pub(crate) struct Suite {
     /// The directory of accepted and closed failures, and of saved runs, which are checked again.
     pub saved: Option<PathBuf>,
     pub entries: Vec<SuiteEntry>,
-    /// Whether it is compiled into the harness. An entry that this machine cannot run is then reported as not run, and is no
-    /// usage error.
+    /// Whether it is compiled into the harness. An entry that this machine cannot run is then reported as not
+    /// run, and is no usage error.
     pub is_built_in: bool,
 }
 
@@ -83,8 +83,9 @@ pub(crate) struct SuiteCase {
     pub spec: RunSpec,
     pub expect: Expect,
     pub kind: RunKind,
-    /// Whether some runs may fail to reach what their scenario tests (`not-exercised`) without counting against
-    /// the case. That is normal in a search, in a comparison, in a test of rules, and where a bug is expected.
+    /// Whether some runs may fail to reach what their scenario tests (`not-exercised`) without counting
+    /// against the case. That is normal in a search, in a comparison, in a test of rules, and where a bug is
+    /// expected.
     pub may_be_unexercised: bool,
 }
 
@@ -115,7 +116,8 @@ struct SuiteFile {
 }
 
 impl Suite {
-    /// A suite whose one entry comes from the command line. Its runs must be valid, and have the seeds from 1 on.
+    /// A suite whose one entry comes from the command line. Its runs must be valid, and have the seeds from 1
+    /// on.
     pub(crate) fn single(name: &str, entry: SuiteEntry) -> Self {
         let name = name.to_owned();
         let entry =
@@ -150,7 +152,8 @@ impl Suite {
         Ok(Self { name: name.to_owned(), about, saved, entries, ..Self::default() })
     }
 
-    /// Keeps the entries that have one of these names, or have it as a part between slashes. A name may end with `*`.
+    /// Keeps the entries that have one of these names, or have it as a part between slashes. A name may end
+    /// with `*`.
     pub(crate) fn select(&mut self, wanted: &[String]) -> Result<()> {
         let matches = |entry: &SuiteEntry, name: &str| match name.strip_suffix('*') {
             Some(start) => entry.name.starts_with(start),
@@ -165,8 +168,9 @@ impl Suite {
         Ok(())
     }
 
-    /// Replaces the variations of all entries by those of `--vary`. A variation that an entry does not list under `vary`
-    /// becomes a control, so it must be valid. An entry without `vary` takes all as variations, except its own controls.
+    /// Replaces the variations of all entries by those of `--vary`. A variation that an entry does not list
+    /// under `vary` becomes a control, so it must be valid. An entry without `vary` takes all as variations,
+    /// except its own controls.
     pub(crate) fn vary(&mut self, variations: &[String]) {
         if variations.is_empty() {
             return;
@@ -176,8 +180,8 @@ impl Suite {
                 entry.vary.contains(text) || entry.vary.is_empty() && !entry.controls.contains(text)
             };
             (entry.vary, entry.controls) = variations.iter().cloned().partition(is_listed);
-            // Only controls are left. An empty `vary` would add the unvaried case, so they become variations that must be
-            // valid.
+            // Only controls are left. An empty `vary` would add the unvaried case, so they become variations
+            // that must be valid.
             if entry.vary.is_empty() {
                 entry.vary = std::mem::take(&mut entry.controls);
                 entry.expect = Some(Expect::default());
@@ -191,7 +195,8 @@ fn entry(defaults: Map<String, Json>, own: Map<String, Json>) -> Result<SuiteEnt
     let mut fields = json!({});
     for table in [defaults, own] {
         merge(&mut fields, table.into());
-        // Expand the shorthands after each layer, so that the table of an entry can be merged into a shorthand of the defaults.
+        // Expand the shorthands after each layer, so that the table of an entry can be merged into a
+        // shorthand of the defaults.
         match fields["expect"].as_str() {
             Some("valid") => fields["expect"] = json!({}),
             Some("invalid") => fields["expect"] = json!({ "violations": ["any"] }),
@@ -260,7 +265,8 @@ impl SuiteEntry {
         require(last_seed.is_some(), "--seed: choose a smaller seed")
     }
 
-    /// Applies one variation to the options of the entry, and resolves the defaults of its search and its expectation.
+    /// Applies one variation to the options of the entry, and resolves the defaults of its search and its
+    /// expectation.
     fn case(&self, position: usize, variation: &str, is_control: bool) -> Result<SuiteCase> {
         let spec = RunSpec::from_settings(variation)
             .map_err(|error| error.within(format!("`{variation}`")))?
@@ -301,8 +307,8 @@ impl SuiteEntry {
         })
     }
 
-    /// Whether the entry is a comparison in which each pair of runs with an unknown verdict is replaced by another pair. An
-    /// entry that expects a violation has a fixed number of runs instead.
+    /// Whether the entry is a comparison in which each pair of runs with an unknown verdict is replaced by
+    /// another pair. An entry that expects a violation has a fixed number of runs instead.
     pub(super) fn replaces_pairs(&self) -> bool {
         !self.compare.is_empty() && self.expect.as_ref().is_none_or(|expect| !expect.is_violation_expected())
     }

@@ -1,17 +1,20 @@
-//! Computes the result of a series from the journals of its shards. All reports are made from it, and it is saved as
-//! `summary.json`.
+//! Computes the result of a series from the journals of its shards. All reports are made from it, and it is
+//! saved as `summary.json`.
 //!
 //! Some words are easily confused:
 //!
 //! - A violation is *allowed* if the suite permits it. A failure is *accepted* if a person has decided so.
-//! - A run is *inconclusive* if it could not have shown every violation. The *doubts* are the reasons for unknown verdicts.
-//! - A case is *unfinished* if it has not got all its runs, *untested* if too few have a result, and *missed* if none has shown
-//!   the expected violation. The last two make it *incomplete*. A headline calls a series incomplete if it has `errors`.
+//! - A run is *inconclusive* if it could not have shown every violation. The *doubts* are the reasons for
+//!   unknown verdicts.
+//! - A case is *unfinished* if it has not got all its runs, *untested* if too few have a result, and *missed*
+//!   if none has shown the expected violation. The last two make it *incomplete*. A headline calls a series
+//!   incomplete if it has `errors`.
 //!
-//! The tallies of each case are added up and compared with its expectation. [`failures::status`] then gives the verdict.
+//! The tallies of each case are added up and compared with its expectation. [`failures::status`] then gives
+//! the verdict.
 //!
-//! The invariant: missing evidence never passes. A missing or interrupted shard, a case with too few results, or a regression
-//! scenario that has not run each make the exit status nonzero.
+//! The invariant: missing evidence never passes. A missing or interrupted shard, a case with too few results,
+//! or a regression scenario that has not run each make the exit status nonzero.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -105,7 +108,8 @@ pub(super) struct CaseResult {
     pub name: String,
     pub options: String,
     pub outcome: CaseOutcome,
-    /// Whether the expected violation was missed or the results are too few. It stays set if a failure overrides `outcome`.
+    /// Whether the expected violation was missed or the results are too few. It stays set if a failure
+    /// overrides `outcome`.
     pub is_incomplete: bool,
     /// Why the case has not got all its runs.
     pub unfinished: Option<String>,
@@ -209,8 +213,8 @@ impl Journals {
                     self.tallies.entry(record.case).or_default().add(record.tally);
                 }
                 JournalLine::Grid(case, grid) => {
-                    // Shards on different machines may have different grids. Use the largest, so that no gap in the coverage is
-                    // hidden.
+                    // Shards on different machines may have different grids. Use the largest, so that no gap
+                    // in the coverage is hidden.
                     let size = |grid: &Grid| grid.count(&Coverage::default()).1;
                     if self.grids.get(&case).is_none_or(|known| size(known) < size(&grid)) {
                         self.grids.insert(case, grid);
@@ -238,8 +242,8 @@ impl Journals {
 }
 
 impl SeriesSummary {
-    /// Reads the journals and derives the result. With `is_merged`, any shard of the series that is not among them is reported
-    /// as missing.
+    /// Reads the journals and derives the result. With `is_merged`, any shard of the series that is not among
+    /// them is reported as missing.
     pub(super) fn of(
         directories: &[PathBuf],
         is_merged: bool,
@@ -339,7 +343,8 @@ impl SeriesSummary {
                 self.comparisons.insert(entry.name.clone(), compare::rows(entry, sides));
                 pairs = PairCounts::of(sides);
             }
-            // Whether some counter is significantly higher on the second side, which `expect.higher` asks for.
+            // Whether some counter is significantly higher on the second side, which `expect.higher` asks
+            // for.
             let is_higher =
                 self.comparisons.get(&entry.name).is_some_and(|rows| rows.iter().any(|row| row.is_higher(1)));
             let unfinished = unfinished.remove(&position);
@@ -361,8 +366,8 @@ impl SeriesSummary {
             if is_unchecked && outcome == CaseOutcome::AsExpected && self.header.shard == Shard::WHOLE {
                 outcome = CaseOutcome::Untested;
             }
-            // In a night, the error of a run is a failure or noise. Elsewhere it is an error of the series, unless a planted bug
-            // explains it.
+            // In a night, the error of a run is a failure or noise. Elsewhere it is an error of the series,
+            // unless a planted bug explains it.
             if self.header.night().is_none() && (!case.expects_planted_bug() || tally.runs == 0) {
                 self.errors.extend(tally.errors.iter().map(|error| format!("{}: {error}", case.name)));
             }
@@ -385,7 +390,8 @@ impl SeriesSummary {
         }
     }
 
-    /// Derives the failures, with those of the local nightly state, which shards on other machines may have lacked.
+    /// Derives the failures, with those of the local nightly state, which shards on other machines may have
+    /// lacked.
     fn add_failures(&mut self) {
         for occurrence in self.nightly_state.occurrences.values().chain(&self.nightly_state.recovered) {
             self.observations.add(Observation::Earlier(occurrence.clone().into()));
@@ -520,7 +526,8 @@ fn without_logs<S: serde::Serializer>(failures: &[Failure], serializer: S) -> Re
     }))
 }
 
-/// Fails unless two headers are those of different shards of one series. A case that one machine cannot run does not count as a difference.
+/// Fails unless two headers are those of different shards of one series. A case that one machine cannot run
+/// does not count as a difference.
 fn check_same_series(directory: &Path, header: &SeriesHeader, other: &SeriesHeader) -> Result<()> {
     let has_other_programs = header
         .programs
@@ -545,7 +552,8 @@ fn check_same_series(directory: &Path, header: &SeriesHeader, other: &SeriesHead
     Err(Error::usage(format!("{}: {reason}", directory.display())).help(help))
 }
 
-/// Compares the runs of a case with its expectation. Failures are not considered here; `SeriesSummary::decide` adds them.
+/// Compares the runs of a case with its expectation. Failures are not considered here;
+/// `SeriesSummary::decide` adds them.
 ///
 /// `is_higher` says that a compared counter is significantly higher in the second case of its entry.
 fn outcome(
@@ -558,9 +566,10 @@ fn outcome(
 ) -> CaseOutcome {
     let is_whole = header.shard == Shard::WHOLE;
     let expect = &case.expect;
-    // Normally, most runs must have a result. One is enough if the runs of the case may miss what their scenario
-    // tests. An example is the control of a planted bug (the same case without the bug): it gets only as many runs as the bug
-    // needs to show, which may be very few. A search may miss phases too, but still needs a majority.
+    // Normally, most runs must have a result. One is enough if the runs of the case may miss what their
+    // scenario tests. An example is the control of a planted bug (the same case without the bug): it gets
+    // only as many runs as the bug needs to show, which may be very few. A search may miss phases too, but
+    // still needs a majority.
     let is_enough = match pairs {
         Some(pairs) => pairs.are_enough(),
         // A night limits the share of its inconclusive runs as a whole, when all shards are merged.

@@ -3,8 +3,8 @@
 //! A *symptom* is a violation, an unexpected exit of a node, or a reason for an unknown verdict. Runs are
 //! grouped by their [`SystemSymptom`]s.
 //!
-//! Each run yields one [`Tally`], and tallies can be added in any order. So the result of a series does not depend on how its
-//! runs were divided among threads, shards and attempts.
+//! Each run yields one [`Tally`], and tallies can be added in any order. So the result of a series does not
+//! depend on how its runs were divided among threads, shards and attempts.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
@@ -30,7 +30,8 @@ pub(super) struct Tally {
     pub runs: u64,
     pub invalid: u64,
     pub unknown: u64,
-    /// The number of runs that could not have shown every violation. They cover nothing, but their violations count.
+    /// The number of runs that could not have shown every violation. They cover nothing, but their violations
+    /// count.
     pub inconclusive: u64,
     /// The number of runs that have shown the expected violation.
     pub hits: u64,
@@ -55,7 +56,8 @@ pub(super) struct Tally {
     pub allowed: Vec<FailureGroup>,
     /// The counters of each run, by seed, if the entry is measured.
     pub samples: BTreeMap<u64, Sample>,
-    /// The number of runs that were stopped early without a failure. They are not among `runs`, and cover nothing.
+    /// The number of runs that were stopped early without a failure. They are not among `runs`, and cover
+    /// nothing.
     pub cut_short: u64,
     /// The errors of the runs in which the harness itself failed.
     pub errors: BTreeSet<String>,
@@ -66,7 +68,8 @@ pub(super) struct Tally {
 pub(super) struct CheckerTally {
     /// The number of runs in which its finding was valid or invalid.
     pub runs: u64,
-    /// For each promise that some run could not check: in how many of `runs` it was unchecked. If in all, it was never checked.
+    /// For each promise that some run could not check: in how many of `runs` it was unchecked. If in all, it
+    /// was never checked.
     pub lacking: BTreeMap<String, u64>,
     /// The sums of what it has checked in them, such as `campaigns`.
     pub checked: BTreeMap<String, u64>,
@@ -81,7 +84,8 @@ pub(super) struct Sample {
     pub values: BTreeMap<String, f64>,
     /// A digest of the planned faults.
     pub schedule: String,
-    /// Whether the run may be used in a comparison: its verdict is not unknown, and it has exercised its scenario.
+    /// Whether the run may be used in a comparison: its verdict is not unknown, and it has exercised its
+    /// scenario.
     pub is_usable: bool,
     /// What happened in the run. Only a comparison has it.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -135,10 +139,12 @@ impl Tally {
             ..Self::default()
         };
         for (symptom, summary) in symptoms {
-            // A planted bug may also make nodes exit, which `any` does not match because it is not a violation.
+            // A planted bug may also make nodes exit, which `any` does not match because it is not a
+            // violation.
             let is_planted =
                 case.spec.cluster.bug.is_some() && case.expect.allows_all() && symptom.is_of_system();
-            // Where any violation is allowed, it does not matter that another checker of an invalid run could not decide.
+            // Where any violation is allowed, it does not matter that another checker of an invalid run could
+            // not decide.
             let is_moot = verdict == Verdict::Invalid && case.expect.allows_all() && !symptom.always_counts();
             let is_allowed = case.expect.allows(&symptom, fits)
                 || is_planted
@@ -166,10 +172,12 @@ impl Tally {
                 own.runs = 1;
                 own.checked.clone_from(&finding.checked);
             } else if let Some(checker) = CHECKERS.iter().find(|checker| checker.name == finding.checker)
-                // An unexpected exit only makes the verdict unknown, but the checker that reports it has done its work.
+                // An unexpected exit only makes the verdict unknown, but the checker that reports it has done
+                // its work.
                 && !finding.violations.iter().any(|violation| violation.kind == ViolationKind::NodeExitedWithoutACrash)
             {
-                // This run is not among `own.runs`, so the entry is 0. It only makes the promise appear in `lacking`.
+                // This run is not among `own.runs`, so the entry is 0. It only makes the promise appear in
+                // `lacking`.
                 own.lacking.insert(checker.promise().to_owned(), 0);
             }
         }
@@ -247,7 +255,8 @@ pub(super) fn add_group(groups: &mut Vec<FailureGroup>, group: FailureGroup) {
         *known.cases.entry(case).or_default() += runs;
     }
 
-    // Keep the lowest seeds and the summary of the lowest one, so that the result is independent of the order of additions.
+    // Keep the lowest seeds and the summary of the lowest one, so that the result is independent of the order
+    // of additions.
     if group.seeds.first() < known.seeds.first() {
         known.summary = group.summary;
     }

@@ -296,7 +296,8 @@ impl<'a> Triage<'a> {
         Ok(())
     }
 
-    /// Returns the best recorded occurrence of a failure that is new tonight, and has had no exact replay yet.
+    /// Returns the best recorded occurrence of a failure that is new tonight, and has had no exact replay
+    /// yet.
     fn next_to_compare(&self) -> Option<Occurrence> {
         let header = &self.worker.journal.header;
         if header.night().is_none() || is_interrupted() {
@@ -316,7 +317,8 @@ impl<'a> Triage<'a> {
         None
     }
 
-    /// Replays the record of an occurrence, and says whether that is exact. The answer changes no state of a failure.
+    /// Replays the record of an occurrence, and says whether that is exact. The answer changes no state of a
+    /// failure.
     fn compare(&self, occurrence: &Occurrence) -> Result<String> {
         let (case, run) = self.origin(occurrence)?;
         let record = Record::of_run(&run)?;
@@ -359,7 +361,8 @@ impl<'a> Triage<'a> {
             {
                 continue;
             }
-            // For a partly shrunk failure, this is its replay. So shrinking continues where an earlier night has stopped.
+            // For a partly shrunk failure, this is its replay. So shrinking continues where an earlier night
+            // has stopped.
             let with_run = failure.new.into_iter().filter(|own| own.run.is_some());
             if let Some(smallest) = with_run.min_by_key(|own| (own.fixed.len(), own.lead().faults.len())) {
                 tried.insert(smallest.id.clone());
@@ -369,7 +372,8 @@ impl<'a> Triage<'a> {
         None
     }
 
-    /// Shrinks the first violation of an occurrence, and journals the result. Returns a remark for the report, if there is one.
+    /// Shrinks the first violation of an occurrence, and journals the result. Returns a remark for the
+    /// report, if there is one.
     fn shrink(&self, open: &Occurrence) -> Result<Option<String>> {
         let Worker { cases, journal, options, .. } = self.worker;
         let (case, run) = self.origin(open)?;
@@ -401,7 +405,8 @@ impl<'a> Triage<'a> {
         print_progress(&format!("  {}", whole.cause()));
         journal.observe(Observation::Occurred(whole.clone().into()))?;
 
-        // Stepped clocks may have caused the failure. One run in real time shows whether it recurs without them.
+        // Stepped clocks may have caused the failure. One run in real time shows whether it recurs without
+        // them.
         let plan = scenario::plan(&whole.reproduction, &plan)?;
         let Some(control) = real_time_control(symptom, &plan).filter(|_| !self.left().is_zero()) else {
             return Ok(None);

@@ -1,10 +1,11 @@
 //! Performs one run of a case, and turns its findings into lines of the journal.
 //!
-//! Each symptom of the run is compared with the expectation of the case. The counts go into a [`Tally`], and whatever is
-//! neither allowed nor noise becomes an [`Occurrence`].
+//! Each symptom of the run is compared with the expectation of the case. The counts go into a [`Tally`], and
+//! whatever is neither allowed nor noise becomes an [`Occurrence`].
 //!
-//! The invariant: a violation that a run has recorded is never lost, because a rare bug may not recur. Occurrences are
-//! journaled before their run counts as finished, and the directories of killed runs are checked afterwards.
+//! The invariant: a violation that a run has recorded is never lost, because a rare bug may not recur.
+//! Occurrences are journaled before their run counts as finished, and the directories of killed runs are
+//! checked afterwards.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -125,7 +126,8 @@ impl<'a> Worker<'a> {
         }
     }
 
-    /// Journals the failures of a replay, or of a run of the shrinker. What is `sought` counts even if the case allows it.
+    /// Journals the failures of a replay, or of a run of the shrinker. What is `sought` counts even if the
+    /// case allows it.
     pub(super) fn observe(&self, case: usize, ran: &child::RunResult, sought: &Sought) -> Result<()> {
         let child::RunResult { run, found, is_cut_short, .. } = ran;
         let judged = FinishedRun { plan: &run.read_plan()?, evidence: &read_evidence(run)?.0, found, run };
@@ -150,7 +152,8 @@ impl<'a> Worker<'a> {
         self.write(case, occurrences, Some(judged.run), source, sought)
     }
 
-    /// Journals the error of a run as a failure, which a person can accept. A machine without space or memory is only noise.
+    /// Journals the error of a run as a failure, which a person can accept. A machine without space or memory
+    /// is only noise.
     pub(super) fn observe_error(
         &self,
         case: usize,
@@ -160,7 +163,8 @@ impl<'a> Worker<'a> {
         sought: &Sought,
     ) -> Result<()> {
         let prepared = &self.cases[case];
-        // A planted bug may keep a cluster from booting, and a signal or a half-written program certainly does.
+        // A planted bug may keep a cluster from booting, and a signal or a half-written program certainly
+        // does.
         let is_explained =
             prepared.case.expects_planted_bug() || child::is_interrupted() || prepared.has_changed();
         if is_explained || error.origin == ErrorOrigin::Exhausted || self.journal.header.night().is_none() {
@@ -208,8 +212,8 @@ impl<'a> Worker<'a> {
         Ok(())
     }
 
-    /// Stores a new kind of open occurrence in the nightly state at once. A night may be killed before its report, and that state may
-    /// be all that the next one gets.
+    /// Stores a new kind of open occurrence in the nightly state at once. A night may be killed before its
+    /// report, and that state may be all that the next one gets.
     fn store_early(&self, id: &str) {
         let Some(tonight) = self.journal.header.night() else { return };
         let observed = self.journal.observations();
@@ -234,8 +238,8 @@ impl<'a> Worker<'a> {
     ) -> Result<Record> {
         let prepared = &self.cases[job.case];
         let mut runner = child::Runner { name: prepared.case.name.clone(), ..self.runner() };
-        // A run normally continues after a violation, so that a known or allowed one does not hide a later one. It may stop
-        // only if every violation is allowed and no counters are measured.
+        // A run normally continues after a violation, so that a known or allowed one does not hide a later
+        // one. It may stop only if every violation is allowed and no counters are measured.
         runner.keep_going = self.entry(job.case).is_measured() || !prepared.case.expect.allows_all();
         let began = Instant::now();
         let planned = plan.as_ref().map(|plan| plan.search.clone()).unwrap_or_default();
@@ -243,15 +247,16 @@ impl<'a> Worker<'a> {
             .and_then(|plan| Ok(runner.run_until(&plan, is_over)?.or_else(|| self.failure_of_killed(&plan))));
         let mut record = self.record(job, ran)?;
         record.tally.seconds = began.elapsed().as_secs_f64();
-        // The run has failed before its first script. Count its scripts as attempted, or the search would choose them forever.
+        // The run has failed before its first script. Count its scripts as attempted, or the search would
+        // choose them forever.
         if record.tally.search.is_empty() && record.tally.cut_short == 0 {
             record.tally.search = Coverage::of_prevented(&planned);
         }
         Ok(record)
     }
 
-    /// Checks the record of a run that the end of the budget has killed before its verdict. Returns it if it has a failure, so that
-    /// it counts as a failed run.
+    /// Checks the record of a run that the end of the budget has killed before its verdict. Returns it if it
+    /// has a failure, so that it counts as a failed run.
     pub(super) fn failure_of_killed(&self, plan: &Plan) -> Option<child::RunResult> {
         let is_own = |path: &PathBuf| {
             let recorded = RunDir::open(path).and_then(|run| run.read_plan());
@@ -270,7 +275,8 @@ impl<'a> Worker<'a> {
         })
     }
 
-    /// Converts the result of a run into its line of the journal. `Ok(None)` is a run that was stopped before it had a verdict.
+    /// Converts the result of a run into its line of the journal. `Ok(None)` is a run that was stopped before
+    /// it had a verdict.
     pub(super) fn record(&self, job: &RunJob, ran: Result<Option<child::RunResult>>) -> Result<Record> {
         let &RunJob { case, number, seed, .. } = job;
         let source = if number.is_some() { Source::Ordinary } else { Source::Calibration };
@@ -295,11 +301,12 @@ impl<'a> Worker<'a> {
             None => record.tally.cut_short = 1,
         }
         if record.tally.cut_short > 0 {
-            // Without a number, the run does not count as done, so a series that is resumed with a higher budget repeats it.
+            // Without a number, the run does not count as done, so a series that is resumed with a higher
+            // budget repeats it.
             record.unit = None;
         } else if number.is_none() {
-            // A calibration run is not a random sample of its case. Keep its failures and errors, but not the counts from which
-            // rates are computed.
+            // A calibration run is not a random sample of its case. Keep its failures and errors, but not the
+            // counts from which rates are computed.
             let Tally { mut failures, errors, .. } = record.tally;
             for runs in failures.iter_mut().flat_map(|group| group.cases.values_mut()) {
                 *runs = 0;
@@ -309,16 +316,16 @@ impl<'a> Worker<'a> {
         Ok(record)
     }
 
-    /// Adds the result of a run to `record`, journals its occurrences, and saves examples. Deletes the run directory unless it
-    /// has a failure or is needed later.
+    /// Adds the result of a run to `record`, journals its occurrences, and saves examples. Deletes the run
+    /// directory unless it has a failure or is needed later.
     fn add_run(&self, result: child::RunResult, source: Source, record: &mut Record) -> Result<()> {
         let child::RunResult { found, run, cpu_s, is_cut_short } = result;
         let has_failure = found.has_failure();
         // Read the plan back from the run, which has added what it had to leave out.
         let plan = &run.read_plan()?;
         let directory = &self.journal.directory;
-        // Of the allowed symptoms of a run, only one gets an example: the expected violation, or else the first in causal
-        // order.
+        // Of the allowed symptoms of a run, only one gets an example: the expected violation, or else the
+        // first in causal order.
         let expected = &self.cases[record.case].case.expect.violations;
         // `false` sorts first, so `min_by_key` prefers an expected violation.
         let typical = symptoms(&found.findings)
@@ -328,7 +335,8 @@ impl<'a> Worker<'a> {
         let evidence = &read_evidence(&run)?.0;
         let judged = FinishedRun { plan, evidence, found: &found, run: &run };
         let mut tally = self.tally(record.case, &judged);
-        // Journal the occurrences now. After an interruption the run is repeated, but its failure may not recur.
+        // Journal the occurrences now. After an interruption the run is repeated, but its failure may not
+        // recur.
         tally.failures.retain(|group| !is_cut_short || survives_early_end(group));
         self.observe_groups(record.case, &tally.failures, &judged, source, &Sought::default())?;
         if is_cut_short && !has_failure {
@@ -366,10 +374,12 @@ impl<'a> Worker<'a> {
         Ok(())
     }
 
-    /// Finds the run directories that no journal mentions, because their runs were killed, and journals their failures.
+    /// Finds the run directories that no journal mentions, because their runs were killed, and journals their
+    /// failures.
     ///
-    /// If the harness `was_signalled`, only violations count: a job scheduler signals the nodes too, which explains their
-    /// exits. If the harness has stopped the runs itself, as at the end of the budget, unexpected exits count as well.
+    /// If the harness `was_signalled`, only violations count: a job scheduler signals the nodes too, which
+    /// explains their exits. If the harness has stopped the runs itself, as at the end of the budget,
+    /// unexpected exits count as well.
     pub(super) fn collect_interrupted(&self, was_signalled: bool) -> Result<()> {
         let directory = &self.journal.directory;
         let mut uncounted = Vec::new();
@@ -399,12 +409,14 @@ impl<'a> Worker<'a> {
         Ok(())
     }
 
-    /// Checks a killed run, and returns its case and its files; `None` if it was killed before it had a history.
+    /// Checks a killed run, and returns its case and its files; `None` if it was killed before it had a
+    /// history.
     fn judge_interrupted(&self, path: &Path) -> Option<(usize, RunDir, SavedFindings, Plan, Evidence)> {
         let run = RunDir::open(path).ok()?;
         let (plan, history, _) = read_plan_and_history(&run).ok()?;
-        // A run does not record its case, and the suite may have changed since. Take the case with the most similar options.
-        // The system matters most, then the planted bug, then the other options. In doubt, the case that allows least judges.
+        // A run does not record its case, and the suite may have changed since. Take the case with the most
+        // similar options. The system matters most, then the planted bug, then the other options. In doubt,
+        // the case that allows least judges.
         let similarity = |case: &usize| {
             self.cases[*case].config().map(|own| {
                 (
@@ -417,7 +429,8 @@ impl<'a> Worker<'a> {
         };
         let case = (0..self.cases.len()).max_by_key(similarity)?;
         if read_findings(path).is_err() {
-            // The run was killed before its verdict, and so perhaps before the user's checker has seen its history.
+            // The run was killed before its verdict, and so perhaps before the user's checker has seen its
+            // history.
             if let Some(admitted) = self.cases[case].config().and_then(|own| own.admit(plan.clone()).ok()) {
                 warn(own_checker::check(&admitted, Some(&run), &history).map(drop));
             }
@@ -446,7 +459,8 @@ impl<'a> Worker<'a> {
             ..Tally::default()
         };
         tally.add(Tally::of_run(known, plan.seed, found, is_hit, &system_of(plan)));
-        // A violation explains why the rest of its run was not exercised. If it is accepted, that run has still tested nothing.
+        // A violation explains why the rest of its run was not exercised. If it is accepted, that run has
+        // still tested nothing.
         let has_faults = summary.faults.iter().any(|fault| fault.installed > 0)
             || plan.schedule.injections().next().is_none();
         let has_ended = evidence.history.stage_start(RunStage::End).is_some();
@@ -481,8 +495,9 @@ fn survives_early_end(group: &FailureGroup) -> bool {
     group.is_violation() || group.id.symptom.always_counts()
 }
 
-/// Returns the faults that the run of a search with this seed does without. In a drawn half of the runs, these are one fault of
-/// each rule, and all that include it. No rule with faults can then match, so a second bug with the same symptom is reported.
+/// Returns the faults that the run of a search with this seed does without. In a drawn half of the runs,
+/// these are one fault of each rule, and all that include it. No rule with faults can then match, so a second
+/// bug with the same symptom is reported.
 pub(super) fn omitted_faults(saved: &Saved, system: &str, tonight: &str, seed: u64) -> Vec<&'static str> {
     let rng = &mut nemesis::Rng::new(Plan { seed, ..Plan::default() }.seed_of(RandomStream::Omissions), 0);
     let mut omitted = Vec::new();

@@ -14,12 +14,13 @@ pub(crate) fn tun() -> PathBuf {
     std::env::var_os("HARNESS_TUN").unwrap_or_else(|| "/dev/net/tun".into()).into()
 }
 
-/// The capabilities of this machine. The first call probes the machine, and later calls return the same result.
+/// The capabilities of this machine. The first call probes the machine, and later calls return the same
+/// result.
 ///
 /// # Errors
 ///
-/// Fails if the probe shows a defect of the harness. A first call after the start of a thread is such a defect.
-/// Also fails on a kernel on which no run can work.
+/// Fails if the probe shows a defect of the harness. A first call after the start of a thread is such a
+/// defect. Also fails on a kernel on which no run can work.
 pub(crate) fn machine() -> Result<&'static Capabilities> {
     static MACHINE: OnceLock<Result<Capabilities, Defect>> = OnceLock::new();
     if MACHINE.get().is_none() {
@@ -37,7 +38,8 @@ pub(crate) fn check_machine(fault: &Fault) -> Result<()> {
     }
 }
 
-/// Like [`check_machine`], for drawing a plan. It probes the machine only for capabilities that a run can do without.
+/// Like [`check_machine`], for drawing a plan. It probes the machine only for capabilities that a run can do
+/// without.
 pub(crate) fn this_machine(fault: &Fault, _: &Params) -> Result<()> {
     // No run starts without processes and links, and the other faults depend only on the system.
     let is_optional =
@@ -75,7 +77,8 @@ pub(crate) fn check_support(fault: &Fault, system: &System) -> Result<()> {
     Err(Error::harness(format!("{name} {missing}")).help(format!("add `{action}` to its description")))
 }
 
-/// Returns why a correct system, or this one, may fail under the fault. Such a fault is injected only by name.
+/// Returns why a correct system, or this one, may fail under the fault. Such a fault is injected only by
+/// name.
 pub(crate) fn opt_in_reason<'a>(fault: &Fault, system: &'a System) -> Option<&'a str> {
     fault.opt_in_reason.or_else(|| system.opt_in_faults.get(fault.name).map(String::as_str))
 }

@@ -1,7 +1,8 @@
 //! What the user requested, but a run does not contain, and why.
 //!
-//! The code that leaves something out records it in the configuration or in the plan, and the plan is saved with the run.
-//! So every report can name it, also a year later. All reports use the text of `LeftOut::lines`.
+//! The code that leaves something out records it in the configuration or in the plan, and the plan is saved
+//! with the run. So every report can name it, also a year later. All reports use the text of
+//! `LeftOut::lines`.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -72,7 +73,8 @@ impl LeftOut {
         self.extend(features);
     }
 
-    /// What both runs leave out, with the reasons of both. A fault that one of them contains is not missing from the series.
+    /// What both runs leave out, with the reasons of both. A fault that one of them contains is not missing
+    /// from the series.
     #[must_use]
     pub(crate) fn common(self, other: Self) -> Self {
         let names =

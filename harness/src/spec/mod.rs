@@ -1,8 +1,9 @@
 //! The specification of a run: the options that a user sets, on the command line or in a file.
 //!
-//! The command line, a side of `compare` and an entry of a suite are all parsed into a [`RunSpec`]. Its fields have the
-//! names of the options of `harness test`. Fields that the user does not set get their value from the scenario, the
-//! workload, the system or a general default. The module `plan` sets these fields and checks the result.
+//! The command line, a side of `compare` and an entry of a suite are all parsed into a [`RunSpec`]. Its
+//! fields have the names of the options of `harness test`. Fields that the user does not set get their value
+//! from the scenario, the workload, the system or a general default. The module `plan` sets these fields and
+//! checks the result.
 
 use checkers::text::ParseError;
 use clap::ValueEnum;
@@ -56,7 +57,8 @@ pub enum Mode {
 pub struct ClusterSpec {
     /// System under test, or its description file
     ///
-    /// NAME[@VERSION] (`harness list systems`) is downloaded if necessary. FILE.toml describes your own system [default: raft-kv]
+    /// NAME[@VERSION] (`harness list systems`) is downloaded if necessary. FILE.toml describes your own
+    /// system [default: raft-kv]
     #[arg(long, value_name = "NAME", value_parser = NonEmptyStringValueParser::new())]
     pub system: Option<String>,
     /// Program file of the system, instead of a downloaded one
@@ -74,11 +76,12 @@ pub struct ClusterSpec {
     pub(crate) param: Option<Assignments>,
     /// Whether nodes use PreVote [default: on]
     ///
-    /// A node asks whether it could win before it starts an election (Raft thesis, 9.6). A description has its own default
+    /// A node asks whether it could win before it starts an election (Raft thesis, 9.6). A description has
+    /// its own default
     #[arg(long, value_name = "on|off", hide_possible_values = true)]
     pub(crate) pre_vote: Option<OnOff>,
-    /// CheckQuorum: a leader that receives no responses from a majority steps down (Raft thesis, 6.2) [default: on, or as in
-    /// the system's description]
+    /// CheckQuorum: a leader that receives no responses from a majority steps down (Raft thesis, 6.2)
+    /// [default: on, or as in the system's description]
     #[arg(long, value_name = "on|off", hide_possible_values = true, help_heading = CLUSTER)]
     pub(crate) check_quorum: Option<OnOff>,
     /// Interval between heartbeats [default: 100ms, or as in the system's description]
@@ -91,8 +94,9 @@ pub struct ClusterSpec {
     /// Number of applied log entries between two snapshots [default: 1000, or as in the scenario]
     #[arg(long, value_name = "N", help_heading = CLUSTER)]
     pub(crate) snapshot_entries: Option<u64>,
-    /// How a node serves reads: `read-index` asks a majority each time; `lease` trusts the leader's lease, which is unsafe
-    /// when clocks run at different speeds; `serializable` returns local data, which may be old [default: read-index]
+    /// How a node serves reads: `read-index` asks a majority each time; `lease` trusts the leader's lease,
+    /// which is unsafe when clocks run at different speeds; `serializable` returns local data, which may be
+    /// old [default: read-index]
     #[arg(
         long,
         value_name = "read-index|lease|serializable",
@@ -131,8 +135,8 @@ pub struct RunSpec {
     pub scenario: Option<String>,
     /// Requests that clients send [default: register]
     ///
-    /// `harness list workloads` shows all. Several, as in `register+watch+lease`, run together on separate keys: --concurrency and
-    /// --rate then apply to the first, and each other one has three clients per node
+    /// `harness list workloads` shows all. Several, as in `register+watch+lease`, run together on separate
+    /// keys: --concurrency and --rate then apply to the first, and each other one has three clients per node
     #[arg(long, value_name = "NAME", value_parser = NonEmptyStringValueParser::new())]
     pub workload: Option<String>,
     /// Duration of faults and requests [default: 30s]
@@ -143,39 +147,43 @@ pub struct RunSpec {
     pub time_limit: Option<Span>,
     /// real-time (the default) or stepped
     ///
-    /// In a stepped run, all clocks stand still while any process computes, and messages arrive one at a time. A search and
-    /// some scenarios choose it by themselves
+    /// In a stepped run, all clocks stand still while any process computes, and messages arrive one at a
+    /// time. A search and some scenarios choose it by themselves
     #[arg(long, value_name = "MODE", hide_possible_values = true)]
     pub mode: Option<Mode>,
-    /// Version as which the fault `change-version` restarts nodes, or the path of its program, which contains a slash
+    /// Version as which the fault `change-version` restarts nodes, or the path of its program, which contains
+    /// a slash
     #[arg(long, value_name = "VERSION|PATH", value_parser = NonEmptyStringValueParser::new(), help_heading = CLUSTER)]
     pub other_version: Option<String>,
-    /// TCP parameters of nodes and clients [default: congestion=cubic,rto_min_ms=200,initial_window=10,slow_start_after_idle=true]
+    /// TCP parameters of nodes and clients [default:
+    /// congestion=cubic,rto_min_ms=200,initial_window=10,slow_start_after_idle=true]
     #[arg(long, value_name = "LIST", help_heading = CLUSTER)]
     pub tcp: Option<Assignments>,
-    /// Requests per second, of all clients together [default: as in the scenario, or else 100; if stepped, 20 per
-    /// election timeout]
+    /// Requests per second, of all clients together [default: as in the scenario, or else 100; if stepped, 20
+    /// per election timeout]
     #[arg(long, value_name = "N", help_heading = CLIENT)]
     pub rate: Option<u32>,
-    /// Number of clients; each sends one request at a time, always to the same node [default: 5 per node, 3 with a client program, or
-    /// as in the scenario]
+    /// Number of clients; each sends one request at a time, always to the same node [default: 5 per node, 3
+    /// with a client program, or as in the scenario]
     #[arg(long, value_name = "N", help_heading = CLIENT)]
     pub concurrency: Option<u32>,
     /// Size of large values, up to 64 MiB; those of registers then amount to about 1 MB per second
     #[arg(long, value_name = "BYTES", help_heading = CLIENT)]
     pub value_bytes: Option<u32>,
-    /// Time after which a client stops waiting for a response; with two times, such as 700ms..8s, some clients use each
-    /// [default: 0.7 and 8 election timeouts; 2s for watches, locks and leases, or with fewer than 3 clients per node]
+    /// Time after which a client stops waiting for a response; with two times, such as 700ms..8s, some
+    /// clients use each [default: 0.7 and 8 election timeouts; 2s for watches, locks and leases, or with
+    /// fewer than 3 clients per node]
     #[arg(long, value_name = "TIME", help_heading = CLIENT)]
     pub operation_timeout: Option<ClientTimeouts>,
     /// Consistency that the system promises [default: linearizable, or as in the description or the workload]
     ///
-    /// `linearizable`: operations take effect one at a time, in real-time order, on whichever node. `sequential`: operations
-    /// take effect one at a time, and those of one client in its own order; a client may see the operations of others late.
-    /// `stale-ms=N`: as `linearizable`, but a read may return a value that was overwritten at most N milliseconds before the
-    /// read began (registers only). `stale`: the same without a bound, for local reads.
-    /// `exclusive`: no client is elected while another one is still the leader (elections only).
-    /// `at-least-once`: a queue loses no acknowledged element (workload `work-queue` only).
+    /// `linearizable`: operations take effect one at a time, in real-time order, on whichever node.
+    /// `sequential`: operations take effect one at a time, and those of one client in its own order; a client
+    /// may see the operations of others late. `stale-ms=N`: as `linearizable`, but a read may return a value
+    /// that was overwritten at most N milliseconds before the read began (registers only). `stale`: the same
+    /// without a bound, for local reads. `exclusive`: no client is elected while another one is still the
+    /// leader (elections only). `at-least-once`: a queue loses no acknowledged element (workload `work-queue`
+    /// only).
     #[arg(long, value_name = "LEVEL", value_parser = list, help_heading = VERDICT)]
     pub consistency: Option<String>,
     /// Time after the last fault within which every node must serve requests again [default: 20s]
@@ -183,8 +191,8 @@ pub struct RunSpec {
     pub recovery_limit: Option<Span>,
     /// Time within which a connected majority must serve requests [default: a few election timeouts]
     ///
-    /// With this option, the limit also applies to each node and each kind of request, while the node is connected to every
-    /// node that could lead.
+    /// With this option, the limit also applies to each node and each kind of request, while the node is
+    /// connected to every node that could lead.
     #[arg(long, value_name = "TIME", help_heading = VERDICT)]
     pub unavailable_max: Option<Timeout>,
 }
@@ -233,8 +241,8 @@ impl ClusterSpec {
         self.nodes.unwrap_or(NODES)
     }
 
-    /// The settings of the nodes. A setting that this specification does not contain has the default value of the
-    /// system.
+    /// The settings of the nodes. A setting that this specification does not contain has the default value of
+    /// the system.
     pub(crate) fn settings(&self, system: &System) -> Settings {
         let defaults = &system.default_settings;
         let is_on = |switch: Option<OnOff>, default| switch.map(|switch| switch == OnOff::On).or(default);

@@ -1,4 +1,5 @@
-//! Reads scenarios: scripts with choices, and with optional expectations. `docs/scenarios.md` describes the notation.
+//! Reads scenarios: scripts with choices, and with optional expectations. `docs/scenarios.md` describes the
+//! notation.
 //!
 //! A file has one table per scenario. To add a built-in one, add a table to `scenarios.toml`.
 
@@ -79,10 +80,12 @@ pub struct Scenario {
     /// What happens, in one line.
     #[serde(default)]
     pub about: String,
-    /// The defaults of options, such as `pre-vote=off`. A run leaves out those that the system or the user's options do not allow.
+    /// The defaults of options, such as `pre-vote=off`. A run leaves out those that the system or the user's
+    /// options do not allow.
     #[serde(default, deserialize_with = "options")]
     pub(crate) prefers: RunSpec,
-    /// The sizes of clusters for which it is drawn; by default, 3 nodes or more. The first is the default of `--nodes`.
+    /// The sizes of clusters for which it is drawn; by default, 3 nodes or more. The first is the default of
+    /// `--nodes`.
     #[serde(default)]
     pub(crate) nodes: Vec<u16>,
     /// How many times in a row it runs; by default once.
@@ -299,8 +302,9 @@ impl Scenario {
     }
 }
 
-/// Returns the label of a line such as `cut = partition leader`, and the line in the notation of plans, in which a heal names faults by
-/// their `numbers`. Spaces fill the gaps, so that errors keep their columns. Fails with the offset of an unknown label.
+/// Returns the label of a line such as `cut = partition leader`, and the line in the notation of plans, in
+/// which a heal names faults by their `numbers`. Spaces fill the gaps, so that errors keep their columns.
+/// Fails with the offset of an unknown label.
 fn without_labels<'a>(
     line: &'a str,
     numbers: &BTreeMap<&str, usize>,

@@ -59,7 +59,8 @@ impl<const NEEDS_UNIT: bool> From<Span<NEEDS_UNIT>> for String {
     }
 }
 
-/// The timeout of the clients in milliseconds, and that of the impatient ones, if there are any: `8s` or `700ms..8s`.
+/// The timeout of the clients in milliseconds, and that of the impatient ones, if there are any: `8s` or
+/// `700ms..8s`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub struct ClientTimeouts(pub u64, pub Option<u64>);

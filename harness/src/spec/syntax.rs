@@ -1,4 +1,5 @@
-//! Parses and formats a [`RunSpec`]: as options of the command line, as a list of settings, and as a table in a file.
+//! Parses and formats a [`RunSpec`]: as options of the command line, as a list of settings, and as a table in
+//! a file.
 
 use std::sync::OnceLock;
 
@@ -28,7 +29,8 @@ impl<'de> Deserialize<'de> for RunSpec {
 }
 
 impl RunSpec {
-    /// Parses options in the format of `compare` and `vary`, for example `pre-vote=off,faults=kill,pause,param.w=2`.
+    /// Parses options in the format of `compare` and `vary`, for example
+    /// `pre-vote=off,faults=kill,pause,param.w=2`.
     ///
     /// # Errors
     ///
@@ -93,8 +95,8 @@ impl RunSpec {
             return Err(names::unknown("option", &format!("--{name}"), known, "harness test --help"));
         }
         let spec = Self::from_fields(fields.clone()).map_err(|error| {
-            // Serde does not name the invalid field. An invalid field is also invalid by itself, so parse each field
-            // separately to find the invalid field.
+            // Serde does not name the invalid field. An invalid field is also invalid by itself, so parse
+            // each field separately to find the invalid field.
             let parse = |(name, value): (String, Json)| Self::from_fields(Map::from_iter([(name, value)]));
             let invalid = fields.into_iter().find(|field| parse(field.clone()).is_err());
             let name = invalid.map(|(name, _)| format!("--{name}: ")).unwrap_or_default();
@@ -131,8 +133,8 @@ impl RunSpec {
         Self::names().iter().filter_map(|name| fields.remove_entry(name)).collect()
     }
 
-    /// A copy of this specification, in which the fields that are not set are taken from `base`. An empty value, as in
-    /// `bug=`, removes the option.
+    /// A copy of this specification, in which the fields that are not set are taken from `base`. An empty
+    /// value, as in `bug=`, removes the option.
     #[must_use]
     pub fn over(&self, base: &Self) -> Self {
         let mut fields = base.fields();

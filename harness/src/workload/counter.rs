@@ -8,14 +8,14 @@ use systems::Guard;
 use super::keys::Keys;
 use super::{ClientSlot, DEFAULTS, Generator, Part, Workload};
 
-/// Number of uncertain increments at which a counter is replaced. An increment is *uncertain* while it is in progress, and forever
-/// if its outcome is unknown. Each can double the work of the checker.
+/// Number of uncertain increments at which a counter is replaced. An increment is *uncertain* while it is in
+/// progress, and forever if its outcome is unknown. Each can double the work of the checker.
 const UNCERTAIN_MAX: u32 = 6;
 
 /// Counters with two operations: increment by a unique amount, and read.
 ///
-/// All increments of a counter have different amounts. So an increment whose outcome is unknown cannot hide the loss of
-/// another increment, because the sum would differ.
+/// All increments of a counter have different amounts. So an increment whose outcome is unknown cannot hide
+/// the loss of another increment, because the sum would differ.
 pub(super) const COUNTER: Workload = Workload {
     name: "counter",
     object: Object::Counter,
@@ -27,8 +27,8 @@ pub(super) const COUNTER: Workload = Workload {
 
 /// Counters with two operations: increment by 1 without a condition, and read.
 ///
-/// If a system applies an increment twice, the counter exceeds the number of increments. Each uncertain increment can hide one
-/// repetition.
+/// If a system applies an increment twice, the counter exceeds the number of increments. Each uncertain
+/// increment can hide one repetition.
 pub(super) const UNGUARDED_COUNTER: Workload = Workload {
     name: "unguarded-counter",
     object: Object::Counter,

@@ -1,12 +1,14 @@
-//! The workload of a description with a table `[workload]`. A program of the user prints the operations, one per line:
+//! The workload of a description with a table `[workload]`. A program of the user prints the operations, one
+//! per line:
 //!
 //! ```text
 //! {"f":"read","writes":false,"final":true}
 //! {"f":"transfer","value":{"from":1,"to":2,"amount":5},"writes":true}
 //! ```
 //!
-//! The harness does not know what they mean, only whether they write. That is enough for the checkers of leaders, availability and
-//! recovery. A `final` read is kept for the end of the run, and the first one also shows when a booting node serves.
+//! The harness does not know what they mean, only whether they write. That is enough for the checkers of
+//! leaders, availability and recovery. A `final` read is kept for the end of the run, and the first one also
+//! shows when a booting node serves.
 //!
 //! The program never learns any result, and a full pipe stops it. So it can be an endless loop.
 
@@ -40,8 +42,8 @@ pub(crate) const CUSTOM: Workload = Workload {
 
 /// The time within which the program must print its next operation.
 const LINE_LIMIT: Duration = Duration::from_secs(30);
-/// The number of reads in a row from which the program seems to print nothing else. Without writes, no cluster can show that it has
-/// recovered.
+/// The number of reads in a row from which the program seems to print nothing else. Without writes, no
+/// cluster can show that it has recovered.
 const READS_IN_A_ROW_MAX: usize = 1000;
 const QUOTED_CHARS: usize = 1000;
 
@@ -63,7 +65,8 @@ struct Line {
 struct Custom {
     running: Option<Running>,
     final_reads: Vec<Op>,
-    /// The latest read. The clients that only read repeat it, so that they take no operation out of the order of the program.
+    /// The latest read. The clients that only read repeat it, so that they take no operation out of the order
+    /// of the program.
     latest_read: Option<Op>,
     /// The number of operations that the program has printed since its last write.
     reads_in_a_row: usize,

@@ -1,4 +1,5 @@
-//! The keys of a workload. A few keys are in use at any time. After some operations, a key is replaced by a new one.
+//! The keys of a workload. A few keys are in use at any time. After some operations, a key is replaced by a
+//! new one.
 //!
 //! Keys are replaced for two reasons. First, the time to check a key grows with the number of its concurrent
 //! operations. Second, a key may become unusable, for example a lock whose owner is unknown.
@@ -23,8 +24,8 @@ pub(super) struct KeyInUse<S> {
 }
 
 impl<S: Default> Keys<S> {
-    /// Creates the keys `x1`, `x2`, … for the prefix `x`. `in_use_max` keys are in use at the same time, each for
-    /// `operations_max` operations.
+    /// Creates the keys `x1`, `x2`, … for the prefix `x`. `in_use_max` keys are in use at the same time, each
+    /// for `operations_max` operations.
     pub(super) fn new(prefix: &'static str, in_use_max: usize, operations_max: u32) -> Self {
         Self { prefix, in_use_max, operations_max, in_use: Vec::new(), made: 0 }
     }

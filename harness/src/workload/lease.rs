@@ -1,5 +1,6 @@
-//! Leases that are renewed for the whole run, like those of a service registry. A client obtains a new lease only after its
-//! lease has ended. Renewals may not reach the log, so every fifth client obtains a new lease each time. The checker `leases` verifies that no lease ends early.
+//! Leases that are renewed for the whole run, like those of a service registry. A client obtains a new lease
+//! only after its lease has ended. Renewals may not reach the log, so every fifth client obtains a new lease
+//! each time. The checker `leases` verifies that no lease ends early.
 
 use std::collections::HashMap;
 

@@ -1,13 +1,13 @@
-//! Locks with leases, as in etcd and Consul: if the owner of a lock stops renewing its lease, the lock is released
-//! after some seconds.
+//! Locks with leases, as in etcd and Consul: if the owner of a lock stops renewing its lease, the lock is
+//! released after some seconds.
 //!
-//! The checkers verify that at most one process at a time believes that it holds a lock. Leases cannot guarantee this
-//! rule, because the owner uses its own clock, but the lease expires by the clock of the cluster. Either clock may stop
-//! or run fast. So a run is valid if its faults affect neither clients nor clocks. With faults that affect clients or
-//! clocks, two processes may believe that they hold the same lock.
+//! The checkers verify that at most one process at a time believes that it holds a lock. Leases cannot
+//! guarantee this rule, because the owner uses its own clock, but the lease expires by the clock of the
+//! cluster. Either clock may stop or run fast. So a run is valid if its faults affect neither clients nor
+//! clocks. With faults that affect clients or clocks, two processes may believe that they hold the same lock.
 //!
-//! A process releases only a lock that it holds. After the release, the process no longer believes that it holds the
-//! lock, whatever the outcome of the release is.
+//! A process releases only a lock that it holds. After the release, the process no longer believes that it
+//! holds the lock, whatever the outcome of the release is.
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -20,13 +20,13 @@ use systems::Lease;
 use super::keys::Keys;
 use super::{ClientSlot, DEFAULTS, Generator, Load, Workload};
 
-/// Number of locks in use at the same time. There are fewer locks than clients by default, so that another client
-/// already waits for a lock when the owner loses the lock.
+/// Number of locks in use at the same time. There are fewer locks than clients by default, so that another
+/// client already waits for a lock when the owner loses the lock.
 const KEYS_IN_USE: usize = 5;
 /// Number of attempts to acquire a lock before a new lock replaces it.
 const OPERATIONS_PER_KEY: u32 = 80;
-/// Time for which a client holds a lock, in milliseconds. This time can be longer than the lease, so that the client
-/// must renew the lease, even while the cluster elects a new leader.
+/// Time for which a client holds a lock, in milliseconds. This time can be longer than the lease, so that the
+/// client must renew the lease, even while the cluster elects a new leader.
 const HOLDS_MS: std::ops::Range<u64> = 100..4000;
 
 pub(super) const LEASED_LOCK: Workload = Workload {

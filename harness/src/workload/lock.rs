@@ -1,13 +1,13 @@
-//! Locks without leases. A client acquires a lock by writing its own token if the key does not exist, and releases it
-//! by deleting the token.
+//! Locks without leases. A client acquires a lock by writing its own token if the key does not exist, and
+//! releases it by deleting the token.
 //!
-//! The checkers verify that a lock with a token cannot be acquired, and that only the owner of the token can release
-//! the lock. Effects outside the store are not checked. Without leases, a lock is never taken from a silent process. A
-//! lock may stay locked forever if the outcome of an acquire or release is unknown. Like every key, a lock is replaced
-//! after a number of operations.
+//! The checkers verify that a lock with a token cannot be acquired, and that only the owner of the token can
+//! release the lock. Effects outside the store are not checked. Without leases, a lock is never taken from a
+//! silent process. A lock may stay locked forever if the outcome of an acquire or release is unknown. Like
+//! every key, a lock is replaced after a number of operations.
 //!
-//! There is no read operation for locks, so clients of type [`Part::Reader`](super::Part) acquire locks like all other
-//! clients.
+//! There is no read operation for locks, so clients of type [`Part::Reader`](super::Part) acquire locks like
+//! all other clients.
 
 use std::collections::HashMap;
 
@@ -18,13 +18,14 @@ use rand_pcg::Pcg64Mcg;
 use super::keys::Keys;
 use super::{ClientSlot, DEFAULTS, Generator, Workload};
 
-/// Number of locks in use at the same time: one for each client by default, so that most attempts succeed but conflicts
-/// are common.
+/// Number of locks in use at the same time: one for each client by default, so that most attempts succeed but
+/// conflicts are common.
 const KEYS_IN_USE: usize = 10;
 /// Number of attempts to acquire a lock before a new lock replaces it.
 const OPERATIONS_PER_KEY: u32 = 40;
-/// Maximum number of failed releases of a lock. After this number, the client stops trying, because the lock evidently
-/// does not contain the token of the client. The checkers report the failed releases as a violation.
+/// Maximum number of failed releases of a lock. After this number, the client stops trying, because the lock
+/// evidently does not contain the token of the client. The checkers report the failed releases as a
+/// violation.
 const RELEASES_MAX: u32 = 50;
 
 pub(super) const LOCK: Workload = Workload {
@@ -53,8 +54,8 @@ impl Generator for Locks {
     fn next(&mut self, slot: ClientSlot, rng: &mut Pcg64Mcg) -> Op {
         if let Some(holding) = self.held.get(&slot.number) {
             let key = holding.key.clone();
-            // Sometimes the owner tries to acquire its own lock again. The repeated attempt must fail, and it extends
-            // the time for which the owner holds the lock.
+            // Sometimes the owner tries to acquire its own lock again. The repeated attempt must fail, and it
+            // extends the time for which the owner holds the lock.
             return if rng.random_ratio(1, 5) { Op::Acquire { key } } else { Op::Release { key } };
         }
         Op::Acquire { key: self.keys.draw(rng).name.clone() }

@@ -1,6 +1,6 @@
-//! The workloads. Each workload defines the operations that clients send, and the kind of object on which these
-//! operations act, such as a register or a queue. The checkers judge the results by the model of this object. To add a
-//! workload, define it in a file of this directory, and add it to [`WORKLOADS`].
+//! The workloads. Each workload defines the operations that clients send, and the kind of object on which
+//! these operations act, such as a register or a queue. The checkers judge the results by the model of this
+//! object. To add a workload, define it in a file of this directory, and add it to [`WORKLOADS`].
 
 use std::time::Duration;
 
@@ -59,9 +59,9 @@ pub fn find(name: &str) -> Result<&'static Workload> {
     names::find("workload", name, WORKLOADS.iter().copied(), |workload| workload.name)
 }
 
-/// Finds the workloads of a list such as `register+watch`. The first is the *main* workload, which has the clients of
-/// `--concurrency` and `--rate`, and by which the nemesis and the checker `availability` see whether the cluster serves. Each
-/// further one has a few clients of its own. No two workloads share a key.
+/// Finds the workloads of a list such as `register+watch`. The first is the *main* workload, which has the
+/// clients of `--concurrency` and `--rate`, and by which the nemesis and the checker `availability` see
+/// whether the cluster serves. Each further one has a few clients of its own. No two workloads share a key.
 pub(crate) fn find_all(list: &str) -> Result<Vec<&'static Workload>> {
     let all = list.split('+').map(find).collect::<Result<Vec<_>>>()?;
     for (position, workload) in all.iter().enumerate() {
@@ -85,14 +85,16 @@ pub struct Workload {
     pub about: &'static str,
     /// The kind of object that the keys represent.
     pub(crate) object: Object,
-    /// The kinds of operations that clients send. If no operation of one of these kinds succeeds in a run, the verdict
-    /// is unknown.
+    /// The kinds of operations that clients send. If no operation of one of these kinds succeeds in a run,
+    /// the verdict is unknown.
     pub operation_kinds: &'static [OpKind],
     /// The default load of the workload. `None` if the general defaults are suitable.
     pub(crate) load: Option<Load>,
-    /// How updates of the workload use a client's lock that expires with a lease. `None` if the workload does not use leases.
+    /// How updates of the workload use a client's lock that expires with a lease. `None` if the workload does
+    /// not use leases.
     pub(crate) lease: Option<Lease>,
-    /// The condition under which updates of the workload take effect, such as that the key is unchanged since it was read.
+    /// The condition under which updates of the workload take effect, such as that the key is unchanged since
+    /// it was read.
     pub(crate) guard: Guard,
     /// The default of `--consistency`.
     pub(crate) consistency: Consistency,
@@ -137,14 +139,16 @@ impl Workload {
 pub enum TimeoutPolicy {
     /// It waits for the usual timeout, and so sees what an old leader answers in the end.
     Waits,
-    /// It sends a new request after the short timeout, so that an old leader is asked for what its successor has written.
+    /// It sends a new request after the short timeout, so that an old leader is asked for what its successor
+    /// has written.
     AsksAgain,
     /// After any unsuccessful operation, it also moves to the next node, so that a successor gets requests.
     Leaves,
 }
 
 impl TimeoutPolicy {
-    /// Whether each node has a client with each policy. With fewer, all writers of some node wait for the long timeout.
+    /// Whether each node has a client with each policy. With fewer, all writers of some node wait for the
+    /// long timeout.
     pub(crate) fn are_all_used(concurrency: u32, nodes: u16) -> bool {
         concurrency >= 3 * u32::from(nodes)
     }
@@ -170,8 +174,8 @@ pub(crate) struct Load {
     pub time_limit_s: u64,
 }
 
-/// A slot for one client process (as in Jepsen, not of the OS) at a time. If the outcome of an operation is unknown, a new process replaces the
-/// process that sent the operation, and uses the same slot.
+/// A slot for one client process (as in Jepsen, not of the OS) at a time. If the outcome of an operation is
+/// unknown, a new process replaces the process that sent the operation, and uses the same slot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ClientSlot {
     /// The number of the slot, unique in the run.
@@ -181,15 +185,15 @@ pub struct ClientSlot {
 }
 
 impl ClientSlot {
-    /// A slot for the drive stage, in which clients send requests and the nemesis injects faults. At every node, slots
-    /// that send all kinds of operations alternate with slots that only read.
+    /// A slot for the drive stage, in which clients send requests and the nemesis injects faults. At every
+    /// node, slots that send all kinds of operations alternate with slots that only read.
     pub fn of(number: u32, nodes: usize) -> Self {
         let is_mixed = (number as usize / nodes).is_multiple_of(2);
         Self { number, part: if is_mixed { Part::Mixed } else { Part::Reader } }
     }
 
-    /// The slot of the client that checks whether a node serves requests again. `slots` is the number of slots of the
-    /// drive stage.
+    /// The slot of the client that checks whether a node serves requests again. `slots` is the number of
+    /// slots of the drive stage.
     pub fn probe(slots: u32, node: NodeId) -> Self {
         Self { number: slots + u32::from(node.0), part: Part::Mixed }
     }
@@ -197,19 +201,21 @@ impl ClientSlot {
 
 /// The kinds of operations of a process.
 ///
-/// If a node cannot commit, a process that also writes is blocked until its write times out. If all processes sent
-/// writes, no client would notice stale reads of an isolated leader. So each node has processes that only read. A
-/// process always uses the same node, so that a stale read can be attributed to this node.
+/// If a node cannot commit, a process that also writes is blocked until its write times out. If all processes
+/// sent writes, no client would notice stale reads of an isolated leader. So each node has processes that
+/// only read. A process always uses the same node, so that a stale read can be attributed to this node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Part {
     /// The process sends all kinds of operations.
     Mixed,
-    /// The process only reads. If a workload has no reads, its documentation describes what the process does instead.
+    /// The process only reads. If a workload has no reads, its documentation describes what the process does
+    /// instead.
     Reader,
 }
 
-/// A *probe*: the operations with which a client checks whether its node serves requests. All these operations belong to the
-/// workload, because the client might not support other operations. The run must not use the key.
+/// A *probe*: the operations with which a client checks whether its node serves requests. All these
+/// operations belong to the workload, because the client might not support other operations. The run must not
+/// use the key.
 pub(crate) fn probe(workload: &Workload, key: &str) -> Vec<Op> {
     let key = || key.to_owned();
     let has = |kind| workload.operation_kinds.contains(&kind);
@@ -230,13 +236,13 @@ pub(crate) fn probe(workload: &Workload, key: &str) -> Vec<Op> {
     }
 }
 
-/// The operations of the workload that the clients of a system support. Only the compare-and-set of registers may be
-/// unsupported.
+/// The operations of the workload that the clients of a system support. Only the compare-and-set of registers
+/// may be unsupported.
 ///
 /// # Errors
 ///
-/// Fails if the clients do not support an operation of the workload other than compare-and-set. The error lists the
-/// supported workloads.
+/// Fails if the clients do not support an operation of the workload other than compare-and-set. The error
+/// lists the supported workloads.
 pub(crate) fn operation_kinds(workload: &Workload, system: &System) -> Result<Vec<OpKind>> {
     let all = workload.operation_kinds.iter().copied();
     let (supported, missing) = all.partition::<Vec<_>, _>(|&kind| system.supports(kind));
@@ -258,7 +264,8 @@ pub(crate) fn operation_kinds(workload: &Workload, system: &System) -> Result<Ve
 /// The workloads that the clients of a system support without additional features.
 pub(crate) fn known_to(system: &System) -> impl Iterator<Item = &'static Workload> {
     WORKLOADS.iter().copied().filter(|workload| {
-        // Exclude workloads with leases or with other guards, because they need additional features of the system.
+        // Exclude workloads with leases or with other guards, because they need additional features of the
+        // system.
         let needs_no_features = workload.lease.is_none() && workload.guard == Guard::Revision;
         needs_no_features
             && workload.operation_kinds.iter().all(|&kind| kind == OpKind::Cas || system.supports(kind))
@@ -313,20 +320,21 @@ pub trait Generator: Send {
     fn enable_deletes(&mut self) {}
     /// The next operation of the process in this slot. Random choices come from `rng`.
     fn next(&mut self, slot: ClientSlot, rng: &mut Pcg64Mcg) -> Op;
-    /// For a kind that [`next`](Self::next) seldom returns: an operation of this kind, or one that prepares it.
+    /// For a kind that [`next`](Self::next) seldom returns: an operation of this kind, or one that prepares
+    /// it.
     fn next_of(&mut self, _kind: OpKind, _rng: &mut Pcg64Mcg) -> Option<Op> {
         None
     }
     /// Receives the result of an operation. Later operations may depend on this result.
     fn completed(&mut self, _slot: ClientSlot, _op: &Op, _completion: &Completion) {}
-    /// An additional pause before the next operation, during which the process sends nothing, not even heartbeats for
-    /// its session at the node, which may then expire.
+    /// An additional pause before the next operation, during which the process sends nothing, not even
+    /// heartbeats for its session at the node, which may then expire.
     fn silence(&self, _slot: ClientSlot) -> Duration {
         Duration::ZERO
     }
 
-    /// The time for which the process in this slot keeps its lock. `None` if the process holds no lock that it must
-    /// release before the run ends.
+    /// The time for which the process in this slot keeps its lock. `None` if the process holds no lock that
+    /// it must release before the run ends.
     fn holds(&self, _slot: ClientSlot) -> Option<Duration> {
         None
     }
@@ -334,8 +342,8 @@ pub trait Generator: Send {
     fn final_reads(&self) -> Vec<Op> {
         Vec::new()
     }
-    /// Another final read, if the results so far lack data that the system may return late. The caller repeats this
-    /// call at most until `--recovery-limit`.
+    /// Another final read, if the results so far lack data that the system may return late. The caller
+    /// repeats this call at most until `--recovery-limit`.
     fn pending_read(&self) -> Option<Op> {
         None
     }

@@ -1,8 +1,9 @@
 //! Queues of unique elements.
 //!
-//! A queue cannot be read without removing an element. So clients of type [`Part::Reader`] only dequeue. About as many
-//! clients are of type [`Part::Mixed`] and mostly enqueue, so queues stay short. A node with old data may report that a
-//! queue is empty although it contains an element. The checkers detect this violation.
+//! A queue cannot be read without removing an element. So clients of type [`Part::Reader`] only dequeue.
+//! About as many clients are of type [`Part::Mixed`] and mostly enqueue, so queues stay short. A node with
+//! old data may report that a queue is empty although it contains an element. The checkers detect this
+//! violation.
 
 use checkers::history::{Completion, Object, Op, OpKind, Reply, Value};
 use rand::RngExt;
@@ -49,8 +50,8 @@ impl Generator for Queues {
         self.waiting.retain(|(value, _)| value != removed);
     }
 
-    /// Empties every queue: one dequeue for each element that may still be in the queue, and one dequeue that must find
-    /// the queue empty.
+    /// Empties every queue: one dequeue for each element that may still be in the queue, and one dequeue that
+    /// must find the queue empty.
     fn final_reads(&self) -> Vec<Op> {
         let mut dequeues = Vec::new();
         for key in self.keys.used() {

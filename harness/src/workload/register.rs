@@ -1,7 +1,8 @@
 //! Registers with read, write, compare-and-set and delete.
 //!
-//! Every value is written at most once in a run, so the value of a read identifies the write. A compare-and-set expects
-//! the last value that any client has read or written, so that many compare-and-set operations succeed.
+//! Every value is written at most once in a run, so the value of a read identifies the write. A
+//! compare-and-set expects the last value that any client has read or written, so that many compare-and-set
+//! operations succeed.
 //!
 //! A delete makes the empty value repeat, so its key needs the slow search of the checker. So only separate
 //! keys with few operations are deleted. About half of them end empty, and show if a deleted value returns.
@@ -31,8 +32,9 @@ pub(super) const REGISTER: Workload = Workload {
 
 /// The operations of [`REGISTER`] on keys that are soon left alone.
 ///
-/// A replica that has skipped an entry, or has applied one that was never committed, is right again after the next write of that
-/// key. [`REGISTER`] overwrites about 97 % of all values. Here, the final reads and the digests still show a third of them.
+/// A replica that has skipped an entry, or has applied one that was never committed, is right again after the
+/// next write of that key. [`REGISTER`] overwrites about 97 % of all values. Here, the final reads and the
+/// digests still show a third of them.
 pub(super) const FRESH_REGISTER: Workload = Workload {
     name: "fresh-register",
     about: "like `register`, but each key gets only a few updates, so that later ones do not hide a damaged replica",

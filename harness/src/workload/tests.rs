@@ -13,8 +13,8 @@ use super::*;
 const NODES: usize = 3;
 const SLOTS: u32 = 9;
 
-/// The first 2000 operations of a generator, from all slots in turn. Every `fail_every`th operation fails, the outcome
-/// of every `info_every`th operation is unknown, and all other operations succeed.
+/// The first 2000 operations of a generator, from all slots in turn. Every `fail_every`th operation fails,
+/// the outcome of every `info_every`th operation is unknown, and all other operations succeed.
 fn generate(workload: &Workload, seed: u64, fail_every: usize, info_every: usize) -> Vec<(ClientSlot, Op)> {
     let mut generator = (workload.generator)();
     let mut rng = Pcg64Mcg::seed_from_u64(seed);
@@ -143,8 +143,8 @@ proptest! {
         for workload in built_in().filter(|workload| workload.consistency == Consistency::Linearizable) {
             let mut operations = HashMap::<String, u32>::new();
             for (_, op) in generate(workload, seed, 7, 1999) {
-                // Skip locks and elections, because the limit of operations per key does not count releases and
-                // repeated attempts of the owner.
+                // Skip locks and elections, because the limit of operations per key does not count releases
+                // and repeated attempts of the owner.
                 let counts = !is_held(workload.object);
                 keys(&op).into_iter().filter(|_| counts).for_each(|key| *operations.entry(key).or_default() += 1);
             }
@@ -267,8 +267,8 @@ fn a_probe_uses_only_operations_of_the_workload() {
     }
 }
 
-/// Judges the history of a store in which half of the updates time out, with or without an effect. The store applies
-/// each acknowledged update `copies` times. The budget is a small fraction of the usual budget.
+/// Judges the history of a store in which half of the updates time out, with or without an effect. The store
+/// applies each acknowledged update `copies` times. The budget is a small fraction of the usual budget.
 fn judge_with_many_timeouts(workload: &Workload, copies: usize) -> Verdict {
     let (mut generator, mut rng) = ((workload.generator)(), Pcg64Mcg::seed_from_u64(1));
     let (mut store, mut events) = (HashMap::<String, Vec<Value>>::new(), Vec::new());

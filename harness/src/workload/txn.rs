@@ -1,8 +1,8 @@
 //! Transactions over several lists. Each transaction appends unique elements and reads whole lists.
 //!
-//! The lists show the order in which transactions took effect, so the checker can find cycles of dependencies, as Elle
-//! does. A transaction that appends fails if another client changes one of its lists at the same time. A failed
-//! transaction has no effect, so no read may return its elements.
+//! The lists show the order in which transactions took effect, so the checker can find cycles of
+//! dependencies, as Elle does. A transaction that appends fails if another client changes one of its lists at
+//! the same time. A failed transaction has no effect, so no read may return its elements.
 
 use checkers::history::{MicroOp, Object, Op, OpKind, Value};
 use rand::RngExt;
@@ -11,8 +11,8 @@ use rand_pcg::Pcg64Mcg;
 use super::keys::Keys;
 use super::{ClientSlot, DEFAULTS, Generator, Part, Workload};
 
-/// Maximum number of reads and appends in a transaction. In longer transactions, conflicts with other transactions are
-/// more frequent.
+/// Maximum number of reads and appends in a transaction. In longer transactions, conflicts with other
+/// transactions are more frequent.
 const STEPS_MAX: u32 = 4;
 /// Number of lists that each transaction reads at the end of the run.
 const FINAL_READS: usize = 8;

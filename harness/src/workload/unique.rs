@@ -1,5 +1,5 @@
-//! Workloads whose clients either read a key or update it with a value that is unique in the run. So a read identifies the
-//! updates that it shows.
+//! Workloads whose clients either read a key or update it with a value that is unique in the run. So a read
+//! identifies the updates that it shows.
 
 use checkers::history::{Object, Op, OpKind, Value};
 use rand::RngExt;
@@ -23,8 +23,8 @@ pub(super) const APPEND: Workload = Workload {
 
 /// The operations of [`APPEND`], sent as requests without a condition.
 ///
-/// If a system applies a guarded append twice, the guard rejects the repetition, and no client notices it. Without the
-/// guard, every later read contains the element twice.
+/// If a system applies a guarded append twice, the guard rejects the repetition, and no client notices it.
+/// Without the guard, every later read contains the element twice.
 pub(super) const UNGUARDED_APPEND: Workload = Workload {
     name: "unguarded-append",
     about: "independent lists: append a unique element without a guard, read; shows requests that are applied twice",
@@ -33,12 +33,12 @@ pub(super) const UNGUARDED_APPEND: Workload = Workload {
     ..APPEND
 };
 
-/// Lists that are read, changed and written back while the client holds a leased lock. This workload shows a typical
-/// use of locks.
+/// Lists that are read, changed and written back while the client holds a leased lock. This workload shows a
+/// typical use of locks.
 ///
-/// If two clients believe that they hold the lock, an acknowledged append can be lost. A **fence** prevents this loss:
-/// each write compares the revision at which the lock was acquired. So the write of a client that has lost the lock
-/// fails.
+/// If two clients believe that they hold the lock, an acknowledged append can be lost. A **fence** prevents
+/// this loss: each write compares the revision at which the lock was acquired. So the write of a client that
+/// has lost the lock fails.
 pub(super) const LOCKED_APPEND: Workload = Workload {
     name: "locked-append",
     about: "lists that a client reads, changes and writes back while it holds their leased lock",
@@ -57,8 +57,9 @@ pub(super) const FENCED_APPEND: Workload = Workload {
 
 /// Sets with two operations: add a unique element, and read the whole set.
 ///
-/// Each element is a separate key, so clients that add elements to the same set do not conflict with each other. A read
-/// is a range request. Elements are never removed, so every read after the loss of an element shows the loss.
+/// Each element is a separate key, so clients that add elements to the same set do not conflict with each
+/// other. A read is a range request. Elements are never removed, so every read after the loss of an element
+/// shows the loss.
 pub(super) const SET: Workload = Workload {
     name: "set",
     object: Object::Set,
@@ -68,17 +69,18 @@ pub(super) const SET: Workload = Workload {
     ..DEFAULTS
 };
 
-/// Registers with reads and writes. Each write is a transaction that first compares a range of 1000 other keys.
+/// Registers with reads and writes. Each write is a transaction that first compares a range of 1000 other
+/// keys.
 ///
-/// The comparison takes some time. If a node is killed during the comparison, its disk may show the log entry as
-/// applied, but without the writes of this entry (etcd issue 13766). Each key is written only a few times, so that the
-/// final reads, which go through every node, can still detect a lost write.
+/// The comparison takes some time. If a node is killed during the comparison, its disk may show the log entry
+/// as applied, but without the writes of this entry (etcd issue 13766). Each key is written only a few times,
+/// so that the final reads, which go through every node, can still detect a lost write.
 pub(super) const GUARDED_TXN: Workload = Workload {
     name: "guarded-txn",
     about: "independent registers: read, and write a unique value in a transaction that compares a range of 1000 keys",
     operation_kinds: &[OpKind::Read, OpKind::Write],
-    // The default rate of operations is high, because a node must be busy when it is killed, and half of the processes
-    // only read. The time limit allows several kills.
+    // The default rate of operations is high, because a node must be busy when it is killed, and half of the
+    // processes only read. The time limit allows several kills.
     load: Some(Load { concurrency: 48, rate: 600, time_limit_s: 60 }),
     guard: Guard::Range,
     generator: || updates(Keys::new("g", 16, 8), 6, |key, value| Op::Write { key, value }),

@@ -1,11 +1,12 @@
 //! Registers that clients write, delete and read, while other clients watch all of them.
 //!
-//! The readers are the watchers. A watcher normally continues after its last event, or at the revision of a reported
-//! compaction. Sometimes it starts again at another revision, because a store has separate code for each case:
+//! The readers are the watchers. A watcher normally continues after its last event, or at the revision of a
+//! reported compaction. Sometimes it starts again at another revision, because a store has separate code for
+//! each case:
 //!
 //! - At an older revision, the node reads the events from its storage, or reports a compaction.
-//! - After the newest revision that any watcher has seen, the watcher acts like a client that comes from another node.
-//!   This revision may be in the future of its own node.
+//! - After the newest revision that any watcher has seen, the watcher acts like a client that comes from
+//!   another node. This revision may be in the future of its own node.
 
 use std::collections::BTreeMap;
 

@@ -1,8 +1,8 @@
 //! One queue of a message broker, which promises only at-least-once delivery.
 //!
-//! The queue is never replaced: brokers create queues slowly, and the checker needs no search. Clients of type
-//! [`Part::Reader`] only dequeue. A consumer that was disconnected keeps its element until the broker notices this, so
-//! the final reads wait for acknowledged elements even if the queue appears empty.
+//! The queue is never replaced: brokers create queues slowly, and the checker needs no search. Clients of
+//! type [`Part::Reader`] only dequeue. A consumer that was disconnected keeps its element until the broker
+//! notices this, so the final reads wait for acknowledged elements even if the queue appears empty.
 
 use std::collections::BTreeMap;
 

@@ -1,5 +1,5 @@
-//! Writes without any read, for a system that commits requests but has nothing to read back. No checker of consistency has anything
-//! to judge. Those of leaders, crashes, availability and recovery do.
+//! Writes without any read, for a system that commits requests but has nothing to read back. No checker of
+//! consistency has anything to judge. Those of leaders, crashes, availability and recovery do.
 
 use checkers::history::{Op, OpKind};
 use rand_pcg::Pcg64Mcg;

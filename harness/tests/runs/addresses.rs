@@ -6,7 +6,8 @@ use crate::support::{Checkout, with_bundled};
 
 const TEST: &str = "test --system ./mine.toml --seed 1 --rate 20 --mode real-time --scenario ./steps.toml";
 
-/// Returns a store that resolves a name for each connection, and a scenario that moves n2 and n3. n1 needs one of them for a quorum.
+/// Returns a store that resolves a name for each connection, and a scenario that moves n2 and n3. n1 needs
+/// one of them for a quorum.
 fn with_moving_replicas() -> Checkout {
     require(Needs::Packets);
     require_program("python3");

@@ -1,5 +1,5 @@
-//! Tests the Bully algorithm on real processes. The algorithm is correct only if every node that does not respond is
-//! dead.
+//! Tests the Bully algorithm on real processes. The algorithm is correct only if every node that does not
+//! respond is dead.
 
 use test_runner::{Needs, require};
 

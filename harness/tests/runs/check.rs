@@ -109,7 +109,8 @@ fn the_worst_of_several_results_is_the_exit_status_in_any_order() {
 
 #[apply(case)]
 fn a_limit_is_named_if_it_ends_a_check() {
-    // No selection of the even amounts adds up to the odd result, and the search would try nearly all selections.
+    // No selection of the even amounts adds up to the odd result, and the search would try nearly all
+    // selections.
     let mut text = String::new();
     for process in 0..60 {
         text += &format!("{{:process {process}, :type :invoke, :f :add, :value {}}}\n", 2 * process + 2);

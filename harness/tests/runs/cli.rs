@@ -6,7 +6,8 @@ use test_runner::Needs;
 
 use crate::support::{Checkout, assert_contains, finish, printed};
 
-/// Requires that each command is a usage error, with this text on standard error and nothing on standard output.
+/// Requires that each command is a usage error, with this text on standard error and nothing on standard
+/// output.
 #[track_caller]
 fn assert_refused(checkout: &Checkout, cases: &[(&str, &str)]) {
     for (command, error) in cases {

@@ -1,4 +1,5 @@
-//! The clients of described systems: how they find the leader, client programs, and what their responses mean.
+//! The clients of described systems: how they find the leader, client programs, and what their responses
+//! mean.
 
 use test_runner::{Needs, require};
 
@@ -67,7 +68,8 @@ fn a_run_begins_when_its_clients_are_ready() {
     assert!(first("ok") - first("stage") < 3_000_000_000);
 }
 
-/// The nodes only sleep. The client acknowledges each write, reports a second response, and logs the write twice.
+/// The nodes only sleep. The client acknowledges each write, reports a second response, and logs the write
+/// twice.
 #[apply(case)]
 fn prepared_data_second_responses_and_the_log_reach_the_checkers() {
     let description = r#"
@@ -92,8 +94,8 @@ fn prepared_data_second_responses_and_the_log_reach_the_checkers() {
     checkout.assert_verdicts("invalid", &["logged-once", "one-response"]);
 }
 
-/// A client that supports only queues. This client does not support `read`, so the harness must use another operation
-/// at boot to check whether the nodes serve clients.
+/// A client that supports only queues. This client does not support `read`, so the harness must use another
+/// operation at boot to check whether the nodes serve clients.
 const QUEUES: &str = r#"
 import base64, http.client, json, sys
 connection = http.client.HTTPConnection(sys.argv[1])

@@ -1,4 +1,5 @@
-//! `harness compare`: the sides differ only in what the user names, and the series ends when it has its answer.
+//! `harness compare`: the sides differ only in what the user names, and the series ends when it has its
+//! answer.
 
 use std::collections::BTreeSet;
 
@@ -88,7 +89,8 @@ fn a_comparison_ends_when_it_has_its_answer_and_its_report_fits_the_terminal() {
     );
 }
 
-/// An isolated follower of Raft has no majority. With the Bully algorithm, it considers all others dead and becomes leader.
+/// An isolated follower of Raft has no majority. With the Bully algorithm, it considers all others dead and
+/// becomes leader.
 #[apply(case)]
 #[ignore = "needs enough CPU within a limit in real time"]
 fn only_bully_has_two_leaders_at_once() {

@@ -1,4 +1,5 @@
-//! A plan, a suite or a regression scenario may come from a stranger. It starts a program only after the user has allowed that.
+//! A plan, a suite or a regression scenario may come from a stranger. It starts a program only after the user
+//! has allowed that.
 
 use std::fs;
 
@@ -59,8 +60,8 @@ fn the_file_of_a_failure_starts_no_other_program() {
     assert!(!checkout.path("ran").exists());
 }
 
-/// A plan from another source may start its own program only after the user has allowed this program. The harness
-/// remembers the user's consent.
+/// A plan from another source may start its own program only after the user has allowed this program. The
+/// harness remembers the user's consent.
 #[apply(case)]
 fn programs_of_foreign_plans_need_consent() {
     let checkout = Checkout::new().own_cache().env("HARNESS_TUN", "/nonexistent/tun");

@@ -1,4 +1,5 @@
-//! Description files: the least that one needs, its steps and processes, and the commands that help to write it.
+//! Description files: the least that one needs, its steps and processes, and the commands that help to write
+//! it.
 
 use test_runner::{Needs, require};
 

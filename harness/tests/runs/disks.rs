@@ -60,7 +60,8 @@ fn a_disk_hangs_until_the_heal_under_large_values() {
 fn overlapping_faults_on_one_disk_are_healed_without_a_doubt() {
     require_stepped_disks();
     let checkout = Checkout::new();
-    // n2 is down, so `disk-crash` keeps n1 frozen while it waits. Later, n3 meets its error as soon as it resumes.
+    // n2 is down, so `disk-crash` keeps n1 frozen while it waits. Later, n3 meets its error as soon as it
+    // resumes.
     let steps = "slow-fsync:delay_ms=10 n1; wait 0.3; kill n2; disk-crash:operation=fsync:nth=1 n1+n2; wait 2; heal; wait 4; \
         pause n3; disk-eio:operation=write:nth=1:percent=100 n3; wait 1; heal";
     checkout.write_steps(5, steps);
@@ -141,8 +142,8 @@ fn a_node_of_another_user_owns_its_disk_and_has_fast_clocks() {
     checkout.run(0, "test --system mine.toml --seed 1 --rate 50 --scenario ./steps.toml");
 }
 
-/// Cuts the power of a node in real time. It runs the shell command `first` at its first start, and `again` at its second.
-/// Returns the checkout and the report.
+/// Cuts the power of a node in real time. It runs the shell command `first` at its first start, and `again`
+/// at its second. Returns the checkout and the report.
 fn around_a_power_loss(first: &str, again: &str) -> (Checkout, Json) {
     require(Needs::Disks);
     let script = "assert os.system(f'sh -e {sys.path[0]}/start.sh {sys.argv[1]}/started') == 0";

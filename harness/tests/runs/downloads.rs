@@ -1,4 +1,5 @@
-//! Tests downloads against a server on the loopback device, and against scripts in place of the package clients.
+//! Tests downloads against a server on the loopback device, and against scripts in place of the package
+//! clients.
 
 use std::fs;
 use std::io::{BufRead, BufReader, Write};

@@ -61,7 +61,8 @@ fn the_stale_read_of_etcd_is_found_through_grpc() {
     assert_contains(&text, &["INVALID", "stale read"]);
 }
 
-/// Runs the commands of the page in one shell. Each must succeed, unless its comment names other exit statuses.
+/// Runs the commands of the page in one shell. Each must succeed, unless its comment names other exit
+/// statuses.
 #[apply(case)]
 #[ignore = "downloads a system"]
 fn the_commands_of_the_tutorial_find_the_bug_and_prove_its_fix() {

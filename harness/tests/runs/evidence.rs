@@ -1,7 +1,7 @@
 //! A checker may report that a promise has held only if it could have failed on the same kind of evidence.
 //!
-//! The tests reduce complete evidence to what a described system provides: its log, read by the real patterns, or only the
-//! responses to its clients.
+//! The tests reduce complete evidence to what a described system provides: its log, read by the real
+//! patterns, or only the responses to its clients.
 
 use std::collections::BTreeSet;
 
@@ -87,7 +87,8 @@ fn logged(plan: &Plan, trace: &Trace) -> Trace {
     Trace::new(&format!("nodes/{}/trace.jsonl", trace.node()), trace.node(), lines)
 }
 
-/// Returns the checkers whose promise has held, and those that have failed. `coverage` fails with the verdict unknown.
+/// Returns the checkers whose promise has held, and those that have failed. `coverage` fails with the verdict
+/// unknown.
 fn held_and_failed(evidence: &Evidence, budget: Budget) -> (BTreeSet<String>, BTreeSet<String>) {
     let findings = checkers::check(CHECKERS, evidence, budget);
     let with = |wanted: &dyn Fn(&str) -> Verdict| {

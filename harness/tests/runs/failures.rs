@@ -1,4 +1,5 @@
-//! The life of a failure: it is found, shrunk, accepted, closed, and returns. All runs are stepped, so that load changes nothing.
+//! The life of a failure: it is found, shrunk, accepted, closed, and returns. All runs are stepped, so that
+//! load changes nothing.
 
 use std::collections::BTreeSet;
 
@@ -15,7 +16,8 @@ const ONE_RUN: &str = "--runs 1 --shrink-budget 0";
 const SHRINKING: &str = "--runs 1 --shrink-budget 1h";
 
 impl Checkout {
-    /// Runs a night with these bugs, requires its exit status and the states of its failures, and returns its summary.
+    /// Runs a night with these bugs, requires its exit status and the states of its failures, and returns its
+    /// summary.
     #[track_caller]
     fn nightly(&self, day: u32, bugs: &str, options: &str, status: i32, states: &[&str]) -> Json {
         self.write("build", bugs);
@@ -34,7 +36,8 @@ impl Checkout {
         assert!(self.report(day).contains(text), "{text}\n{}", self.report(day));
     }
 
-    /// Runs the first `accept` or `close` that the report of a night offers. Returns the file, and the output.
+    /// Runs the first `accept` or `close` that the report of a night offers. Returns the file, and the
+    /// output.
     fn commit(&self, day: u32, command: &str) -> (String, String) {
         let report = self.report(day);
         let start = format!("harness {command} ");

@@ -1,8 +1,9 @@
-//! Tests invalid and malicious calls of the program. Examples are unset shell variables, numbers at the limits of their
-//! types, damaged files, symbolic links, and plans from untrusted sources. Each call must end soon, with the correct
-//! exit status and a message that names the mistake.
+//! Tests invalid and malicious calls of the program. Examples are unset shell variables, numbers at the
+//! limits of their types, damaged files, symbolic links, and plans from untrusted sources. Each call must end
+//! soon, with the correct exit status and a message that names the mistake.
 //!
-//! Calls that would boot a cluster use a TUN device that does not exist, so they end before the sandbox is created.
+//! Calls that would boot a cluster use a TUN device that does not exist, so they end before the sandbox is
+//! created.
 
 use std::ffi::OsStr;
 use std::fs;
@@ -27,8 +28,8 @@ const ERROR: i32 = 255;
 
 const MAX: &str = "18446744073709551615";
 
-/// Arguments, the expected exit status, and a text that standard output or standard error must contain. `\u{ff}` stands
-/// for a byte that is not valid UTF-8.
+/// Arguments, the expected exit status, and a text that standard output or standard error must contain.
+/// `\u{ff}` stands for a byte that is not valid UTF-8.
 type Call = (&'static [&'static str], i32, &'static str);
 
 #[rustfmt::skip]
@@ -156,8 +157,8 @@ const CALLS: &[Call] = &[
     (&["check", "blocked"], INVALID, "failed to write"),
 ];
 
-/// Plans with one invalid field: the JSON pointer of the field, its invalid value, and a text that the error must
-/// contain.
+/// Plans with one invalid field: the JSON pointer of the field, its invalid value, and a text that the error
+/// must contain.
 #[rustfmt::skip]
 const PLANS: &[(&str, &str, &str)] = &[
     ("/format", "99", "format"),
@@ -207,8 +208,9 @@ fn a_plan_with_an_invalid_field_is_refused() {
     }
 }
 
-/// A closed output pipe does not change the exit status. If the output for a valid run cannot be written because the
-/// disk is full, the exit status reports an error. The exit status for an invalid run always reports the violation.
+/// A closed output pipe does not change the exit status. If the output for a valid run cannot be written
+/// because the disk is full, the exit status reports an error. The exit status for an invalid run always
+/// reports the violation.
 #[apply(case)]
 fn write_errors_of_the_output_do_not_hide_a_violation() {
     let checkout = with_hostile_files();
@@ -237,7 +239,8 @@ fn write_errors_of_the_output_do_not_hide_a_violation() {
     }
 }
 
-/// Requires this exit status and this text, without a panic or a control character, and that no run has started.
+/// Requires this exit status and this text, without a panic or a control character, and that no run has
+/// started.
 fn call(checkout: &Checkout, arguments: &[&str], status: i32, expected: &str) {
     let mut command = checkout.command("");
     for argument in arguments {

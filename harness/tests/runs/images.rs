@@ -4,8 +4,8 @@ use test_runner::{Needs, require, require_program};
 
 use crate::support::{Checkout, run_command};
 
-/// Returns a checkout with the files of `image.py`, the ID of its image, and the path of its upper layer in the layout.
-/// `change` is the argument of that script.
+/// Returns a checkout with the files of `image.py`, the ID of its image, and the path of its upper layer in
+/// the layout. `change` is the argument of that script.
 fn with_image(change: &str) -> (Checkout, String, String) {
     require(Needs::Disks);
     if let Some(missing) = nemesis::net::doctor::probe(&test_runner::tun()).no_pivot_root {
@@ -60,7 +60,8 @@ fn a_damaged_image_is_refused() {
     }
 }
 
-/// Runs the image with a cache of its own and this limit on its size, requires the exit status, and returns the output.
+/// Runs the image with a cache of its own and this limit on its size, requires the exit status, and returns
+/// the output.
 #[track_caller]
 fn run_image(checkout: &Checkout, status: i32, options: &str, limit_mib: &str) -> String {
     let mut command = checkout.command(&format!("{IMAGE} {options}"));

@@ -24,8 +24,8 @@ fn start_long_run(checkout: &Checkout) -> Child {
     child
 }
 
-/// Returns the pid and the command line of each process whose command line contains this path. For a results directory,
-/// these are the processes of the harness and of the nodes.
+/// Returns the pid and the command line of each process whose command line contains this path. For a results
+/// directory, these are the processes of the harness and of the nodes.
 fn processes_of(path: &Path) -> Vec<(i32, String)> {
     let needle = path.display().to_string();
     let mut found = Vec::new();
@@ -128,8 +128,8 @@ fn an_unprivileged_user_with_a_tun_device_can_run_a_test() {
     if !nix::unistd::geteuid().is_root() {
         test_runner::ignore("the other tests already run as an unprivileged user");
     }
-    // The user `nobody` needs a program that it may execute, a TUN device that it may open, and a directory for the
-    // results.
+    // The user `nobody` needs a program that it may execute, a TUN device that it may open, and a directory
+    // for the results.
     let checkout = Checkout::new();
     let (binary, tun, results) = (checkout.path("harness"), checkout.path("tun"), checkout.path("results"));
     fs::copy(harness_path(), &binary).expect("a copy");

@@ -1,6 +1,6 @@
-//! Tests the main job of the harness on real processes: a night with partitions, kills and clock skew, the old leader that
-//! returns, the effect of PreVote, and the replay of a failure. The assertions read the recorded histories and traces,
-//! because a run that has injected nothing is valid too.
+//! Tests the main job of the harness on real processes: a night with partitions, kills and clock skew, the
+//! old leader that returns, the effect of PreVote, and the replay of a failure. The assertions read the
+//! recorded histories and traces, because a run that has injected nothing is valid too.
 //!
 //! None of these tests needs privileges. Their scenarios wait for events, so they also work in real time on a
 //! busy machine.
@@ -153,7 +153,8 @@ fn reports_of_night(checkout: &Checkout) -> [String; 3] {
     ["summary.md", "index.html", "junit.xml"].map(|name| checkout.read(&format!("{NIGHT}/{name}")))
 }
 
-/// Runs a night of one run, which must install these faults. Its reports must agree with its record, whose directory is returned.
+/// Runs a night of one run, which must install these faults. Its reports must agree with its record, whose
+/// directory is returned.
 fn night_with(checkout: &Checkout, faults: &[&str]) -> String {
     let summary = checkout.json(0, "nightly --night 2026-12-05 --runs 1 --jobs 1 --keep-files");
     let run = format!("{NIGHT}/{}", run_of(&checkout.finished_runs()[0]));
@@ -202,7 +203,8 @@ fn uncommitted_entries() -> &'static str {
     }
 }
 
-/// Runs steps whose first `fault` affects the leader, and follows the old leader and its successor through the record.
+/// Runs steps whose first `fault` affects the leader, and follows the old leader and its successor through
+/// the record.
 fn old_leader_returns(steps: &str, fault: &str) -> Record {
     let steps =
         format!("wait 1; {steps}; until 20 answers within 60; heal; until 15 answers by @old within 60");
@@ -216,7 +218,8 @@ fn old_leader_returns(steps: &str, fault: &str) -> Record {
     let &(successor, term) =
         record.leaders(injections[0].began..period.end).first().expect("a successor was elected");
     assert!(successor != old && term > old_term, "{successor} in term {term} after {old} in term {old_term}");
-    // A node may keep a write until there is a new leader, so the only write in the period can be an old request.
+    // A node may keep a write until there is a new leader, so the only write in the period can be an old
+    // request.
     assert!(record.writers(period, 0).iter().any(|node| *node != old), "the others acknowledged a write");
     assert!(!record.writers(period, period.start).contains(&old), "{old} acknowledged no new write");
 

@@ -38,7 +38,8 @@ fn an_own_checker_finds_a_bug_that_is_replayed_in_another_checkout() {
     );
 }
 
-/// The other tests rely on `tickets.py` being correct wherever a kill hits it, but hit this place only by chance.
+/// The other tests rely on `tickets.py` being correct wherever a kill hits it, but hit this place only by
+/// chance.
 #[apply(case)]
 fn the_correct_dispenser_survives_a_kill_in_the_middle_of_a_write() {
     let checkout = with_tickets();

@@ -1,4 +1,5 @@
-//! What the page and the causes of a run say, and on which evidence. `tests/browser/report.py` opens pages in a browser.
+//! What the page and the causes of a run say, and on which evidence. `tests/browser/report.py` opens pages in
+//! a browser.
 
 use std::fs;
 
@@ -71,7 +72,8 @@ fn a_missing_fsync_is_one_failure_of_which_each_symptom_can_be_shown() {
     assert!(page.contains("check: lost-writes)</title>"));
 }
 
-/// In the second run, each node has a process in Go beside its server, which would not survive a request for its stacks.
+/// In the second run, each node has a process in Go beside its server, which would not survive a request for
+/// its stacks.
 #[apply(case)]
 #[ignore = "needs Go"]
 fn an_outage_that_a_heal_ends_has_stacks_and_no_exit() {
@@ -128,7 +130,8 @@ fn the_index_lists_the_newest_runs_first() {
     assert!(page.contains("stale read") && page.contains("vote lost at a restart"), "{page}");
 }
 
-/// Keys and log lines come from the tested system. They must appear as text in the report, the picture and the terminal.
+/// Keys and log lines come from the tested system. They must appear as text in the report, the picture and
+/// the terminal.
 #[apply(case)]
 fn hostile_text_is_never_markup() {
     let checkout = Checkout::new();

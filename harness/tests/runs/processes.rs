@@ -4,8 +4,8 @@ use test_runner::{Needs, require};
 
 use crate::support::{Checkout, assert_contains, with_store};
 
-/// The first process of n1 starts the server in the background and exits. On n2, a shell forks the server one second
-/// after the start. On n3, a supervisor restarts the server whenever the server ends.
+/// The first process of n1 starts the server in the background and exits. On n2, a shell forks the server one
+/// second after the start. On n3, a supervisor restarts the server whenever the server ends.
 const SYSTEM: &str = r#"
 name = "wrapped"
 about = "raft-kv, started in three ways so that the server is not the process that the harness starts"

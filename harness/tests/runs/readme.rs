@@ -1,5 +1,5 @@
-//! The four cases with which the README opens, and the shrinking of its failure. The gate reads their stories from simulated runs,
-//! and the second tier runs the commands of the README.
+//! The four cases with which the README opens, and the shrinking of its failure. The gate reads their stories
+//! from simulated runs, and the second tier runs the commands of the README.
 
 use std::process::Stdio;
 

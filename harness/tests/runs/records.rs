@@ -1,4 +1,5 @@
-//! The directory of a run. It keeps its verdict in a later build, works in another checkout, and loses nothing as an incomplete copy.
+//! The directory of a run. It keeps its verdict in a later build, works in another checkout, and loses
+//! nothing as an incomplete copy.
 
 use std::fs;
 use std::os::unix::fs::symlink;
@@ -37,7 +38,8 @@ fn saved_failures_have_the_same_findings_as_when_they_were_saved() {
     }
 }
 
-/// The explanation must contain the active faults, the leaders, the values that were read, and the violated rule.
+/// The explanation must contain the active faults, the leaders, the values that were read, and the violated
+/// rule.
 #[apply(case)]
 fn a_saved_stale_read_is_explained() {
     let place = records().join("stale-read-of-a-cut-off-leader");

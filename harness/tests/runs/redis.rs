@@ -2,8 +2,8 @@
 
 use crate::support::Checkout;
 
-/// The master is isolated together with its sentinel and a third of the clients. The isolated master remains master
-/// while another master is elected.
+/// The master is isolated together with its sentinel and a third of the clients. The isolated master remains
+/// master while another master is elected.
 #[apply(case)]
 #[ignore = "downloads a system"]
 fn redis_loses_acknowledged_writes_only_if_its_master_is_isolated() {

@@ -2,7 +2,8 @@
 //!
 //! The journals come from real series, without the logs and the paths of their runs.
 //!
-//! After a change of the wording, `UPDATE_DOCS=1` rewrites these files. Read their difference as a new user would.
+//! After a change of the wording, `UPDATE_DOCS=1` rewrites these files. Read their difference as a new user
+//! would.
 
 use std::fs;
 

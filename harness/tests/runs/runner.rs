@@ -1,4 +1,5 @@
-//! Tests the command line of this test program, so that no option of `cargo test` or nextest can silently switch tests off.
+//! Tests the command line of this test program, so that no option of `cargo test` or nextest can silently
+//! switch tests off.
 
 use std::process::Command;
 

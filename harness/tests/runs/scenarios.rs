@@ -12,8 +12,8 @@ use test_runner::{Needs, require};
 
 use crate::support::{Checkout, assert_contains};
 
-/// For each scenario that runs only by name: the options of a control run, the extra options with which it fails, and the
-/// checker that must report this. The kill matrix covers the scenarios of the search.
+/// For each scenario that runs only by name: the options of a control run, the extra options with which it
+/// fails, and the checker that must report this. The kill matrix covers the scenarios of the search.
 #[rustfmt::skip]
 const FAILURES: &[(&str, &str, &str, &str)] = &[
     ("returning-leader", "", "--bug stale-read", "linearizable"),
@@ -42,7 +42,8 @@ const FAILURES: &[(&str, &str, &str, &str)] = &[
     ("change-at-isolated-leader", "", "--bug members-not-rolled-back", "membership"),
 ];
 
-/// Scenarios that need a stepped run: a parameter of raft-kv, the bug, and the checker that must report it without a trace.
+/// Scenarios that need a stepped run: a parameter of raft-kv, the bug, and the checker that must report it
+/// without a trace.
 #[rustfmt::skip]
 const STEPPED_FAILURES: &[(&str, &str, &str, &str)] = &[
     ("figure-8", "append_entries_max=2", "commit-old-term", "leader-completeness"),
@@ -107,7 +108,8 @@ fn every_scenario_with_moves_fails_on_its_bug_and_not_without_it() {
     }
 }
 
-/// Any faults would find many of these bugs with some seed. A scenario that is written for a bug must find it regularly.
+/// Any faults would find many of these bugs with some seed. A scenario that is written for a bug must find it
+/// regularly.
 #[apply(case)]
 #[ignore = "a sweep over scenarios"]
 fn every_scenario_fails_on_its_bug_with_half_of_the_seeds_and_never_without_it() {

@@ -1,4 +1,5 @@
-//! What the lines of a scenario do, and how they decide the verdict. The nemesis of real runs executes them in the simulation.
+//! What the lines of a scenario do, and how they decide the verdict. The nemesis of real runs executes them
+//! in the simulation.
 
 use crate::support::{Checkout, assert_contains};
 

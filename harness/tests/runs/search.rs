@@ -150,7 +150,8 @@ fn the_plans_of_a_search_do_not_depend_on_the_number_of_jobs() {
     for plan in all {
         assert!(plan.date > 0);
         let plan = Plan { date: 0, ..plan };
-        // A trial on a busy machine is not stored, so the next command may get another calibration, which is an input.
+        // A trial on a busy machine is not stored, so the next command may get another calibration, which is
+        // an input.
         let inputs = (plan.seed, format!("{:?}", plan.calibration));
         assert_eq!(*by_seed.entry(inputs).or_insert(plan.clone()), plan);
     }

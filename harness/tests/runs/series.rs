@@ -1,4 +1,5 @@
-//! Series of runs: what an entry of a suite expects, when a series starts anew, and that it is green only if it has tested something.
+//! Series of runs: what an entry of a suite expects, when a series starts anew, and that it is green only if
+//! it has tested something.
 
 use std::fs;
 use std::process::Stdio;

@@ -7,7 +7,8 @@ use test_runner::{Needs, require};
 use crate::series::{FAILING, NIGHT, PASSING};
 use crate::support::{Checkout, assert_contains, column, copy, finish, repository, send, wait_for};
 
-/// Interrupts one of two shards, continues it, and merges both. Each of the `cases` must have got its four seeds once.
+/// Interrupts one of two shards, continues it, and merges both. Each of the `cases` must have got its four
+/// seeds once.
 fn interrupt_resume_shard_and_merge(checkout: &Checkout, command: &str, cases: usize) -> Json {
     let shard = |number| format!("{command} --runs 4 --jobs 1 --shard {number}/2");
     let first = checkout.start(&shard(1));

@@ -1,4 +1,5 @@
-//! Nodes that keep a CPU busy: a spin is a violation, a long computation is not, and neither hides another failure.
+//! Nodes that keep a CPU busy: a spin is a violation, a long computation is not, and neither hides another
+//! failure.
 
 use crate::support::{Checkout, with_store};
 

@@ -7,8 +7,8 @@ use crate::support::{Checkout, assert_contains, with_toy};
 
 const TEST: &str = "test --system mine.toml --seed 1 --rate 10 --scenario ./steps.toml";
 
-/// Returns nodes whose index and digest are the Python expression `answer`. In it, `t` is the number of seconds since the
-/// first request for a digest, and `odd` holds on n2 until its restart.
+/// Returns nodes whose index and digest are the Python expression `answer`. In it, `t` is the number of
+/// seconds since the first request for a digest, and `odd` holds on n2 until its restart.
 fn with_digests(saves_index: bool, answer: &str) -> Checkout {
     let script = format!(
         "

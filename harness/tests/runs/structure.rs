@@ -1,4 +1,5 @@
-//! Rules for the source code of all crates: modules without cycles, and no decision by a text that is meant for people.
+//! Rules for the source code of all crates: modules without cycles, and no decision by a text that is meant
+//! for people.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -87,7 +88,8 @@ fn no_code_reads_a_message() {
     let fields = "summary|title|message|help|reason|problem|missing|promise|about|cause|seen|subject|judged_as|headline";
     let searches =
         "starts_with|ends_with|contains|strip_prefix|strip_suffix|split_once|split|find|replace|matches";
-    // Lists have such methods too, so the argument must be a text: a literal, a constant, or the result of `format!`.
+    // Lists have such methods too, so the argument must be a text: a literal, a constant, or the result of
+    // `format!`.
     let text = r#"("|'|[A-Z][A-Z_]+\b|&?format!)"#;
     let owner = format!(r"(\b({fields})|\.text(\[\w+\])?)(\.as_str\(\))?");
     let reads = Regex::new(&format!(r"{owner}\s*(\.({searches})\(\s*|[=!]= ){text}.*")).expect("a pattern");
@@ -138,8 +140,8 @@ fn workspace_members_have_only_allowed_dependencies() {
         let manifest = workspace.join(directory).join("Cargo.toml");
         let text = fs::read_to_string(manifest).expect("every member has a manifest");
         let depends = |other: &str| {
-            // Match only dependencies. Benchmarks without libtest have the line `harness = false`, which is no
-            // dependency.
+            // Match only dependencies. Benchmarks without libtest have the line `harness = false`, which is
+            // no dependency.
             let line = |line: &str| {
                 line.starts_with(&format!("{other}.workspace")) || line.starts_with(&format!("{other} = {{"))
             };

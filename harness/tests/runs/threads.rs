@@ -28,7 +28,8 @@ fn a_thread_is_paused_in_a_function_and_a_correct_node_survives_it() {
 #[apply(case)]
 fn a_paused_thread_exposes_what_another_one_does_with_its_half_done_work() {
     require(Needs::Steps);
-    // One thread stores a number and then its copy, without ever sleeping in between. Another one aborts if they differ.
+    // One thread stores a number and then its copy, without ever sleeping in between. Another one aborts if
+    // they differ.
     let script = "
 import threading
 files = [os.open(f'{sys.argv[1]}/{name}{node}', os.O_CREAT | os.O_RDWR | os.O_TRUNC) for name in 'ab']
@@ -61,7 +62,8 @@ fn a_child_that_has_inherited_breakpoints_survives_them() {
     require(Needs::Steps);
     require_program("cc");
     let checkout = with_toy("processes.forks.command = ['{here}/forks']", "");
-    // The child is forked during the first survey. It has the most threads in the second, and only then calls the other functions.
+    // The child is forked during the first survey. It has the most threads in the second, and only then calls
+    // the other functions.
     let functions = String::from_iter((0..12).map(|nth| format!("void f{nth}(void) {{ usleep(1000); }}\n")));
     let main = "void *idle(void *_) { for (;;) usleep(100000); }
         void threads(int count) { pthread_t thread; while (count--) pthread_create(&thread, 0, idle, 0); }

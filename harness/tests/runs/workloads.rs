@@ -28,8 +28,9 @@ fn the_counter_workload_is_valid_and_finds_early_acknowledgements() {
     checkout.assert_verdicts("invalid", &["linearizable"]);
 }
 
-/// An isolated leader does not receive the entries that the other nodes commit under the next leader, so its reads are
-/// stale. But the state of the isolated leader never goes back, so the reads are sequentially consistent.
+/// An isolated leader does not receive the entries that the other nodes commit under the next leader, so its
+/// reads are stale. But the state of the isolated leader never goes back, so the reads are sequentially
+/// consistent.
 #[apply(case)]
 fn serializable_reads_are_sequential_and_not_linearizable() {
     let checkout = Checkout::new();

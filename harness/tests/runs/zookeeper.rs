@@ -14,14 +14,15 @@ const TEST: &str = "test --system zookeeper --nodes 3 --seed 1 --recovery-limit 
 #[ignore = "downloads a system"]
 fn zookeeper_survives_the_loss_of_its_leader() {
     let checkout = Checkout::new();
-    // The time limit allows only one kill: version 3.8.0 loses acknowledged writes if a second kill occurs while a follower
-    // is being synchronized.
+    // The time limit allows only one kill: version 3.8.0 loses acknowledged writes if a second kill occurs
+    // while a follower is being synchronized.
     let report = checkout.json(0, &format!("{TEST} --faults kill:leader --time-limit 5 --rate 50"));
     checkout.assert_verdicts("valid", &["linearizable", "election-safety"]);
     assert!(report["leader_changes"].as_u64() >= Some(1), "{report}");
 }
 
-/// The workload makes some elected clients stop sending heartbeats, so their sessions expire without any fault.
+/// The workload makes some elected clients stop sending heartbeats, so their sessions expire without any
+/// fault.
 #[apply(case)]
 #[ignore = "downloads a system"]
 fn client_elections_are_valid_although_a_deposed_client_may_still_believe_it_leads() {

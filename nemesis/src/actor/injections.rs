@@ -1,7 +1,9 @@
-//! The state machine of each fault, from its instruction in the script to the end of its heal. Such a fault is *open*.
+//! The state machine of each fault, from its instruction in the script to the end of its heal. Such a fault
+//! is *open*.
 //!
-//! The [parent module](super) defines the terms. A *script* is a sequence of instructions, such as faults and waits, and the
-//! *schedule* is all scripts of a run. A *receipt* is the outcome of an injection or a heal, with its evidence.
+//! The [parent module](super) defines the terms. A *script* is a sequence of instructions, such as faults and
+//! waits, and the *schedule* is all scripts of a run. A *receipt* is the outcome of an injection or a heal,
+//! with its evidence.
 //!
 //! ```text
 //! Injecting ─▶ InForce ─▶ Healing
@@ -9,11 +11,12 @@
 //!   Retrying
 //! ```
 //!
-//! Overlapping faults may conflict: an earlier one may have killed the target of a later one. So an injection that has changed
-//! nothing is retried until its heal, and only then recorded as skipped. A heal aborts an injection that is still in progress.
+//! Overlapping faults may conflict: an earlier one may have killed the target of a later one. So an injection
+//! that has changed nothing is retried until its heal, and only then recorded as skipped. A heal aborts an
+//! injection that is still in progress.
 //!
-//! Each injection gets exactly one record, however many attempts it takes. A heal undoes only the changes that no other open
-//! fault has made too, so faults can be healed in any order.
+//! Each injection gets exactly one record, however many attempts it takes. A heal undoes only the changes
+//! that no other open fault has made too, so faults can be healed in any order.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -42,22 +45,26 @@ pub(super) struct Injections<'a, I: Injector> {
     pub begun: usize,
     /// The position in the schedule of the current script's first injection.
     first: usize,
-    /// Counts the `until` instructions and the targets of step commands since the last injection. It is part of the seed for their
-    /// targets, so that two lines with a target such as `follower` choose independently.
+    /// Counts the `until` instructions and the targets of step commands since the last injection. It is part
+    /// of the seed for their targets, so that two lines with a target such as `follower` choose
+    /// independently.
     pub draws: u64,
-    /// The effects of completed injections that the failover logic has not seen yet, each with the leader at its start.
+    /// The effects of completed injections that the failover logic has not seen yet, each with the leader at
+    /// its start.
     pub new_effects: Vec<(FaultEffect, Option<NodeId>)>,
     time_source: &'a dyn TimeSource,
     seed: u64,
-    /// The script's names for nodes (`@old`), and the nodes to which they have been bound so far. These are not Raft's roles.
+    /// The script's names for nodes (`@old`), and the nodes to which they have been bound so far. These are
+    /// not Raft's roles.
     roles: Roles,
     assigned: Assigned,
-    /// The open faults by their position in the schedule. A fault is removed while its own code runs, so that code sees only the
-    /// other faults here.
+    /// The open faults by their position in the schedule. A fault is removed while its own code runs, so that
+    /// code sees only the other faults here.
     open: BTreeMap<usize, (OpenFault<'a, I>, Stage<I>)>,
     /// The nodes that any fault has removed from the cluster.
     removed: BTreeSet<NodeId>,
-    /// The targets of the faults that did not hit all nodes, most recent first. The target `healthiest` uses this order.
+    /// The targets of the faults that did not hit all nodes, most recent first. The target `healthiest` uses
+    /// this order.
     recent_targets: Vec<NodeId>,
 }
 
@@ -131,8 +138,8 @@ impl<'a, I: Injector> Injections<'a, I> {
         }
     }
 
-    /// Each script has its own roles. Its `heal` instructions number its faults from 1, whereas `OpenFault::number` is the
-    /// position in the whole schedule, from 0.
+    /// Each script has its own roles. Its `heal` instructions number its faults from 1, whereas
+    /// `OpenFault::number` is the position in the whole schedule, from 0.
     pub(super) fn begin_script(&mut self, script: &Script) {
         self.roles.clone_from(&script.roles);
         self.assigned.clear();
@@ -156,7 +163,8 @@ impl<'a, I: Injector> Injections<'a, I> {
         })
     }
 
-    /// The effect of each open fault, including the changes so far of one that is still being injected or healed.
+    /// The effect of each open fault, including the changes so far of one that is still being injected or
+    /// healed.
     pub(super) fn effects(&self) -> impl Iterator<Item = FaultEffect> {
         self.open.values().map(|(open, _)| open.changes.effect())
     }
@@ -178,14 +186,17 @@ impl<'a, I: Injector> Injections<'a, I> {
         Ok(links.map_or_else(|| super::step_commands::links_between(&nodes, &nodes), Vec::from_iter))
     }
 
-    /// A fresh generator for each resolution, so that the number of polls, which depends on timing, changes no random choice.
+    /// A fresh generator for each resolution, so that the number of polls, which depends on timing, changes
+    /// no random choice.
     fn target_rng(&self) -> Rng {
         Rng::new(self.seed, (self.draws << 32) + self.begun as u64)
     }
 
-    /// Collects the state from which a target is resolved. A node is *affected* if it is down or the target of an open fault.
+    /// Collects the state from which a target is resolved. A node is *affected* if it is down or the target
+    /// of an open fault.
     fn resolver(&mut self) -> Resolver<'_> {
-        // `hold` (`Needs::Steps`) only hands the delivery of messages to the script, so its nodes count as unaffected.
+        // `hold` (`Needs::Steps`) only hands the delivery of messages to the script, so its nodes count as
+        // unaffected.
         let mut affected = self.down();
         affected.extend(
             self.open
@@ -232,7 +243,8 @@ impl<'a, I: Injector> Injections<'a, I> {
         }
     }
 
-    /// Makes one attempt to inject a fault. Each attempt has the same seed, but resolves the target in the current state.
+    /// Makes one attempt to inject a fault. Each attempt has the same seed, but resolves the target in the
+    /// current state.
     fn attempt(&mut self, mut open: OpenFault<'a, I>) -> Result<(), NemesisError> {
         let _span = open.span();
         let Injection { fault, params, target } = open.injection;
@@ -275,7 +287,8 @@ impl<'a, I: Injector> Injections<'a, I> {
         if fault.needs != Needs::Membership {
             return None;
         }
-        // The heal of a removal adds the node again. Wait for that before another removal, or another change of the same node.
+        // The heal of a removal adds the node again. Wait for that before another removal, or another change
+        // of the same node.
         let mut left = self.injector.topology().members();
         for (other, stage) in self.open.values().filter(|(other, _)| other.injection.fault.removes_members())
         {
@@ -292,7 +305,8 @@ impl<'a, I: Injector> Injections<'a, I> {
         leaves_none.then(|| "no member would be left".to_owned())
     }
 
-    /// Handles the result of starting or resuming an injection: it waits, is retried, or is complete and gets its record.
+    /// Handles the result of starting or resuming an injection: it waits, is retried, or is complete and gets
+    /// its record.
     fn continue_injection(
         &mut self,
         mut open: OpenFault<'a, I>,
@@ -320,7 +334,8 @@ impl<'a, I: Injector> Injections<'a, I> {
                 return Ok(());
             }
         }
-        // The injection is complete. Note what the final heal, later targets and the failover logic need, and record it.
+        // The injection is complete. Note what the final heal, later targets and the failover logic need, and
+        // record it.
         let Injection { fault, target, .. } = open.injection;
         let effect = open.changes.effect();
         self.removed.extend(&effect.removed);
@@ -348,7 +363,8 @@ impl<'a, I: Injector> Injections<'a, I> {
         self.open.insert(open.number, (open, stage));
     }
 
-    /// The period of a periodic fault counts from the end of its last action, so that there is a pause even on a slow machine.
+    /// The period of a periodic fault counts from the end of its last action, so that there is a pause even
+    /// on a slow machine.
     fn keep_in_force(&mut self, open: OpenFault<'a, I>) {
         let period = open.injection.fault.period(&open.params);
         self.keep(
@@ -414,7 +430,8 @@ impl<'a, I: Injector> Injections<'a, I> {
         let Some((open, stage)) = self.open.remove(&number) else { return Ok(()) };
         match stage {
             Stage::Injecting(task) => {
-                // `false` makes the task end without another wait. It gets its record, and the second call heals what it changed.
+                // `false` makes the task end without another wait. It gets its record, and the second call
+                // heals what it changed.
                 let aborted = self.injector.resume(task.suspended, false);
                 self.continue_injection(open, aborted)?;
                 self.heal_one(number)?;
@@ -426,7 +443,8 @@ impl<'a, I: Injector> Injections<'a, I> {
         Ok(())
     }
 
-    /// Starts a heal. A change that another open fault has made too, such as a cut link, stays until that fault is healed.
+    /// Starts a heal. A change that another open fault has made too, such as a cut link, stays until that
+    /// fault is healed.
     fn begin_heal(&mut self, mut open: OpenFault<'a, I>) -> Result<(), NemesisError> {
         let _span = open.span();
         open.began = self.time_source.now();
@@ -448,8 +466,8 @@ impl<'a, I: Injector> Injections<'a, I> {
         }
     }
 
-    /// Heals the open faults, newest first, and waits for them. Then the *final heal* repairs whatever is left, such as members
-    /// that are still removed. Returns the first error, but continues after it.
+    /// Heals the open faults, newest first, and waits for them. Then the *final heal* repairs whatever is
+    /// left, such as members that are still removed. Returns the first error, but continues after it.
     pub(super) fn heal_everything(mut self) -> Result<(), NemesisError> {
         let mut result = Ok(());
         for number in (self.first..self.begun).rev() {
@@ -483,8 +501,8 @@ impl<'a, I: Injector> Injections<'a, I> {
     }
 }
 
-/// Fails if the harness or the machine has caused the error. Other errors, such as a target that has just crashed, are only
-/// recorded in the receipt.
+/// Fails if the harness or the machine has caused the error. Other errors, such as a target that has just
+/// crashed, are only recorded in the receipt.
 fn fatal(action: &'static str, fault: &Fault, error: Option<FaultError>) -> Result<(), NemesisError> {
     match error {
         Some(source) if source.is_fatal() => Err(NemesisError { action, fault: fault.name, source }),

@@ -1,7 +1,8 @@
 //! The interface between the schedule and the environment in which faults take effect.
 //!
-//! The [actor](crate::actor) decides when a fault begins and ends, and on which nodes. An [`Injector`] applies the fault:
-//! to real processes, or to a simulated cluster. So a plan has the same meaning in both environments.
+//! The [actor](crate::actor) decides when a fault begins and ends, and on which nodes. An [`Injector`]
+//! applies the fault: to real processes, or to a simulated cluster. So a plan has the same meaning in both
+//! environments.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -13,7 +14,8 @@ use evidence::timeline::CounterValues;
 use crate::Rng;
 use crate::faults::{Fault, FaultError, InjectionParams};
 
-/// Injects and heals faults. A method that starts or resumes a task returns as soon as the task waits or has ended.
+/// Injects and heals faults. A method that starts or resumes a task returns as soon as the task waits or has
+/// ended.
 pub trait Injector: Sized {
     /// The changes of one injection.
     type Changes: Changes;

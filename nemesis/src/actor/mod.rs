@@ -1,11 +1,13 @@
-//! The active part of the nemesis: it executes the scripts of a schedule, and records every injection and every heal.
+//! The active part of the nemesis: it executes the scripts of a schedule, and records every injection and
+//! every heal.
 //!
 //! Faults at planned times would hit different states of the cluster on a fast and on a slow machine. So a
-//! [script](crate::script) is a sequence of instructions, which can wait for events such as an election. A slow system makes a
-//! run longer, but never changes the order of the instructions.
+//! [script](crate::script) is a sequence of instructions, which can wait for events such as an election. A
+//! slow system makes a run longer, but never changes the order of the instructions.
 //!
-//! An injection or a heal may itself have to wait, for a commit or for evidence that it took effect. It then becomes a
-//! [`Task`], which is resumed whenever the script waits. When it ends, its outcome and evidence are recorded as a *receipt*:
+//! An injection or a heal may itself have to wait, for a commit or for evidence that it took effect. It then
+//! becomes a [`Task`], which is resumed whenever the script waits. When it ends, its outcome and evidence are
+//! recorded as a *receipt*:
 //!
 //! ```text
 //! script   remove-member │ wait 2        │ kill │ until injected  │ heal
@@ -43,13 +45,14 @@ use failover::FailoverWatch;
 use injections::Injections;
 use task::TaskRunner;
 
-/// A fault follows the write that it should interrupt by up to this time, about what a commit takes in a stepped run.
+/// A fault follows the write that it should interrupt by up to this time, about what a commit takes in a
+/// stepped run.
 const WRITE_LEAD_MAX_MS: u64 = 8;
 /// The interval at which a condition is evaluated if no event reports it.
 const POLL_MS: u64 = 20;
 
-/// How long an injection waits for a leader if its target needs one, in minimum election timeouts. A randomized timeout is up
-/// to twice the minimum, so this allows two elections.
+/// How long an injection waits for a leader if its target needs one, in minimum election timeouts. A
+/// randomized timeout is up to twice the minimum, so this allows two elections.
 const LEADER_TIMEOUTS: u64 = 4;
 
 /// A schedule with the settings of its run.
@@ -65,7 +68,8 @@ pub struct Execution<'a> {
     pub heartbeat_ms: u64,
     /// The time within which the cluster must serve again between two scripts.
     pub recovery_ms: u64,
-    /// The time after which no further script begins. The planner sets it to twice the time limit of a run with random faults.
+    /// The time after which no further script begins. The planner sets it to twice the time limit of a run
+    /// with random faults.
     pub deadline_ms: Option<u64>,
     /// The number of clients. They are assigned to the nodes round-robin.
     pub clients: usize,
@@ -77,7 +81,8 @@ pub struct Execution<'a> {
     pub step_down_ms: Option<u64>,
 }
 
-/// The operating system refused to inject or heal a fault. This is an error of the harness, not of the system under test.
+/// The operating system refused to inject or heal a fault. This is an error of the harness, not of the system
+/// under test.
 #[derive(Debug, thiserror::Error)]
 #[error("failed to {action} {fault}: {source}")]
 pub struct NemesisError {
@@ -101,8 +106,8 @@ enum ScheduleAbort {
     Failed(#[from] NemesisError),
 }
 
-/// Executes a schedule on real processes, and then heals all faults. A fault that cannot affect its targets is recorded as
-/// skipped or indeterminate, and the schedule continues.
+/// Executes a schedule on real processes, and then heals all faults. A fault that cannot affect its targets
+/// is recorded as skipped or indeterminate, and the schedule continues.
 ///
 /// # Errors
 ///
@@ -208,7 +213,8 @@ struct Nemesis<'a, I: Injector> {
 }
 
 impl<'a, I: Injector> Nemesis<'a, I> {
-    /// Runs the scripts in order. Each one after the first begins only when the cluster has recovered from its predecessor.
+    /// Runs the scripts in order. Each one after the first begins only when the cluster has recovered from
+    /// its predecessor.
     fn run_scripts(&mut self) -> Result<(), ScheduleAbort> {
         let began = self.time_source.now();
         let mut between_scripts = Duration::ZERO;
@@ -238,8 +244,9 @@ impl<'a, I: Injector> Nemesis<'a, I> {
         Ok(())
     }
 
-    /// Waits until all heals are complete, and then until the cluster serves: each node with a client has completed an operation,
-    /// each member has caught up, and there is a leader. Returns `false` after `limit_ms`, or if a node has exited unexpectedly.
+    /// Waits until all heals are complete, and then until the cluster serves: each node with a client has
+    /// completed an operation, each member has caught up, and there is a leader. Returns `false` after
+    /// `limit_ms`, or if a node has exited unexpectedly.
     fn await_service(&mut self, limit_ms: u64) -> Result<bool, ScheduleAbort> {
         // A heal may take long, for example if it adds a member. It has its own limit.
         while self.faults.is_healing() {
@@ -271,11 +278,12 @@ impl<'a, I: Injector> Nemesis<'a, I> {
     /// Executes the instructions of a script, and then begins to heal all its faults.
     fn run_script(&mut self, script: &'a Script) -> Result<(), ScheduleAbort> {
         self.faults.begin_script(script);
-        // The baseline from which `until` counts events: the counters at the last injection, heal or `until`. So an event that
-        // occurs during a `wait` or a step command counts for the following `until`.
+        // The baseline from which `until` counts events: the counters at the last injection, heal or `until`.
+        // So an event that occurs during a `wait` or a step command counts for the following `until`.
         let mut before = self.faults.injector.counts();
-        // The baseline for `until successor`: the counters before the first of several consecutive injections. On a slow machine,
-        // the new leader may be elected between two of them, and the later baseline would miss it.
+        // The baseline for `until successor`: the counters before the first of several consecutive
+        // injections. On a slow machine, the new leader may be elected between two of them, and the later
+        // baseline would miss it.
         let mut before_faults = None;
         // Step commands send their own requests.
         let is_fault = |position: usize| {
@@ -286,7 +294,8 @@ impl<'a, I: Injector> Nemesis<'a, I> {
         }
         for (position, instruction) in script.steps.iter().enumerate() {
             let before_earlier_faults = before_faults.take();
-            // How a timeout is recorded. `Expired` makes the run of a named scenario unknown, and `Waived` does not.
+            // How a timeout is recorded. `Expired` makes the run of a named scenario unknown, and `Waived`
+            // does not.
             let if_expired = if matches!(instruction, Instruction::Optional(_)) {
                 Source::Waived
             } else {
@@ -330,8 +339,8 @@ impl<'a, I: Injector> Nemesis<'a, I> {
         self.heal(&BTreeSet::new())
     }
 
-    /// Waits, and sends a write just before the end. Many bugs need a fault while an entry is on its way, and at the low request
-    /// rate of a search, a fault would rarely meet one by chance.
+    /// Waits, and sends a write just before the end. Many bugs need a fault while an entry is on its way, and
+    /// at the low request rate of a search, a fault would rarely meet one by chance.
     fn wait_with_write(&mut self, time_ms: u64) -> Result<(), ScheduleAbort> {
         let mut rng = crate::Rng::new(!self.execution.seed, self.faults.begun as u64);
         let lead_ms = rng.random_range(1..=WRITE_LEAD_MAX_MS).min(time_ms);
@@ -340,9 +349,9 @@ impl<'a, I: Injector> Nemesis<'a, I> {
         self.sleep(lead_ms)
     }
 
-    /// Waits while a node of this target may be in a busy loop, because killing it would hide that bug. If the node stays
-    /// CPU-bound for the recovery limit, the schedule ends. The rest of the run then shows whether it still uses the CPU without
-    /// faults and clients, which distinguishes a busy loop from load.
+    /// Waits while a node of this target may be in a busy loop, because killing it would hide that bug. If
+    /// the node stays CPU-bound for the recovery limit, the schedule ends. The rest of the run then shows
+    /// whether it still uses the CPU without faults and clients, which distinguishes a busy loop from load.
     fn await_end_of_spin(&mut self, target: &Target) -> Result<(), ScheduleAbort> {
         let began = self.time_source.now();
         let has_ended = self.wait_for(self.execution.recovery_ms, &|faults| {
@@ -353,7 +362,8 @@ impl<'a, I: Injector> Nemesis<'a, I> {
         if has_ended { Ok(()) } else { Err(ScheduleAbort::MaySpin) }
     }
 
-    /// Begins to heal these faults of the current script, or all if `numbers` is empty. A pending failover comes first.
+    /// Begins to heal these faults of the current script, or all if `numbers` is empty. A pending failover
+    /// comes first.
     fn heal(&mut self, numbers: &BTreeSet<usize>) -> Result<(), ScheduleAbort> {
         self.await_failover(false)?;
         self.faults.heal(numbers)?;
@@ -361,8 +371,9 @@ impl<'a, I: Injector> Nemesis<'a, I> {
         Ok(())
     }
 
-    /// Executes `until`, with events counted since `before`. The history has no record for a wait, so its result becomes evidence
-    /// in the next receipt. A timeout is recorded with the source `if_expired`, and the script continues.
+    /// Executes `until`, with events counted since `before`. The history has no record for a wait, so its
+    /// result becomes evidence in the next receipt. A timeout is recorded with the source `if_expired`, and
+    /// the script continues.
     fn until(
         &mut self,
         condition: &Condition,
@@ -386,14 +397,15 @@ impl<'a, I: Injector> Nemesis<'a, I> {
             if_expired.saw(condition.to_string())
         });
         if let Condition::Counted { counter: "successors" | "successor_writes", .. } = condition {
-            // The script expects a failover. Even if its own wait has expired, keep the faults until the checker can decide.
+            // The script expects a failover. Even if its own wait has expired, keep the faults until the
+            // checker can decide.
             self.await_failover(true)?;
         }
         Ok(())
     }
 
-    /// Executes `until recovered`. If the cluster is stuck, the schedule ends, because the next fault could cure
-    /// it. The checker `recovery` then reports the node.
+    /// Executes `until recovered`. If the cluster is stuck, the schedule ends, because the next fault could
+    /// cure it. The checker `recovery` then reports the node.
     fn await_recovery(&mut self) -> Result<(), ScheduleAbort> {
         let before = self.faults.injector.counts();
         let limit_ms = self.execution.recovery_ms;
@@ -408,8 +420,8 @@ impl<'a, I: Injector> Nemesis<'a, I> {
         Err(ScheduleAbort::NotReady)
     }
 
-    /// Executes `until stepped-down`. The checker `check-quorum` reports a leader that stays. One such leader is
-    /// enough, so later waits end at once.
+    /// Executes `until stepped-down`. The checker `check-quorum` reports a leader that stays. One such leader
+    /// is enough, so later waits end at once.
     fn await_step_down(&mut self) -> Result<(), ScheduleAbort> {
         let Some(limit_ms) = self.execution.step_down_ms else { return Ok(()) };
         let is_over = |faults: &mut Injections<'a, I>| {
@@ -421,7 +433,8 @@ impl<'a, I: Injector> Nemesis<'a, I> {
         Ok(())
     }
 
-    /// Waits until `examine` returns that nothing more is needed. Returns whether that happened within the limit.
+    /// Waits until `examine` returns that nothing more is needed. Returns whether that happened within the
+    /// limit.
     fn wait_for(
         &mut self,
         limit_ms: u64,
@@ -469,16 +482,16 @@ impl<'a, I: Injector> Nemesis<'a, I> {
         }
     }
 
-    /// Waits until what is awaited may have happened, or a task is due, but at most until `end`. Then resumes the due tasks. All
-    /// waits of a script go through this function.
+    /// Waits until what is awaited may have happened, or a task is due, but at most until `end`. Then resumes
+    /// the due tasks. All waits of a script go through this function.
     fn await_next(&mut self, awaited: Awaited, end: Duration) -> Result<(), ScheduleAbort> {
         let due = self.faults.next_due().min(end);
         let within = |time_ms| due.min(self.time_source.now() + Duration::from_millis(time_ms));
         let ended = match awaited {
             Awaited::Nothing => WaitEnd::Due,
             Awaited::Task => self.time_source.wait_until(due),
-            // The exit of a node can make the wait pointless, and an event can slip in just before it begins. So the caller looks
-            // again from time to time.
+            // The exit of a node can make the wait pointless, and an event can slip in just before it begins.
+            // So the caller looks again from time to time.
             Awaited::Counters(holds) => {
                 self.time_source.wait_for(holds, within(self.execution.election_ms.div_ceil(2)))
             }

@@ -1,7 +1,8 @@
 //! Creates the records of the nemesis: one for each injection and one for each heal.
 //!
-//! A record becomes an event of the history. Its [`Receipt`] has the outcome and the observations that support it; the outcome
-//! `Installed` means that the fault took effect. The [parent module](super) describes the schedule that these records follow.
+//! A record becomes an event of the history. Its [`Receipt`] has the outcome and the observations that
+//! support it; the outcome `Installed` means that the fault took effect. The [parent module](super) describes
+//! the schedule that these records follow.
 //!
 //! The invariant: no fault is recorded as having taken effect without an observation of the cluster.
 
@@ -16,12 +17,12 @@ use super::time_source::TimeSource;
 use crate::faults::FaultError;
 use crate::target::Target;
 
-/// The record of an injection or a heal. The nemesis passes each record to the recorder as soon as the evidence is
-/// complete, and the recorder adds the timestamp.
+/// The record of an injection or a heal. The nemesis passes each record to the recorder as soon as the
+/// evidence is complete, and the recorder adds the timestamp.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FaultRecord {
-    /// The position of the injection in the schedule, which its heal has too. `None` for the final heal, which undoes all
-    /// faults at the end of the schedule.
+    /// The position of the injection in the schedule, which its heal has too. `None` for the final heal,
+    /// which undoes all faults at the end of the schedule.
     pub injection: Option<usize>,
     /// The fault's name, or [`FINAL_HEAL`](crate::faults::heal::FINAL_HEAL).
     pub fault: String,
@@ -33,8 +34,8 @@ pub struct FaultRecord {
     pub receipt: Receipt,
     /// The time from the start of the injection or heal until its evidence was complete.
     pub took: Duration,
-    /// What the checkers must assume from the injection until the heal, such as which nodes are down. The record of a heal
-    /// contains an empty effect.
+    /// What the checkers must assume from the injection until the heal, such as which nodes are down. The
+    /// record of a heal contains an empty effect.
     pub effect: FaultEffect,
 }
 
@@ -60,17 +61,19 @@ impl FaultRecord {
 pub(crate) struct Records<'a> {
     pub(crate) time_source: &'a dyn TimeSource,
     pub(crate) write: &'a mut dyn FnMut(FaultRecord),
-    /// The results of the `until` lines and of the [step commands](super::step_commands), such as `elect`, since the last
-    /// record. They are put before the next receipt's own evidence, because the last item of a receipt explains its outcome.
+    /// The results of the `until` lines and of the [step commands](super::step_commands), such as `elect`,
+    /// since the last record. They are put before the next receipt's own evidence, because the last item of a
+    /// receipt explains its outcome.
     pub(crate) waits: Vec<Observation>,
     /// The time of the last record.
     pub(crate) changed_at: Duration,
 }
 
 impl Records<'_> {
-    /// Records an injection or a heal. If `result` is an error, the outcome is indeterminate, because the injection or heal may
-    /// have been partly executed. `target` is the selector in the script, such as `leader`, from which the nodes of the record
-    /// were resolved. Returns the error in `result`, if there is one.
+    /// Records an injection or a heal. If `result` is an error, the outcome is indeterminate, because the
+    /// injection or heal may have been partly executed. `target` is the selector in the script, such as
+    /// `leader`, from which the nodes of the record were resolved. Returns the error in `result`, if there is
+    /// one.
     pub(crate) fn add(
         &mut self,
         mut record: FaultRecord,
@@ -82,8 +85,8 @@ impl Records<'_> {
         let nodes = &record.nodes;
         let error = result.map(|result| *receipt = result).err();
         receipt.evidence.extend(error.as_ref().map(|error| Source::Error.saw(error.to_string())));
-        // A fault counts as having taken effect only with an observation of the cluster. Evidence that only repeats the
-        // settings of the fault (`Source::Params`) does not count as one.
+        // A fault counts as having taken effect only with an observation of the cluster. Evidence that only
+        // repeats the settings of the fault (`Source::Params`) does not count as one.
         let is_observed = receipt.evidence.iter().any(|seen| seen.source != Source::Params);
         if record.action == FaultAction::Inject && receipt.outcome == Outcome::Installed && !is_observed {
             receipt.outcome = Outcome::Indeterminate;
@@ -105,11 +108,12 @@ pub(crate) fn skipped(reason: String) -> Receipt {
     Receipt { outcome: Outcome::Skipped, evidence: vec![Source::Nemesis.saw(reason)] }
 }
 
-/// Returns evidence that an injection was delayed by `delay`, with the reason. An injection that has changed nothing is
-/// [retried](super::injections), and `receipt` is that of the previous attempt.
+/// Returns evidence that an injection was delayed by `delay`, with the reason. An injection that has changed
+/// nothing is [retried](super::injections), and `receipt` is that of the previous attempt.
 pub(crate) fn delayed_by(receipt: &Receipt, delay: Duration) -> Observation {
     let delay_ms = delay.as_millis();
-    // Evidence that an earlier call of this function has added is skipped, because it describes only an earlier delay.
+    // Evidence that an earlier call of this function has added is skipped, because it describes only an
+    // earlier delay.
     let own = receipt.evidence.iter().rfind(|evidence| evidence.source != Source::Retry);
     let reason = own.map_or(String::new(), |own| match own.node {
         Some(node) => format!("{node} {}", own.seen),

@@ -1,25 +1,26 @@
 //! Runs each injection and each heal as a task that can wait without blocking the schedule.
 //!
-//! The [parent module](super) defines the terms. The *schedule* is the sequence of faults and waits of a run. A *receipt* is
-//! the outcome of an injection or a heal, with its evidence.
+//! The [parent module](super) defines the terms. The *schedule* is the sequence of faults and waits of a run.
+//! A *receipt* is the outcome of an injection or a heal, with its evidence.
 //!
-//! A fault is a plain function that may wait, for instance for a commit, an answer or a sync. Each fault runs on its
-//! own thread, but never at the same time as another fault or the schedule. The threads pass a single reference to the
-//! cluster to each other. A thread without this reference is blocked. In this example, a fault requests a membership change,
-//! waits, and ends when it sees that the cluster has applied the change:
+//! A fault is a plain function that may wait, for instance for a commit, an answer or a sync. Each fault runs
+//! on its own thread, but never at the same time as another fault or the schedule. The threads pass a single
+//! reference to the cluster to each other. A thread without this reference is blocked. In this example, a
+//! fault requests a membership change, waits, and ends when it sees that the cluster has applied the change:
 //!
 //! ```text
 //! schedule   start ─┐          ┌ other instructions run    ┐          ┌ record the receipt
 //! fault             └ request ─┘ waits                     └ applied ─┘
 //! ```
 //!
-//! So no other fault changes the cluster between two waits of a fault, and faults need no locks. Events occur in the same order
-//! as in a single-threaded program, even in tests with virtual time. When a fault waits, it returns the reference to the
-//! cluster and a list of its changes so far. If another fault is healed meanwhile, that heal gets the list as part of `others`,
-//! and leaves these changes in place.
+//! So no other fault changes the cluster between two waits of a fault, and faults need no locks. Events occur
+//! in the same order as in a single-threaded program, even in tests with virtual time. When a fault waits, it
+//! returns the reference to the cluster and a list of its changes so far. If another fault is healed
+//! meanwhile, that heal gets the list as part of `others`, and leaves these changes in place.
 //!
-//! A task is resumed with the flag `may_continue`. If it is false, `wait` returns false from then on without waiting, and the
-//! task must end. That aborts an injection whose heal is due, and a heal in a run that has been abandoned.
+//! A task is resumed with the flag `may_continue`. If it is false, `wait` returns false from then on without
+//! waiting, and the task must end. That aborts an injection whose heal is due, and a heal in a run that has
+//! been abandoned.
 
 use std::collections::BTreeSet;
 use std::sync::mpsc::{Receiver, Sender, channel};
@@ -137,18 +138,20 @@ impl<'e> Injector for TaskRunner<'_, 'e> {
         self.cluster().uncounted_time()
     }
 
-    /// Whether a node has exited without a fault and stays down, so that a wait for its service cannot succeed.
+    /// Whether a node has exited without a fault and stays down, so that a wait for its service cannot
+    /// succeed.
     fn has_lost_a_node(&mut self) -> bool {
         self.cluster().has_lost_a_node()
     }
 
-    /// Whether the node has used the CPU without a pause for so long that it may be in a busy loop, which a kill would hide.
+    /// Whether the node has used the CPU without a pause for so long that it may be in a busy loop, which a
+    /// kill would hide.
     fn may_spin(&mut self, node: NodeId) -> bool {
         self.cluster().may_spin(node)
     }
 
-    /// Lets the cluster compare the states of its nodes after one script of the schedule, before the next can repair the
-    /// damage.
+    /// Lets the cluster compare the states of its nodes after one script of the schedule, before the next can
+    /// repair the damage.
     fn between_scripts(&mut self) {
         self.cluster().between_scripts();
     }
@@ -173,7 +176,8 @@ impl<'e> Injector for TaskRunner<'_, 'e> {
         })
     }
 
-    /// Performs the next action of a periodic fault. This runs on the thread of the schedule, and not as a task.
+    /// Performs the next action of a periodic fault. This runs on the thread of the schedule, and not as a
+    /// task.
     fn repeat_fault(&mut self, fault: &Fault, active: &mut ActiveFault) -> Result<(), FaultError> {
         fault.repeat_fault(self.cluster(), active)
     }
@@ -183,7 +187,8 @@ impl<'e> Injector for TaskRunner<'_, 'e> {
         self.start(move |cluster| (heal::changes(cluster, &mut active, &others), active))
     }
 
-    /// Starts the final heal. It also adds the `removed` nodes, which faults have taken out of the membership, again.
+    /// Starts the final heal. It also adds the `removed` nodes, which faults have taken out of the
+    /// membership, again.
     fn heal_everything(&mut self, removed: BTreeSet<NodeId>) -> TaskState<Self> {
         self.start(move |cluster| (heal::everything(cluster, &removed), ActiveFault::default()))
     }
@@ -212,14 +217,15 @@ impl Changes for ActiveFault {
         ActiveFault::effect(self)
     }
 
-    /// When the fault began to act, if it first had to prepare or to wait. Its record then begins at this time.
+    /// When the fault began to act, if it first had to prepare or to wait. Its record then begins at this
+    /// time.
     fn began(&self) -> Option<Duration> {
         self.acts_from
     }
 }
 
-/// The cluster that a running fault uses. When the fault calls `wait`, the schedule gets the cluster back until the
-/// wait is over.
+/// The cluster that a running fault uses. When the fault calls `wait`, the schedule gets the cluster back
+/// until the wait is over.
 struct BorrowedCluster<'e> {
     cluster: Option<ClusterRef<'e>>,
     time_source: &'e (dyn TimeSource + Sync),

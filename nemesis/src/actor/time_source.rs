@@ -18,8 +18,8 @@ pub trait TimeSource {
     fn now(&self) -> Duration;
     /// Waits until `due`, or until the run is stopped.
     fn wait_until(&self, due: Duration) -> WaitEnd;
-    /// Like [`wait_until`](Self::wait_until), but also ends when the condition holds. It may end earlier, so by default the
-    /// caller polls.
+    /// Like [`wait_until`](Self::wait_until), but also ends when the condition holds. It may end earlier, so
+    /// by default the caller polls.
     fn wait_for(&self, _condition: CounterCondition, due: Duration) -> WaitEnd {
         self.wait_until(due.min(self.now() + Duration::from_millis(super::POLL_MS)))
     }
@@ -56,8 +56,8 @@ struct WakerState {
 }
 
 impl NemesisWaker {
-    /// Wakes the nemesis if it waits for these counters. The calling thread evaluates the condition, so the many events that do
-    /// not matter cost no context switch.
+    /// Wakes the nemesis if it waits for these counters. The calling thread evaluates the condition, so the
+    /// many events that do not matter cost no context switch.
     pub fn counters_changed(&self, counts: impl FnOnce() -> CounterValues) {
         if self.state.lock().awaited.take_if(|holds| holds(&counts())).is_some() {
             self.changed.notify_all();
@@ -70,7 +70,8 @@ impl NemesisWaker {
         self.changed.notify_all();
     }
 
-    /// Stops the nemesis without waiting for its heals. In a cluster whose nodes have crashed, these can last until their limits.
+    /// Stops the nemesis without waiting for its heals. In a cluster whose nodes have crashed, these can last
+    /// until their limits.
     pub fn abandon(&self) {
         self.is_abandoned.store(true, Ordering::Relaxed);
         self.stop();
@@ -117,7 +118,8 @@ impl TimeSource for RealTime<'_> {
         }
         drop(state);
         if has_occurred {
-            // The event is part of a step. A fault must not race with the rest of it, or replays would differ.
+            // The event is part of a step. A fault must not race with the rest of it, or replays would
+            // differ.
             stepped::wait_until_idle();
         }
         WaitEnd::Due

@@ -1,8 +1,8 @@
 //! A process that the harness has started on a node, and the thread that reaps it.
 //!
-//! A [`Child`] is used like [`std::process::Child`]. If the waits of the process are traced, the tracer thread reaps
-//! the process. No other thread may call `waitpid` for a traced process, because the kernel could deliver the tracer's
-//! events to that thread.
+//! A [`Child`] is used like [`std::process::Child`]. If the waits of the process are traced, the tracer
+//! thread reaps the process. No other thread may call `waitpid` for a traced process, because the kernel
+//! could deliver the tracer's events to that thread.
 
 use std::io;
 use std::process::{ChildStdin, ChildStdout, Command, ExitStatus};
@@ -108,8 +108,8 @@ impl Child {
     ///
     /// The same errors as [`std::process::Child::wait`].
     pub fn wait(&mut self) -> io::Result<ExitStatus> {
-        // Close the standard input of the process. Otherwise a program that reads its input to the end would never
-        // exit.
+        // Close the standard input of the process. Otherwise a program that reads its input to the end would
+        // never exit.
         self.stdin.take();
         match &mut self.reaper {
             Reaper::Direct(child) => child.wait(),
@@ -126,8 +126,9 @@ impl Child {
     }
 }
 
-/// Makes a tracer restart all waits that it traces, so that the waits use the current state of the clock. The tracer
-/// is blocked in `waitpid`, so it is notified by a signal to one of the traced processes, which it intercepts.
+/// Makes a tracer restart all waits that it traces, so that the waits use the current state of the clock. The
+/// tracer is blocked in `waitpid`, so it is notified by a signal to one of the traced processes, which it
+/// intercepts.
 #[derive(Clone, Debug)]
 pub(super) struct WaitRestarter(Arc<Mutex<Pidfd>>);
 
@@ -148,17 +149,19 @@ impl WaitRestarter {
         if matches!(process.ends_within(Duration::ZERO), Ok(false)) {
             return;
         }
-        // `traced` also contains the ids of threads, but a pidfd can be opened only for the main thread of a process.
+        // `traced` also contains the ids of threads, but a pidfd can be opened only for the main thread of a
+        // process.
         if let Some(other) = traced.find_map(|pid| Pidfd::open(pid).ok()) {
             *process = other;
         }
     }
 
-    /// An arbitrary value that is sent with the SIGSTOP. The tracer distinguishes it from a real SIGSTOP by this value.
+    /// An arbitrary value that is sent with the SIGSTOP. The tracer distinguishes it from a real SIGSTOP by
+    /// this value.
     pub(super) const MARK: usize = 0x6e_7564_6765;
 
-    /// Makes the tracer restart the waits. If the process that receives the signal is paused, its waits restart when
-    /// the process is resumed. If this process has ended, the function does nothing.
+    /// Makes the tracer restart the waits. If the process that receives the signal is paused, its waits
+    /// restart when the process is resumed. If this process has ended, the function does nothing.
     pub(super) fn restart_waits(&self) -> io::Result<()> {
         match self.0.lock().unwrap_or_else(PoisonError::into_inner).queue(Signal::SIGSTOP, Self::MARK) {
             Err(error) if error.raw_os_error() == Some(libc::ESRCH) => Ok(()),

@@ -1,13 +1,13 @@
-//! Skews the clocks of a single process while the process runs. A skewed clock can change the time that the process
-//! reads and the time at which its timeouts end.
+//! Skews the clocks of a single process while the process runs. A skewed clock can change the time that the
+//! process reads and the time at which its timeouts end.
 //!
-//! The machine's clocks are not changed, and the process does not need to cooperate. The harness uses three parts of
-//! this module:
+//! The machine's clocks are not changed, and the process does not need to cooperate. The harness uses three
+//! parts of this module:
 //!
-//! - [`NodeClock`] starts the programs of one node, each as a [`Child`]. `NodeClock` also skews and restores each
-//!   [`Clock`] of the node.
-//! - [`ProbeProcess`](probe::ProbeProcess) is a small program that runs with the same clocks as the node and reports their readings.
-//!   The readings of the probe prove whether a clock fault has an effect.
+//! - [`NodeClock`] starts the programs of one node, each as a [`Child`]. `NodeClock` also skews and restores
+//!   each [`Clock`] of the node.
+//! - [`ProbeProcess`](probe::ProbeProcess) is a small program that runs with the same clocks as the node and
+//!   reports their readings. The readings of the probe prove whether a clock fault has an effect.
 //! - [`test()`] checks whether this machine supports a [`ClockLevel`].
 //!
 //! # How it works
@@ -16,35 +16,39 @@
 //! NodeClock ──writes──▶ control page ◀──reads── hook in each process: the time that it reads
 //!                            ▲─────────reads── tracer thread of harness: the end of its waits (only with Level::Waits)
 //! ```
-//! **Reads.** Programs read the time through functions of the vDSO, a small library that the kernel maps into every
-//! process. When the harness starts a program, ptrace stops the program before its first instruction. The harness then
-//! gives the program the address of a modified copy of the vDSO. The clock functions in this copy are called the
-//! *hook*. The hook reads the clocks of the machine and converts the results. The conversion rules are in the
-//! *control page*: memory that the harness writes and the process can only read. When the harness changes the control
-//! page, the next clock reading of the process already shows the change.
+//! **Reads.** Programs read the time through functions of the vDSO, a small library that the kernel maps into
+//! every process. When the harness starts a program, ptrace stops the program before its first instruction.
+//! The harness then gives the program the address of a modified copy of the vDSO. The clock functions in this
+//! copy are called the *hook*. The hook reads the clocks of the machine and converts the results. The
+//! conversion rules are in the *control page*: memory that the harness writes and the process can only read.
+//! When the harness changes the control page, the next clock reading of the process already shows the change.
 //!
-//! **Waits.** The kernel measures timeouts and does not use the control page. If only clock readings were skewed, the
-//! timeouts of a process would not match its clock. On a real machine, timeouts always match the clock. So if MONOTONIC
-//! can be skewed, a seccomp filter stops each thread that begins a wait with a timeout. A tracer thread of the harness
-//! then replaces the timeout, so that the wait ends at the right time on the skewed clock. When a fault changes the
-//! clock, the tracer interrupts all current waits. The interrupted waits start again with their remaining time.
+//! **Waits.** The kernel measures timeouts and does not use the control page. If only clock readings were
+//! skewed, the timeouts of a process would not match its clock. On a real machine, timeouts always match the
+//! clock. So if MONOTONIC can be skewed, a seccomp filter stops each thread that begins a wait with a
+//! timeout. A tracer thread of the harness then replaces the timeout, so that the wait ends at the right time
+//! on the skewed clock. When a fault changes the clock, the tracer interrupts all current waits. The
+//! interrupted waits start again with their remaining time.
 //!
 //! # Rules for maintainers
 //!
-//! - Three places in `node/` depend on the format of the control page: `page.rs` defines its layout, `arch/` reads it
-//!   in assembly, and `mapping.rs` contains the arithmetic.
-//! - Read a clock and convert the reading within the same read section of the control page's sequence lock. Otherwise a
-//!   monotonic clock could go backward.
-//! - Only the *thread* that traces a process can control the process through ptrace. So one thread starts, hooks and
-//!   reaps the process, and no other thread may call `waitpid` for the process.
-//! - Between fork and exec, a new process may only make system calls. `node/launch.rs` and `filter::install` contain
-//!   code that runs at this time.
-//! - The level of a process is fixed when it starts, because a seccomp filter cannot be added to a running process or
-//!   removed from it.
-//! - Direct system calls for the time, the CPU's time-stamp counter and file timestamps show the real time, and
-//!   their use cannot be noticed. Whatever else does not follow the clocks must be reported by `node/unhooked.rs`.
-//! - An assumption about undocumented behaviour of the kernel or of a runtime belongs in `node/assumptions.rs`, with a test.
-//! - What differs between x86-64 and aarch64 belongs in `node/arch/`. After a change in `node/`, run `.ci/arm`.
+//! - Three places in `node/` depend on the format of the control page: `page.rs` defines its layout, `arch/`
+//!   reads it in assembly, and `mapping.rs` contains the arithmetic.
+//! - Read a clock and convert the reading within the same read section of the control page's sequence lock.
+//!   Otherwise a monotonic clock could go backward.
+//! - Only the *thread* that traces a process can control the process through ptrace. So one thread starts,
+//!   hooks and reaps the process, and no other thread may call `waitpid` for the process.
+//! - Between fork and exec, a new process may only make system calls. `node/launch.rs` and `filter::install`
+//!   contain code that runs at this time.
+//! - The level of a process is fixed when it starts, because a seccomp filter cannot be added to a running
+//!   process or removed from it.
+//! - Direct system calls for the time, the CPU's time-stamp counter and file timestamps show the real time,
+//!   and their use cannot be noticed. Whatever else does not follow the clocks must be reported by
+//!   `node/unhooked.rs`.
+//! - An assumption about undocumented behaviour of the kernel or of a runtime belongs in
+//!   `node/assumptions.rs`, with a test.
+//! - What differs between x86-64 and aarch64 belongs in `node/arch/`. After a change in `node/`, run
+//!   `.ci/arm`.
 //!
 //! # Where to start reading
 //!
@@ -75,7 +79,8 @@ pub use probe::test;
 pub enum Clock {
     /// The time of day.
     Realtime,
-    /// The time since boot. The monotonic clock never goes backward, and the kernel measures timeouts with this clock.
+    /// The time since boot. The monotonic clock never goes backward, and the kernel measures timeouts with
+    /// this clock.
     Monotonic,
 }
 
@@ -107,8 +112,8 @@ impl Clock {
         }
     }
 
-    /// Reads the clock and returns the time in nanoseconds. The harness reads the real time. A program with a clock
-    /// hook reads the skewed time.
+    /// Reads the clock and returns the time in nanoseconds. The harness reads the real time. A program with a
+    /// clock hook reads the skewed time.
     ///
     /// # Errors
     ///
@@ -132,8 +137,8 @@ impl fmt::Display for Clock {
 pub enum ClockLevel {
     /// A skew affects only the time that the process reads. REALTIME needs only this level.
     Reads,
-    /// A skew also affects the time at which the timeouts of the process end. MONOTONIC needs this level, because
-    /// timeouts on a real machine always match the monotonic clock.
+    /// A skew also affects the time at which the timeouts of the process end. MONOTONIC needs this level,
+    /// because timeouts on a real machine always match the monotonic clock.
     Waits,
 }
 
@@ -178,7 +183,8 @@ pub enum ClockChange {
     },
 }
 
-/// Returns how far these changes make the time of day jump, as the history records it; `None` unless all changes are steps.
+/// Returns how far these changes make the time of day jump, as the history records it; `None` unless all
+/// changes are steps.
 pub fn step_ms(changes: impl IntoIterator<Item = (Clock, ClockChange)>) -> Option<i64> {
     let mut size_ms = None;
     for (clock, change) in changes {
@@ -196,8 +202,9 @@ pub fn rate_percent(changes: impl IntoIterator<Item = ClockChange>) -> Option<i6
     })
 }
 
-/// The CPU limit of a stepped run. A node may use this much CPU time without becoming idle, while almost no stepped time passes.
-/// The start of a JVM takes a few seconds. Beyond the limit, computing takes as long as on a real machine.
+/// The CPU limit of a stepped run. A node may use this much CPU time without becoming idle, while almost no
+/// stepped time passes. The start of a JVM takes a few seconds. Beyond the limit, computing takes as long as
+/// on a real machine.
 pub const FREE_COMPUTING: std::time::Duration = std::time::Duration::from_secs(10);
 
 /// Something that only the tracer of a node can see.

@@ -1,11 +1,12 @@
-//! The clock probe: a small program that runs with the same clocks as a node and reports their readings. The readings
-//! of the probe prove whether a clock fault has an effect.
+//! The clock probe: a small program that runs with the same clocks as a node and reports their readings. The
+//! readings of the probe prove whether a clock fault has an effect.
 //!
-//! The probe is the binary of the harness, started with [`ARGUMENT`]. The probe reads the time like any other program,
-//! without direct access to the hook or the control page. The harness compares the readings of the probe with the
-//! machine's clock. The probe reads its clock at an unknown time between the request and the response. So the harness
-//! knows only a lower and an upper bound of the difference between the two clocks. On a busy machine, these bounds are
-//! far apart. The harness draws only conclusions that are valid for every difference within the bounds.
+//! The probe is the binary of the harness, started with [`ARGUMENT`]. The probe reads the time like any other
+//! program, without direct access to the hook or the control page. The harness compares the readings of the
+//! probe with the machine's clock. The probe reads its clock at an unknown time between the request and the
+//! response. So the harness knows only a lower and an upper bound of the difference between the two clocks.
+//! On a busy machine, these bounds are far apart. The harness draws only conclusions that are valid for every
+//! difference within the bounds.
 //!
 //! ```text
 //! ping                 → done
@@ -25,17 +26,19 @@ use crate::os::{Defect, MissingCapability, ProbeError};
 /// The first command-line argument that makes the binary of the harness run as a probe.
 pub const ARGUMENT: &str = "clock-probe";
 
-/// The step of REALTIME in a self-test: one hour. Delays on a slow machine cannot cause such a large difference.
+/// The step of REALTIME in a self-test: one hour. Delays on a slow machine cannot cause such a large
+/// difference.
 const STEP_NS: i64 = 3_600_000_000_000;
 /// The rate of MONOTONIC in a self-test, in percent of the normal rate.
 const RATE_PERCENT: i64 = 1_000;
 /// The duration of a wait in a self-test, measured on the skewed MONOTONIC clock.
 const WAIT: Duration = Duration::from_millis(400);
-/// The maximum number of waits in a self-test. On a busy machine a wait may end late, but rarely in every attempt.
+/// The maximum number of waits in a self-test. On a busy machine a wait may end late, but rarely in every
+/// attempt.
 const ATTEMPTS: usize = 3;
 
-/// Runs the probe, which responds to requests until the standard input ends. Alternatively, runs the self-test that
-/// [`test()`] requests.
+/// Runs the probe, which responds to requests until the standard input ends. Alternatively, runs the
+/// self-test that [`test()`] requests.
 pub fn main() -> ExitCode {
     if let Some(argument) = std::env::args().nth(2) {
         let level = if argument == "waits" { ClockLevel::Waits } else { ClockLevel::Reads };
@@ -47,8 +50,8 @@ pub fn main() -> ExitCode {
     }
     match respond(io::stdin().lock(), io::stdout().lock()) {
         Ok(()) => ExitCode::SUCCESS,
-        // The harness has ended or has sent an invalid request. After an invalid request, the harness notices that the
-        // output of the probe ends.
+        // The harness has ended or has sent an invalid request. After an invalid request, the harness notices
+        // that the output of the probe ends.
         Err(_) => ExitCode::FAILURE,
     }
 }
@@ -113,13 +116,14 @@ impl ProbeProcess {
         };
         let mut probe =
             Self { child, requests, responses: BufReader::new(responses), machine: clock.machine() };
-        // Otherwise the bounds of the first reading would include the start of the program, which can be longer than a step.
+        // Otherwise the bounds of the first reading would include the start of the program, which can be
+        // longer than a step.
         probe.query("ping")?;
         Ok(probe)
     }
 
-    /// The command that starts a probe. `/proc/self/exe` refers to the running binary, even if a build has replaced the
-    /// file on disk.
+    /// The command that starts a probe. `/proc/self/exe` refers to the running binary, even if a build has
+    /// replaced the file on disk.
     fn command() -> Command {
         let mut command = Command::new("/proc/self/exe");
         command.arg0(ARGUMENT).arg(ARGUMENT);
@@ -159,8 +163,8 @@ impl ProbeProcess {
         }
     }
 
-    /// Makes the probe wait for `length` on its clock. Returns whether the probe still waits when the real time `after`
-    /// has passed. The probe cannot be used again.
+    /// Makes the probe wait for `length` on its clock. Returns whether the probe still waits when the real
+    /// time `after` has passed. The probe cannot be used again.
     ///
     /// # Errors
     ///
@@ -205,7 +209,8 @@ impl ClockReading {
         self.before_ns - self.after_ns
     }
 
-    /// The lower and upper bound of the rate of the probe's clock between this reading and a later one, in percent.
+    /// The lower and upper bound of the rate of the probe's clock between this reading and a later one, in
+    /// percent.
     pub fn rate_percent(self, later: Self) -> (f64, f64) {
         let fake = (later.fake_ns - self.fake_ns) as f64;
         // The probe took each reading at an unknown time between the request and the response.
@@ -215,11 +220,11 @@ impl ClockReading {
     }
 }
 
-/// Tests whether this machine can skew the clocks of a process at this level. The test starts a probe, skews its clocks
-/// and reads them.
+/// Tests whether this machine can skew the clocks of a process at this level. The test starts a probe, skews
+/// its clocks and reads them.
 ///
-/// The test runs in a separate process, so it leaves no threads or child processes in the caller. The `main` function
-/// of the calling program must call [`main`] if the first command-line argument is [`ARGUMENT`].
+/// The test runs in a separate process, so it leaves no threads or child processes in the caller. The `main`
+/// function of the calling program must call [`main`] if the first command-line argument is [`ARGUMENT`].
 ///
 /// # Errors
 ///

@@ -1,8 +1,9 @@
 //! The changes that a fault in force has made to the cluster.
 //!
-//! Faults may overlap, and the heal of one fault must not undo the effect of another fault. For instance, if two
-//! partitions have cut the same link, the link is opened only when both partitions are healed. So each injection has
-//! its own [`ActiveFault`], and a heal undoes only those changes that no other fault in force has made as well.
+//! Faults may overlap, and the heal of one fault must not undo the effect of another fault. For instance, if
+//! two partitions have cut the same link, the link is opened only when both partitions are healed. So each
+//! injection has its own [`ActiveFault`], and a heal undoes only those changes that no other fault in force
+//! has made as well.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -69,14 +70,15 @@ pub struct ActiveFault {
     pub(crate) resets: (usize, usize),
     /// The probes that wait for a disk that hangs.
     pub(crate) hanging: BTreeMap<NodeId, Arc<Mutex<Answer<io::Result<ProbeResults>>>>>,
-    /// The fault rules that are armed on the nodes' disks, each with its pattern for the paths of the affected files.
+    /// The fault rules that are armed on the nodes' disks, each with its pattern for the paths of the
+    /// affected files.
     pub disk_rules: BTreeMap<(NodeId, RuleId), Pattern>,
     /// The time by which these rules delay each sync, in milliseconds.
     pub(crate) sync_delay_ms: Option<u64>,
     /// Bits that were flipped on the nodes' disks.
     pub flips: BTreeSet<Flip>,
-    /// Links that are impaired, each with the rule that this injection has added. After a [`union`](Self::union), each
-    /// link has the rules of all combined injections.
+    /// Links that are impaired, each with the rule that this injection has added. After a
+    /// [`union`](Self::union), each link has the rules of all combined injections.
     pub impairment: BTreeMap<Link, Vec<Rule>>,
     /// Clocks that are skewed.
     pub(crate) skewed: BTreeMap<(NodeId, Clock), SkewedClock>,
@@ -150,8 +152,8 @@ pub struct Slowed {
 }
 
 impl ActiveFault {
-    /// True if the fault has made no changes that must be healed. Lost and deleted data cannot be healed, so it is
-    /// ignored here.
+    /// True if the fault has made no changes that must be healed. Lost and deleted data cannot be healed, so
+    /// it is ignored here.
     pub fn is_empty(&self) -> bool {
         self.killed.is_empty()
             && self.paused.is_empty()
@@ -214,7 +216,8 @@ impl ActiveFault {
             let is_cut = self.cut.contains_key(link);
             match (link.from, link.to) {
                 (Endpoint::Node(from), Endpoint::Node(to)) => {
-                    // Checkers conclude from a cut that no message has arrived. If other ports are in use, only some are lost.
+                    // Checkers conclude from a cut that no message has arrived. If other ports are in use,
+                    // only some are lost.
                     if is_cut && (link.port.is_none() || self.is_only_port) {
                         effect.cut.insert((from, to));
                         continue;
@@ -234,7 +237,8 @@ impl ActiveFault {
         }
     }
 
-    /// Combines the changes of these faults that a heal must respect: those that two faults can make to the same node or link.
+    /// Combines the changes of these faults that a heal must respect: those that two faults can make to the
+    /// same node or link.
     pub fn union<'a>(faults: impl IntoIterator<Item = &'a Self>) -> Self {
         let mut union = Self::default();
         for active in faults {

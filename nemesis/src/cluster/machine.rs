@@ -1,7 +1,9 @@
-//! What a node has for itself, as a separate machine would: its name, its temporary directories, and its System V objects.
+//! What a node has for itself, as a separate machine would: its name, its temporary directories, and its
+//! System V objects.
 //!
-//! A thread of the harness lives in these namespaces, and starts the processes of the node, which inherit them. In a sandbox without
-//! namespaces, the thread has only the seccomp filter that directs the sockets of the node.
+//! A thread of the harness lives in these namespaces, and starts the processes of the node, which inherit
+//! them. In a sandbox without namespaces, the thread has only the seccomp filter that directs the sockets of
+//! the node.
 
 use std::fs::{self, File};
 use std::io;
@@ -73,7 +75,8 @@ impl Machine {
         Ok(machine)
     }
 
-    /// Replaces `/dev/urandom` and `/dev/random` by a pipe with the bytes of this generator. `scratch` is an unused path.
+    /// Replaces `/dev/urandom` and `/dev/random` by a pipe with the bytes of this generator. `scratch` is an
+    /// unused path.
     ///
     /// # Errors
     ///
@@ -103,14 +106,15 @@ impl Machine {
     }
 }
 
-/// Makes a directory appear at a second path, for this process and for the machines that boot later. The parent of
-/// that path must exist. The host sees no change.
+/// Makes a directory appear at a second path, for this process and for the machines that boot later. The
+/// parent of that path must exist. The host sees no change.
 ///
 /// # Errors
 ///
 /// The kernel refuses a mount, or the parent cannot be read.
 pub fn mount_at(directory: &Path, path: &Path) -> io::Result<()> {
-    // The mount point must not be created on the host, so its parent is replaced by one with the same entries.
+    // The mount point must not be created on the host, so its parent is replaced by one with the same
+    // entries.
     let parent = path.parent().unwrap_or(path);
     let mut kept = Vec::new();
     for entry in fs::read_dir(parent)? {
@@ -138,8 +142,9 @@ fn bind(source: &Path, target: &Path) -> nix::Result<()> {
     mount(Some(source), target, None::<&str>, MsFlags::MS_BIND | MsFlags::MS_REC, None::<&str>)
 }
 
-/// Lets a command see itself as this user, and as the owner of all files of the harness. A user namespace needs no privileges,
-/// unlike `setuid`, and keeps the programs and the run directory accessible. Call this function after [`Network::command_in`].
+/// Lets a command see itself as this user, and as the owner of all files of the harness. A user namespace
+/// needs no privileges, unlike `setuid`, and keeps the programs and the run directory accessible. Call this
+/// function after [`Network::command_in`].
 ///
 /// # Errors
 ///
@@ -159,12 +164,14 @@ pub fn run_as(command: &mut Command, name: &str) -> io::Result<()> {
         }
         Ok(())
     };
-    // SAFETY: the closure runs between fork and exec. It makes only system calls, and does not allocate memory.
+    // SAFETY: the closure runs between fork and exec. It makes only system calls, and does not allocate
+    // memory.
     unsafe { command.pre_exec(enter) };
     Ok(())
 }
 
-/// Makes the names of the nodes resolve in the sandbox, and on machines that boot later: `file` replaces `/etc/hosts`.
+/// Makes the names of the nodes resolve in the sandbox, and on machines that boot later: `file` replaces
+/// `/etc/hosts`.
 ///
 /// # Errors
 ///
@@ -180,7 +187,8 @@ pub fn publish_names(nodes: &[(NodeId, Ipv4Addr)], file: &Path) -> io::Result<()
 ///
 /// The file cannot be written.
 pub fn update_names(nodes: &[(NodeId, Ipv4Addr)], file: &Path) -> io::Result<()> {
-    // A new file would not be mounted, and a truncated one would fail a concurrent lookup. So the text keeps its length.
+    // A new file would not be mounted, and a truncated one would fail a concurrent lookup. So the text keeps
+    // its length.
     File::options().write(true).open(file)?.write_all(hosts(nodes)?.as_bytes())
 }
 

@@ -6,7 +6,8 @@ use evidence::history::NodeId;
 
 use crate::cluster::{Answer, ClusterError};
 
-/// Performs the procedures of an operator. A system that lacks a procedure answers with [`ClusterError::Refused`].
+/// Performs the procedures of an operator. A system that lacks a procedure answers with
+/// [`ClusterError::Refused`].
 pub trait Maintenance {
     /// Asks the node to take a snapshot, or to discard old revisions.
     fn compact(&mut self, asked: NodeId) -> Answer<Compacted>;

@@ -1,5 +1,5 @@
-//! The interface through which the nemesis observes and changes a cluster. The interface is the same for all systems
-//! under test.
+//! The interface through which the nemesis observes and changes a cluster. The interface is the same for all
+//! systems under test.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::mpsc::{Receiver, TryRecvError, channel};
@@ -33,9 +33,9 @@ pub use steps::{Request, StepControl};
 pub trait Processes {
     /// The pid of the node's main process; `None` while the node is down.
     fn pid(&self, node: NodeId) -> Option<Pid>;
-    /// The pids of all processes of the node, beginning with the main process. The list includes all descendants of the
-    /// main process, even if their parents have ended. The list is empty while the node is down. Process faults affect
-    /// all processes in this list.
+    /// The pids of all processes of the node, beginning with the main process. The list includes all
+    /// descendants of the main process, even if their parents have ended. The list is empty while the node is
+    /// down. Process faults affect all processes in this list.
     ///
     /// # Errors
     ///
@@ -43,8 +43,8 @@ pub trait Processes {
     fn pids(&self, node: NodeId) -> Result<Vec<Pid>, ClusterError> {
         Ok(self.pid(node).into_iter().collect())
     }
-    /// Returns a function that lists the pids as [`pids`](Self::pids) does. Another thread can call the returned
-    /// function repeatedly.
+    /// Returns a function that lists the pids as [`pids`](Self::pids) does. Another thread can call the
+    /// returned function repeatedly.
     ///
     /// # Errors
     ///
@@ -53,8 +53,8 @@ pub trait Processes {
         let pids = self.pids(node)?;
         Ok(Box::new(move || Ok(pids.clone())))
     }
-    /// Sends SIGKILL to all processes of the node, and waits until they have ended. Returns how the main process ended,
-    /// as reported by `waitid`: for instance `signal 9 (SIGKILL)`.
+    /// Sends SIGKILL to all processes of the node, and waits until they have ended. Returns how the main
+    /// process ended, as reported by `waitid`: for instance `signal 9 (SIGKILL)`.
     fn kill(&mut self, node: NodeId) -> Result<String, ClusterError>;
     /// Sends SIGTERM to all processes of the node. Their end is then no unexpected exit, unless they crash.
     fn terminate(&mut self, node: NodeId) -> Result<(), ClusterError> {
@@ -66,13 +66,13 @@ pub trait Processes {
     }
     /// Starts a node that is down. Returns the pid of the new process as soon as the process exists.
     fn start(&mut self, node: NodeId) -> Result<Pid, ClusterError>;
-    /// Sends SIGSTOP to all processes of the node. The signal may miss a process that the node starts at the same time,
-    /// but a second call stops this process.
+    /// Sends SIGSTOP to all processes of the node. The signal may miss a process that the node starts at the
+    /// same time, but a second call stops this process.
     fn pause(&mut self, node: NodeId) -> Result<(), ClusterError>;
     /// Sends SIGCONT to all processes of the node.
     fn resume(&mut self, node: NodeId) -> Result<(), ClusterError>;
-    /// Sends SIGKILL, SIGSTOP or SIGCONT to one named process of a node and to its children, and returns their pids. After
-    /// SIGKILL, the rest of the node keeps running, and SIGCONT starts the process again.
+    /// Sends SIGKILL, SIGSTOP or SIGCONT to one named process of a node and to its children, and returns
+    /// their pids. After SIGKILL, the rest of the node keeps running, and SIGCONT starts the process again.
     fn control(&mut self, node: NodeId, name: &str, _signal: Signal) -> Result<Vec<Pid>, ClusterError> {
         Err(ClusterError::Refused { action: "signal", node, reason: format!("it has no process `{name}`") })
     }
@@ -92,30 +92,31 @@ pub trait Processes {
 pub trait Failpoints {
     /// The names of the failpoints that a working node reaches repeatedly.
     fn points(&self) -> Vec<&'static str>;
-    /// Makes the node crash when it reaches one of these failpoints for the `nth` time, counted from now. Each
-    /// failpoint is counted separately.
+    /// Makes the node crash when it reaches one of these failpoints for the `nth` time, counted from now.
+    /// Each failpoint is counted separately.
     fn arm(&mut self, node: NodeId, points: &[&str], nth: u64) -> Result<(), ClusterError>;
     /// Disarms all failpoints of the node.
     fn disarm(&mut self, node: NodeId) -> Result<(), ClusterError>;
-    /// How the node ended at an armed failpoint, as reported by `waitid`; `None` if the node has not crashed at a
-    /// failpoint.
+    /// How the node ended at an armed failpoint, as reported by `waitid`; `None` if the node has not crashed
+    /// at a failpoint.
     fn ended(&mut self, node: NodeId) -> Option<String>;
 }
 
 /// Changes the membership and the leader of the cluster through the API of the system, as an operator would.
 ///
-/// Each method begins one request and returns immediately, and the answer arrives later. A request is sent to the
-/// system only after all earlier changes have been answered. So each answer takes all earlier changes into account.
-/// When a change is requested from a new leader, requests no longer wait for unanswered changes of the former leader.
+/// Each method begins one request and returns immediately, and the answer arrives later. A request is sent to
+/// the system only after all earlier changes have been answered. So each answer takes all earlier changes
+/// into account. When a change is requested from a new leader, requests no longer wait for unanswered changes
+/// of the former leader.
 pub trait Membership {
-    /// Asks the node `asked` for its current configuration: all members and whether they can vote. The reported
-    /// configuration may be uncommitted.
+    /// Asks the node `asked` for its current configuration: all members and whether they can vote. The
+    /// reported configuration may be uncommitted.
     fn members(&mut self, asked: NodeId) -> Answer<BTreeMap<NodeId, Suffrage>>;
     /// Adds the node: as a learner, if the system has learners.
     fn add(&mut self, node: NodeId) -> Answer<()>;
 
-    /// Starts a node that was added again with an empty disk, if its system requires this and it has not happened yet.
-    /// `members` are the current members of the cluster.
+    /// Starts a node that was added again with an empty disk, if its system requires this and it has not
+    /// happened yet. `members` are the current members of the cluster.
     fn rejoin(&mut self, _node: NodeId, _members: &BTreeSet<NodeId>) -> Result<(), ClusterError> {
         Ok(())
     }
@@ -123,11 +124,11 @@ pub trait Membership {
     /// Promotes a learner to a voter.
     fn promote(&mut self, node: NodeId) -> Answer<()>;
 
-    /// Removes the node from the cluster. The process of the removed node continues to run, unless the system stops it.
-    /// A request that `overtakes` does not wait for the answers to earlier changes.
+    /// Removes the node from the cluster. The process of the removed node continues to run, unless the system
+    /// stops it. A request that `overtakes` does not wait for the answers to earlier changes.
     fn remove(&mut self, node: NodeId, overtakes: bool) -> Answer<()>;
-    /// Requests that the leader transfers its leadership to this node. The answer is `Ok` only if the former leader
-    /// confirms that this node is its successor.
+    /// Requests that the leader transfers its leadership to this node. The answer is `Ok` only if the former
+    /// leader confirms that this node is its successor.
     fn transfer(&mut self, to: NodeId) -> Answer<()>;
 }
 
@@ -146,7 +147,8 @@ impl<T: Send + 'static> Answer<T> {
     /// Runs `request` on a new thread. The answer is the value that `request` returns.
     pub fn of(request: impl FnOnce() -> Result<T, ClusterError> + Send + 'static) -> Self {
         let (sender, answered) = channel();
-        // The result of `send` is ignored, because sending fails only if the fault no longer waits for the answer.
+        // The result of `send` is ignored, because sending fails only if the fault no longer waits for the
+        // answer.
         thread::spawn(move || drop(sender.send(request())));
         Self(answered)
     }
@@ -178,14 +180,15 @@ pub trait Clients {
     fn resume(&mut self, node: NodeId);
 }
 
-/// Changes and measures the links between nodes, and the links between nodes and the harness. Each direction is a
-/// separate link. All clients run in the harness.
+/// Changes and measures the links between nodes, and the links between nodes and the harness. Each direction
+/// is a separate link. All clients run in the harness.
 pub trait Links {
     /// Replaces the rule that specifies how the switch treats the packets on this link.
     fn set(&mut self, link: Link, rule: Rule);
     /// The rule that was last set for the link.
     fn rule(&self, link: Link) -> Rule;
-    /// The rule that applies to the packets of the link. For one port, it includes the rule of the whole link.
+    /// The rule that applies to the packets of the link. For one port, it includes the rule of the whole
+    /// link.
     fn in_force(&self, link: Link) -> Rule {
         if link.port.is_some() { self.rule(link.on(None)).and(self.rule(link)) } else { self.rule(link) }
     }
@@ -195,12 +198,12 @@ pub trait Links {
     }
     /// Returns the switch counters of the link, counted from the start of the run.
     fn counters(&self, link: Link) -> LinkCounters;
-    /// Sends a small datagram over the link and waits for its arrival. Returns `Ok(false)` if the datagram does not
-    /// arrive within `wait`. The sockets belong to the harness, so the result does not depend on the processes of the
-    /// nodes.
+    /// Sends a small datagram over the link and waits for its arrival. Returns `Ok(false)` if the datagram
+    /// does not arrive within `wait`. The sockets belong to the harness, so the result does not depend on the
+    /// processes of the nodes.
     fn probe(&self, link: Link, wait: Duration) -> Result<bool, ClusterError>;
-    /// Like [`probe`](Self::probe), but sends `count` datagrams over each of these links at once. Returns for each link
-    /// whether one of them has arrived.
+    /// Like [`probe`](Self::probe), but sends `count` datagrams over each of these links at once. Returns for
+    /// each link whether one of them has arrived.
     fn burst(&self, links: &[Link], count: u32, wait: Duration) -> Result<Vec<bool>, ClusterError>;
     /// The network of the sandbox, if the links belong to one.
     fn network(&self) -> Option<&Network> {
@@ -218,17 +221,18 @@ pub trait Links {
 
 /// Skews and restores the clocks of individual nodes, and reads them with probes.
 pub trait Clocks {
-    /// Skews a clock of the node. The change affects the running processes of the node immediately, and also every
-    /// process that the node starts later.
+    /// Skews a clock of the node. The change affects the running processes of the node immediately, and also
+    /// every process that the node starts later.
     fn skew(&mut self, node: NodeId, clock: Clock, change: ClockChange) -> Result<(), ClusterError>;
-    /// Restores a clock of the node. The clock MONOTONIC must never go backward, so it continues at the correct rate
-    /// from its current value.
+    /// Restores a clock of the node. The clock MONOTONIC must never go backward, so it continues at the
+    /// correct rate from its current value.
     fn restore(&mut self, node: NodeId, clock: Clock) -> Result<(), ClusterError>;
     /// Whether the clock is currently skewed.
     fn is_skewed(&self, node: NodeId, clock: Clock) -> bool;
     /// Starts a clock probe: a process of the harness that has the same clocks as the node.
     fn probe(&self, node: NodeId) -> Result<ProbeProcess, ClusterError>;
-    /// Whether the kernel reports that every process of the node has mapped the page that controls the clocks.
+    /// Whether the kernel reports that every process of the node has mapped the page that controls the
+    /// clocks.
     fn is_hooked(&self, node: NodeId) -> Result<bool, ClusterError>;
     /// Describes the timers of the node that do not follow a skew of MONOTONIC.
     fn unreached_timers(&self, node: NodeId) -> Result<Vec<String>, ClusterError>;
@@ -240,8 +244,8 @@ pub trait Disks {
     fn disk(&self, node: NodeId) -> Arc<dyn FaultyDisk>;
 }
 
-/// The parts of a cluster that faults can change. If the cluster does not provide the part that a fault needs, the
-/// harness refuses the fault before the run.
+/// The parts of a cluster that faults can change. If the cluster does not provide the part that a fault
+/// needs, the harness refuses the fault before the run.
 pub trait Cluster {
     /// All nodes, in ascending order.
     fn nodes(&self) -> Vec<NodeId>;
@@ -285,12 +289,13 @@ pub trait Cluster {
     fn clients(&mut self) -> Option<&mut dyn Clients> {
         None
     }
-    /// The counters of the run so far. This method must be fast, because the nemesis calls it every few milliseconds while an
-    /// instruction waits for a condition.
+    /// The counters of the run so far. This method must be fast, because the nemesis calls it every few
+    /// milliseconds while an instruction waits for a condition.
     fn counts(&self) -> CounterValues {
         CounterValues::default()
     }
-    /// Examines the nodes when they have recovered from one script, before the next one can repair its damage.
+    /// Examines the nodes when they have recovered from one script, before the next one can repair its
+    /// damage.
     fn between_scripts(&mut self) {}
     /// Makes a client send a write now, because a fault is about to hit. Does not wait for it.
     fn send_write(&mut self) {}
@@ -298,7 +303,8 @@ pub trait Cluster {
     fn uncounted_time(&self) -> Duration {
         Duration::ZERO
     }
-    /// Whether a node has ended by itself and stays down, so that a wait for the service of all nodes would be in vain.
+    /// Whether a node has ended by itself and stays down, so that a wait for the service of all nodes would
+    /// be in vain.
     fn has_lost_a_node(&self) -> bool {
         false
     }
@@ -306,14 +312,15 @@ pub trait Cluster {
     fn may_spin(&self, _node: NodeId) -> bool {
         false
     }
-    /// The current time, for the measurement of time limits. In tests, this time advances only in [`Cluster::wait`].
+    /// The current time, for the measurement of time limits. In tests, this time advances only in
+    /// [`Cluster::wait`].
     fn now(&self) -> Duration {
         static ORIGIN: LazyLock<Instant> = LazyLock::new(Instant::now);
         ORIGIN.elapsed()
     }
-    /// Waits for this time. Other faults may begin and end during the wait. `active` contains the changes that the
-    /// calling fault has made so far, and that other faults must not undo. Returns false if the calling fault must end
-    /// without another wait, because its duration is over or the run has ended.
+    /// Waits for this time. Other faults may begin and end during the wait. `active` contains the changes
+    /// that the calling fault has made so far, and that other faults must not undo. Returns false if the
+    /// calling fault must end without another wait, because its duration is over or the run has ended.
     #[must_use]
     fn wait(&mut self, time: Duration, _active: &ActiveFault) -> bool {
         thread::sleep(time);

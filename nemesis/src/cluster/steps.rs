@@ -1,7 +1,8 @@
 //! The interface through which a script controls the steps of a stepped run.
 //!
-//! A step gives one node one input: a delivery, a loss or a timeout. Step commands such as `elect` are built from these, so they work
-//! for any system: they see roles, terms and commits, but never the content of a message.
+//! A step gives one node one input: a delivery, a loss or a timeout. Step commands such as `elect` are built
+//! from these, so they work for any system: they see roles, terms and commits, but never the content of a
+//! message.
 
 use std::time::Duration;
 
@@ -20,8 +21,8 @@ pub enum Request {
     Read,
 }
 
-/// Control of the messages and clocks of a stepped run. Each method that takes a step returns when the cluster is idle again, and
-/// the logs of the affected node have been read.
+/// Control of the messages and clocks of a stepped run. Each method that takes a step returns when the
+/// cluster is idle again, and the logs of the affected node have been read.
 pub trait StepControl {
     /// Labels the next recorded step with the line of the script that causes it.
     fn label_next_step(&self, line: String);
@@ -29,8 +30,8 @@ pub trait StepControl {
     /// Stops or resumes the automatic delivery on a link. Returns the number of segments that wait.
     fn hold(&self, link: Link, is_held: bool) -> usize;
 
-    /// Like [`hold`](Self::hold), but only for the connections that have data in flight, so that others overtake them. Even
-    /// [`deliver`](Self::deliver) skips a stalled connection.
+    /// Like [`hold`](Self::hold), but only for the connections that have data in flight, so that others
+    /// overtake them. Even [`deliver`](Self::deliver) skips a stalled connection.
     fn stall(&self, link: Link, is_stalled: bool) -> usize;
 
     /// The number of segments that could be delivered.
@@ -42,8 +43,9 @@ pub trait StepControl {
     /// Drops the segments that wait on a link, and resets their connections.
     fn lose(&self, link: Link);
 
-    /// Lets time pass for one node only. It passes for all nodes instead if the promises of the system rely on bounded clock
-    /// drift, or if a fault skews the clock of this node. Returns whether it has passed for all.
+    /// Lets time pass for one node only. It passes for all nodes instead if the promises of the system rely
+    /// on bounded clock drift, or if a fault skews the clock of this node. Returns whether it has passed for
+    /// all.
     fn advance(&self, node: NodeId, time: Duration) -> bool;
 
     /// Lets a new client send a request to the node, and does not wait for the answer.

@@ -1,9 +1,9 @@
-//! The content of a file, as a list of pages. Several versions of a file share a page until one version changes the
-//! page (copy-on-write).
+//! The content of a file, as a list of pages. Several versions of a file share a page until one version
+//! changes the page (copy-on-write).
 //!
-//! Shared pages make a sync and a simulated power loss fast, because both copy only references to pages. Comparing two
-//! versions of a file is also fast, because shared pages have the same address. Each page adds its size to an account,
-//! so the memory use of the disk is known exactly.
+//! Shared pages make a sync and a simulated power loss fast, because both copy only references to pages.
+//! Comparing two versions of a file is also fast, because shared pages have the same address. Each page adds
+//! its size to an account, so the memory use of the disk is known exactly.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
@@ -16,8 +16,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 /// The size of a page in bytes. The kernel reads and writes files in pages.
 pub(super) const PAGE_BYTES: usize = 4096;
-/// The size of a sector in bytes. Disks write data in sectors. If a power loss interrupts the write of a page, some
-/// sectors of the page are written and others are not.
+/// The size of a sector in bytes. Disks write data in sectors. If a power loss interrupts the write of a
+/// page, some sectors of the page are written and others are not.
 pub(super) const SECTOR_BYTES: usize = 512;
 
 const PAGE: u64 = PAGE_BYTES as u64;
@@ -130,7 +130,8 @@ impl Content {
     /// Truncates or extends the file. Returns the numbers of the changed pages.
     pub(super) fn resize(&mut self, size: u64) -> Vec<u64> {
         let mut touched = self.pages.split_off(&size.div_ceil(PAGE)).into_keys().collect::<Vec<_>>();
-        // Fill the rest of the last page with zeros. Programs must read zeros there if the file is extended later.
+        // Fill the rest of the last page with zeros. Programs must read zeros there if the file is extended
+        // later.
         if size < self.size
             && let (Some(page), rest @ 1..) = (self.pages.get_mut(&(size / PAGE)), (size % PAGE) as usize)
         {
@@ -173,9 +174,9 @@ impl Content {
         self.size = from.size;
     }
 
-    /// Copies the `sectors` of one page from another version of the file, as if a power loss had interrupted the write
-    /// of the page. If necessary, extends the file up to the last copied sector. Never truncates the file, because the
-    /// power loss occurs before the new size is written.
+    /// Copies the `sectors` of one page from another version of the file, as if a power loss had interrupted
+    /// the write of the page. If necessary, extends the file up to the last copied sector. Never truncates
+    /// the file, because the power loss occurs before the new size is written.
     pub(super) fn copy_sectors(
         &mut self,
         from: &Self,
@@ -224,8 +225,8 @@ impl Content {
     }
 }
 
-/// Splits a range of bytes at page boundaries. Each item consists of the page number, the offset within the page, and
-/// the position of this part within the range.
+/// Splits a range of bytes at page boundaries. Each item consists of the page number, the offset within the
+/// page, and the position of this part within the range.
 fn parts(offset: u64, length: usize) -> impl Iterator<Item = (u64, usize, Range<usize>)> {
     let mut done = 0;
     std::iter::from_fn(move || {
@@ -259,8 +260,8 @@ mod tests {
     }
 
     proptest! {
-        /// Compares the content with a vector of bytes. Also checks that a clone stays the same when the original
-        /// changes.
+        /// Compares the content with a vector of bytes. Also checks that a clone stays the same when the
+        /// original changes.
         #[test]
         fn reads_match_a_vector_of_bytes(changes in changes()) {
             let account = ByteCounter::default();

@@ -1,7 +1,7 @@
 //! Delays replies to FUSE requests. A thread sends each reply when the reply is due.
 //!
-//! A process that waits for the reply of a FUSE server cannot be killed. Therefore the harness aborts all delays before
-//! it kills a node, and every long wait in this file must be abortable.
+//! A process that waits for the reply of a FUSE server cannot be killed. Therefore the harness aborts all
+//! delays before it kills a node, and every long wait in this file must be abortable.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -37,7 +37,8 @@ struct DelayQueue {
 }
 
 impl Delays {
-    /// Starts the thread that sends the delayed replies. The thread exits when [`close`](Self::close) is called.
+    /// Starts the thread that sends the delayed replies. The thread exits when [`close`](Self::close) is
+    /// called.
     pub(super) fn start() -> io::Result<Arc<Self>> {
         let delays = Arc::new(Self::default());
         let worker = Arc::clone(&delays);

@@ -1,4 +1,5 @@
-//! Records the operations on a disk and their results: counts for each file, and details of the latest operations.
+//! Records the operations on a disk and their results: counts for each file, and details of the latest
+//! operations.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -6,8 +7,8 @@ use std::time::{Duration, Instant};
 
 use super::rules::DiskOperation;
 
-/// The maximum number of operations whose details are kept. A node that syncs a thousand times per second fills this
-/// list in a few seconds. The operations of the last seconds are sufficient to explain a failure.
+/// The maximum number of operations whose details are kept. A node that syncs a thousand times per second
+/// fills this list in a few seconds. The operations of the last seconds are sufficient to explain a failure.
 const RECENT_MAX: usize = 10_000;
 
 /// The maximum number of files with their own counts. All other files share one set of counts. The limit is
@@ -19,8 +20,8 @@ pub(super) enum OperationResult {
     Done,
     /// The operation failed because of a fault.
     Failed,
-    /// Because of a fault, a sync succeeded without saving anything. The value is the number of dirty pages that were
-    /// dropped.
+    /// Because of a fault, a sync succeeded without saving anything. The value is the number of dirty pages
+    /// that were dropped.
     Lied(usize),
     /// The operation was delayed by a fault.
     Delayed,

@@ -1,5 +1,5 @@
-//! The faulty disk: a FUSE file system for a node's data. A simulated power loss discards all data that the node did
-//! not sync.
+//! The faulty disk: a FUSE file system for a node's data. A simulated power loss discards all data that the
+//! node did not sync.
 //!
 //! ```text
 //! node ── write, fsync ──▶ kernel ── FUSE ──▶ serve ──▶ rules ──▶ tree: volatile and durable
@@ -7,13 +7,13 @@
 //!                          faults ── arm, lose_power, flip ────────┘
 //!                          faults ── look, probe ──▶ child process ──▶ kernel ── FUSE ──▶ serve
 //! ```
-//! After a SIGKILL, all written data still exists, because the page cache belongs to the kernel. So only a power loss
-//! reveals that a program does not sync its data. Device mapper targets can also simulate a power loss, but need root
-//! and a kernel that supports them. Preloaded libraries could also simulate a power loss, but have no effect on
-//! statically linked programs.
+//! After a SIGKILL, all written data still exists, because the page cache belongs to the kernel. So only a
+//! power loss reveals that a program does not sync its data. Device mapper targets can also simulate a power
+//! loss, but need root and a kernel that supports them. Preloaded libraries could also simulate a power loss,
+//! but have no effect on statically linked programs.
 //!
-//! The disk keeps all data in memory, except pages of zeros. To prove that a disk fault is active or healed, a
-//! child process accesses the disk through the mount.
+//! The disk keeps all data in memory, except pages of zeros. To prove that a disk fault is active or healed,
+//! a child process accesses the disk through the mount.
 
 mod content;
 mod delay;
@@ -48,13 +48,13 @@ pub use tree::FileId;
 /// The delay of a sync on a disk that hangs, which is longer than any run. The heal ends every delay.
 pub(crate) const HANG: Duration = Duration::from_hours(24);
 
-/// The operations with which faults change and check a disk. Paths are relative to the root of the mount. The directory
-/// `data` in this root contains the node's data, and paths in rules are relative to `data`.
+/// The operations with which faults change and check a disk. Paths are relative to the root of the mount. The
+/// directory `data` in this root contains the node's data, and paths in rules are relative to `data`.
 pub trait FaultyDisk: Send + Sync {
     /// Arms a rule.
     fn arm(&self, rule: DiskRule) -> RuleId;
-    /// Disarms a rule. Returns the number of operations of the node that the rule has affected. If no other rule delays
-    /// operations as long, the disk completes all delayed operations now.
+    /// Disarms a rule. Returns the number of operations of the node that the rule has affected. If no other
+    /// rule delays operations as long, the disk completes all delayed operations now.
     fn disarm(&self, id: RuleId) -> u64;
     /// Disarms all rules and returns their number.
     fn disarm_all(&self) -> usize;
@@ -70,19 +70,20 @@ pub trait FaultyDisk: Send + Sync {
     }
     /// The data that a power loss would discard now.
     fn unsynced(&self, mode: Mode) -> Losses;
-    /// Simulates a power loss. Kill the node before this call. Otherwise the node could write the lost data again.
+    /// Simulates a power loss. Kill the node before this call. Otherwise the node could write the lost data
+    /// again.
     fn lose_power(&self, mode: Mode, unsynced: Unsynced, rng: &mut Rng) -> Losses;
     /// The id of the file at a path. The id stays the same when the file is renamed.
     fn file(&self, path: &str) -> Option<FileId>;
     /// The current path of a file; `None` if the file has no name any more.
     fn path(&self, file: FileId) -> Option<String>;
-    /// Flips one bit of a file. If the byte was already synced, the bit stays flipped after a power loss. Returns the
-    /// new byte; `None` if nothing was written at this offset.
+    /// Flips one bit of a file. If the byte was already synced, the bit stays flipped after a power loss.
+    /// Returns the new byte; `None` if nothing was written at this offset.
     fn flip(&self, path: &str, offset: u64, bit: u8) -> Option<u8>;
     /// All files with their sizes in bytes.
     fn files(&self) -> BTreeMap<String, u64>;
-    /// The parts of a file that have content, in order: without holes, and without the zeros with which programs allocate a
-    /// log in advance.
+    /// The parts of a file that have content, in order: without holes, and without the zeros with which
+    /// programs allocate a log in advance.
     fn filled_ranges(&self, path: &str) -> Vec<Range<u64>>;
     /// Reads files through the mount and returns their sizes and hashes; `None` for files that do not exist.
     ///
@@ -96,19 +97,20 @@ pub trait FaultyDisk: Send + Sync {
     ///
     /// The byte cannot be read, or the disk does not respond in time.
     fn byte(&self, path: &str, offset: u64) -> io::Result<u8>;
-    /// Creates, writes, syncs and reads a file, and returns the result of each step. The name of the file matches the
-    /// pattern, but the file is outside the node's data. `delay` is the expected duration of a sync.
+    /// Creates, writes, syncs and reads a file, and returns the result of each step. The name of the file
+    /// matches the pattern, but the file is outside the node's data. `delay` is the expected duration of a
+    /// sync.
     ///
     /// # Errors
     ///
     /// The disk did not respond in time, so the results are unknown.
     fn probe(&self, pattern: &Pattern, delay: Duration) -> io::Result<ProbeResults>;
-    /// Waits until a rule with [`DiskAction::Freeze`] has stopped an operation, but at most for `limit`. Returns the
-    /// operation and its path.
+    /// Waits until a rule with [`DiskAction::Freeze`] has stopped an operation, but at most for `limit`.
+    /// Returns the operation and its path.
     fn wait_until_frozen(&self, limit: Duration) -> Option<(DiskOperation, String)>;
     /// Ends a freeze. All operations that waited because of the freeze fail with EIO.
     fn thaw(&self);
-    /// Makes all waiting operations fail with EIO. Call this method before a node is killed, because a process that
-    /// waits for the disk cannot be killed.
+    /// Makes all waiting operations fail with EIO. Call this method before a node is killed, because a
+    /// process that waits for the disk cannot be killed.
     fn abandon(&self);
 }

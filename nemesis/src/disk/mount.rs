@@ -1,12 +1,13 @@
 //! Mounts a faulty disk, and provides the handle to the disk.
 //!
-//! This module calls `mount(2)` directly and not `fusermount3`. `fusermount3` is not installed everywhere, and needs a
-//! FUSE device that every user may open. The mount belongs to the mount namespace of the sandbox. So the mount is not
-//! visible on the host, and the kernel removes the mount when the last process of the sandbox ends.
+//! This module calls `mount(2)` directly and not `fusermount3`. `fusermount3` is not installed everywhere,
+//! and needs a FUSE device that every user may open. The mount belongs to the mount namespace of the sandbox.
+//! So the mount is not visible on the host, and the kernel removes the mount when the last process of the
+//! sandbox ends.
 //!
-//! When the FUSE device is closed, the kernel aborts all requests to the disk. Only the harness has the device open,
-//! and the harness never accesses the mount itself (see [`super::probe`]). So if the harness is killed, nodes that wait
-//! for a reply get an error.
+//! When the FUSE device is closed, the kernel aborts all requests to the disk. Only the harness has the
+//! device open, and the harness never accesses the mount itself (see [`super::probe`]). So if the harness is
+//! killed, nodes that wait for a reply get an error.
 
 use std::collections::BTreeMap;
 use std::ffi::OsStr;
@@ -90,8 +91,8 @@ impl Disk {
         let flags = MsFlags::MS_NOSUID | MsFlags::MS_NODEV;
         mount(Some("faulty-disk"), at, Some("fuse.faulty-disk"), flags, Some(options.as_str()))
             .map_err(|errno| in_step("mount a disk over", at)(errno.into()))?;
-        // If a later step fails, the disk must be unmounted. Without a FUSE server, the mount would block every process
-        // that accesses the disk.
+        // If a later step fails, the disk must be unmounted. Without a FUSE server, the mount would block
+        // every process that accesses the disk.
         let delays = Delays::start();
         let started = delays.and_then(|delays| {
             let shared = Arc::new(SharedDisk::new(formatted(capacity_bytes), delays));
@@ -115,8 +116,8 @@ impl Disk {
         self.shared.lock().sync_time = (mean, rng);
     }
 
-    /// Declares the files that match as logs: no rule affects them, and all that is written to them is appended to `copy` too. The
-    /// pattern is relative to [`data`](Self::data).
+    /// Declares the files that match as logs: no rule affects them, and all that is written to them is
+    /// appended to `copy` too. The pattern is relative to [`data`](Self::data).
     pub fn add_logs(&self, pattern: &str, copy: File) {
         self.shared.lock().logs.push((Pattern::new(&format!("{DATA}/{pattern}")), copy));
     }
@@ -146,15 +147,16 @@ impl Disk {
         self.root.join(DATA)
     }
 
-    /// Deletes all data of the node, so that not even a power loss restores the data. Kill the node before this call.
+    /// Deletes all data of the node, so that not even a power loss restores the data. Kill the node before
+    /// this call.
     pub fn wipe(&self) {
         let mut state = self.shared.lock();
         let data = state.tree.lookup(ROOT, OsStr::new(DATA)).expect("a new disk contains it");
         state.tree.clear(data);
     }
 
-    /// Performs `work` while no rule applies or counts. A fault that waits for the start of a node must not hit the files that
-    /// the harness writes for this start.
+    /// Performs `work` while no rule applies or counts. A fault that waits for the start of a node must not
+    /// hit the files that the harness writes for this start.
     pub fn without_faults<T>(&self, work: impl FnOnce() -> T) -> T {
         self.shared.lock().are_faults_suspended = true;
         let result = work();
@@ -162,13 +164,14 @@ impl Disk {
         result
     }
 
-    /// The number of writes that failed because the disk was full. Failures caused by a fault are not counted.
+    /// The number of writes that failed because the disk was full. Failures caused by a fault are not
+    /// counted.
     pub fn refused_by_capacity(&self) -> u64 {
         self.shared.lock().tree.refused_by_capacity
     }
 
-    /// Copies the files of the node into an existing directory. Unsynced data is included; symbolic links and special
-    /// files are not.
+    /// Copies the files of the node into an existing directory. Unsynced data is included; symbolic links and
+    /// special files are not.
     ///
     /// # Errors
     ///

@@ -12,11 +12,11 @@ use crate::Rng;
 /// Which kinds of syncs make a file name durable.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Mode {
-    /// Only a sync of the directory makes a file name durable. POSIX guarantees no more. If a system fails only in this
-    /// mode, the system has a portability problem.
+    /// Only a sync of the directory makes a file name durable. POSIX guarantees no more. If a system fails
+    /// only in this mode, the system has a portability problem.
     Strict,
-    /// Any sync makes all file names durable, as on ext4 and most other file systems. A file that replaces another one by a
-    /// rename is saved, and so is everything that has been dirty for 30 s.
+    /// Any sync makes all file names durable, as on ext4 and most other file systems. A file that replaces
+    /// another one by a rename is saved, and so is everything that has been dirty for 30 s.
     Ext4,
 }
 
@@ -50,8 +50,8 @@ pub struct Losses {
     pub by_strict_mode: Vec<String>,
 }
 
-/// The data that a power loss discarded from one file. The path alone does not identify a file. After a rename, a new
-/// file can have the path of an old file, and a power loss can restore the old file.
+/// The data that a power loss discarded from one file. The path alone does not identify a file. After a
+/// rename, a new file can have the path of an old file, and a power loss can restore the old file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FileLoss {
     /// The id of the file.
@@ -125,8 +125,8 @@ impl Tree {
                     let durable =
                         inode.written_back.as_ref().filter(|_| mode == Mode::Ext4).unwrap_or(durable);
                     let path_after = after.get(number);
-                    // A file that has no name before and after the power loss exists only because a program has the
-                    // file open. The data of this file does not count as lost.
+                    // A file that has no name before and after the power loss exists only because a program
+                    // has the file open. The data of this file does not count as lost.
                     let Some(path) = before.get(number).or(path_after) else { continue };
                     let pages = volatile.differing(durable).len();
                     if pages > 0 || volatile.size() != durable.size() {
@@ -163,7 +163,8 @@ impl Tree {
         losses
     }
 
-    /// Simulates a power loss. After the power loss, programs must not write to files that they opened before.
+    /// Simulates a power loss. After the power loss, programs must not write to files that they opened
+    /// before.
     pub(super) fn lose_power(&mut self, mode: Mode, unsynced: Unsynced, rng: &mut Rng) -> Losses {
         let unsynced = if crate::mutant::is("power-loss-keeps-tail") {
             Unsynced::TornPages { survive_percent: 100 }
@@ -237,7 +238,8 @@ impl Unsynced {
     }
 }
 
-/// Returns the paths of the names in `has` that `lacks` does not contain, or that refer to another inode in `lacks`.
+/// Returns the paths of the names in `has` that `lacks` does not contain, or that refer to another inode in
+/// `lacks`.
 fn names_only_in(directory: &Inode, has: &Names, lacks: &Names) -> Vec<String> {
     let slash = if directory.path.is_empty() { "" } else { "/" };
     let missing = has.iter().filter(|(name, number)| lacks.get(*name) != Some(number));
@@ -378,8 +380,8 @@ mod tests {
         assert_eq!(shown(&tree), "state=old state.tmp=new");
     }
 
-    /// After a rename, the old file and the new file both have the path `state`, but the power loss discards different
-    /// data from each file. etcd and raft-kv replace their snapshots in this way.
+    /// After a rename, the old file and the new file both have the path `state`, but the power loss discards
+    /// different data from each file. etcd and raft-kv replace their snapshots in this way.
     #[test]
     fn a_file_and_its_replacement_are_distinguished() {
         let mut tree = tree();
@@ -428,7 +430,8 @@ mod tests {
         assert_eq!(shown(&tree), "");
     }
 
-    /// Linux behaves in the same way: after a failed sync, the next sync succeeds but does not write the pages.
+    /// Linux behaves in the same way: after a failed sync, the next sync succeeds but does not write the
+    /// pages.
     #[test]
     fn pages_of_a_failed_sync_are_never_written_unless_written_again() {
         let mut tree = tree();

@@ -1,14 +1,14 @@
-//! Checks a mounted disk from outside: a child process accesses the disk through the kernel. If this child process
-//! hangs, the harness continues without it.
+//! Checks a mounted disk from outside: a child process accesses the disk through the kernel. If this child
+//! process hangs, the harness continues without it.
 //!
-//! The harness serves the FUSE mount, so the harness must not access the mount itself. If the harness were killed while
-//! one of its threads waited for a reply from the mount, this thread would keep the FUSE connection open. The thread
-//! would then wait forever. Therefore a child process accesses the mount. The only open file descriptor of the child is
-//! a pipe, so the child does not keep the FUSE connection open. If the child does not respond in time, the harness
-//! kills the child and waits at most 200 ms for its end.
+//! The harness serves the FUSE mount, so the harness must not access the mount itself. If the harness were
+//! killed while one of its threads waited for a reply from the mount, this thread would keep the FUSE
+//! connection open. The thread would then wait forever. Therefore a child process accesses the mount. The
+//! only open file descriptor of the child is a pipe, so the child does not keep the FUSE connection open. If
+//! the child does not respond in time, the harness kills the child and waits at most 200 ms for its end.
 //!
-//! Between `fork` and `_exit`, the child must not allocate memory, because another thread may have held the allocator's
-//! lock at the time of the fork.
+//! Between `fork` and `_exit`, the child must not allocate memory, because another thread may have held the
+//! allocator's lock at the time of the fork.
 
 use std::ffi::{CStr, CString};
 use std::fs::File;
@@ -29,11 +29,12 @@ use nix::unistd::{ForkResult, Pid, fork, unlink};
 
 use crate::os::read_to_end;
 
-/// The time limit for each response of the child process, without the delay of a rule. Even on a busy machine, the
-/// child responds within this limit.
+/// The time limit for each response of the child process, without the delay of a rule. Even on a busy
+/// machine, the child responds within this limit.
 const RESPONSE_LIMIT: Duration = Duration::from_secs(10);
 
-/// The output of a child that has read another part of a file. So the time limit does not depend on the size of the file.
+/// The output of a child that has read another part of a file. So the time limit does not depend on the size
+/// of the file.
 const STILL_READING: [u64; 2] = [u64::MAX; 2];
 
 /// The size and the hash of a file, as read through the mount.
@@ -60,8 +61,9 @@ pub struct ProbeResults {
     pub sync_time: Duration,
 }
 
-/// Returns the sizes and hashes of files; `None` for those that do not exist. Each comes with its written ranges, and only these
-/// are read: a log is often preallocated, and reading its zeros would cost more than all the work of its node.
+/// Returns the sizes and hashes of files; `None` for those that do not exist. Each comes with its written
+/// ranges, and only these are read: a log is often preallocated, and reading its zeros would cost more than
+/// all the work of its node.
 pub(super) fn look(files: &[(PathBuf, Vec<Range<u64>>)]) -> io::Result<Vec<Option<FileState>>> {
     let names = files.iter().map(|(path, _)| c_path(path)).collect::<io::Result<Vec<_>>>()?;
     let mut buffer = vec![0_u8; 1 << 20];
@@ -87,8 +89,8 @@ pub(super) fn byte(root: &Path, path: &str, offset: u64) -> io::Result<u8> {
     Ok(results[0]?[0] as u8)
 }
 
-/// Creates, writes, syncs, reads and removes a file. Returns the result of each step. `delay` is the expected duration
-/// of the sync.
+/// Creates, writes, syncs, reads and removes a file. Returns the result of each step. `delay` is the expected
+/// duration of the sync.
 pub(super) fn probe(root: &Path, path: &str, delay: Duration) -> io::Result<ProbeResults> {
     let name = c_path(&root.join(path))?;
     let steps = || {
@@ -100,7 +102,8 @@ pub(super) fn probe(root: &Path, path: &str, delay: Duration) -> io::Result<Prob
         report(file.write_at(&[0x55; 4096], 0).map(|_| [0; 2]));
         let began = Instant::now();
         report(file.sync_data().map(|()| [began.elapsed().as_nanos() as u64, 0]));
-        // The file is opened again. The kernel then drops its cached pages, so the read reaches the FUSE server.
+        // The file is opened again. The kernel then drops its cached pages, so the read reaches the FUSE
+        // server.
         report(read_byte(&name, 0));
         let _ = unlink(name.as_c_str());
     };
@@ -124,7 +127,8 @@ pub(super) fn write(root: &Path, path: &str, bytes: &[u8], is_synced: bool) -> i
     Ok(results[0].map(drop)?)
 }
 
-/// Syncs the whole disk, including the changed pages of mapped files. Waits for as long as a fault delays the sync.
+/// Syncs the whole disk, including the changed pages of mapped files. Waits for as long as a fault delays the
+/// sync.
 pub(super) fn sync_all(root: &Path) -> io::Result<()> {
     let name = c_path(&root.join(super::state::EVERYTHING))?;
     let sync = || {
@@ -140,13 +144,13 @@ pub(super) fn sync_all(root: &Path) -> io::Result<()> {
 /// The descriptor of the pipe in the child.
 const OUTPUT: RawFd = 0;
 
-/// Runs `work` in a child process, and returns the `count` results that it must [`report`]. `limit` is the maximum time
-/// between two reports.
+/// Runs `work` in a child process, and returns the `count` results that it must [`report`]. `limit` is the
+/// maximum time between two reports.
 ///
 /// # Safety
 ///
-/// `work` runs after a fork of a process with several threads. It must be async-signal-safe (signal-safety(7)): it must not
-/// allocate memory, take a lock, or panic.
+/// `work` runs after a fork of a process with several threads. It must be async-signal-safe
+/// (signal-safety(7)): it must not allocate memory, take a lock, or panic.
 unsafe fn in_child(
     limit: Duration,
     count: usize,
@@ -155,8 +159,8 @@ unsafe fn in_child(
     let (from_child, to_parent) = io::pipe()?;
     // SAFETY: the child only runs `work`, for which the caller vouches, and never returns.
     let ForkResult::Parent { child } = unsafe { fork() }? else {
-        // SAFETY: the calls take only file descriptors. The child closes all descriptors except the pipe, including the
-        // FUSE device.
+        // SAFETY: the calls take only file descriptors. The child closes all descriptors except the pipe,
+        // including the FUSE device.
         unsafe {
             libc::dup2(to_parent.as_raw_fd(), OUTPUT);
             libc::syscall(libc::SYS_close_range, OUTPUT + 1, u32::MAX, 0);
@@ -181,8 +185,8 @@ unsafe fn in_child(
     }
 }
 
-/// Reaps a child process. Kills the child if it does not exit within 20 ms. Gives up after 200 ms if the child is
-/// blocked in the kernel.
+/// Reaps a child process. Kills the child if it does not exit within 20 ms. Gives up after 200 ms if the
+/// child is blocked in the kernel.
 fn reap(child: Pid) {
     let deadline = Instant::now() + Duration::from_millis(200);
     // A child that has closed the pipe normally exits immediately, so it is not killed at first.
@@ -205,7 +209,8 @@ fn c_path(path: &Path) -> io::Result<CString> {
 
 // The following functions run in the child process, so they must not allocate memory.
 
-/// Returns the size of a file, and the hash of these ranges. Pages of zeros do not count, so it does not matter whether they are read.
+/// Returns the size of a file, and the hash of these ranges. Pages of zeros do not count, so it does not
+/// matter whether they are read.
 fn read_ranges(name: &CStr, ranges: &[Range<u64>], buffer: &mut [u8]) -> io::Result<[u64; 2]> {
     const ZEROS: &[u8] = &[0; 4096];
     const FNV_OFFSET: u64 = 0xcbf2_9ce4_8422_2325;

@@ -1,7 +1,8 @@
-//! Passes messages between the FUSE device and the server, to translate a request that the crate `fuser` does not know.
+//! Passes messages between the FUSE device and the server, to translate a request that the crate `fuser` does
+//! not know.
 //!
-//! `FUSE_TMPFILE` has the same arguments and the same reply as `FUSE_CREATE`, and its name is always [`UNNAMED`]. The
-//! messages are described in fuse(4).
+//! `FUSE_TMPFILE` has the same arguments and the same reply as `FUSE_CREATE`, and its name is always
+//! [`UNNAMED`]. The messages are described in fuse(4).
 
 use std::io;
 use std::os::fd::{AsRawFd, OwnedFd};
@@ -22,7 +23,8 @@ const CREATE: [u8; 4] = 35_u32.to_ne_bytes();
 const DESTROY: [u8; 4] = 38_u32.to_ne_bytes();
 const TMPFILE: [u8; 4] = 51_u32.to_ne_bytes();
 
-/// Returns the descriptor that the server uses instead of the device. The relay ends after the disk is unmounted.
+/// Returns the descriptor that the server uses instead of the device. The relay ends after the disk is
+/// unmounted.
 pub(super) fn start(device: OwnedFd) -> io::Result<OwnedFd> {
     let (near, far) = socketpair(AddressFamily::Unix, SockType::SeqPacket, None, SockFlag::SOCK_CLOEXEC)?;
     [&near, &far]

@@ -1,11 +1,11 @@
-//! The rules of a faulty disk. A rule selects operations by type, path and occurrence. The rule also specifies how
-//! these operations are affected, for instance by an error or a delay.
+//! The rules of a faulty disk. A rule selects operations by type, path and occurrence. The rule also
+//! specifies how these operations are affected, for instance by an error or a delay.
 //!
-//! Rules are armed and disarmed while the disk is in use. At most one rule affects an operation. If several rules could
-//! affect an operation, the rule that was armed first is used. The rules also apply to the operations of a
-//! [probe](super::probe), except that a freeze does not affect probes. A rule affects every matching operation of a
-//! probe and does not count these operations. So a probe shows whether a rule is active, without changing which
-//! operations of the node the rule affects.
+//! Rules are armed and disarmed while the disk is in use. At most one rule affects an operation. If several
+//! rules could affect an operation, the rule that was armed first is used. The rules also apply to the
+//! operations of a [probe](super::probe), except that a freeze does not affect probes. A rule affects every
+//! matching operation of a probe and does not count these operations. So a probe shows whether a rule is
+//! active, without changing which operations of the node the rule affects.
 
 use std::fmt;
 use std::time::Duration;
@@ -60,8 +60,8 @@ impl fmt::Display for DiskOperation {
     }
 }
 
-/// A pattern for paths: `*` matches any text, and `?` matches one character. If the pattern contains no slash, it is
-/// compared only with the last component of a path.
+/// A pattern for paths: `*` matches any text, and `?` matches one character. If the pattern contains no
+/// slash, it is compared only with the last component of a path.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Pattern(String);
 
@@ -90,8 +90,8 @@ impl fmt::Display for Pattern {
     }
 }
 
-/// Whether the text matches the pattern. After a mismatch, the search returns only to the last `*` in the pattern. So
-/// the running time is at most proportional to the product of both lengths.
+/// Whether the text matches the pattern. After a mismatch, the search returns only to the last `*` in the
+/// pattern. So the running time is at most proportional to the product of both lengths.
 fn glob(pattern: &[u8], text: &[u8]) -> bool {
     let (mut p, mut t) = (0, 0);
     let mut star = None;
@@ -117,18 +117,18 @@ fn glob(pattern: &[u8], text: &[u8]) -> bool {
 /// How a rule affects an operation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum DiskAction {
-    /// The operation fails and has no effect. After a failed sync, the pages stay dirty, so the next sync can save
-    /// them.
+    /// The operation fails and has no effect. After a failed sync, the pages stay dirty, so the next sync can
+    /// save them.
     Fail(Errno),
-    /// A sync fails, and the dirty pages are marked as clean. So the next sync succeeds but does not write these pages.
-    /// Linux behaves in the same way.
+    /// A sync fails, and the dirty pages are marked as clean. So the next sync succeeds but does not write
+    /// these pages. Linux behaves in the same way.
     FailAndForget(Errno),
     /// A sync succeeds but saves nothing, and the dirty pages are marked as clean.
     Lie,
     /// A sync is delayed by this duration. The dirty pages are saved at the end of the delay.
     Delay(Duration),
-    /// The operation is not executed. This operation and all later operations that change the disk wait until the disk
-    /// is [thawed](super::FaultyDisk::thaw).
+    /// The operation is not executed. This operation and all later operations that change the disk wait until
+    /// the disk is [thawed](super::FaultyDisk::thaw).
     Freeze,
 }
 
@@ -186,12 +186,14 @@ impl ArmedRules {
         self.next += 1;
         let rng = Rng::new(rule.seed, 0);
         self.armed.push(ArmedRule { id, rule, rng, matched: 0, affected: 0 });
-        // The first matching rule decides. A delay matches every time, so it would hide all rules after it. The longest one counts.
+        // The first matching rule decides. A delay matches every time, so it would hide all rules after it.
+        // The longest one counts.
         self.armed.sort_by_key(|armed| armed.rule.delay_ms().map(std::cmp::Reverse));
         id
     }
 
-    /// Disarms a rule. Returns the number of operations that the rule has affected, or 0 if the rule was not armed.
+    /// Disarms a rule. Returns the number of operations that the rule has affected, or 0 if the rule was not
+    /// armed.
     pub fn disarm(&mut self, id: RuleId) -> u64 {
         self.armed.extract_if(.., |armed| armed.id == id).map(|armed| armed.affected).sum()
     }
@@ -215,13 +217,15 @@ impl ArmedRules {
         self.armed.iter().find(|armed| armed.id == id).map_or(0, |armed| armed.affected)
     }
 
-    /// Returns how a rule affects an operation of a node or of a probe, or `None` if no rule affects the operation.
+    /// Returns how a rule affects an operation of a node or of a probe, or `None` if no rule affects the
+    /// operation.
     pub fn decide(&mut self, operation: DiskOperation, path: &str, by_probe: bool) -> Option<DiskAction> {
         self.armed.iter_mut().find_map(|armed| armed.decide(operation, path, by_probe))
     }
 
-    /// Returns how a rule affects the writing back of mapped pages. A full disk does not affect it: a file system
-    /// reserves the space for a page before the program can change the page. A failure would lose the change silently.
+    /// Returns how a rule affects the writing back of mapped pages. A full disk does not affect it: a file
+    /// system reserves the space for a page before the program can change the page. A failure would lose the
+    /// change silently.
     pub(super) fn decide_writeback(&mut self, path: &str) -> Option<DiskAction> {
         let mut rules =
             self.armed.iter_mut().filter(|armed| armed.rule.action != DiskAction::Fail(Errno::ENOSPC));
@@ -243,7 +247,8 @@ impl ArmedRule {
         if self.matched <= rule.skip || rule.times.is_some_and(|times| self.affected >= times) {
             return None;
         }
-        // Draw a random number for each operation, so that the random sequence does not depend on the probability.
+        // Draw a random number for each operation, so that the random sequence does not depend on the
+        // probability.
         if self.rng.random_range(0..100) >= rule.percent {
             return None;
         }

@@ -1,8 +1,8 @@
-//! Tests whether this machine supports faulty disks. The test mounts a disk, writes to it, simulates a power loss, and
-//! reads the result.
+//! Tests whether this machine supports faulty disks. The test mounts a disk, writes to it, simulates a power
+//! loss, and reads the result.
 //!
-//! The test uses the same code as a run, in a child process with its own mount namespace. The child process has a time
-//! limit. If the FUSE server does not work, the mount blocks every process that accesses the disk.
+//! The test uses the same code as a run, in a child process with its own mount namespace. The child process
+//! has a time limit. If the FUSE server does not work, the mount blocks every process that accesses the disk.
 
 use std::path::Path;
 use std::time::Duration;
@@ -23,7 +23,8 @@ use crate::os::{Defect, MissingCapability, ProbeError, in_child, may_fork, remed
 pub const DEVICE: &str = "/dev/fuse";
 const CAPACITY_BYTES: u64 = 1 << 20;
 
-/// Runs the complete test of the faulty disk. This function forks, so call it before the process starts a thread.
+/// Runs the complete test of the faulty disk. This function forks, so call it before the process starts a
+/// thread.
 ///
 /// # Errors
 ///
@@ -63,8 +64,9 @@ fn try_in_own_namespace(at: &Path) -> Result<(), ProbeError> {
     test_power_loss(&disk, at)
 }
 
-/// Verifies that a power loss discards a new file and the unsynced tail of an older file, and keeps the synced data.
-/// The receipt of a power loss cannot show this, because only the disk knows which data of a node is synced.
+/// Verifies that a power loss discards a new file and the unsynced tail of an older file, and keeps the
+/// synced data. The receipt of a power loss cannot show this, because only the disk knows which data of a
+/// node is synced.
 fn test_power_loss(disk: &Disk, at: &Path) -> Result<(), ProbeError> {
     let paths = ["log", "new"].map(|name| format!("{DATA}/{name}"));
     let [log, new] = &paths;

@@ -1,10 +1,10 @@
-//! The FUSE server of a faulty disk. The server applies the rules to each request of the kernel, and then executes the
-//! request.
+//! The FUSE server of a faulty disk. The server applies the rules to each request of the kernel, and then
+//! executes the request.
 //!
-//! The kernel caches almost nothing. Names and attributes expire immediately, and the kernel drops the cached pages of
-//! a file when the file is opened again. So a program that opens a file after a power loss reads only the data that was
-//! saved. The page cache stays enabled, because shared memory mappings of files need the cache. The kernel handles file
-//! locks.
+//! The kernel caches almost nothing. Names and attributes expire immediately, and the kernel drops the cached
+//! pages of a file when the file is opened again. So a program that opens a file after a power loss reads
+//! only the data that was saved. The page cache stays enabled, because shared memory mappings of files need
+//! the cache. The kernel handles file locks.
 //!
 //! The server never waits while it holds the lock on the disk's state. Requests that must wait are put into a
 //! queue, so the server can handle further requests.
@@ -119,8 +119,8 @@ impl FuseServer {
         match action.or(usual) {
             Some(DiskAction::Delay(time)) => {
                 let shared = Arc::clone(&self.shared);
-                // The state is still locked, so the rule cannot be disarmed before this delay is in the queue. So
-                // disarming the rule can also end this delay.
+                // The state is still locked, so the rule cannot be disarmed before this delay is in the
+                // queue. So disarming the rule can also end this delay.
                 self.shared.delays.run_at(Instant::now() + time, move |end| match end {
                     DelayEnd::Abandoned => answer(Err(Errno::EIO)),
                     DelayEnd::Due => {
@@ -132,7 +132,8 @@ impl FuseServer {
                 });
             }
             Some(DiskAction::FailAndForget(errno)) => {
-                // If the sync is for a directory, no pages are dropped, and the names in the directory stay unsynced.
+                // If the sync is for a directory, no pages are dropped, and the names in the directory stay
+                // unsynced.
                 let dropped = state.tree.forget_dirty(number.0).unwrap_or(0) as u64;
                 state.journal.record(operation, &path, 0, dropped, OperationResult::Failed);
                 answer(Err(errno));
@@ -182,7 +183,8 @@ fn referenced(tree: &mut Tree, number: u64) -> Result<FileAttr, Errno> {
     Ok(stat(number, inode))
 }
 
-/// Answers with the value of an extended attribute or with their list. With the size 0, the caller asks for the length.
+/// Answers with the value of an extended attribute or with their list. With the size 0, the caller asks for
+/// the length.
 fn xattr(reply: ReplyXattr, size: u32, bytes: Option<Vec<u8>>) {
     match bytes {
         None => reply.error(to_fuse(Errno::ENODATA)),
@@ -245,8 +247,8 @@ fn attributes(reply: ReplyAttr) -> impl FnOnce(Result<FileAttr, Errno>) + Send +
 impl Filesystem for FuseServer {
     fn init(&mut self, _: &Request, config: &mut KernelConfig) -> std::io::Result<()> {
         config.set_max_write(TRANSFER_BYTES_MAX).expect("fuser accepts much longer writes");
-        // Otherwise the kernel asks for the attribute `security.capability` before each write. The price is that a write leaves a
-        // setuid bit alone. Kernels before 5.11 refuse this.
+        // Otherwise the kernel asks for the attribute `security.capability` before each write. The price is
+        // that a write leaves a setuid bit alone. Kernels before 5.11 refuse this.
         let _ = config.add_capabilities(fuser::InitFlags::FUSE_HANDLE_KILLPRIV_V2);
         Ok(())
     }
@@ -486,8 +488,8 @@ impl Filesystem for FuseServer {
             Ok(bytes) => reply.data(&bytes),
             Err(errno) => reply.error(to_fuse(errno)),
         };
-        // The journal does not record reads, because they would displace writes and syncs from the journal. The
-        // recorded writes and syncs show whether missing data was lost by the disk or by a bug.
+        // The journal does not record reads, because they would displace writes and syncs from the journal.
+        // The recorded writes and syncs show whether missing data was lost by the disk or by a bug.
         self.handle(answer, |state| {
             let path = Arc::clone(&state.tree.get(number.0)?.path);
             self.shared.admit(state, DiskOperation::Read, &path)?;
@@ -563,7 +565,8 @@ impl Filesystem for FuseServer {
     }
 
     fn fsync(&self, _: &Request, number: INodeNo, _: FileHandle, _datasync: bool, reply: ReplyEmpty) {
-        // `fdatasync` also saves the size of the file, because new data cannot be read back without the new size.
+        // `fdatasync` also saves the size of the file, because new data cannot be read back without the new
+        // size.
         self.sync(DiskOperation::Fsync, number, reply);
     }
 
@@ -577,8 +580,8 @@ impl Filesystem for FuseServer {
             Ok(names) => names,
             Err(errno) => return reply.error(to_fuse(errno)),
         };
-        // The offset of an entry is a hash of its name. With positions, the next call would skip a file if another file was
-        // removed between two calls.
+        // The offset of an entry is a hash of its name. With positions, the next call would skip a file if
+        // another file was removed between two calls.
         let position = |name: &OsStr| BuildHasherDefault::<DefaultHasher>::new().hash_one(name) >> 2 | 4;
         let dots = [(1, OsStr::new("."), number.0), (2, OsStr::new(".."), number.0)];
         let entries =

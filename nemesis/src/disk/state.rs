@@ -1,5 +1,5 @@
-//! The state that the FUSE server shares with the disk faults: the files, the rules, the journal, and the waiting
-//! operations.
+//! The state that the FUSE server shares with the disk faults: the files, the rules, the journal, and the
+//! waiting operations.
 
 use std::collections::BTreeSet;
 use std::fs::File;
@@ -38,10 +38,11 @@ pub(super) struct DiskState {
     pub(super) are_faults_suspended: bool,
     pub(super) was_synced_after_boot: bool,
     pub(super) journal: Journal,
-    /// The operation before which a rule has frozen the disk, and the path of its file; `None` if the disk is not
-    /// frozen.
+    /// The operation before which a rule has frozen the disk, and the path of its file; `None` if the disk is
+    /// not frozen.
     pub(super) frozen_at: Option<(DiskOperation, String)>,
-    /// The patterns of log files, each with the file that receives a copy. A lost line could invent a violation.
+    /// The patterns of log files, each with the file that receives a copy. A lost line could invent a
+    /// violation.
     pub(super) logs: Vec<(Pattern, File)>,
     held: Vec<FailReply>,
     next_writeback: Instant,
@@ -54,7 +55,8 @@ pub(super) struct DiskState {
 /// A function that makes a waiting operation fail with an error.
 pub(super) type FailReply = Box<dyn FnOnce(Errno) + Send>;
 
-/// `Ok` if an operation is executed, with the action by which a rule affects it. Only a sync can have an action.
+/// `Ok` if an operation is executed, with the action by which a rule affects it. Only a sync can have an
+/// action.
 pub(super) type Admission = Result<Option<DiskAction>, NotExecuted>;
 
 /// Why an operation is not executed.
@@ -106,8 +108,8 @@ impl SharedDisk {
         self.delays.run_all(DelayEnd::Abandoned);
     }
 
-    /// Applies the rules to an operation. If a rule makes the operation fail or freezes the disk, the operation is
-    /// recorded in the journal.
+    /// Applies the rules to an operation. If a rule makes the operation fail or freezes the disk, the
+    /// operation is recorded in the journal.
     pub(super) fn admit(
         &self,
         state: &mut DiskState,
@@ -146,7 +148,8 @@ impl SharedDisk {
             None => return Ok(None),
             Some(DiskAction::Fail(errno)) => (Err(errno.into()), OperationResult::Failed),
             Some(action @ (DiskAction::FailAndForget(_) | DiskAction::Lie | DiskAction::Delay(_))) => {
-                // `FailAndForget`, `Lie` and `Delay` affect only syncs. Other operations are executed normally.
+                // `FailAndForget`, `Lie` and `Delay` affect only syncs. Other operations are executed
+                // normally.
                 return Ok(is_sync.then_some(action));
             }
             Some(DiskAction::Freeze) => {
@@ -175,7 +178,8 @@ impl DiskState {
         }
     }
 
-    /// Passes the result of an operation to `answer`. An operation that is held fails when the disk is thawed.
+    /// Passes the result of an operation to `answer`. An operation that is held fails when the disk is
+    /// thawed.
     pub(super) fn answer<T>(
         &mut self,
         result: Result<T, NotExecuted>,

@@ -1,5 +1,5 @@
-//! Makes `sync` and `syncfs` reach a faulty disk. The kernel does not pass these calls to a FUSE server, so a seccomp filter
-//! hands them to a thread of the harness.
+//! Makes `sync` and `syncfs` reach a faulty disk. The kernel does not pass these calls to a FUSE server, so a
+//! seccomp filter hands them to a thread of the harness.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -24,7 +24,8 @@ pub(crate) fn serve(listener: CallListener, root: PathBuf) {
 
 fn perform(root: &Path, call: &SystemCall) -> io::Result<CallAnswer> {
     let is_syncfs = call.number == libc::SYS_syncfs;
-    // Without its own `/proc`, the sandbox cannot tell the file. With it, an error means that the descriptor is invalid.
+    // Without its own `/proc`, the sandbox cannot tell the file. With it, an error means that the descriptor
+    // is invalid.
     let is_own_proc = || {
         std::fs::read_link("/proc/self").is_ok_and(|pid| pid == Path::new(&std::process::id().to_string()))
     };

@@ -1,5 +1,5 @@
-//! The files and directories of a faulty disk, in two versions. Programs read and change the volatile version. After a
-//! power loss, only the durable version remains.
+//! The files and directories of a faulty disk, in two versions. Programs read and change the volatile
+//! version. After a power loss, only the durable version remains.
 //!
 //! ```text
 //!               volatile                 durable
@@ -12,14 +12,14 @@
 //! sync of a directory                         its names become durable
 //! power loss                                  the durable version replaces the volatile one
 //! ```
-//! A directory always has both durable versions of its names, strict and ext4. So each simulated power loss can use
-//! either mode.
+//! A directory always has both durable versions of its names, strict and ext4. So each simulated power loss
+//! can use either mode.
 //!
-//! In ext4 mode, the kernel also saves data that no program has synced: a file that replaces another one by a rename
-//! (`auto_da_alloc` in ext4(5)), and everything that has been dirty for [`WRITEBACK_AFTER`].
+//! In ext4 mode, the kernel also saves data that no program has synced: a file that replaces another one by a
+//! rename (`auto_da_alloc` in ext4(5)), and everything that has been dirty for [`WRITEBACK_AFTER`].
 //!
-//! Links and special files are durable with their names, and extended attributes with any sync. Owners, timestamps and
-//! permissions have only one version. This module does no I/O and starts no threads.
+//! Links and special files are durable with their names, and extended attributes with any sync. Owners,
+//! timestamps and permissions have only one version. This module does no I/O and starts no threads.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::ffi::{OsStr, OsString};
@@ -54,7 +54,8 @@ pub(super) struct Tree {
     next: u64,
     pub(super) account: ByteCounter,
     pub(super) capacity_bytes: u64,
-    /// The number of writes that failed because the disk was full. Failures caused by a fault are not counted.
+    /// The number of writes that failed because the disk was full. Failures caused by a fault are not
+    /// counted.
     pub(super) refused_by_capacity: u64,
     /// The time of the first change of a name or an extended attribute since the last sync.
     pub(super) names_changed: Option<Instant>,
@@ -63,8 +64,8 @@ pub(super) struct Tree {
 #[derive(Debug)]
 pub(super) struct Inode {
     pub(super) kind: InodeContent,
-    /// The latest path of the inode, relative to the root and without a leading slash. The journal uses this path even
-    /// after the file was unlinked.
+    /// The latest path of the inode, relative to the root and without a leading slash. The journal uses this
+    /// path even after the file was unlinked.
     pub(super) path: Arc<str>,
     pub(super) mode: u16,
     /// The user and the group.
@@ -289,7 +290,8 @@ impl Tree {
         self.remove_unreachable();
     }
 
-    /// Saves what has been dirty for too long at this time. Must be called before each change and each power loss.
+    /// Saves what has been dirty for too long at this time. Must be called before each change and each power
+    /// loss.
     pub(super) fn write_back(&mut self, now: Instant) {
         let is_old = |since: Option<Instant>| since.is_some_and(|since| now >= since + WRITEBACK_AFTER);
         let mut has_saved = false;
@@ -311,7 +313,8 @@ impl Tree {
 
     /// Marks the dirty pages of a file as clean without saving them. Returns the number of these pages.
     ///
-    /// Linux also marks dirty pages as clean after a failed sync, so the next sync does not write these pages.
+    /// Linux also marks dirty pages as clean after a failed sync, so the next sync does not write these
+    /// pages.
     pub(super) fn forget_dirty(&mut self, number: u64) -> Result<usize, Errno> {
         let (_, dirty) = self.file_mut(number)?;
         Ok(std::mem::take(dirty).len())
@@ -346,8 +349,8 @@ impl Tree {
         }
     }
 
-    /// The paths and inode numbers of all files and directories below the root, as programs see them. A directory comes
-    /// before its content.
+    /// The paths and inode numbers of all files and directories below the root, as programs see them. A
+    /// directory comes before its content.
     pub(super) fn walk(&self) -> Vec<(String, u64)> {
         self.walk_by(|inode| match &inode.kind {
             InodeContent::Directory { volatile, .. } => Some(volatile),
@@ -355,8 +358,8 @@ impl Tree {
         })
     }
 
-    /// Like [`walk`](Self::walk), but `names` selects the version of the names in each directory. `names` returns
-    /// `None` for a file.
+    /// Like [`walk`](Self::walk), but `names` selects the version of the names in each directory. `names`
+    /// returns `None` for a file.
     pub(super) fn walk_by<'a>(
         &'a self,
         names: impl Fn(&'a Inode) -> Option<&'a Names>,
@@ -379,7 +382,8 @@ impl Tree {
         found
     }
 
-    /// Deletes all inodes that are unreachable in every version of the names and to which the kernel has no reference.
+    /// Deletes all inodes that are unreachable in every version of the names and to which the kernel has no
+    /// reference.
     pub(super) fn remove_unreachable(&mut self) {
         let mut reached = BTreeSet::from([ROOT]);
         let mut pending = vec![ROOT];

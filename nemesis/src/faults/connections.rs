@@ -1,5 +1,6 @@
-//! Faults that end TCP connections with resets. A node then learns at once that something is wrong, but not what: a refused
-//! connection does not prove that the peer is down, and a reset does not tell how much of the last message has arrived.
+//! Faults that end TCP connections with resets. A node then learns at once that something is wrong, but not
+//! what: a refused connection does not prove that the peer is down, and a reset does not tell how much of the
+//! last message has arrived.
 
 use std::collections::BTreeSet;
 use std::io;

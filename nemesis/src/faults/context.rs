@@ -1,4 +1,5 @@
-//! What the code of a fault works with: the cluster, the record of its changes, and the evidence for its receipt.
+//! What the code of a fault works with: the cluster, the record of its changes, and the evidence for its
+//! receipt.
 //!
 //! While a fault waits in a method of [`FaultContext`], other instructions of the schedule can run.
 
@@ -17,12 +18,13 @@ pub(super) struct FaultContext<'a> {
     pub(super) proof: ReceiptBuilder,
 }
 
-/// The evidence collected so far. An injection or heal counts as effective only if all required evidence was found.
+/// The evidence collected so far. An injection or heal counts as effective only if all required evidence was
+/// found.
 #[derive(Debug, Default)]
 pub(super) struct ReceiptBuilder {
     evidence: Vec<Observation>,
-    /// Observations that contradict the required state. The receipt lists these observations last, because reports
-    /// quote the last observation.
+    /// Observations that contradict the required state. The receipt lists these observations last, because
+    /// reports quote the last observation.
     contrary: Vec<Observation>,
 }
 
@@ -32,8 +34,8 @@ impl ReceiptBuilder {
         self.evidence.push(observation);
     }
 
-    /// Adds a required observation. `shows` is true if the observation shows that the fault or its heal took effect. If
-    /// `shows` is false, the outcome is indeterminate: attempted, but not shown to have worked.
+    /// Adds a required observation. `shows` is true if the observation shows that the fault or its heal took
+    /// effect. If `shows` is false, the outcome is indeterminate: attempted, but not shown to have worked.
     pub(super) fn require(&mut self, shows: bool, observation: Observation) {
         if shows { &mut self.evidence } else { &mut self.contrary }.push(observation);
     }
@@ -65,13 +67,14 @@ impl<'a> FaultContext<'a> {
         self.active.acts_from.get_or_insert(self.cluster.now());
     }
 
-    /// Waits for this time. Returns false if the fault must end without another wait, because its duration or the run is over.
+    /// Waits for this time. Returns false if the fault must end without another wait, because its duration or
+    /// the run is over.
     pub(super) fn wait(&mut self, time: Duration) -> bool {
         self.cluster.wait(time, self.active)
     }
 
-    /// Calls `look` at intervals of `poll` until it returns a value or an error. When `limit` has passed or the fault must
-    /// end, calls `look` one last time.
+    /// Calls `look` at intervals of `poll` until it returns a value or an error. When `limit` has passed or
+    /// the fault must end, calls `look` one last time.
     pub(super) fn wait_for<T>(
         &mut self,
         limit: Duration,
@@ -105,13 +108,15 @@ impl<'a> FaultContext<'a> {
         }
     }
 
-    /// Waits for the answer to a request that has its own time limit. The error explains why there is no positive answer.
+    /// Waits for the answer to a request that has its own time limit. The error explains why there is no
+    /// positive answer.
     pub(super) fn answered<T: Send + 'static>(&mut self, mut answer: Answer<T>) -> Result<T, ClusterError> {
         self.answer(&mut answer).ok_or(ClusterError::Unanswered)?
     }
 }
 
-/// Returns the time until the next look. In a stepped run, each look costs as much as a message, so they become rarer.
+/// Returns the time until the next look. In a stepped run, each look costs as much as a message, so they
+/// become rarer.
 fn poll_period(usual: Duration, waited: Duration) -> Duration {
     const STEPPED_MAX: Duration = Duration::from_millis(100);
     if crate::clock::stepped::is_on() { (waited / 3).min(STEPPED_MAX).max(usual) } else { usual }

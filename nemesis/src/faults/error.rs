@@ -41,8 +41,8 @@ impl FaultError {
         move |source| Self::Examine { part, node, source }
     }
 
-    /// Returns true if the harness or the machine caused the error, which must then end the run. Returns false if, for
-    /// instance, the node crashed by itself just before the injection.
+    /// Returns true if the harness or the machine caused the error, which must then end the run. Returns
+    /// false if, for instance, the node crashed by itself just before the injection.
     pub fn is_fatal(&self) -> bool {
         !matches!(
             self,

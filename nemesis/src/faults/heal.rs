@@ -1,7 +1,8 @@
-//! Heals faults. A heal undoes what the injection has recorded in its [`ActiveFault`], so faults have no heal of their own.
+//! Heals faults. A heal undoes what the injection has recorded in its [`ActiveFault`], so faults have no heal
+//! of their own.
 //!
-//! The final heal restores every link, clock, disk and process, even if no fault has recorded a change. So the final
-//! heal also repairs the effects of a failed injection, a failed heal or a crash.
+//! The final heal restores every link, clock, disk and process, even if no fault has recorded a change. So
+//! the final heal also repairs the effects of a failed injection, a failed heal or a crash.
 
 use std::collections::BTreeSet;
 
@@ -23,8 +24,8 @@ use crate::net::Rule;
 
 pub use evidence::history::FINAL_HEAL;
 
-/// Undoes the changes in `active`, and removes them from `active`. `others` contains the changes of all other faults in
-/// force. A change that is in both `active` and `others` is not undone.
+/// Undoes the changes in `active`, and removes them from `active`. `others` contains the changes of all other
+/// faults in force. A change that is in both `active` and `others` is not undone.
 ///
 /// # Errors
 ///
@@ -34,7 +35,8 @@ pub fn changes(
     active: &mut ActiveFault,
     others: &ActiveFault,
 ) -> FaultResult<Receipt> {
-    // Disks are repaired and failpoints are disarmed before nodes start. Members are added when their nodes run.
+    // Disks are repaired and failpoints are disarmed before nodes start. Members are added when their nodes
+    // run.
     const PARTS: &[fn(&mut FaultContext<'_>, &ActiveFault) -> FaultResult] = &[
         super::hold::restore,
         connections::restore,
@@ -63,12 +65,13 @@ pub fn changes(
     Ok(cx.proof.receipt(Outcome::Installed))
 }
 
-/// The final heal. Resumes every node, starts the nodes that are down, restores all links, clocks and disks, and makes
-/// the nodes that faults have `removed` voters again.
+/// The final heal. Resumes every node, starts the nodes that are down, restores all links, clocks and disks,
+/// and makes the nodes that faults have `removed` voters again.
 ///
 /// # Errors
 ///
-/// A part of the cluster could not be healed. The other parts are still healed, and the first error is returned.
+/// A part of the cluster could not be healed. The other parts are still healed, and the first error is
+/// returned.
 pub fn everything(cluster: &mut dyn Cluster, removed: &BTreeSet<NodeId>) -> FaultResult<Receipt> {
     let mut active = ActiveFault::default();
     let mut cx = FaultContext::new(cluster, &mut active);
@@ -80,8 +83,9 @@ pub fn everything(cluster: &mut dyn Cluster, removed: &BTreeSet<NodeId>) -> Faul
         // The disk is repaired before the node is started, because the node reads its data at the start.
         healed = healed.and(restore_disk(&mut cx, node)).and(revive(&mut cx, node));
     }
-    // Removed nodes are added last, because a membership change requires a working cluster. All removed nodes share one
-    // time limit, because the reason why one node cannot be added usually applies to the other nodes too.
+    // Removed nodes are added last, because a membership change requires a working cluster. All removed nodes
+    // share one time limit, because the reason why one node cannot be added usually applies to the other
+    // nodes too.
     let deadline = cx.cluster.now() + APPLIED_WITHIN;
     for &node in removed {
         healed = healed.and(make_voter(&mut cx, node, deadline, is_voter_everywhere));
@@ -89,8 +93,8 @@ pub fn everything(cluster: &mut dyn Cluster, removed: &BTreeSet<NodeId>) -> Faul
     healed.map(|()| cx.proof.receipt(Outcome::Installed))
 }
 
-/// Disarms all failpoints. The failpoints must be disarmed before any node is started, because an armed failpoint would
-/// also crash the new process.
+/// Disarms all failpoints. The failpoints must be disarmed before any node is started, because an armed
+/// failpoint would also crash the new process.
 fn disarm(cluster: &mut dyn Cluster) -> FaultResult {
     let nodes = cluster.nodes();
     let Some(failpoints) = cluster.failpoints() else { return Ok(()) };

@@ -57,8 +57,8 @@ fn inject(cx: &mut FaultContext<'_>, injection: &InjectionParams<'_>, _: &mut Rn
     Ok(())
 }
 
-/// Resets the connections of a stalled link at its source. Only so can a message be overtaken in a system that has one
-/// connection per peer.
+/// Resets the connections of a stalled link at its source. Only so can a message be overtaken in a system
+/// that has one connection per peer.
 fn abandon(cx: &mut FaultContext<'_>, link: Link) -> FaultResult {
     let waiting = cx.wait_for(SENT_WITHIN, POLL, |cluster| {
         Ok(Some(cluster.steps().ok_or(Needs::Steps)?.stall(link, true)).filter(|segments| *segments > 0))

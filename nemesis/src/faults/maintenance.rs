@@ -20,8 +20,9 @@ use crate::target::Target;
 
 /// Discards the old revisions of all keys, again and again.
 ///
-/// Each compaction keeps only the current revision, so it overtakes every watch that is behind. Such a watch must report
-/// the compaction, and must not skip events. The evidence is the response of the node; for etcd, it refuses a read at a discarded revision.
+/// Each compaction keeps only the current revision, so it overtakes every watch that is behind. Such a watch
+/// must report the compaction, and must not skip events. The evidence is the response of the node; for etcd,
+/// it refuses a read at a discarded revision.
 pub(super) const COMPACT: Fault = Fault {
     name: "compact",
     about: "repeatedly ask the target node to take a snapshot or to discard old revisions",
@@ -34,7 +35,8 @@ pub(super) const COMPACT: Fault = Fault {
     ..Fault::on(Needs::Compaction)
 };
 
-/// Rewrites the files of nodes while they serve. The script continues meanwhile, so that a later fault can interrupt it.
+/// Rewrites the files of nodes while they serve. The script continues meanwhile, so that a later fault can
+/// interrupt it.
 pub(super) const DEFRAGMENT: Fault = Fault {
     name: "defragment",
     about: "ask the target nodes to rewrite their files without their free space",
@@ -60,9 +62,10 @@ pub(super) const BACKUP: Fault = Fault {
 
 /// Kills nodes and restarts them as another version of the system, with their data.
 ///
-/// A run has two versions, and each injection moves its targets to the version that they do not run. The heal does not
-/// undo this change, so later faults act on a cluster of mixed versions. If the system does not support a change, the
-/// node keeps running. The evidence is that `/proc` shows the new program in a process of the node.
+/// A run has two versions, and each injection moves its targets to the version that they do not run. The heal
+/// does not undo this change, so later faults act on a cluster of mixed versions. If the system does not
+/// support a change, the node keeps running. The evidence is that `/proc` shows the new program in a process
+/// of the node.
 pub(super) const CHANGE_VERSION: Fault = Fault {
     name: "change-version",
     about: "kill the target nodes, then restart them as the other version (`--other-version`)",
@@ -88,7 +91,8 @@ fn maintenance(cluster: &mut dyn Cluster) -> FaultResult<&mut dyn Maintenance> {
 }
 
 fn compact(cx: &mut FaultContext<'_>, injection: &InjectionParams<'_>, _rng: &mut Rng) -> FaultResult {
-    // A compaction affects the whole cluster, so any node can replace a target that another fault has taken down.
+    // A compaction affects the whole cluster, so any node can replace a target that another fault has taken
+    // down.
     let others = cx.cluster.topology().members().into_iter().filter(|node| !injection.targets.contains(node));
     for node in injection.targets.iter().copied().chain(others) {
         let request = maintenance(cx.cluster)?.compact(node);
@@ -184,8 +188,8 @@ pub(super) fn restore(cx: &mut FaultContext<'_>, others: &ActiveFault) -> FaultR
     Ok(())
 }
 
-/// Finds a path at or below `location` that the process uses. Returns the file in `/proc` that shows it, and the path.
-/// The program of an interpreter is not its executable, but an argument or a part of a search path.
+/// Finds a path at or below `location` that the process uses. Returns the file in `/proc` that shows it, and
+/// the path. The program of an interpreter is not its executable, but an argument or a part of a search path.
 fn uses(pid: Pid, location: &Path) -> Option<(String, String)> {
     ["exe", "cmdline", "environ"].into_iter().find_map(|name| {
         let source = format!("/proc/{pid}/{name}");

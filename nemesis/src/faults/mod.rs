@@ -1,9 +1,9 @@
 //! The faults. Each fault can be injected and healed, and collects evidence that it took effect.
 //!
-//! A system call that returns without an error is not evidence that the fault took effect. Evidence comes from an
-//! independent source, such as the process state in `/proc`, the counters of the switch, or datagrams that arrive or do
-//! not arrive. Without evidence, the outcome of the injection is indeterminate. A run does not pass if one of its
-//! faults may have had no effect.
+//! A system call that returns without an error is not evidence that the fault took effect. Evidence comes
+//! from an independent source, such as the process state in `/proc`, the counters of the switch, or datagrams
+//! that arrive or do not arrive. Without evidence, the outcome of the injection is indeterminate. A run does
+//! not pass if one of its faults may have had no effect.
 //!
 //! To add a fault, write a [`Fault`] constant in the folder of its group and add a line to [`FAULTS`].
 
@@ -115,10 +115,11 @@ pub struct Fault {
     pub name: &'static str,
     /// What the fault does, as one line for `harness list`.
     pub about: &'static str,
-    /// The part of the cluster that this fault changes. If the cluster does not provide this part, the harness refuses
-    /// the fault before the run.
+    /// The part of the cluster that this fault changes. If the cluster does not provide this part, the
+    /// harness refuses the fault before the run.
     pub needs: Needs,
-    /// The group to which the fault belongs. On the command line, the name of a group selects all faults of the group.
+    /// The group to which the fault belongs. On the command line, the name of a group selects all faults of
+    /// the group.
     pub group: &'static str,
     /// The useful targets for this fault. The first target in this list exposes the most bugs.
     pub targets: &'static [Target],
@@ -128,17 +129,19 @@ pub struct Fault {
     pub nodes_min: u16,
     /// The parameters of the fault.
     pub params: &'static [Param],
-    /// Whether the targets may be down while the fault is in force. Clock and disk faults have no effect on a node that
-    /// is down.
+    /// Whether the targets may be down while the fault is in force. Clock and disk faults have no effect on a
+    /// node that is down.
     pub takes_down: bool,
-    /// Whether the fault waits until its targets write to disk. A node that is not a member of the cluster may never
-    /// write.
+    /// Whether the fault waits until its targets write to disk. A node that is not a member of the cluster
+    /// may never write.
     pub waits_for_writes: bool,
-    /// The reason why even a correct system may fail under this fault; `None` if a correct system must not fail. A
-    /// fault with such a reason is opt-in, which means that it is injected only if the user selects it by name.
+    /// The reason why even a correct system may fail under this fault; `None` if a correct system must not
+    /// fail. A fault with such a reason is opt-in, which means that it is injected only if the user selects
+    /// it by name.
     pub opt_in_reason: Option<&'static str>,
-    /// The maximum number of nodes that cannot be part of a quorum while the fault is in force, from the number of nodes
-    /// in the cluster and the number of targets. For partitions, the number results from the links that are cut.
+    /// The maximum number of nodes that cannot be part of a quorum while the fault is in force, from the
+    /// number of nodes in the cluster and the number of targets. For partitions, the number results from the
+    /// links that are cut.
     affected_nodes: fn(usize, usize) -> usize,
     mechanism: Mechanism,
     /// An action that is repeated every `period_ms`. Its evidence is reported in the receipt of the heal.
@@ -201,8 +204,8 @@ impl Fault {
         }
     }
 
-    /// The maximum number of nodes that cannot be part of a quorum while the fault is in force. `size` is the number of
-    /// nodes in the cluster, and `targets` is the number of targets.
+    /// The maximum number of nodes that cannot be part of a quorum while the fault is in force. `size` is the
+    /// number of nodes in the cluster, and `targets` is the number of targets.
     pub fn max_affected_nodes(&self, size: usize, targets: usize) -> usize {
         if let Mechanism::Cut(_, cuts) = self.mechanism {
             return nodes_outside_core(cuts, size, targets);
@@ -242,7 +245,8 @@ impl Fault {
         !matches!(self.mechanism, Mechanism::Custom(_, None))
     }
 
-    /// What an injection into a cluster of these nodes does; `None` if the simulation does not support the fault.
+    /// What an injection into a cluster of these nodes does; `None` if the simulation does not support the
+    /// fault.
     pub fn model(
         &self,
         nodes: &[NodeId],
@@ -265,8 +269,8 @@ impl Fault {
         })
     }
 
-    /// Injects the fault into the targets and verifies that it took effect. If the fault has changed nothing, the
-    /// injection is skipped, and the evidence in the receipt explains why.
+    /// Injects the fault into the targets and verifies that it took effect. If the fault has changed nothing,
+    /// the injection is skipped, and the evidence in the receipt explains why.
     ///
     /// # Errors
     ///
@@ -300,7 +304,8 @@ impl Fault {
             port::require_used(&mut cx, port, injection.targets)?;
         }
         if self.needs == Needs::Disks {
-            // A node that was stopped before an operation of its own uses its disk, even if that was its first one.
+            // A node that was stopped before an operation of its own uses its disk, even if that was its
+            // first one.
             let has_frozen =
                 matches!(self.mechanism, Mechanism::CutPower(cut) if cut(params).freeze.is_some());
             let mut unproven = injection.targets.to_vec();
@@ -311,8 +316,8 @@ impl Fault {
         Ok(cx.proof.receipt(if has_acted { Outcome::Installed } else { Outcome::Skipped }))
     }
 
-    /// The interval at which [`repeat_fault`](Self::repeat_fault) is called while the fault is in force; `None` if the fault acts
-    /// only once.
+    /// The interval at which [`repeat_fault`](Self::repeat_fault) is called while the fault is in force;
+    /// `None` if the fault acts only once.
     pub(crate) fn period(&self, params: &Params) -> Option<Duration> {
         self.repeat.map(|_| params.millis("period_ms"))
     }
@@ -344,7 +349,8 @@ impl InjectionParams<'_> {
         self.links_or(|| shape(nodes, self.targets, rng))
     }
 
-    /// The links that the target names, or else the `usual` ones of the fault; each on the port of the settings.
+    /// The links that the target names, or else the `usual` ones of the fault; each on the port of the
+    /// settings.
     fn links_or(&self, usual: impl FnOnce() -> BTreeSet<Link>) -> BTreeSet<Link> {
         let links = self.links.cloned().unwrap_or_else(usual);
         links.into_iter().map(|link| link.on(self.params.port())).collect()
@@ -358,14 +364,16 @@ pub enum Needs {
     Processes,
     /// The links between the nodes. They can be cut, delayed and reset.
     Links,
-    /// The single packets on the links, and the TCP stacks of the nodes. Only a sandbox with namespaces has them.
+    /// The single packets on the links, and the TCP stacks of the nodes. Only a sandbox with namespaces has
+    /// them.
     Packets,
     /// The clocks of the nodes. Clocks can be changed only if processes can be traced.
     Clocks,
-    /// Failpoints: points in the code of a node at which the node can be made to crash. Only some systems provide
-    /// failpoints.
+    /// Failpoints: points in the code of a node at which the node can be made to crash. Only some systems
+    /// provide failpoints.
     Failpoints,
-    /// The membership and the leadership of the cluster, which the system must be able to change through an API.
+    /// The membership and the leadership of the cluster, which the system must be able to change through an
+    /// API.
     Membership,
     /// The disks that contain the nodes' data directories. Disk faults require FUSE.
     Disks,
@@ -454,8 +462,9 @@ const SYNONYMS: &[(&str, &[&str])] = &[
     ("power-loss", &["lazyfs"]),
 ];
 
-/// Returns the name that the user has probably meant: one that has `wanted` among its `synonyms`, one that differs by a typing
-/// error, or the only one that contains it at the beginning of a word. A wrong suggestion is worse than none.
+/// Returns the name that the user has probably meant: one that has `wanted` among its `synonyms`, one that
+/// differs by a typing error, or the only one that contains it at the beginning of a word. A wrong suggestion
+/// is worse than none.
 pub fn nearest<'a>(wanted: &str, names: &[&'a str], synonyms: &[(&str, &[&str])]) -> Option<&'a str> {
     let wanted = wanted.to_lowercase();
     let names = names.iter().copied();

@@ -1,4 +1,5 @@
-//! What each fault does, as plain data. The simulation applies these models instead of signals, a switch and FUSE.
+//! What each fault does, as plain data. The simulation applies these models instead of signals, a switch and
+//! FUSE.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -16,7 +17,8 @@ pub enum FaultModel {
     Kill,
     /// The targets shut down.
     Stop,
-    /// The connections over these links are reset, and again with each [repetition](super::Fault::repeat_fault).
+    /// The connections over these links are reset, and again with each
+    /// [repetition](super::Fault::repeat_fault).
     Reset(BTreeSet<Link>),
     /// The targets are paused.
     Pause,

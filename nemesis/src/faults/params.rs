@@ -1,8 +1,9 @@
-//! The parameters of faults, such as the percentage of packets to drop, the offset of a clock, or the file to corrupt.
+//! The parameters of faults, such as the percentage of packets to drop, the offset of a clock, or the file to
+//! corrupt.
 //!
-//! The value of a parameter is either a word or an integer. The unit of an integer is part of the parameter's name. If
-//! the user does not set a parameter, its value is drawn together with the schedule. The plan contains the values of
-//! all parameters, so that a run can be inspected, repeated and shrunk.
+//! The value of a parameter is either a word or an integer. The unit of an integer is part of the parameter's
+//! name. If the user does not set a parameter, its value is drawn together with the schedule. The plan
+//! contains the values of all parameters, so that a run can be inspected, repeated and shrunk.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -37,7 +38,8 @@ pub enum Range {
         /// If the user does not set the parameter, one of these values is drawn.
         usual: &'static [i64],
     },
-    /// An integer from 0 to this maximum. It is never drawn: if the user does not set the parameter, it stays unset.
+    /// An integer from 0 to this maximum. It is never drawn: if the user does not set the parameter, it stays
+    /// unset.
     Optional(i64),
     /// One of these words, or any text if there are none. It is never drawn.
     OptionalWord(&'static [&'static str]),
@@ -50,8 +52,8 @@ pub enum Range {
         /// If the user does not set the parameter, one of these words is drawn.
         usual: &'static [&'static str],
     },
-    /// Any text. On the command line, the text cannot contain `:` or `,`. If the user does not set the parameter, one
-    /// of these texts is drawn.
+    /// Any text. On the command line, the text cannot contain `:` or `,`. If the user does not set the
+    /// parameter, one of these texts is drawn.
     Text(&'static [&'static str]),
 }
 
@@ -74,7 +76,8 @@ impl fmt::Display for Range {
 /// Describes the default value: `default: 5`, or `default: one of 5, 10`.
 fn default_value<T: ToString>(usual: &[T]) -> String {
     let mut values = usual.iter().map(ToString::to_string).collect::<Vec<_>>();
-    // Some values are listed twice, so that they are drawn more often. The description shows each value only once.
+    // Some values are listed twice, so that they are drawn more often. The description shows each value only
+    // once.
     values.dedup();
     let one_of = if values.len() > 1 { "one of " } else { "" };
     format!("default: {one_of}{}", values.join(", "))
@@ -156,7 +159,8 @@ impl Params {
         self.optional_word(name) == Some(word)
     }
 
-    /// Sets the parameter `name` to the value that `text` contains. `name` must be one of the `declared` parameters.
+    /// Sets the parameter `name` to the value that `text` contains. `name` must be one of the `declared`
+    /// parameters.
     ///
     /// # Errors
     ///
@@ -178,8 +182,8 @@ impl Params {
     #[must_use]
     pub fn complete(&self, declared: &[Param], rng: &mut Rng) -> Self {
         let all = declared.iter().filter_map(|parameter| {
-            // A random value is drawn even if the parameter is already set. So setting one parameter does not change
-            // the random values of the other parameters.
+            // A random value is drawn even if the parameter is already set. So setting one parameter does not
+            // change the random values of the other parameters.
             let drawn = parameter.draw(rng);
             Some((parameter.name.to_owned(), self.0.get(parameter.name).cloned().or(drawn)?))
         });

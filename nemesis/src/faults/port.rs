@@ -1,7 +1,7 @@
 //! The setting `port`, which restricts a network fault to one TCP or UDP port.
 //!
-//! The fault proves its effect as usual, with probes from that port. But a probe passes on any port, so the receipt must also
-//! show that the system uses this one.
+//! The fault proves its effect as usual, with probes from that port. But a probe passes on any port, so the
+//! receipt must also show that the system uses this one.
 
 use evidence::history::NodeId;
 use evidence::history::Source::SwitchCounters;
@@ -22,7 +22,8 @@ impl Params {
     }
 }
 
-/// Verifies that the links of an injection have carried data on its port, and records whether the nodes have any other.
+/// Verifies that the links of an injection have carried data on its port, and records whether the nodes have
+/// any other.
 pub(super) fn require_used(cx: &mut FaultContext<'_>, port: u16, targets: &[NodeId]) -> FaultResult {
     let nodes = without_gateways(&cx.cluster.topology(), targets);
     let links = cx.cluster.links().ok_or(Needs::Links)?;
@@ -45,7 +46,8 @@ pub(super) fn require_used(cx: &mut FaultContext<'_>, port: u16, targets: &[Node
         cx.active.cut.keys().filter(|link| [link.from, link.to].contains(&Endpoint::Harness));
     cx.active.spares_clients = to_clients.all(|&link| has_no_data(link));
 
-    // All links count, because a node that changes its role may begin to use a port that only others have used so far.
+    // All links count, because a node that changes its role may begin to use a port that only others have
+    // used so far.
     let mut others = links.ports().into_iter().filter(|&other| other != port).map(Some).chain([None]);
     cx.active.is_only_port = is_used
         && others.all(|other| all_links(&nodes).all(|link| links.counters(link.on(other)).with_data == 0));

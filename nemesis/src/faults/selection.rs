@@ -1,8 +1,8 @@
-//! Parses the faults that the user selects on the command line: `kill,partition:minority`, `loss:leader:percent=20`,
-//! `clock,disk`, `all` or `none`.
+//! Parses the faults that the user selects on the command line: `kill,partition:minority`,
+//! `loss:leader:percent=20`, `clock,disk`, `all` or `none`.
 //!
-//! If a fault is selected by name, every run injects it. If a group is selected, every run injects at least one fault
-//! of this group, drawn at random. `all` selects a random mix of all faults.
+//! If a fault is selected by name, every run injects it. If a group is selected, every run injects at least
+//! one fault of this group, drawn at random. `all` selects a random mix of all faults.
 
 use super::{FAULTS, Fault, ParamError, Unknown, find};
 use crate::faults::Params;
@@ -10,7 +10,8 @@ use crate::target::{Target, TargetError};
 
 /// The groups of faults and their descriptions, in the order in which `harness list` shows them.
 ///
-/// A run leaves out the opt-in faults of a group, because even a correct system may fail under an opt-in fault.
+/// A run leaves out the opt-in faults of a group, because even a correct system may fail under an opt-in
+/// fault.
 pub const GROUPS: &[(&str, &str)] = &[
     ("all", "a random selection of all faults, which depends on the seed"),
     ("process", "nodes are killed, paused, restarted, slowed, or crash at a chosen point"),
@@ -105,7 +106,8 @@ pub enum SelectionError {
     /// The setting is invalid.
     #[error("{0}: {1}")]
     Param(&'static str, ParamError),
-    /// A target or a setting was specified for a group. Targets and settings can be specified only for single faults.
+    /// A target or a setting was specified for a group. Targets and settings can be specified only for single
+    /// faults.
     #[error(
         "`{0}` is a group of faults and cannot have a target or setting; select single faults, as in `kill:leader`"
     )]

@@ -1,8 +1,8 @@
 //! The addresses of the nodes behind the switch, and their changes.
 //!
-//! Node N begins at 10.77.0.N, and each change raises the third byte. So every address that a node has ever had identifies it,
-//! also in the logs of a finished run. The rest of the harness keeps the first address, and calls [`current_address`] when it
-//! connects or fills in a template.
+//! Node N begins at 10.77.0.N, and each change raises the third byte. So every address that a node has ever
+//! had identifies it, also in the logs of a finished run. The rest of the harness keeps the first address,
+//! and calls [`current_address`] when it connects or fills in a template.
 
 use std::io;
 use std::net::{Ipv4Addr, UdpSocket};
@@ -13,7 +13,8 @@ use evidence::history::NodeId;
 
 use super::{Link, Network, interface, network, packet};
 
-/// The third byte of the address of each endpoint, by its last byte. A process has only one network at a time.
+/// The third byte of the address of each endpoint, by its last byte. A process has only one network at a
+/// time.
 static CHANGES: [AtomicU8; 256] = [const { AtomicU8::new(0) }; 256];
 
 /// Returns the first address of an endpoint of a new network.
@@ -35,7 +36,8 @@ pub fn current_address(address: Ipv4Addr) -> Ipv4Addr {
 }
 
 impl Network {
-    /// Replaces the address of a node. The switch silently drops packets to the old one. Fails without namespaces.
+    /// Replaces the address of a node. The switch silently drops packets to the old one. Fails without
+    /// namespaces.
     pub fn change_address(&self, node: NodeId) -> io::Result<()> {
         self.inside(node, || {
             CHANGES[usize::from(self.address(node).octets()[3])].fetch_add(1, Ordering::SeqCst);
@@ -53,8 +55,8 @@ impl Network {
         }
     }
 
-    /// Sends a datagram to each address, in order, and returns which of them reach the end of the link. Only the last one is
-    /// awaited, because an open link keeps their order.
+    /// Sends a datagram to each address, in order, and returns which of them reach the end of the link. Only
+    /// the last one is awaited, because an open link keeps their order.
     pub(crate) fn probe_addresses(
         &self,
         link: Link,

@@ -1,9 +1,10 @@
 //! Writes the packets of the nodes to a pcap file, which Wireshark and tcpdump can read.
 //!
-//! The switch captures each packet on arrival, before it applies any rule. So the file contains packets that a fault
-//! dropped, but not the copies that a fault created. Long packets are truncated, and the file size is limited. If the
-//! packets of a run do not fit into the file, the file contains only the *first* part of the run. The first part of a
-//! run usually explains more than the last part. The file also stays readable when the switch stops writing.
+//! The switch captures each packet on arrival, before it applies any rule. So the file contains packets that
+//! a fault dropped, but not the copies that a fault created. Long packets are truncated, and the file size is
+//! limited. If the packets of a run do not fit into the file, the file contains only the *first* part of the
+//! run. The first part of a run usually explains more than the last part. The file also stays readable when
+//! the switch stops writing.
 
 use std::fs::File;
 use std::io::{self, BufWriter, Write};
@@ -12,7 +13,8 @@ use std::time::{Duration, SystemTime};
 
 use parking_lot::Mutex;
 
-/// The maximum number of captured bytes per packet. 512 bytes suffice for all headers and the beginning of the payload.
+/// The maximum number of captured bytes per packet. 512 bytes suffice for all headers and the beginning of
+/// the payload.
 const SNAP_BYTES: usize = 512;
 /// The maximum size of the file, in bytes.
 const FILE_BYTES_MAX: u64 = 64 * 1024 * 1024;
@@ -106,7 +108,8 @@ impl<W: Write> Capture<W> {
         self.out.write_all(kept)
     }
 
-    /// Stops the capture after an error. The network continues to work, because the capture is only a debugging aid.
+    /// Stops the capture after an error. The network continues to work, because the capture is only a
+    /// debugging aid.
     fn fail(&mut self, error: &io::Error, state: &Mutex<CaptureState>) {
         if self.open {
             tracing::warn!(%error, "failed to write the packet capture; it is incomplete");

@@ -1,7 +1,7 @@
 //! Tests which kind of sandbox this machine permits, and whether it works.
 //!
-//! A child process creates the sandbox with the same code as a run. It sends a packet that must be delivered and a packet
-//! that a rule must block. If a stage of the setup fails, the child process reports it.
+//! A child process creates the sandbox with the same code as a run. It sends a packet that must be delivered
+//! and a packet that a rule must block. If a stage of the setup fails, the child process reports it.
 
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
@@ -19,8 +19,8 @@ use super::sandbox::{self, Request, Sandbox, SandboxKind};
 use super::tcp::Tcp;
 use crate::os::{MissingCapability, in_child, remedy};
 
-/// The first Linux version with `epoll_pwait2`. The switch needs the nanosecond resolution of this system call for
-/// short delays.
+/// The first Linux version with `epoll_pwait2`. The switch needs the nanosecond resolution of this system
+/// call for short delays.
 const KERNEL_MIN: (u32, u32) = (5, 11);
 /// The time limit for a packet that must arrive. 2 s are long enough even on a busy machine.
 const ARRIVAL: Duration = Duration::from_secs(2);
@@ -67,7 +67,8 @@ impl DoctorLine {
 
 /// Tests the sandbox. `tun` is the path of the TUN device.
 ///
-/// Like [`enter`](super::enter), this function forks. So call this function while the process has only one thread.
+/// Like [`enter`](super::enter), this function forks. So call this function while the process has only one
+/// thread.
 pub fn probe(tun: &Path) -> Report {
     let mut checks = vec![kernel()];
     let (kind, refusals) = match sandbox::choose(tun) {
@@ -122,7 +123,8 @@ type Outcome = Result<CheckResult, MissingCapability>;
 /// Creates and uses a sandbox in a child process.
 fn trial(kind: SandboxKind, tun: &Path) -> Outcome {
     sandbox::single_threaded().map_err(|error| MissingCapability::new(&error, error.help()))?;
-    // To enter the sandbox, `use_sandbox` forks twice. It returns in only one of the resulting three processes.
+    // To enter the sandbox, `use_sandbox` forks twice. It returns in only one of the resulting three
+    // processes.
     let result = in_child(|| use_sandbox(kind, tun)).map_err(|error| {
         let detail = format!("failed to test it in a child process: {error}");
         MissingCapability::new(&detail, "try again when the machine is less busy")
@@ -136,8 +138,8 @@ fn use_sandbox(kind: SandboxKind, tun: &Path) -> Outcome {
     let request = Request { tun: tun.to_owned(), host_listeners: Vec::new() };
     let sandbox =
         sandbox::enter_as(kind, &request).map_err(|error| MissingCapability::new(&error, error.help()))?;
-    // The capture is written to a private directory. In the shared temporary directory, another user could have created
-    // a symbolic link with the same name.
+    // The capture is written to a private directory. In the shared temporary directory, another user could
+    // have created a symbolic link with the same name.
     let own = tempfile::Builder::new().permissions(PermissionsExt::from_mode(0o700)).tempdir();
     let no_capture = exchange(&sandbox, own.as_ref().ok().map(|own| own.path().join("network.pcap")));
     let no_capture =
@@ -155,7 +157,8 @@ fn no_pivot_root() -> Option<MissingCapability> {
     Some(MissingCapability::new(&format!("failed to call pivot_root: {}", errno.desc()), remedy()))
 }
 
-/// Sends one packet that must arrive and one packet that a rule must block. Returns why the packets were not captured.
+/// Sends one packet that must arrive and one packet that a rule must block. Returns why the packets were not
+/// captured.
 fn exchange(sandbox: &Sandbox, pcap: Option<PathBuf>) -> Result<Option<String>, MissingCapability> {
     let (n1, n2) = (NodeId(1), NodeId(2));
     let network = match sandbox.network(&[n1, n2], NetworkOptions { pcap, ..NetworkOptions::default() }) {

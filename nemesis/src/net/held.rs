@@ -1,9 +1,9 @@
 //! Holds TCP segments in the switch during a stepped run, until a step delivers them.
 //!
-//! The kernel's TCP timers run in real time, so a stepped run must never depend on one, such as the retransmission timer.
-//! Therefore no segment is dropped: a cut link queues all of them until its heal, as if they had been retransmitted then. On an
-//! open link, handshakes and acknowledgements pass at once, and only data is queued. The bytes of a connection stay in order,
-//! and are lost only if the connection is reset.
+//! The kernel's TCP timers run in real time, so a stepped run must never depend on one, such as the
+//! retransmission timer. Therefore no segment is dropped: a cut link queues all of them until its heal, as if
+//! they had been retransmitted then. On an open link, handshakes and acknowledgements pass at once, and only
+//! data is queued. The bytes of a connection stay in order, and are lost only if the connection is reset.
 
 use std::collections::VecDeque;
 use std::io;
@@ -21,11 +21,12 @@ use crate::clock::stepped;
 /// The maximum latency of a message on a link without faults.
 pub const LATENCY_MAX: Duration = Duration::from_millis(3);
 
-/// Draws the latency of the messages that enter a link at `now`. It does not depend on earlier messages, so an additional message
-/// does not change the rest of a replay. It is at least 1 ms, or else time would never advance while nodes answer each other.
+/// Draws the latency of the messages that enter a link at `now`. It does not depend on earlier messages, so
+/// an additional message does not change the rest of a replay. It is at least 1 ms, or else time would never
+/// advance while nodes answer each other.
 ///
-/// In three of four ticks, all links have the same latency. The messages of a broadcast then arrive together, and share the cost
-/// of their steps. The other ticks vary the order of the responses.
+/// In three of four ticks, all links have the same latency. The messages of a broadcast then arrive together,
+/// and share the cost of their steps. The other ticks vary the order of the responses.
 pub(super) fn latency(seed: u64, link: usize, now: Duration) -> Duration {
     let mut rng = Pcg64Mcg::seed_from_u64(seed ^ now.as_millis() as u64);
     if rng.random_ratio(1, 4) {
@@ -57,8 +58,9 @@ impl Queue {
     }
 }
 
-/// The connections that `hold:connections=…` has stalled, by their ports, and their segments. The other connections of the link
-/// overtake them. While `ports` is empty, the next connection that sends data is stalled.
+/// The connections that `hold:connections=…` has stalled, by their ports, and their segments. The other
+/// connections of the link overtake them. While `ports` is empty, the next connection that sends data is
+/// stalled.
 #[derive(Default)]
 struct HeldConnections {
     ports: Vec<(u16, u16)>,
@@ -81,8 +83,8 @@ impl HeldSegments {
         Self { links: Mutex::new((0..links).map(|_| Queue::default()).collect()) }
     }
 
-    /// Queues a segment if it `must_wait`, or if it would overtake queued data of its connection. Returns whether it was taken;
-    /// otherwise the caller delivers it.
+    /// Queues a segment if it `must_wait`, or if it would overtake queued data of its connection. Returns
+    /// whether it was taken; otherwise the caller delivers it.
     pub(super) fn keep(
         &self,
         link: usize,
@@ -92,7 +94,8 @@ impl HeldSegments {
         must_wait: bool,
     ) -> bool {
         let queue = &mut self.links.lock()[link];
-        // Data, SYN, FIN and RST keep their order within a connection. A pure acknowledgement may overtake them.
+        // Data, SYN, FIN and RST keep their order within a connection. A pure acknowledgement may overtake
+        // them.
         let is_ordered = segment.is_retransmitted || segment.is_reset;
         if let Some(stall) = &mut queue.stall {
             if stall.ports.is_empty() && segment.bytes > 0 {
@@ -115,8 +118,8 @@ impl HeldSegments {
         true
     }
 
-    /// Whether the sender's kernel has only sent this segment again because the switch holds the original, or the
-    /// answer to a SYN. `back` is the link in the other direction.
+    /// Whether the sender's kernel has only sent this segment again because the switch holds the original, or
+    /// the answer to a SYN. `back` is the link in the other direction.
     pub(super) fn is_repetition(&self, link: usize, back: usize, segment: &Segment) -> bool {
         let links = self.links.lock();
         let is_answer = |other: &Segment| other.is_syn && other.ports == (segment.ports.1, segment.ports.0);
@@ -161,9 +164,9 @@ impl Network {
         self.lanes(link).filter(|&lane| !table.rule(lane).block).filter_map(first_due).min()
     }
 
-    /// Whether a segment is a reset from a node without power, which must wait until the power returns. Segments from before the
-    /// power loss are in flight and do arrive. If they waited too, a heartbeat of a crashed leader would arrive long after the
-    /// crash, without any network fault.
+    /// Whether a segment is a reset from a node without power, which must wait until the power returns.
+    /// Segments from before the power loss are in flight and do arrive. If they waited too, a heartbeat of a
+    /// crashed leader would arrive long after the crash, without any network fault.
     fn waits_for_power(&self, link: Link, segment: &Segment) -> bool {
         segment.is_reset && self.table().is_off[self.number(link.from)].load(Ordering::SeqCst)
     }
@@ -177,8 +180,8 @@ impl Network {
         table.held.notify();
     }
 
-    /// Begins or ends a stall of the connections whose segments wait on this link, as after a lost packet. Other connections
-    /// overtake them. Returns the number of their segments.
+    /// Begins or ends a stall of the connections whose segments wait on this link, as after a lost packet.
+    /// Other connections overtake them. Returns the number of their segments.
     pub fn set_stalled(&self, link: Link, is_stalled: bool) -> usize {
         self.lanes(link).map(|lane| self.set_lane_stalled(lane, is_stalled)).sum()
     }
@@ -198,7 +201,8 @@ impl Network {
         released
     }
 
-    /// Delivers the first segment of a link, and the other ones that are due by this time. Returns the bytes of their data.
+    /// Delivers the first segment of a link, and the other ones that are due by this time. Returns the bytes
+    /// of their data.
     ///
     /// # Errors
     ///
@@ -244,8 +248,8 @@ impl Network {
             reset.push(*ports);
             let back = table.lane(table.link(to, from), &[ports.0, ports.1]);
             links[back].segments.retain(|(_, other, _)| other.ports != (ports.1, ports.0));
-            // The receiver gets a reset in place of the data. The sender is made to send a challenge ACK (RFC 5961), to which the
-            // receiver's kernel responds with a reset.
+            // The receiver gets a reset in place of the data. The sender is made to send a challenge ACK (RFC
+            // 5961), to which the receiver's kernel responds with a reset.
             nix::unistd::write(&networks[to].tun, &packet::reset_instead(packet).unwrap_or_default())?;
             nix::unistd::write(&networks[from].tun, &packet::challenge(destination, source))?;
         }

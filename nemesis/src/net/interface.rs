@@ -1,8 +1,8 @@
-//! Configures the network interfaces of one namespace: creates `tun0`, and enables `lo`, which is disabled in a new
-//! namespace.
+//! Configures the network interfaces of one namespace: creates `tun0`, and enables `lo`, which is disabled in
+//! a new namespace.
 //!
-//! The configuration requires several ioctls and then one netlink message. This module also reads the kernel's counter
-//! of packets that `tun0` has dropped.
+//! The configuration requires several ioctls and then one netlink message. This module also reads the
+//! kernel's counter of packets that `tun0` has dropped.
 
 use std::fs::{self, File};
 use std::io;
@@ -22,9 +22,9 @@ use super::setup::{InStage, SetupError, SetupStage};
 /// The name of the interface in every namespace.
 pub(super) const NAME: &str = "tun0";
 
-/// The length of the transmit queue of `tun0`, in packets. This queue contains the packets that the switch has not read
-/// yet. With the default length of 500, the kernel silently drops 7 % of a burst, so packets would be lost without a
-/// fault.
+/// The length of the transmit queue of `tun0`, in packets. This queue contains the packets that the switch
+/// has not read yet. With the default length of 500, the kernel silently drops 7 % of a burst, so packets
+/// would be lost without a fault.
 const QUEUE_PACKETS: u32 = 5000;
 
 mod ioctl {
@@ -41,8 +41,8 @@ pub(super) fn open_tun(path: &Path) -> Result<File, SetupError> {
     File::options().read(true).write(true).open(path).stage(SetupStage::OpenTun)
 }
 
-/// Enables `lo`, and creates `tun0` with this address, in the network namespace of the current thread. Returns the
-/// descriptor of `tun0`.
+/// Enables `lo`, and creates `tun0` with this address, in the network namespace of the current thread.
+/// Returns the descriptor of `tun0`.
 pub(super) fn create(tun: &Path, address: Ipv4Addr, mtu: u16) -> Result<OwnedFd, SetupError> {
     disable_ipv6();
     let tun = open_tun(tun)?;
@@ -57,8 +57,8 @@ pub(super) fn create(tun: &Path, address: Ipv4Addr, mtu: u16) -> Result<OwnedFd,
     Ok(tun.into())
 }
 
-/// Returns the number of packets that `tun0` has dropped because its queue was full. Reads the counter of the `tun0` in
-/// the network namespace of the current thread.
+/// Returns the number of packets that `tun0` has dropped because its queue was full. Reads the counter of the
+/// `tun0` in the network namespace of the current thread.
 pub(super) fn dropped() -> io::Result<u64> {
     let devices = InterfaceDeviceStatus::from_file("/proc/thread-self/net/dev").map_err(io::Error::other)?;
     devices
@@ -68,8 +68,8 @@ pub(super) fn dropped() -> io::Result<u64> {
         .ok_or_else(|| io::Error::other(format!("no {NAME} in /proc/net/dev")))
 }
 
-/// Disables IPv6, so that the kernel does not send IPv6 router solicitations to the switch. An error is ignored,
-/// because the switch drops IPv6 packets anyway and only counts them as malformed packets.
+/// Disables IPv6, so that the kernel does not send IPv6 router solicitations to the switch. An error is
+/// ignored, because the switch drops IPv6 packets anyway and only counts them as malformed packets.
 fn disable_ipv6() {
     match fs::write("/proc/sys/net/ipv6/conf/default/disable_ipv6", "1") {
         Err(error) if error.kind() != io::ErrorKind::NotFound => {
@@ -83,7 +83,8 @@ fn disable_ipv6() {
 pub(super) fn set_address(address: Ipv4Addr) -> nix::Result<()> {
     let socket = socket(AddressFamily::Inet, SockType::Datagram, SockFlag::SOCK_CLOEXEC, None)?;
     let fd = socket.as_raw_fd();
-    // SAFETY: each call reads one ifreq, which outlives the call, and whose union contains the member that the call uses.
+    // SAFETY: each call reads one ifreq, which outlives the call, and whose union contains the member that
+    // the call uses.
     unsafe {
         ioctl::set_address(fd, &request(NAME, |r| r.ifru_addr = socket_address(address)))?;
         // When the network mask is set, the kernel adds a route to the other nodes.
@@ -98,8 +99,8 @@ fn configure(mtu: u16) -> nix::Result<()> {
     let fd = socket.as_raw_fd();
     let up = (libc::IFF_UP | libc::IFF_RUNNING | libc::IFF_MULTICAST) as libc::c_short;
     let set_up = |name| request(name, |r| r.ifru_flags = up);
-    // SAFETY: each call reads one ifreq. The ifreq outlives the call, and its union contains the member that the call
-    // uses.
+    // SAFETY: each call reads one ifreq. The ifreq outlives the call, and its union contains the member that
+    // the call uses.
     unsafe {
         ioctl::set_flags(fd, &set_up("lo"))?;
         ioctl::set_mtu(fd, &request(NAME, |r| r.ifru_mtu = libc::c_int::from(mtu)))?;
@@ -109,7 +110,8 @@ fn configure(mtu: u16) -> nix::Result<()> {
 }
 
 fn request(name: &str, fill: impl FnOnce(&mut libc::__c_anonymous_ifr_ifru)) -> libc::ifreq {
-    // SAFETY: an ifreq in which all bytes are zero is valid: it has an empty name and a union of plain numbers.
+    // SAFETY: an ifreq in which all bytes are zero is valid: it has an empty name and a union of plain
+    // numbers.
     let mut request: libc::ifreq = unsafe { std::mem::zeroed() };
     for (to, from) in request.ifr_name.iter_mut().zip(name.bytes()) {
         *to = from as libc::c_char;
@@ -119,8 +121,8 @@ fn request(name: &str, fill: impl FnOnce(&mut libc::__c_anonymous_ifr_ifru)) -> 
 }
 
 fn socket_address(address: Ipv4Addr) -> libc::sockaddr {
-    // A `sockaddr_in` consists of the family, the port, the address and padding. `sa_data` begins with the port, so the
-    // address is at offset 2.
+    // A `sockaddr_in` consists of the family, the port, the address and padding. `sa_data` begins with the
+    // port, so the address is at offset 2.
     let mut data = [0; 14];
     for (to, from) in data[2..6].iter_mut().zip(address.octets()) {
         *to = from as libc::c_char;
@@ -128,8 +130,8 @@ fn socket_address(address: Ipv4Addr) -> libc::sockaddr {
     libc::sockaddr { sa_family: libc::AF_INET as libc::sa_family_t, sa_data: data }
 }
 
-/// Sets the length of the transmit queue. Uses netlink, because the corresponding ioctl requires root privileges
-/// outside the user namespace.
+/// Sets the length of the transmit queue. Uses netlink, because the corresponding ioctl requires root
+/// privileges outside the user namespace.
 fn set_queue_length() -> nix::Result<()> {
     let index = if_nametoindex(NAME)?;
     // struct ifinfomsg: family, padding, type, index, flags, mask of the flags to change.

@@ -1,39 +1,43 @@
-//! Keeps the last TCP segments that a link has dropped from each connection, to redeliver them when the link is healed.
+//! Keeps the last TCP segments that a link has dropped from each connection, to redeliver them when the link
+//! is healed.
 //!
-//! TCP retransmits unacknowledged data after a timeout, which doubles after each retransmission, up to two minutes. So
-//! if a connection was cut for 15 s, it may stall for up to another 15 s *after* the heal. The kernel causes this
-//! stall, not the system under test. So the stall would distort measurements of the recovery. A lower maximum for TCP's
-//! retransmission timeout is not a solution. This kernel setting exists only since Linux 6.15 and cannot be less than 1
-//! s. The setting also makes connections fail that would otherwise continue.
+//! TCP retransmits unacknowledged data after a timeout, which doubles after each retransmission, up to two
+//! minutes. So if a connection was cut for 15 s, it may stall for up to another 15 s *after* the heal. The
+//! kernel causes this stall, not the system under test. So the stall would distort measurements of the
+//! recovery. A lower maximum for TCP's retransmission timeout is not a solution. This kernel setting exists
+//! only since Linux 6.15 and cannot be less than 1 s. The setting also makes connections fail that would
+//! otherwise continue.
 //!
 //! So for each connection, the switch keeps the latest segment that TCP would retransmit, and the latest pure
-//! acknowledgement. When the link is healed, the switch delivers both segments. The two ends of the connection only
-//! observe delayed packets, which TCP is designed to handle. Every delivered byte was really sent, and programs receive
-//! each byte once and in order. The switch does not keep UDP datagrams. Programs receive UDP datagrams directly, so a
-//! datagram that is delayed by seconds would be an additional fault.
+//! acknowledgement. When the link is healed, the switch delivers both segments. The two ends of the
+//! connection only observe delayed packets, which TCP is designed to handle. Every delivered byte was really
+//! sent, and programs receive each byte once and in order. The switch does not keep UDP datagrams. Programs
+//! receive UDP datagrams directly, so a datagram that is delayed by seconds would be an additional fault.
 //!
-//! A sender may have given up its connection during the cut. In a real network, an idle receiver never learns this, and
-//! its connection stays *half-open*. But here, the receiver acknowledges the redelivered segment, and the sender responds
-//! with a reset. The switch drops this one reset, so that systems must handle half-open connections.
+//! A sender may have given up its connection during the cut. In a real network, an idle receiver never learns
+//! this, and its connection stays *half-open*. But here, the receiver acknowledges the redelivered segment,
+//! and the sender responds with a reset. The switch drops this one reset, so that systems must handle
+//! half-open connections.
 
 use std::collections::HashMap;
 use std::time::Duration;
 
 use super::packet::{self, Segment};
 
-/// The maximum number of connections per link whose segments are kept. If a link has more connections, the switch
-/// discards the oldest kept segments. The connection of the discarded segments then recovers with the next TCP
-/// retransmission. With an MTU of 1500 bytes, the kept segments need less than 1 MB.
+/// The maximum number of connections per link whose segments are kept. If a link has more connections, the
+/// switch discards the oldest kept segments. The connection of the discarded segments then recovers with the
+/// next TCP retransmission. With an MTU of 1500 bytes, the kept segments need less than 1 MB.
 const CONNECTIONS_MAX: usize = 256;
-/// The time within which a reset counts as a result of the redelivery. Linux delays an acknowledgement by up to 200 ms.
+/// The time within which a reset counts as a result of the redelivery. Linux delays an acknowledgement by up
+/// to 200 ms.
 const RESET_WITHIN: Duration = Duration::from_millis(300);
 
 /// The segments that are kept for one link.
 #[derive(Default)]
 pub(super) struct DroppedSegments {
     connections: HashMap<(u16, u16), KeptConnection>,
-    /// The number of segments that were kept so far. This number records the order in which the link dropped the
-    /// segments.
+    /// The number of segments that were kept so far. This number records the order in which the link dropped
+    /// the segments.
     dropped: u64,
     /// The connections with redelivered data on which the sender has sent nothing since.
     redelivered: Vec<(u16, u16)>,
@@ -77,8 +81,8 @@ impl DroppedSegments {
     }
 
     /// Called when the link forwards a packet. If the packet is a pure acknowledgement, discards the kept
-    /// acknowledgement of the same connection. If the packet is another TCP segment, discards all kept segments of the
-    /// same connection.
+    /// acknowledgement of the same connection. If the packet is another TCP segment, discards all kept
+    /// segments of the same connection.
     pub(super) fn passed(&mut self, bytes: &[u8]) {
         if self.connections.is_empty() {
             return;
@@ -91,7 +95,8 @@ impl DroppedSegments {
         }
     }
 
-    /// Returns whether the packet is a reset that only the last redelivery has caused. Called for every packet.
+    /// Returns whether the packet is a reset that only the last redelivery has caused. Called for every
+    /// packet.
     pub(super) fn is_provoked_reset(&mut self, bytes: &[u8], now: Duration) -> bool {
         if now > self.redelivered_at + RESET_WITHIN {
             return false;
@@ -102,8 +107,8 @@ impl DroppedSegments {
         is_reset
     }
 
-    /// Removes and returns all kept packets, in the order in which the link dropped them. This order is necessary,
-    /// because TCP discards a segment that seems older than the last received segment.
+    /// Removes and returns all kept packets, in the order in which the link dropped them. This order is
+    /// necessary, because TCP discards a segment that seems older than the last received segment.
     pub(super) fn take(&mut self, now: Duration) -> Vec<Box<[u8]>> {
         let connections = std::mem::take(&mut self.connections);
         let with_data = connections.iter().filter(|(_, connection)| connection.retransmitted.is_some());

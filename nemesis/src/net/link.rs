@@ -1,8 +1,8 @@
-//! Decides what happens to a packet. The decision depends on the rule of the link, the time, and the link's own random
-//! stream.
+//! Decides what happens to a packet. The decision depends on the rule of the link, the time, and the link's
+//! own random stream.
 //!
-//! Each link has its own random stream, so that the decisions on one link do not depend on the traffic on another link.
-//! This module does no I/O; the switch executes the decisions.
+//! Each link has its own random stream, so that the decisions on one link do not depend on the traffic on
+//! another link. This module does no I/O; the switch executes the decisions.
 
 use std::time::Duration;
 
@@ -11,7 +11,8 @@ use rand_pcg::Pcg64Mcg;
 
 use super::rule::{Flap, Rule, Spread};
 
-/// The size of the queue of a link with limited bandwidth, in bytes. A small router has a buffer of about this size.
+/// The size of the queue of a link with limited bandwidth, in bytes. A small router has a buffer of about
+/// this size.
 pub(super) const QUEUE_BYTES_MAX: u64 = 128 * 1024;
 
 /// What happens to a packet.
@@ -34,11 +35,11 @@ pub enum Transmission {
     Due {
         /// When to deliver the copy, as the time since the switch was started.
         at: Duration,
-        /// A random number that selects the bit to flip without correcting the checksum. `None` if no bit is flipped in
-        /// this way.
+        /// A random number that selects the bit to flip without correcting the checksum. `None` if no bit is
+        /// flipped in this way.
         corrupt: Option<u64>,
-        /// A random number that selects the bit of the data to flip before the checksum is corrected. `None` if no bit
-        /// is flipped in this way.
+        /// A random number that selects the bit of the data to flip before the checksum is corrected. `None`
+        /// if no bit is flipped in this way.
         alter: Option<u64>,
         /// Whether the copy is held back, so that later packets overtake it.
         reordered: bool,
@@ -73,8 +74,8 @@ impl LinkRuleState {
         (0..links).map(move |_| Self::new(Pcg64Mcg::seed_from_u64(seeds.next_u64())))
     }
 
-    /// Whether the link is down now. While a link is down, the switch delivers no packet of the link, not even a packet
-    /// that was delayed earlier.
+    /// Whether the link is down now. While a link is down, the switch delivers no packet of the link, not
+    /// even a packet that was delayed earlier.
     pub fn is_down(&mut self, rule: &Rule, now: Duration) -> bool {
         (rule.block && !crate::mutant::is("switch-does-nothing"))
             || rule.flap.is_some_and(|flap| self.flaps_down(flap, now))
@@ -94,8 +95,8 @@ impl LinkRuleState {
         PacketAction::Sent(first, second)
     }
 
-    /// Decides how to send a packet that was dropped earlier and is redelivered now. The packet is not corrupted or
-    /// reordered, so that its connection recovers reliably.
+    /// Decides how to send a packet that was dropped earlier and is redelivered now. The packet is not
+    /// corrupted or reordered, so that its connection recovers reliably.
     pub(super) fn travel_intact(&mut self, rule: &Rule, now: Duration, bytes: usize) -> Transmission {
         let rule = Rule { corrupt: 0.0, alter: 0.0, reorder: 0.0, ..*rule };
         self.travel(&rule, now, bytes)
@@ -132,8 +133,8 @@ impl LinkRuleState {
                 let radius = (-2.0 * (1.0 - self.rng.random::<f64>()).ln()).sqrt();
                 radius * (std::f64::consts::TAU * self.rng.random::<f64>()).cos()
             }
-            // A Pareto distribution with the shape 3 has the mean 3/2 and the variance 3/4. The limit of 20 changes
-            // only one value in 8000.
+            // A Pareto distribution with the shape 3 has the mean 3/2 and the variance 3/4. The limit of 20
+            // changes only one value in 8000.
             Spread::Pareto => {
                 let draw = (1.0 - self.rng.random::<f64>()).powf(-1.0 / 3.0).min(20.0);
                 (draw - 1.5) / 0.75_f64.sqrt()
@@ -146,9 +147,9 @@ impl LinkRuleState {
             self.in_burst = false;
             return self.chance(rule.loss);
         }
-        // On average, a burst ends after `loss_burst` packets. The probability that a burst begins is chosen so that
-        // the share of lost packets is `loss`. If this share would require a probability above 1, the bursts are longer
-        // instead.
+        // On average, a burst ends after `loss_burst` packets. The probability that a burst begins is chosen
+        // so that the share of lost packets is `loss`. If this share would require a probability above 1, the
+        // bursts are longer instead.
         let leave = (1.0 / f64::from(rule.loss_burst)).min((1.0 - rule.loss) / rule.loss);
         let enter = leave * rule.loss / (1.0 - rule.loss);
         self.in_burst = if self.in_burst { !self.chance(leave) } else { self.chance(enter) };
@@ -165,11 +166,12 @@ impl LinkRuleState {
         now.saturating_sub(began).as_nanos() % period < flap.down.as_nanos()
     }
 
-    /// Adds a packet to the queue of the link. Returns the time at which the last bit of the packet will have been
-    /// sent, or `None` if the queue is full.
+    /// Adds a packet to the queue of the link. Returns the time at which the last bit of the packet will have
+    /// been sent, or `None` if the queue is full.
     fn transmit(&mut self, bandwidth: Option<u64>, now: Duration, bytes: usize) -> Option<Duration> {
         if bandwidth != self.bandwidth {
-            // `idle_at` was computed with the old bandwidth, so the link continues as if its queue were empty.
+            // `idle_at` was computed with the old bandwidth, so the link continues as if its queue were
+            // empty.
             self.bandwidth = bandwidth;
             self.idle_at = now;
         }
@@ -292,8 +294,8 @@ mod tests {
             .filter(|(_, action)| *action == PacketAction::Sent(Transmission::Overflowed, None))
             .count();
         assert_eq!(overflowed + dues.len(), PACKETS as usize);
-        // In one second, the link sends 1 MB. At the end of this second, its queue is full, and the queued packets are
-        // sent later.
+        // In one second, the link sends 1 MB. At the end of this second, its queue is full, and the queued
+        // packets are sent later.
         let expected = (1_000_000 + QUEUE_BYTES_MAX) as usize / BYTES;
         assert!(dues.len().abs_diff(expected) <= 2, "{} of {expected}", dues.len());
         let waits = actions.iter().filter_map(|&(now, action)| due(action).map(|at| at - now));
@@ -324,8 +326,8 @@ mod tests {
             let actions = actions(&Rule { loss, loss_burst: burst, ..Rule::default() });
             let lost = actions.iter().map(|(_, action)| *action == PacketAction::Lost).collect::<Vec<_>>();
             let share = lost.iter().filter(|&&lost| lost).count() as f64 / f64::from(PACKETS);
-            // Successive packets are not independent, so the deviation depends on the number of bursts and not on the
-            // number of packets.
+            // Successive packets are not independent, so the deviation depends on the number of bursts and
+            // not on the number of packets.
             let deviation = (2.0 * f64::from(burst) * loss * (1.0 - loss) / f64::from(PACKETS)).sqrt();
             assert!((share - loss).abs() < 4.0 * deviation, "{share} of {loss}");
             let rows = lost.chunk_by(|a, b| a == b).filter(|row| row[0]).map(<[bool]>::len);

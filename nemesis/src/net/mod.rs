@@ -7,11 +7,12 @@
 //!       ├─ n1        own network namespace, tun0 10.77.0.1 ─┐
 //!       └─ n2        own network namespace, tun0 10.77.0.2 ─┴─ the switch: one thread, a rule for each direction
 //! ```
-//! Nodes are unmodified programs that use the TCP implementation of the kernel. The network does not require `ip`, `tc`
-//! or a firewall. When the process that created the network ends, the kernel removes the whole network.
+//! Nodes are unmodified programs that use the TCP implementation of the kernel. The network does not require
+//! `ip`, `tc` or a firewall. When the process that created the network ends, the kernel removes the whole
+//! network.
 //!
-//! Where namespaces or TUN devices are refused, the nodes get loopback addresses, and a relay of TCP connections applies
-//! the same rules. [`SandboxKind`] lists the alternatives.
+//! Where namespaces or TUN devices are refused, the nodes get loopback addresses, and a relay of TCP
+//! connections applies the same rules. [`SandboxKind`] lists the alternatives.
 
 mod address;
 mod capture;

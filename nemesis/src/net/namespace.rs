@@ -1,8 +1,8 @@
 //! Creates and enters namespaces.
 //!
-//! On Linux, each *thread* has its own reference to a network namespace. So the harness starts a short-lived thread to
-//! create a network namespace or to work in a network namespace. When this thread has ended, an open file descriptor
-//! keeps the namespace alive.
+//! On Linux, each *thread* has its own reference to a network namespace. So the harness starts a short-lived
+//! thread to create a network namespace or to work in a network namespace. When this thread has ended, an
+//! open file descriptor keeps the namespace alive.
 
 use std::fs::{self, File};
 use std::io;
@@ -21,14 +21,14 @@ const SANDBOX: CloneFlags = CloneFlags::CLONE_NEWNET
     .union(CloneFlags::CLONE_NEWIPC)
     .union(CloneFlags::CLONE_NEWUTS);
 
-/// Moves this process to new namespaces, with its current privileges. The new pid namespace applies only to child
-/// processes that start later.
+/// Moves this process to new namespaces, with its current privileges. The new pid namespace applies only to
+/// child processes that start later.
 pub(super) fn unshare_as_root() -> Result<(), SetupError> {
     unshare(SANDBOX).stage(SetupStage::Namespaces)
 }
 
-/// Like [`unshare_as_root`], but also creates a user namespace in which this user is root. The kernel refuses the user
-/// namespace if the process has several threads.
+/// Like [`unshare_as_root`], but also creates a user namespace in which this user is root. The kernel refuses
+/// the user namespace if the process has several threads.
 pub(super) fn unshare_as_user() -> Result<(), SetupError> {
     become_root_of(SANDBOX)
 }
@@ -39,7 +39,8 @@ pub(crate) fn become_machine(name: &str) -> io::Result<()> {
     Ok(nix::unistd::sethostname(name)?)
 }
 
-/// Moves this process to new namespaces of these types, and to a new user namespace in which this user is root.
+/// Moves this process to new namespaces of these types, and to a new user namespace in which this user is
+/// root.
 pub(crate) fn become_root_of(namespaces: CloneFlags) -> Result<(), SetupError> {
     // Remember the answer while it is still true.
     crate::os::is_root();
@@ -60,8 +61,8 @@ pub(super) fn current_network() -> io::Result<File> {
     File::open("/proc/thread-self/ns/net")
 }
 
-/// Moves the current thread to a network namespace. This function may also be called in a new process between fork and
-/// exec.
+/// Moves the current thread to a network namespace. This function may also be called in a new process between
+/// fork and exec.
 pub(super) fn enter_network(namespace: impl AsFd) -> io::Result<()> {
     Ok(setns(namespace, CloneFlags::CLONE_NEWNET)?)
 }

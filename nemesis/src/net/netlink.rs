@@ -1,4 +1,5 @@
-//! Sends requests to the routing subsystem of the kernel (rtnetlink), in the network namespace of the current thread.
+//! Sends requests to the routing subsystem of the kernel (rtnetlink), in the network namespace of the current
+//! thread.
 
 use std::os::fd::AsRawFd;
 
@@ -35,8 +36,8 @@ pub(super) fn attribute(kind: u16, value: &[u8]) -> Vec<u8> {
     bytes
 }
 
-/// Returns the error number of an NLMSG_ERROR message, which is zero after a success. Returns `None` for other
-/// messages.
+/// Returns the error number of an NLMSG_ERROR message, which is zero after a success. Returns `None` for
+/// other messages.
 fn acknowledged(answer: &[u8]) -> Option<i32> {
     let kind = u16::from_ne_bytes(answer.get(4..6)?.try_into().ok()?);
     let error = i32::from_ne_bytes(answer.get(16..20)?.try_into().ok()?);

@@ -1,6 +1,8 @@
-//! The network of one run, with its addresses, link rules and counters. The switch or the relay applies the rules.
+//! The network of one run, with its addresses, link rules and counters. The switch or the relay applies the
+//! rules.
 //!
-//! A [`Network`] is a handle that can be cloned and used from any thread. The network ends with its last handle.
+//! A [`Network`] is a handle that can be cloned and used from any thread. The network ends with its last
+//! handle.
 
 use std::collections::BTreeSet;
 use std::fs::File;
@@ -33,12 +35,12 @@ use super::{current_address, interface, namespace, packet};
 use crate::os::seccomp::CallListener;
 use crate::os::{NodeProcesses, ProcessMark};
 
-/// The highest node number. The number of a node is the last byte of its address. Higher addresses are reserved for the
-/// harness.
+/// The highest node number. The number of a node is the last byte of its address. Higher addresses are
+/// reserved for the harness.
 const NODE_MAX: u16 = 199;
 const HARNESS_HOST: u8 = 254;
-/// The permitted range of the MTU, in bytes. IPv4 requires at least 576. The largest IPv4 packet has 65,535 bytes, so
-/// the maximum MTU is the largest multiple of 8 below this number.
+/// The permitted range of the MTU, in bytes. IPv4 requires at least 576. The largest IPv4 packet has 65,535
+/// bytes, so the maximum MTU is the largest multiple of 8 below this number.
 const MTU_RANGE: std::ops::RangeInclusive<u16> = 576..=65_528;
 
 /// The time within which the switch answers with a reset, even on a busy machine.
@@ -121,8 +123,8 @@ struct Inner {
     hosts: Vec<(Endpoint, u8)>,
     table: Arc<Table>,
     forwarder: Forwarder,
-    /// The number of probes so far. Each probe sends the current value in its datagram, to recognize the datagram when
-    /// it arrives.
+    /// The number of probes so far. Each probe sends the current value in its datagram, to recognize the
+    /// datagram when it arrives.
     probes: AtomicU64,
 }
 
@@ -176,8 +178,9 @@ impl Network {
         self.address_as(AddressKind::Public, endpoint.into())
     }
 
-    /// The address at which the program of a node must listen, and from which it must connect, if it listens on these ports.
-    /// It differs from the address of the node only in a sandbox of the kind [`SandboxKind::Cooperative`].
+    /// The address at which the program of a node must listen, and from which it must connect, if it listens
+    /// on these ports. It differs from the address of the node only in a sandbox of the kind
+    /// [`SandboxKind::Cooperative`].
     pub fn publish(&self, node: NodeId, ports: &[u16]) -> Ipv4Addr {
         match &self.inner.forwarder {
             Forwarder::Relay(relay) if self.kind() == SandboxKind::Cooperative => {
@@ -188,7 +191,8 @@ impl Network {
         }
     }
 
-    /// Lets the relay handle the socket calls of a node, which the filter of [`intercept`](super::intercept) reports.
+    /// Lets the relay handle the socket calls of a node, which the filter of [`intercept`](super::intercept)
+    /// reports.
     pub(crate) fn serve_sockets(&self, node: NodeId, listener: CallListener) -> io::Result<()> {
         match &self.inner.forwarder {
             Forwarder::Relay(relay) => relay.serve(self.number(node.into()), listener),
@@ -196,31 +200,35 @@ impl Network {
         }
     }
 
-    /// Configures a command so that its process belongs to the node. The process gets its own process group, so that Ctrl-C
-    /// reaches only the harness. Without namespaces, the [`Machine`](crate::cluster::machine::Machine) of the node must start it.
+    /// Configures a command so that its process belongs to the node. The process gets its own process group,
+    /// so that Ctrl-C reaches only the harness. Without namespaces, the
+    /// [`Machine`](crate::cluster::machine::Machine) of the node must start it.
     pub fn command_in(&self, node: NodeId, command: &mut Command) -> io::Result<()> {
         let namespace = self.namespace(node).map(File::try_clone).transpose()?;
         let mark = self.mark(node);
         let join = move || match &namespace {
             Some(namespace) => namespace::enter_network(namespace),
-            // The guardian normally kills the nodes. The signal matters only if all processes of the harness are killed at once.
+            // The guardian normally kills the nodes. The signal matters only if all processes of the harness
+            // are killed at once.
             None => mark.apply().and_then(|()| Ok(set_pdeathsig(Signal::SIGKILL)?)),
         };
-        // SAFETY: the closure runs between fork and exec. It makes only system calls, and does not allocate memory.
+        // SAFETY: the closure runs between fork and exec. It makes only system calls, and does not allocate
+        // memory.
         unsafe { command.process_group(0).pre_exec(join) };
         Ok(())
     }
 
-    /// Returns a handle that finds the processes that were started with [`command_in`](Self::command_in), and all their descendants.
+    /// Returns a handle that finds the processes that were started with [`command_in`](Self::command_in), and
+    /// all their descendants.
     pub fn processes_of(&self, node: NodeId) -> io::Result<NodeProcesses> {
         self.namespace(node).map_or(Ok(NodeProcesses::marked(self.mark(node))), NodeProcesses::in_namespace)
     }
 
-    /// Runs `work` on a thread in the network namespace of an endpoint. Sockets that `work` opens stay in this
-    /// namespace.
+    /// Runs `work` on a thread in the network namespace of an endpoint. Sockets that `work` opens stay in
+    /// this namespace.
     ///
-    /// Packets between a socket of `work` and a node in the same namespace do not pass the switch. So `work` can
-    /// observe a node even if all links of the node are cut. Fails in a sandbox without namespaces.
+    /// Packets between a socket of `work` and a node in the same namespace do not pass the switch. So `work`
+    /// can observe a node even if all links of the node are cut. Fails in a sandbox without namespaces.
     pub fn inside<T: Send>(
         &self,
         endpoint: impl Into<Endpoint>,
@@ -229,8 +237,8 @@ impl Network {
         self.switched()?.inside(self.number(endpoint.into()), work)
     }
 
-    /// Replaces the rule of a link. When this method returns, the new rule is in force. If the new rule blocks the link, the
-    /// switch delivers no further packet.
+    /// Replaces the rule of a link. When this method returns, the new rule is in force. If the new rule
+    /// blocks the link, the switch delivers no further packet.
     pub fn set(&self, link: Link, rule: Rule) {
         self.inner.table.set(self.link(link), rule);
         self.notify_rule_change();
@@ -271,9 +279,9 @@ impl Network {
         self.notify_rule_change();
     }
 
-    /// Sends a datagram from a socket in the namespace of `from` to a socket in the namespace of `to`. Returns whether
-    /// the datagram arrives within `wait`. The datagram passes the switch like any other packet. The processes of the
-    /// nodes are not involved.
+    /// Sends a datagram from a socket in the namespace of `from` to a socket in the namespace of `to`.
+    /// Returns whether the datagram arrives within `wait`. The datagram passes the switch like any other
+    /// packet. The processes of the nodes are not involved.
     pub fn probe(
         &self,
         from: impl Into<Endpoint>,
@@ -283,8 +291,8 @@ impl Network {
         Ok(self.burst(&[Link::new(from, to)], 1, wait)?[0])
     }
 
-    /// Like [`probe`](Self::probe), but sends `count` datagrams over each of these links at once. Returns for each link
-    /// whether one of them has arrived.
+    /// Like [`probe`](Self::probe), but sends `count` datagrams over each of these links at once. Returns for
+    /// each link whether one of them has arrived.
     pub fn burst(&self, links: &[Link], count: u32, wait: Duration) -> io::Result<Vec<bool>> {
         let token = self.inner.probes.fetch_add(1, Ordering::Relaxed).to_ne_bytes();
         let paths = links
@@ -295,8 +303,9 @@ impl Network {
         paths.iter().map(|[_, receiver]| arrives(receiver, token, deadline)).collect()
     }
 
-    /// The endpoints whose network interface has dropped packets, each with the number of these packets. These drops
-    /// are not caused by a fault: the queue of the interface was full because the machine was too busy.
+    /// The endpoints whose network interface has dropped packets, each with the number of these packets.
+    /// These drops are not caused by a fault: the queue of the interface was full because the machine was too
+    /// busy.
     pub fn interface_drops(&self) -> Vec<(Endpoint, u64)> {
         let mut drops = Vec::new();
         for &(endpoint, _) in self.inner.hosts.iter().filter(|_| self.kind().has_namespaces()) {
@@ -316,8 +325,8 @@ impl Network {
         Some(self.switched().ok()?.captured.as_ref()?.lock().clone())
     }
 
-    /// Whether the switch or the relay is running. If it has stopped because of an error, all links are down and the run is
-    /// useless.
+    /// Whether the switch or the relay is running. If it has stopped because of an error, all links are down
+    /// and the run is useless.
     pub fn is_running(&self) -> bool {
         match &self.inner.forwarder {
             Forwarder::Switch(switched) => switched.is_running(),
@@ -325,8 +334,8 @@ impl Network {
         }
     }
 
-    /// Waits until the `open` connections over the links have been reset. The switch resets a connection only when it sees a
-    /// segment, so each source is made to send a challenge ACK (RFC 5961).
+    /// Waits until the `open` connections over the links have been reset. The switch resets a connection only
+    /// when it sees a segment, so each source is made to send a challenge ACK (RFC 5961).
     fn challenge(&self, links: &[Link], mut open: Vec<Connection>) -> io::Result<Resets> {
         let deadline = Instant::now() + RESETS_WITHIN;
         let found = open.len();
@@ -370,7 +379,8 @@ impl Network {
         Ok(all)
     }
 
-    /// The features that nodes have tried to use and the network lacks, each with an explanation for the report.
+    /// The features that nodes have tried to use and the network lacks, each with an explanation for the
+    /// report.
     pub fn unsupported(&self) -> BTreeSet<(&'static str, &'static str)> {
         if let Forwarder::Relay(relay) = &self.inner.forwarder {
             return relay.unsupported();

@@ -13,7 +13,8 @@ const SYN_OR_FIN: u8 = 0x03;
 const RST: u8 = 0x04;
 const ACK: u8 = 0x10;
 
-/// The time to live that distinguishes probes from the datagrams of programs. No system has it as its default.
+/// The time to live that distinguishes probes from the datagrams of programs. No system has it as its
+/// default.
 pub(super) const PROBE_TTL: u8 = 77;
 
 /// Returns the source and destination addresses of a packet, or `None` if the packet is not IPv4.
@@ -25,9 +26,9 @@ pub(super) fn addresses(packet: &[u8]) -> Option<(Ipv4Addr, Ipv4Addr)> {
     Some((at(12), at(16)))
 }
 
-/// Flips one bit in the payload of an IP packet. The random number `draw` selects the bit. The function does not change
-/// the IP header. Otherwise the kernel of the receiver would discard the packet before TCP or UDP receives the packet.
-/// Returns false if the packet has no payload.
+/// Flips one bit in the payload of an IP packet. The random number `draw` selects the bit. The function does
+/// not change the IP header. Otherwise the kernel of the receiver would discard the packet before TCP or UDP
+/// receives the packet. Returns false if the packet has no payload.
 pub(super) fn flip_bit(packet: &mut [u8], draw: u64) -> bool {
     let header = usize::from(packet[0] & 0x0f) * 4;
     if header >= packet.len() {
@@ -45,8 +46,8 @@ pub(super) fn flip_bit(packet: &mut [u8], draw: u64) -> bool {
 pub(super) struct Segment {
     /// The ports, which identify the connection on a link.
     pub(super) ports: (u16, u16),
-    /// Whether TCP retransmits the segment until the receiver acknowledges it. TCP retransmits only segments that have
-    /// data or a SYN or FIN flag.
+    /// Whether TCP retransmits the segment until the receiver acknowledges it. TCP retransmits only segments
+    /// that have data or a SYN or FIN flag.
     pub(super) is_retransmitted: bool,
     /// Whether the segment has the flag SYN.
     pub(super) is_syn: bool,
@@ -80,7 +81,8 @@ pub(super) fn is_udp(packet: &[u8]) -> bool {
     packet[9] == UDP
 }
 
-/// The source and destination ports of a TCP or UDP packet. Of a fragmented datagram, only the first fragment has them.
+/// The source and destination ports of a TCP or UDP packet. Of a fragmented datagram, only the first fragment
+/// has them.
 pub(super) fn ports(packet: &[u8]) -> Option<[u16; 2]> {
     const FRAGMENT_OFFSET: u16 = 0x1fff;
     let header = usize::from(packet[0] & 0x0f) * 4;
@@ -95,7 +97,8 @@ pub(super) fn has_data(packet: &[u8]) -> bool {
     (is_udp(packet) && packet[8] != PROBE_TTL) || segment(packet).is_some_and(|segment| segment.bytes > 0)
 }
 
-/// Returns the reset with which a host answers a segment of a connection that it does not know (RFC 9293, section 3.10.7.1).
+/// Returns the reset with which a host answers a segment of a connection that it does not know (RFC 9293,
+/// section 3.10.7.1).
 pub(super) fn reset_for(packet: &[u8]) -> Option<Vec<u8>> {
     let (ports, (source, destination)) =
         (segment(packet).filter(|segment| !segment.is_reset)?.ports, addresses(packet)?);
@@ -119,7 +122,8 @@ pub(super) fn reset_instead(packet: &[u8]) -> Option<Vec<u8>> {
     Some(tcp(source, destination, [segment(packet)?.sequence, 0], RST))
 }
 
-/// Returns a segment that the end of an open connection answers with an acknowledgement (RFC 5961, section 4).
+/// Returns a segment that the end of an open connection answers with an acknowledgement (RFC 5961, section
+/// 4).
 pub(super) fn challenge(from: SocketAddrV4, to: SocketAddrV4) -> Vec<u8> {
     tcp(from, to, [0; 2], SYN)
 }
@@ -138,8 +142,9 @@ fn tcp(from: SocketAddrV4, to: SocketAddrV4, numbers: [u32; 2], flags: u8) -> Ve
     packet
 }
 
-/// Flips one bit in the data of a TCP or UDP packet, and corrects the checksum. The random number `draw` selects the
-/// bit. Returns false if the packet is an IP fragment or has no data, such as a pure acknowledgement.
+/// Flips one bit in the data of a TCP or UDP packet, and corrects the checksum. The random number `draw`
+/// selects the bit. Returns false if the packet is an IP fragment or has no data, such as a pure
+/// acknowledgement.
 pub(super) fn alter_bit(packet: &mut [u8], draw: u64) -> bool {
     let Some((protocol, body)) = body(packet) else { return false };
     let (data, checksum) = match protocol {
@@ -156,8 +161,8 @@ pub(super) fn alter_bit(packet: &mut [u8], draw: u64) -> bool {
     let bit = usize::try_from(draw % bits).expect("a packet's bits fit a usize");
     let byte = data + bit / 8;
     let mask = 1_u8 << (bit % 8);
-    // The checksum is a sum of 16-bit words. `shift` is the position of the byte in its word. If the last word has only
-    // one byte, the sum pads this word with a zero byte.
+    // The checksum is a sum of 16-bit words. `shift` is the position of the byte in its word. If the last
+    // word has only one byte, the sum pads this word with a zero byte.
     let shift = if byte.is_multiple_of(2) { 8 } else { 0 };
     let before = u16::from(body[byte]) << shift;
     body[byte] ^= mask;
@@ -238,8 +243,9 @@ mod tests {
         assert_eq!(before, after);
     }
 
-    /// Returns the sum with which a receiver verifies a packet. The sum is 0xffff if the checksum is correct. This
-    /// function leaves out the pseudo-header, because flipping a bit of the data does not change the pseudo-header.
+    /// Returns the sum with which a receiver verifies a packet. The sum is 0xffff if the checksum is correct.
+    /// This function leaves out the pseudo-header, because flipping a bit of the data does not change the
+    /// pseudo-header.
     fn sum(bytes: &[u8]) -> u16 {
         let words = bytes
             .chunks(2)

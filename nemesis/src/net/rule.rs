@@ -1,15 +1,15 @@
 //! The rule that a directed link applies to its packets.
 //!
-//! A link has only one rule. If several faults affect the link, [`Rule::and`] combines their rules. So each fault can
-//! be injected and healed independently of the others.
+//! A link has only one rule. If several faults affect the link, [`Rule::and`] combines their rules. So each
+//! fault can be injected and healed independently of the others.
 
 use std::time::Duration;
 
 /// The rule of one directed link. The default rule forwards every packet without delay.
 ///
-/// A new rule applies to all packets that the switch receives after the change. Packets that are already delayed keep
-/// their delivery time. If the link is cut or down when a delayed packet is due, the packet is dropped, like a packet
-/// in flight on a cut cable.
+/// A new rule applies to all packets that the switch receives after the change. Packets that are already
+/// delayed keep their delivery time. If the link is cut or down when a delayed packet is due, the packet is
+/// dropped, like a packet in flight on a cut cable.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Rule {
     /// Whether the link drops all packets, including packets that are already delayed.
@@ -20,42 +20,43 @@ pub struct Rule {
     pub flap: Option<Flap>,
     /// The probability that a packet is lost.
     pub loss: f64,
-    /// The mean number of packets that are lost in succession. With 0 or 1, losses are independent of each other. The
-    /// share of lost packets is always `loss`, so longer bursts are rarer. The losses follow the Gilbert model: the
-    /// link loses all packets in the bad state, and no packet in the good state.
+    /// The mean number of packets that are lost in succession. With 0 or 1, losses are independent of each
+    /// other. The share of lost packets is always `loss`, so longer bursts are rarer. The losses follow the
+    /// Gilbert model: the link loses all packets in the bad state, and no packet in the good state.
     pub loss_burst: u32,
     /// The probability that a packet arrives twice.
     pub duplicate: f64,
-    /// The probability that one bit of a packet's payload is flipped. The checksum is not corrected, so the kernel of
-    /// the receiver discards the packet. A flipped bit has the same effect as packet loss, but no network device counts
-    /// the packet as dropped.
+    /// The probability that one bit of a packet's payload is flipped. The checksum is not corrected, so the
+    /// kernel of the receiver discards the packet. A flipped bit has the same effect as packet loss, but no
+    /// network device counts the packet as dropped.
     pub corrupt: f64,
-    /// The probability that one bit of the data in a TCP or UDP packet is flipped and the checksum is corrected. A
-    /// router with broken memory can alter packets in this way. Programs receive the corrupt data, and detect it only
-    /// if their messages have checksums.
+    /// The probability that one bit of the data in a TCP or UDP packet is flipped and the checksum is
+    /// corrected. A router with broken memory can alter packets in this way. Programs receive the corrupt
+    /// data, and detect it only if their messages have checksums.
     pub alter: f64,
     /// The probability that a packet is held back, so that later packets overtake it.
     pub reorder: f64,
-    /// The time for which `reorder` holds packets back. Choose a time that is longer than the interval between the
-    /// messages of a busy connection, and shorter than an election timeout.
+    /// The time for which `reorder` holds packets back. Choose a time that is longer than the interval
+    /// between the messages of a busy connection, and shorter than an election timeout.
     pub reorder_gap: Duration,
     /// The delay of each packet.
     pub delay: Duration,
-    /// How much the delay varies. `spread` defines the distribution. Packets may overtake each other unless `fifo` is
-    /// set.
+    /// How much the delay varies. `spread` defines the distribution. Packets may overtake each other unless
+    /// `fifo` is set.
     pub jitter: Duration,
     /// The distribution of the delays around `delay`.
     pub spread: Spread,
-    /// Whether packets stay in order: each packet waits for the previous packet. With jitter, this waiting increases
-    /// the mean delay towards the maximum delay. Packets do not wait for packets that `reorder` holds back.
+    /// Whether packets stay in order: each packet waits for the previous packet. With jitter, this waiting
+    /// increases the mean delay towards the maximum delay. Packets do not wait for packets that `reorder`
+    /// holds back.
     pub fifo: bool,
-    /// The bandwidth in bits per second, including IP headers; `None` for no limit. The link queues up to 128 KiB of
-    /// packets, and drops further packets.
+    /// The bandwidth in bits per second, including IP headers; `None` for no limit. The link queues up to
+    /// 128 KiB of packets, and drops further packets.
     pub bandwidth: Option<u64>,
 }
 
-/// The times for which a link is alternately down and up. The first period begins with the first packet after the rule
-/// was set.
+/// The times for which a link is alternately down and up. The first period begins with the first packet after
+/// the rule was set.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Flap {
     /// The time for which all packets are dropped.
@@ -64,7 +65,8 @@ pub struct Flap {
     pub up: Duration,
 }
 
-/// The distribution of the packet delays on a link. The mean is the `delay` of the rule. A delay is never negative.
+/// The distribution of the packet delays on a link. The mean is the `delay` of the rule. A delay is never
+/// negative.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Spread {
     /// A uniform distribution. The jitter is the maximum deviation.
@@ -72,8 +74,8 @@ pub enum Spread {
     Uniform,
     /// A normal distribution. The jitter is the standard deviation.
     Normal,
-    /// A Pareto distribution with the shape 3, as in congested networks: most delays are slightly shorter than the
-    /// mean, and a few are much longer. The jitter is the standard deviation.
+    /// A Pareto distribution with the shape 3, as in congested networks: most delays are slightly shorter
+    /// than the mean, and a few are much longer. The jitter is the standard deviation.
     Pareto,
 }
 
@@ -100,13 +102,13 @@ impl Rule {
     /// The rule that drops all packets.
     pub const BLOCK: Self = Self { block: true, ..Self::OPEN };
 
-    /// Combines two rules. Each rule may drop a packet, the delays of both rules are added, and the lower bandwidth
-    /// applies. A link can have only one delay distribution, one burst length and one flap period. For each of these
-    /// settings, the more severe value of the two rules applies.
+    /// Combines two rules. Each rule may drop a packet, the delays of both rules are added, and the lower
+    /// bandwidth applies. A link can have only one delay distribution, one burst length and one flap period.
+    /// For each of these settings, the more severe value of the two rules applies.
     #[must_use]
     pub fn and(self, other: Self) -> Self {
-        // The probability that at least one of two independent events occurs. If `b` is zero, this formula returns
-        // exactly `a`, without a rounding error.
+        // The probability that at least one of two independent events occurs. If `b` is zero, this formula
+        // returns exactly `a`, without a rounding error.
         let either = |a: f64, b: f64| a + b - a * b;
         Self {
             block: self.block || other.block,
@@ -130,7 +132,8 @@ impl Rule {
         }
     }
 
-    /// The time within which all packets arrive, in milliseconds; `None` if the rule may lose or damage packets.
+    /// The time within which all packets arrive, in milliseconds; `None` if the rule may lose or damage
+    /// packets.
     pub fn delay_ms(&self) -> Option<u64> {
         let loses = self.block || self.flap.is_some() || self.bandwidth.is_some();
         if loses || self.loss + self.corrupt + self.alter > 0.0 {
@@ -138,8 +141,9 @@ impl Rule {
         }
         let deviation = match self.spread {
             Spread::Uniform => self.jitter,
-            // One late packet holds up its whole connection, so the checkers need the tail of the distribution. One draw in
-            // three million exceeds five deviations, and the switch cuts off the Pareto distribution below 22.
+            // One late packet holds up its whole connection, so the checkers need the tail of the
+            // distribution. One draw in three million exceeds five deviations, and the switch cuts off the
+            // Pareto distribution below 22.
             Spread::Normal => 5 * self.jitter,
             Spread::Pareto => 22 * self.jitter,
         };
@@ -156,8 +160,8 @@ impl Rule {
         Self { delay: self.delay.mul_f64(share), jitter: self.jitter.mul_f64(share), ..self }
     }
 
-    /// Whether the rule `before` had a reason to drop packets that this rule does not have. Always false if this rule
-    /// blocks the link.
+    /// Whether the rule `before` had a reason to drop packets that this rule does not have. Always false if
+    /// this rule blocks the link.
     pub(super) fn drops_less_than(&self, before: &Self) -> bool {
         let removed = (before.block && !self.block)
             || (before.flap.is_some() && self.flap.is_none())

@@ -1,12 +1,13 @@
 //! The rules and the counters of all directed links.
 //!
-//! All threads share one table of rules and counters. Any thread can change the rules, and the switch reads the rules
-//! for each packet. The switch holds a lock on the rules while it handles a packet. So a new rule is in force when
-//! [`Table::set`] returns, and the counters include every packet that has arrived.
+//! All threads share one table of rules and counters. Any thread can change the rules, and the switch reads
+//! the rules for each packet. The switch holds a lock on the rules while it handles a packet. So a new rule
+//! is in force when [`Table::set`] returns, and the counters include every packet that has arrived.
 //!
-//! For each TCP or UDP port that a fault of the run names, a link has another *lane*, which carries the packets from and to
-//! that port. A lane has its own number, so the switch and the relay treat it as another link. Its packets are subject to its
-//! own rule and to that of the whole link. The lanes exist from the start, so a connection never changes its lane.
+//! For each TCP or UDP port that a fault of the run names, a link has another *lane*, which carries the
+//! packets from and to that port. A lane has its own number, so the switch and the relay treat it as another
+//! link. Its packets are subject to its own rule and to that of the whole link. The lanes exist from the
+//! start, so a connection never changes its lane.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -81,9 +82,9 @@ impl fmt::Display for Link {
 
 /// The counters of one directed link since the network was created, in packets.
 ///
-/// `seen + duplicated + redelivered` is the sum of `delivered`, `blocked`, `lost`, `overflowed`, `write_errors`
-/// and the number of packets that are currently delayed. Of the packets on a port that has its own counters, a whole link counts
-/// only those that it has `seen` and `delivered`.
+/// `seen + duplicated + redelivered` is the sum of `delivered`, `blocked`, `lost`, `overflowed`,
+/// `write_errors` and the number of packets that are currently delayed. Of the packets on a port that has its
+/// own counters, a whole link counts only those that it has `seen` and `delivered`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct LinkCounters {
     /// Packets that the switch received from the source.
@@ -108,7 +109,8 @@ pub struct LinkCounters {
     pub(crate) altered: u64,
     /// Packets that were delayed for any reason.
     pub delayed: u64,
-    /// Packets that were dropped because the queue for `bandwidth` or the memory for delayed packets was full.
+    /// Packets that were dropped because the queue for `bandwidth` or the memory for delayed packets was
+    /// full.
     pub overflowed: u64,
     /// Packets that the network device of the receiver did not accept.
     pub write_errors: u64,
@@ -120,7 +122,8 @@ pub struct LinkCounters {
     pub(crate) bypassed: u64,
 }
 
-/// The numbers of packets that belong to no link, since the network was created. The switch drops all of these packets.
+/// The numbers of packets that belong to no link, since the network was created. The switch drops all of
+/// these packets.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct UnroutedPackets {
     /// Packets whose destination address belongs to no endpoint.
@@ -140,8 +143,8 @@ pub(super) struct Table {
     own: Mutex<Vec<Rule>>,
     /// The rules in force, which for a port include that of its whole link.
     rules: RwLock<Vec<Rule>>,
-    /// The numbers of the links whose new rule drops fewer packets. The switch must deliver the TCP segments that it
-    /// has kept for these links.
+    /// The numbers of the links whose new rule drops fewer packets. The switch must deliver the TCP segments
+    /// that it has kept for these links.
     eased: Mutex<Vec<usize>>,
     /// Wakes the switch when links are added to `eased`.
     pub(super) wake: EventFd,

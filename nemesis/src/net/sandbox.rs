@@ -1,18 +1,18 @@
 //! Creates the sandbox: a copy of this process that runs in its own namespaces, with its own pid 1.
 //!
-//! [`enter`] forks twice and returns in the grandchild. The harness does not have to start its program again in the
-//! grandchild. The calling process has only one thread, so a fork copies the whole process, including open listeners
-//! and arguments. The two outer processes stay in [`supervise`](super::supervise) until the grandchild has ended, and
-//! exit with its status.
+//! [`enter`] forks twice and returns in the grandchild. The harness does not have to start its program again
+//! in the grandchild. The calling process has only one thread, so a fork copies the whole process, including
+//! open listeners and arguments. The two outer processes stay in [`supervise`](super::supervise) until the
+//! grandchild has ended, and exit with its status.
 //!
-//! If any of the three processes ends, even by SIGKILL, the others end as well. When the parent of pid 1 ends, the
-//! kernel kills pid 1. When pid 1 ends, the kernel kills all processes of its pid namespace. Namespaces, mounts and TUN
-//! interfaces are removed with the last process that uses them. Nodes must not request a signal for the end of their
-//! parent (`PR_SET_PDEATHSIG`). The kernel sends this signal when the *thread* that started the node ends, and an async
-//! runtime may end its threads at any time.
+//! If any of the three processes ends, even by SIGKILL, the others end as well. When the parent of pid 1
+//! ends, the kernel kills pid 1. When pid 1 ends, the kernel kills all processes of its pid namespace.
+//! Namespaces, mounts and TUN interfaces are removed with the last process that uses them. Nodes must not
+//! request a signal for the end of their parent (`PR_SET_PDEATHSIG`). The kernel sends this signal when the
+//! *thread* that started the node ends, and an async runtime may end its threads at any time.
 //!
-//! Without namespaces, the middle process is a *guardian* instead of a pid 1. When one of the three processes ends, a
-//! remaining outer one kills everything that has the [mark](ProcessMark) of the sandbox.
+//! Without namespaces, the middle process is a *guardian* instead of a pid 1. When one of the three processes
+//! ends, a remaining outer one kills everything that has the [mark](ProcessMark) of the sandbox.
 
 use std::io::{self, Write};
 use std::net::{SocketAddr, TcpListener};
@@ -39,9 +39,11 @@ const TUN: &str = "/dev/net/tun";
 /// The options of the sandbox.
 #[derive(Clone, Debug)]
 pub struct Request {
-    /// The TUN device, usually `/dev/net/tun`. If the user names another one, there is no fallback to the relay.
+    /// The TUN device, usually `/dev/net/tun`. If the user names another one, there is no fallback to the
+    /// relay.
     pub tun: PathBuf,
-    /// Addresses of the *host* on which to listen, so that services in the sandbox can be reached from outside.
+    /// Addresses of the *host* on which to listen, so that services in the sandbox can be reached from
+    /// outside.
     pub host_listeners: Vec<SocketAddr>,
 }
 
@@ -56,8 +58,8 @@ impl Default for Request {
 pub enum SandboxKind {
     /// Namespaces and the switch, created as root.
     Root,
-    /// The same, created by an ordinary user, who is root in a user namespace. This user must be permitted to open the
-    /// TUN device.
+    /// The same, created by an ordinary user, who is root in a user namespace. This user must be permitted to
+    /// open the TUN device.
     User,
     /// Loopback addresses and the relay. A seccomp filter directs the sockets of the nodes.
     Loopback,
@@ -129,8 +131,8 @@ type Refusals = Vec<(SandboxKind, MissingCapability)>;
 /// The sandbox, as seen by the process inside it.
 #[derive(Debug)]
 pub struct Sandbox {
-    /// Listeners on the requested addresses of the host, in the order of the request. The listeners are in blocking
-    /// mode.
+    /// Listeners on the requested addresses of the host, in the order of the request. The listeners are in
+    /// blocking mode.
     pub host_listeners: Vec<TcpListener>,
     /// Warnings about optional features that are not available.
     pub warnings: Vec<String>,
@@ -149,31 +151,33 @@ impl Sandbox {
 
     /// Creates the network of a run: an address for each node, and the switch or the relay between them.
     ///
-    /// Only one network can exist at a time, because the network interface of the harness can be attached only once.
+    /// Only one network can exist at a time, because the network interface of the harness can be attached
+    /// only once.
     pub fn network(&self, nodes: &[NodeId], options: NetworkOptions) -> Result<Network, NetworkError> {
         Network::build(self, nodes, options)
     }
 }
 
-/// Enters the sandbox. On success, this function returns in a grandchild of the calling process, inside the sandbox.
-/// The calling process does not return from this function, but exits later with the status of the grandchild. If the
-/// sandbox cannot be created, this function returns an error.
+/// Enters the sandbox. On success, this function returns in a grandchild of the calling process, inside the
+/// sandbox. The calling process does not return from this function, but exits later with the status of the
+/// grandchild. If the sandbox cannot be created, this function returns an error.
 ///
 /// Call this function at the beginning of `main`, before any thread is started.
 pub fn enter(request: &Request) -> Result<Sandbox, SandboxError> {
     prepare(request)?()
 }
 
-/// Finds the kind of sandbox that this machine allows, and returns the function that [`enter`]s it. Probing waits for the kernel
-/// with real time limits, so a stepped run must call this before it takes control of time.
+/// Finds the kind of sandbox that this machine allows, and returns the function that [`enter`]s it. Probing
+/// waits for the kernel with real time limits, so a stepped run must call this before it takes control of
+/// time.
 pub fn prepare(request: &Request) -> Result<impl FnOnce() -> Result<Sandbox, SandboxError>, SandboxError> {
     single_threaded()?;
     let (kind, refusals) = choose(&request.tun)?;
     Ok(move || Ok(Sandbox { refusals, ..enter_as(kind, request)? }))
 }
 
-/// Returns the first kind of sandbox that works, or else the last one. A process cannot leave its namespaces, and AppArmor
-/// refuses only the stages after `unshare`. So a child process tries each kind.
+/// Returns the first kind of sandbox that works, or else the last one. A process cannot leave its namespaces,
+/// and AppArmor refuses only the stages after `unshare`. So a child process tries each kind.
 pub(super) fn choose(tun: &Path) -> Result<(SandboxKind, Refusals), SetupError> {
     use SandboxKind::{Cooperative, Loopback, Root, User};
     let mut kinds = vec![Root, User, Loopback, Cooperative];
@@ -208,7 +212,8 @@ fn attempt(kind: SandboxKind, tun: &Path) -> Result<(), MissingCapability> {
         .map_err(|error| MissingCapability::new(&error, error.help()))
 }
 
-/// Starts a process as a run starts a node. The seccomp profile of a container may allow namespaces, but not their use.
+/// Starts a process as a run starts a node. The seccomp profile of a container may allow namespaces, but not
+/// their use.
 fn start_node(network: &Network) -> io::Result<()> {
     namespace::become_machine("n1")?;
     mount(Some("tmpfs"), "/tmp", Some("tmpfs"), MsFlags::empty(), None::<&str>).or_else(
@@ -217,7 +222,8 @@ fn start_node(network: &Network) -> io::Result<()> {
             refused => Err(refused),
         },
     )?;
-    // The calls that a machine may refuse all precede `exec`. So `ENOENT` for a missing program shows that they have succeeded.
+    // The calls that a machine may refuse all precede `exec`. So `ENOENT` for a missing program shows that
+    // they have succeeded.
     let mut command = std::process::Command::new("/proc/self/no-such-program");
     network.command_in(NodeId(1), &mut command)?;
     match command.status() {
@@ -226,7 +232,8 @@ fn start_node(network: &Network) -> io::Result<()> {
     }
 }
 
-/// Tests whether this process may open the memory of a child, which the relay needs for the arguments of system calls.
+/// Tests whether this process may open the memory of a child, which the relay needs for the arguments of
+/// system calls.
 fn open_memory_of_child() -> io::Result<()> {
     // SAFETY: the child only waits for its end.
     let ForkResult::Parent { child } = unsafe { fork() }? else {
@@ -243,18 +250,19 @@ fn open_memory_of_child() -> io::Result<()> {
 pub(super) fn enter_as(kind: SandboxKind, request: &Request) -> Result<Sandbox, SandboxError> {
     // The forks below rely on this, and the caller of `prepare` may have started a thread since its check.
     single_threaded()?;
-    // Open the TUN device only to check whether it works, so that an error is reported now and not when the network is
-    // created.
+    // Open the TUN device only to check whether it works, so that an error is reported now and not when the
+    // network is created.
     if kind.has_namespaces() {
         interface::open_tun(&request.tun)
             .map_err(|source| SandboxError::Tun { path: request.tun.clone(), source })?;
     }
-    // The listeners must be opened before `unshare`, because a socket belongs to the network namespace in which it was
-    // created.
+    // The listeners must be opened before `unshare`, because a socket belongs to the network namespace in
+    // which it was created.
     let listen =
         |&address| TcpListener::bind(address).map_err(|source| SandboxError::Listen { address, source });
     let host_listeners = request.host_listeners.iter().map(listen).collect::<Result<_, _>>()?;
-    // Flush the output before the fork. Otherwise each forked process would write its own copy of the buffered output.
+    // Flush the output before the fork. Otherwise each forked process would write its own copy of the
+    // buffered output.
     let _ = io::stdout().flush();
     match kind {
         SandboxKind::Root => namespace::unshare_as_root()?,
@@ -268,8 +276,8 @@ pub(super) fn enter_as(kind: SandboxKind, request: &Request) -> Result<Sandbox, 
     // SAFETY: the process has only one thread, so the child may run any code.
     match unsafe { fork() }.stage(SetupStage::Fork)? {
         ForkResult::Parent { child } => {
-            // The listeners must be closed in this process. Otherwise their addresses would stay in use after the inner
-            // process has closed them.
+            // The listeners must be closed in this process. Otherwise their addresses would stay in use after
+            // the inner process has closed them.
             drop::<Vec<TcpListener>>(host_listeners);
             supervise::leave_with(child, (!kind.has_namespaces()).then_some(mark))
         }
@@ -290,11 +298,12 @@ pub(super) fn enter_as(kind: SandboxKind, request: &Request) -> Result<Sandbox, 
     }
 }
 
-/// Makes this process the pid 1 of the sandbox. On success, this function returns only in the child of this process.
+/// Makes this process the pid 1 of the sandbox. On success, this function returns only in the child of this
+/// process.
 fn become_init(parent_alive: &OwnedFd) -> Result<Vec<String>, SetupError> {
     set_pdeathsig(Signal::SIGKILL).stage(SetupStage::Fork)?;
-    // The parent may have ended before the call of `set_pdeathsig`. `getppid` cannot detect this case, because the
-    // parent is outside this pid namespace.
+    // The parent may have ended before the call of `set_pdeathsig`. `getppid` cannot detect this case,
+    // because the parent is outside this pid namespace.
     if supervise::has_ended(parent_alive).stage(SetupStage::Fork)? {
         std::process::exit(128 + Signal::SIGKILL as i32);
     }
@@ -315,7 +324,8 @@ fn become_init(parent_alive: &OwnedFd) -> Result<Vec<String>, SetupError> {
     }
 }
 
-/// Makes this process the guardian of the sandbox. On success, this function returns only in the child of this process.
+/// Makes this process the guardian of the sandbox. On success, this function returns only in the child of
+/// this process.
 fn become_guardian(parent_alive: &OwnedFd, mark: ProcessMark) -> io::Result<()> {
     set_pdeathsig(supervise::PARENT_ENDED)?;
     if supervise::has_ended(parent_alive)? {
@@ -333,7 +343,8 @@ fn become_guardian(parent_alive: &OwnedFd, mark: ProcessMark) -> io::Result<()> 
         supervise::leave_with(child, Some(mark));
     }
     set_pdeathsig(Signal::SIGKILL)?;
-    // Yama lets a process read the memory only of its descendants. As a subreaper, the harness adopts nodes that daemonize.
+    // Yama lets a process read the memory only of its descendants. As a subreaper, the harness adopts nodes
+    // that daemonize.
     Ok(set_child_subreaper(true)?)
 }
 

@@ -1,8 +1,8 @@
 //! The stages in which a sandbox is created.
 //!
-//! Which stage fails depends on the machine. For instance, many containers do not permit new namespaces. AppArmor on
-//! Ubuntu permits new namespaces, but refuses the next stages. An image without udev has no TUN device. So each error
-//! contains the stage and the errno.
+//! Which stage fails depends on the machine. For instance, many containers do not permit new namespaces.
+//! AppArmor on Ubuntu permits new namespaces, but refuses the next stages. An image without udev has no TUN
+//! device. So each error contains the stage and the errno.
 
 use std::io;
 

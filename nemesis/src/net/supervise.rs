@@ -1,10 +1,10 @@
-//! Waits until a child process ends. Meanwhile, reaps other processes that have ended, and forwards signals to the
-//! child.
+//! Waits until a child process ends. Meanwhile, reaps other processes that have ended, and forwards signals
+//! to the child.
 //!
-//! The two outer processes of the sandbox only run the code in this file. Signals from the terminal, such as Ctrl-C,
-//! reach every process of the foreground process group. So the outer processes forward only signals that were sent by a
-//! process. Otherwise the child would receive signals from the terminal twice. The exception is the SIGHUP of
-//! a closed terminal, which only the session leader gets.
+//! The two outer processes of the sandbox only run the code in this file. Signals from the terminal, such as
+//! Ctrl-C, reach every process of the foreground process group. So the outer processes forward only signals
+//! that were sent by a process. Otherwise the child would receive signals from the terminal twice. The
+//! exception is the SIGHUP of a closed terminal, which only the session leader gets.
 
 use std::io::{self, Write};
 use std::os::fd::{AsFd, OwnedFd};
@@ -56,16 +56,16 @@ pub fn become_ordinary_process() -> io::Result<()> {
 ///
 /// Call this function before the fork. Otherwise [`leave_with`] could miss the end of a short-lived child.
 pub(super) fn block_signals() -> nix::Result<SigSet> {
-    // Restore the default action of SIGCHLD. If the harness was started with SIGCHLD ignored, the kernel would reap
-    // child processes automatically, and their exit status would be lost.
+    // Restore the default action of SIGCHLD. If the harness was started with SIGCHLD ignored, the kernel
+    // would reap child processes automatically, and their exit status would be lost.
     let default = SigAction::new(SigHandler::SigDfl, SaFlags::empty(), SigSet::empty());
     // SAFETY: the default action runs no code of this program.
     unsafe { sigaction(Signal::SIGCHLD, &default) }?;
     blocked().thread_swap_mask(SigmaskHow::SIG_BLOCK)
 }
 
-/// Waits until `child` has ended, and then exits with the same status. If signal n ended the child, the status is 128 +
-/// n. Before that, kills all processes with the mark.
+/// Waits until `child` has ended, and then exits with the same status. If signal n ended the child, the
+/// status is 128 + n. Before that, kills all processes with the mark.
 pub(super) fn leave_with(child: Pid, mark: Option<ProcessMark>) -> ! {
     // `supervise` should never fail. If it fails, kill the child, because the child must not continue without
     // supervision.

@@ -1,8 +1,10 @@
-//! The switch: a thread that reads the packets of all nodes, and forwards, delays, duplicates, corrupts or drops them.
+//! The switch: a thread that reads the packets of all nodes, and forwards, delays, duplicates, corrupts or
+//! drops them.
 //!
-//! The switch is an OS thread and not an async task. A busy async runtime could slow down the network, and the timers
-//! of an async runtime have a resolution of only 1 ms. The module [`link`](super::link) decides what happens to a
-//! packet. The switch executes this decision, reads and writes the packets, and keeps the delayed packets.
+//! The switch is an OS thread and not an async task. A busy async runtime could slow down the network, and
+//! the timers of an async runtime have a resolution of only 1 ms. The module [`link`](super::link) decides
+//! what happens to a packet. The switch executes this decision, reads and writes the packets, and keeps the
+//! delayed packets.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -30,13 +32,13 @@ use super::rules::{LinkCounters, Table};
 
 /// The maximum number of packets that are read from one port before the next port is served.
 const TURN_PACKETS: usize = 64;
-/// The maximum total size of the delayed packets of a link, in bytes. This limit suffices for 130 Mbit/s with a delay
-/// of 1 s.
+/// The maximum total size of the delayed packets of a link, in bytes. This limit suffices for 130 Mbit/s with
+/// a delay of 1 s.
 const WAITING_BYTES_MAX: usize = 16 * 1024 * 1024;
 /// The size of the largest possible IPv4 packet, in bytes.
 const PACKET_BYTES_MAX: usize = 65_535;
-/// The epoll event that ends the switch thread. The epoll event of a port contains the port number, which is always
-/// smaller than `STOP` and `WAKE`.
+/// The epoll event that ends the switch thread. The epoll event of a port contains the port number, which is
+/// always smaller than `STOP` and `WAKE`.
 const STOP: u64 = u64::MAX;
 /// The epoll event that reports that links were healed.
 const WAKE: u64 = u64::MAX - 1;
@@ -59,7 +61,8 @@ pub(super) struct Switch {
     ports: Vec<Port>,
     links: Vec<LinkState>,
     table: Arc<Table>,
-    /// The delayed packets with their links, by due time. A sequence number orders packets with the same time.
+    /// The delayed packets with their links, by due time. A sequence number orders packets with the same
+    /// time.
     waiting: BTreeMap<(Duration, u64), (usize, Vec<u8>)>,
     sequence: u64,
     seed: u64,
@@ -100,7 +103,8 @@ impl Switch {
                 capture.flush(&self.captured);
             }
             let ready = wait(&epoll, &mut events, self.next_due())?;
-            // The kernel lists the ports in the order in which they became ready, which a retransmission can change.
+            // The kernel lists the ports in the order in which they became ready, which a retransmission can
+            // change.
             events[..ready].sort_by_key(EpollEvent::data);
             for event in &events[..ready] {
                 match event.data() {
@@ -114,8 +118,8 @@ impl Switch {
                 }
                 let from = usize::try_from(event.data()).expect("it is the number of a port");
                 if let Err(errno) = self.drain(from, &mut buffer) {
-                    // A node is root in its network namespace, so the node can remove its network interface. The other
-                    // ports of the switch continue to work.
+                    // A node is root in its network namespace, so the node can remove its network interface.
+                    // The other ports of the switch continue to work.
                     let address = self.ports[from].address;
                     tracing::error!(%address, %errno, "failed to read from the node's TUN device; the node is cut off");
                     epoll.delete(self.ports[from].tun.as_fd())?;
@@ -193,7 +197,8 @@ impl Switch {
                 return;
             }
         }
-        // The switch holds this lock until the packet has been handled. So the rules cannot change in the meantime.
+        // The switch holds this lock until the packet has been handled. So the rules cannot change in the
+        // meantime.
         let rules = table.rules();
         let counted = &mut *table.counted(number);
         counted.seen += 1;
@@ -205,8 +210,8 @@ impl Switch {
             counted.blocked += 1;
             let reset = packet::reset_for(packet).and_then(|reset| write(&self.ports[from].tun, &reset).ok());
             counted.refused += u64::from(reset.is_some());
-            // TCP keepalives run in real time, so in a stepped run the peer would never detect the dead connection. Queue a reset
-            // for it instead.
+            // TCP keepalives run in real time, so in a stepped run the peer would never detect the dead
+            // connection. Queue a reset for it instead.
             if stepped::is_on()
                 && let Some(reset) = packet::reset_instead(packet)
                 && let Some(segment) = packet::segment(&reset)
@@ -215,7 +220,8 @@ impl Switch {
             }
             return;
         }
-        // A stepped run never drops a TCP segment (see `held`). A loss becomes a delay, and a cut link queues the segment.
+        // A stepped run never drops a TCP segment (see `held`). A loss becomes a delay, and a cut link queues
+        // the segment.
         if stepped::is_on()
             && let Some(segment) = packet::segment(packet)
         {
@@ -274,7 +280,8 @@ impl Switch {
             || self.table.is_off[self.table.end(link)].load(Ordering::SeqCst)
     }
 
-    /// Delivers the TCP segments that a link dropped while the link was faulty. Called after links were healed.
+    /// Delivers the TCP segments that a link dropped while the link was faulty. Called after links were
+    /// healed.
     fn redeliver(&mut self) {
         let table = Arc::clone(&self.table);
         for number in table.take_eased() {
@@ -357,7 +364,8 @@ pub(super) fn deliver(tun: &OwnedFd, counted: &mut LinkCounters, packet: &[u8]) 
     }
 }
 
-/// Waits for epoll events. Uses `epoll_pwait2`, because `epoll_wait` supports only time limits in milliseconds.
+/// Waits for epoll events. Uses `epoll_pwait2`, because `epoll_wait` supports only time limits in
+/// milliseconds.
 fn wait(epoll: &Epoll, events: &mut [EpollEvent], time_limit: Option<Duration>) -> io::Result<usize> {
     let limit = time_limit.map(|limit| libc::timespec {
         tv_sec: limit.as_secs() as libc::time_t,
@@ -365,8 +373,8 @@ fn wait(epoll: &Epoll, events: &mut [EpollEvent], time_limit: Option<Duration>) 
     });
     let limit = limit.as_ref().map_or(std::ptr::null(), std::ptr::from_ref);
     // Use `syscall`, because older C libraries have no function for `epoll_pwait2`.
-    // SAFETY: `EpollEvent` has the same layout as `epoll_event`. The kernel writes at most `events.len()` events.
-    // `limit` is null or points to a timespec that outlives the call.
+    // SAFETY: `EpollEvent` has the same layout as `epoll_event`. The kernel writes at most `events.len()`
+    // events. `limit` is null or points to a timespec that outlives the call.
     let ready = unsafe {
         libc::syscall(
             libc::SYS_epoll_pwait2,

@@ -1,5 +1,5 @@
-//! The network of a sandbox with namespaces: a network namespace and a TUN device for each endpoint, and the thread of the
-//! switch between them. An endpoint is given by its position in the table of rules.
+//! The network of a sandbox with namespaces: a network namespace and a TUN device for each endpoint, and the
+//! thread of the switch between them. An endpoint is given by its position in the table of rules.
 
 use std::fs::File;
 use std::io;
@@ -84,8 +84,8 @@ impl SwitchedNetwork {
         })?
     }
 
-    /// Sends `count` datagrams with this token from one endpoint to another, if required from a certain port. Returns the sending
-    /// and the receiving socket.
+    /// Sends `count` datagrams with this token from one endpoint to another, if required from a certain port.
+    /// Returns the sending and the receiving socket.
     pub(super) fn send_probes(
         &self,
         [from, to]: [usize; 2],
@@ -96,7 +96,8 @@ impl SwitchedNetwork {
         let receiver =
             self.inside(to, || UdpSocket::bind((current_address(self.networks[to].address), 0)))??;
         let destination = receiver.local_addr()?;
-        // The node may have bound the port. A raw socket can send from it anyway, with a UDP header that has no checksum.
+        // The node may have bound the port. A raw socket can send from it anyway, with a UDP header that has
+        // no checksum.
         let (kind, header) = match port {
             Some(port) => (
                 Type::from(libc::SOCK_RAW),
@@ -129,8 +130,9 @@ impl Drop for SwitchedNetwork {
     }
 }
 
-/// Creates the network interface of an endpoint. For a node, first moves the calling thread to a new network namespace.
-/// So call this function on a separate thread. For the harness, creates the interface in the current namespace.
+/// Creates the network interface of an endpoint. For a node, first moves the calling thread to a new network
+/// namespace. So call this function on a separate thread. For the harness, creates the interface in the
+/// current namespace.
 fn connect(
     tun: &Path,
     endpoint: Endpoint,

@@ -1,8 +1,9 @@
 //! Sets the TCP parameters of a network namespace, and lists its connections.
 //!
-//! A new namespace inherits the congestion control of the host, so the same delay would stall a connection on one host
-//! and not on another. Most parameters are set as metrics of the route to the other endpoints, and not as sysctls: the
-//! host restricts the algorithms that the sysctl accepts, and the minimum timeout has a sysctl only since Linux 6.11.
+//! A new namespace inherits the congestion control of the host, so the same delay would stall a connection on
+//! one host and not on another. Most parameters are set as metrics of the route to the other endpoints, and
+//! not as sysctls: the host restricts the algorithms that the sysctl accepts, and the minimum timeout has a
+//! sysctl only since Linux 6.11.
 
 use std::fs;
 use std::io;
@@ -30,7 +31,8 @@ const RTAX_CC_ALGO: u16 = 16;
 const RECEIVE_WINDOW: u32 = 44;
 const SLOW_START: &str = "/proc/sys/net/ipv4/tcp_slow_start_after_idle";
 
-/// The sysctls `net.ipv4.tcp_*` of a stepped run. They keep TCP from acting on real time, and from discarding a delayed segment.
+/// The sysctls `net.ipv4.tcp_*` of a stepped run. They keep TCP from acting on real time, and from discarding
+/// a delayed segment.
 const STEPPED: [(&str, &str); 11] = [
     ("timestamps", "0"),
     ("early_retrans", "0"),
@@ -98,7 +100,8 @@ impl Tcp {
             metric(RTAX_QUICKACK, stepped::is_on().into()),
             attribute(RTAX_CC_ALGO, self.congestion.as_bytes()),
         ];
-        // The second route is for nodes that have changed their address, and the third for multicasts and broadcasts.
+        // The second route is for nodes that have changed their address, and the third for multicasts and
+        // broadcasts.
         let to_switch = [libc::RT_TABLE_MAIN, libc::RTPROT_STATIC, libc::RT_SCOPE_LINK, libc::RTN_UNICAST];
         let mut routes = vec![
             (address & Ipv4Addr::new(255, 255, 255, 0), 24, to_switch),
@@ -114,7 +117,8 @@ impl Tcp {
             let (address, interface) =
                 if network.is_loopback() { (network, "lo") } else { (address, interface::NAME) };
             let route = [
-                // struct rtmsg: family, prefix lengths of destination and source, TOS; table, protocol, scope, type; flags.
+                // struct rtmsg: family, prefix lengths of destination and source, TOS; table, protocol,
+                // scope, type; flags.
                 vec![libc::AF_INET as u8, prefix, 0, 0],
                 kind.to_vec(),
                 vec![0; 4],
@@ -145,9 +149,11 @@ pub trait TcpStacks {
     fn is_refused(&self, link: Link) -> io::Result<bool>;
     /// Resets the connections over each link at its source, including idle ones.
     fn reset(&self, links: &[Link]) -> io::Result<Resets>;
-    /// Simulates a power loss, or ends it. Without power, the node neither sends nor answers, so its peers keep their connections.
+    /// Simulates a power loss, or ends it. Without power, the node neither sends nor answers, so its peers
+    /// keep their connections.
     fn set_power(&self, node: NodeId, is_on: bool);
-    /// Resets the connections of a node without power on its side only, which leaves them half-open at its peers.
+    /// Resets the connections of a node without power on its side only, which leaves them half-open at its
+    /// peers.
     fn forget(&self, node: NodeId) -> io::Result<Resets>;
 }
 
@@ -160,8 +166,8 @@ pub struct Resets {
     pub left: usize,
 }
 
-/// Returns the local and remote addresses of the connections over IPv4 in the namespace of the current thread that can
-/// still send data or a FIN.
+/// Returns the local and remote addresses of the connections over IPv4 in the namespace of the current thread
+/// that can still send data or a FIN.
 pub(super) fn connections() -> io::Result<Vec<(SocketAddrV4, SocketAddrV4)>> {
     use procfs_core::net::TcpState::{CloseWait, Closing, Established, FinWait1, LastAck};
     // The parser uses only the byte order.

@@ -15,7 +15,8 @@ pub fn allowed() -> Vec<usize> {
     (0..CpuSet::count()).filter(|&processor| set.is_set(processor) == Ok(true)).collect()
 }
 
-/// Returns the idle time of each CPU since the boot. It is the fourth number of each line `cpuN`: see proc_stat(5).
+/// Returns the idle time of each CPU since the boot. It is the fourth number of each line `cpuN`: see
+/// proc_stat(5).
 pub fn idle_times() -> BTreeMap<usize, Duration> {
     let text = std::fs::read_to_string("/proc/stat").unwrap_or_default();
     let parse = |line: &str| {

@@ -1,7 +1,8 @@
 //! Reads `pclntab`, the table of the functions of a Go program for a 64-bit, little-endian machine.
 //!
-//! Even a stripped program has this table, because its runtime needs it for stack traces. Go's `debug/gosym/pclntab.go` defines
-//! the layouts. Names and addresses are read since Go 1.2, and frames on x86-64 since Go 1.18.
+//! Even a stripped program has this table, because its runtime needs it for stack traces. Go's
+//! `debug/gosym/pclntab.go` defines the layouts. Names and addresses are read since Go 1.2, and frames on
+//! x86-64 since Go 1.18.
 
 use std::borrow::Cow;
 use std::ffi::CStr;
@@ -42,7 +43,8 @@ pub struct Frame<'a> {
     pub function: Cow<'a, str>,
     /// The path of its source file.
     pub file: Cow<'a, str>,
-    /// The line; `None` within a call that is inlined from another file, where the table has only the line of the callee.
+    /// The line; `None` within a call that is inlined from another file, where the table has only the line of
+    /// the callee.
     pub line: Option<usize>,
     /// The size of the frame in bytes, without the return address.
     pub size: usize,
@@ -97,8 +99,8 @@ impl<'a> FunctionTable<'a> {
         })
     }
 
-    /// The frame size, file or line at an offset into a function. Each is a list of pairs of varints: the change of the value in
-    /// zigzag encoding, and the number of bytes of code for which it holds.
+    /// The frame size, file or line at an offset into a function. Each is a list of pairs of varints: the
+    /// change of the value in zigzag encoding, and the number of bytes of code for which it holds.
     fn value(&self, record: &[u8], field: usize, offset: usize) -> Option<usize> {
         let list = part(self.bytes, VALUES)?.get(number(record, field, 4)?..)?;
         let mut numbers = list.split_inclusive(|byte| *byte < 0x80).map(varint);

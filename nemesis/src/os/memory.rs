@@ -11,25 +11,28 @@ pub fn watch() {
     LazyLock::force(&KILLS_AT_START);
 }
 
-/// Makes the kernel kill this process and its descendants before their supervisor, which must survive to name the reason. See
-/// proc_pid_oom_score_adj(5).
+/// Makes the kernel kill this process and its descendants before their supervisor, which must survive to name
+/// the reason. See proc_pid_oom_score_adj(5).
 pub(crate) fn volunteer() {
     // Where this file is missing, the kernel chooses by size alone.
     let _ = fs::write("/proc/self/oom_score_adj", "1000");
 }
 
-/// The likely reason for a SIGKILL that the harness has not sent; `None` if the kernel has killed nothing since [`watch`].
+/// The likely reason for a SIGKILL that the harness has not sent; `None` if the kernel has killed nothing
+/// since [`watch`].
 pub fn lack() -> Option<String> {
     let of = limit().unwrap_or_else(|| "this machine".to_owned());
     (kills() > *KILLS_AT_START).then(|| format!("for lack of memory within {of}"))
 }
 
-/// Names the limit of a container. Before the kernel kills a process for it, it evicts program code, which makes everything crawl.
+/// Names the limit of a container. Before the kernel kills a process for it, it evicts program code, which
+/// makes everything crawl.
 pub fn limit() -> Option<String> {
     super::resources::memory_limit().map(|bytes| format!("the limit of {} MiB", bytes >> 20))
 }
 
-/// The exit status that passes on the end of a run by this signal. After a lack of memory, it also prints an error.
+/// The exit status that passes on the end of a run by this signal. After a lack of memory, it also prints an
+/// error.
 pub(crate) fn status_after(signal: i32) -> i32 {
     let Some(reason) = lack().filter(|_| signal == libc::SIGKILL) else { return 128 + signal };
     // A closed pipe must not change the status.

@@ -1,4 +1,5 @@
-//! Finds, observes and signals OS processes. The sandbox, the disks, the clocks and the faults use this module.
+//! Finds, observes and signals OS processes. The sandbox, the disks, the clocks and the faults use this
+//! module.
 
 pub mod cpus;
 pub mod go_functions;

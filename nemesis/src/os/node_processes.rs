@@ -1,11 +1,11 @@
 //! Finds the processes of a node: all processes that run in its network namespace.
 //!
-//! The first process of a node may be a shell that waits for the server, a supervisor that restarts a worker, or a
-//! program that forks and exits. A child process inherits the network namespace of its parent and keeps it when the
-//! parent ends. So the network namespace identifies all processes of the node, even those that the node starts later.
-//! Finding processes by their namespace requires no privileges and no supervising process. If a process moves to
-//! another network namespace, faults no longer affect this process, and clients can no longer reach it at the address
-//! of the node.
+//! The first process of a node may be a shell that waits for the server, a supervisor that restarts a worker,
+//! or a program that forks and exits. A child process inherits the network namespace of its parent and keeps
+//! it when the parent ends. So the network namespace identifies all processes of the node, even those that
+//! the node starts later. Finding processes by their namespace requires no privileges and no supervising
+//! process. If a process moves to another network namespace, faults no longer affect this process, and
+//! clients can no longer reach it at the address of the node.
 //!
 //! In a sandbox without namespaces, a [`ProcessMark`] takes the place of the namespace.
 
@@ -30,7 +30,8 @@ pub struct NodeProcesses(Inherited);
 /// What the processes of a node have in common.
 #[derive(Clone, Copy, Debug)]
 enum Inherited {
-    /// The device and inode number of the namespace. These numbers identify the namespace as long as it exists.
+    /// The device and inode number of the namespace. These numbers identify the namespace as long as it
+    /// exists.
     Namespace((u64, u64)),
     Mark(ProcessMark),
 }
@@ -58,8 +59,9 @@ impl NodeProcesses {
         Self(Inherited::Mark(mark))
     }
 
-    /// Removes the zombies of processes that the harness has adopted. A daemon that finds its old pid in use would not start
-    /// again. Call this function after waiting for the processes that the harness has started.
+    /// Removes the zombies of processes that the harness has adopted. A daemon that finds its old pid in use
+    /// would not start again. Call this function after waiting for the processes that the harness has
+    /// started.
     pub fn reap_orphans(&self) -> io::Result<()> {
         if let Inherited::Mark(mark) = self.0 {
             for number in proc::numbers()?.into_iter().filter(|&number| mark.is_on(number)) {
@@ -83,7 +85,8 @@ impl NodeProcesses {
             }
             let Some(pid) = proc::pid_of(number)? else { continue };
             match Pidfd::open(pid) {
-                // The namespace is checked again, because the pid may have been reused before the handle was opened.
+                // The namespace is checked again, because the pid may have been reused before the handle was
+                // opened.
                 Ok(handle) if self.contains(number) && !handle.ends_within(Duration::ZERO)? => {
                     found.push(NodeProcess { pid, handle });
                 }
@@ -105,9 +108,9 @@ impl NodeProcesses {
         self.list()?.iter().try_for_each(|process| process.handle.signal_if_alive(signal))
     }
 
-    /// Sends SIGKILL to every process, including processes that are started meanwhile, until all have ended. A process
-    /// that waits for a disk ends only when the disk answers. So `meanwhile` is called repeatedly until all processes
-    /// have ended.
+    /// Sends SIGKILL to every process, including processes that are started meanwhile, until all have ended.
+    /// A process that waits for a disk ends only when the disk answers. So `meanwhile` is called repeatedly
+    /// until all processes have ended.
     ///
     /// # Errors
     ///

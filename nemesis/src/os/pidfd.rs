@@ -1,4 +1,5 @@
-//! A handle to a process. Unlike a pid, a handle always refers to the same process, even after the pid was reused.
+//! A handle to a process. Unlike a pid, a handle always refers to the same process, even after the pid was
+//! reused.
 
 use std::io;
 use std::os::fd::{AsFd, AsRawFd, OwnedFd, RawFd};
@@ -28,7 +29,8 @@ impl Pidfd {
     ///
     /// # Errors
     ///
-    /// The process has ended (ESRCH), the descriptor is not open (EBADF), or this process may not trace the other.
+    /// The process has ended (ESRCH), the descriptor is not open (EBADF), or this process may not trace the
+    /// other.
     pub(crate) fn copy_descriptor(&self, descriptor: RawFd) -> io::Result<OwnedFd> {
         Ok(process::pidfd_getfd(&self.0, descriptor, PidfdGetfdFlags::empty())?)
     }
@@ -77,8 +79,8 @@ impl Pidfd {
         }
     }
 
-    /// Waits until all threads of the process have ended, but at most for this time. Returns whether all threads have
-    /// ended.
+    /// Waits until all threads of the process have ended, but at most for this time. Returns whether all
+    /// threads have ended.
     ///
     /// # Errors
     ///

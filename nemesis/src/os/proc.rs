@@ -1,11 +1,11 @@
 //! Reads the state of processes from `/proc`. Process faults use this state as evidence.
 //!
-//! This module is independent of the code that sends signals. So this module also detects signals that were not sent,
-//! were not delivered or were ignored.
+//! This module is independent of the code that sends signals. So this module also detects signals that were
+//! not sent, were not delivered or were ignored.
 //!
-//! The public functions take and return pids of the harness's own pid namespace. But if the sandbox could not mount its
-//! own `/proc`, the mounted `/proc` belongs to an outer pid namespace, in which processes have other pids. So each pid
-//! is first translated with a pidfd.
+//! The public functions take and return pids of the harness's own pid namespace. But if the sandbox could not
+//! mount its own `/proc`, the mounted `/proc` belongs to an outer pid namespace, in which processes have
+//! other pids. So each pid is first translated with a pidfd.
 
 use std::fs;
 use std::io;
@@ -18,8 +18,8 @@ use procfs_core::process::{self, MMapPath, MemoryMap, MemoryMaps, Status};
 
 use crate::os::Pidfd;
 
-/// Identifies a process until the machine is rebooted. The pid alone is not sufficient, because another process may
-/// reuse the pid later. A process that reuses a pid has a different start time.
+/// Identifies a process until the machine is rebooted. The pid alone is not sufficient, because another
+/// process may reuse the pid later. A process that reuses a pid has a different start time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Identity {
     /// The pid.
@@ -33,12 +33,13 @@ pub struct Identity {
 pub struct Stat {
     /// The id of the process or thread in the mounted `/proc`.
     pub id: u32,
-    /// The state of the process: `R` running, `S` sleeping, `T` stopped by a signal, `t` stopped by its tracer, `Z`
-    /// ended but not reaped, ….
+    /// The state of the process: `R` running, `S` sleeping, `T` stopped by a signal, `t` stopped by its
+    /// tracer, `Z` ended but not reaped, ….
     pub state: char,
     /// The start time, in clock ticks since the machine booted.
     pub(crate) start_ticks: u64,
-    /// The user and system CPU time, in clock ticks. The CPU time of a process is the sum over all its threads.
+    /// The user and system CPU time, in clock ticks. The CPU time of a process is the sum over all its
+    /// threads.
     pub cpu_ticks: u64,
 }
 
@@ -53,9 +54,9 @@ impl Stat {
         !matches!(self.state, 'Z' | 'X' | 'x')
     }
 
-    /// Whether the process or thread is stopped. A single reading does not prove that a process is paused. If clock
-    /// faults are enabled, the harness traces the waits of each process. A stopped thread then has the state `t`
-    /// instead of `T`, and a running thread also has the state `t` for an instant at each wait.
+    /// Whether the process or thread is stopped. A single reading does not prove that a process is paused. If
+    /// clock faults are enabled, the harness traces the waits of each process. A stopped thread then has the
+    /// state `t` instead of `T`, and a running thread also has the state `t` for an instant at each wait.
     pub fn is_stopped(self) -> bool {
         matches!(self.state, 'T' | 't')
     }
@@ -144,8 +145,8 @@ pub fn open(pid: Pid, name: &str) -> Option<std::fs::File> {
     std::fs::File::open(format!("/proc/{}/{name}", in_proc(pid).ok()??)).ok()
 }
 
-/// The pids of all processes in the mounted `/proc`. These pids may belong to an outer pid namespace, so [`pid_of`]
-/// must translate them.
+/// The pids of all processes in the mounted `/proc`. These pids may belong to an outer pid namespace, so
+/// [`pid_of`] must translate them.
 ///
 /// # Errors
 ///
@@ -158,15 +159,16 @@ pub(crate) fn numbers() -> io::Result<Vec<i32>> {
     Ok(numbers)
 }
 
-/// Translates a pid in the mounted `/proc` to the pid of the same process in the harness's pid namespace; `None` if the
-/// process has ended.
+/// Translates a pid in the mounted `/proc` to the pid of the same process in the harness's pid namespace;
+/// `None` if the process has ended.
 ///
 /// # Errors
 ///
 /// As for [`stat`].
 pub(crate) fn pid_of(number: i32) -> io::Result<Option<Pid>> {
-    // `NSpid` lists one pid of the process for each nested pid namespace, beginning with the namespace of the mounted
-    // `/proc`. The last pid of the harness itself shows which position in `NSpid` belongs to the harness's namespace.
+    // `NSpid` lists one pid of the process for each nested pid namespace, beginning with the namespace of the
+    // mounted `/proc`. The last pid of the harness itself shows which position in `NSpid` belongs to the
+    // harness's namespace.
     let pids = |process: &str| -> io::Result<Vec<i32>> {
         let status = parse::<Status>(format!("/proc/{process}/status"))?;
         Ok(status.and_then(|status| status.nspid).unwrap_or_default())
@@ -175,8 +177,8 @@ pub(crate) fn pid_of(number: i32) -> io::Result<Option<Pid>> {
     Ok(pids(&number.to_string())?.get(our_level).copied().map(Pid::from_raw))
 }
 
-/// Translates a pid in the harness's pid namespace to the pid of the same process in the mounted `/proc`; `None` if
-/// there is no process with this pid.
+/// Translates a pid in the harness's pid namespace to the pid of the same process in the mounted `/proc`;
+/// `None` if there is no process with this pid.
 fn in_proc(pid: Pid) -> io::Result<Option<Pid>> {
     let pidfd = match Pidfd::open(pid) {
         Ok(pidfd) => pidfd,
@@ -186,7 +188,8 @@ fn in_proc(pid: Pid) -> io::Result<Option<Pid>> {
     let path = PathBuf::from(format!("/proc/self/fdinfo/{}", pidfd.as_raw_fd()));
     let text = fs::read_to_string(&path).map_err(|error| within(&path, &error))?;
     let field = text.lines().find_map(|line| line.strip_prefix("Pid:")).map(str::trim);
-    // The field `Pid` is -1 if the process was reaped, and 0 if the mounted `/proc` does not contain the process.
+    // The field `Pid` is -1 if the process was reaped, and 0 if the mounted `/proc` does not contain the
+    // process.
     let seen = field.and_then(|field| field.parse::<i32>().ok()).filter(|&seen| seen > 0);
     Ok(seen.map(Pid::from_raw))
 }
@@ -200,8 +203,8 @@ fn read(path: &Path) -> io::Result<Option<Stat>> {
     }))
 }
 
-/// Parses a file of the mounted `/proc`; `None` if its process has ended. Unlike [`FromRead::from_file`], this function
-/// accepts names of programs and files that are not UTF-8.
+/// Parses a file of the mounted `/proc`; `None` if its process has ended. Unlike [`FromRead::from_file`],
+/// this function accepts names of programs and files that are not UTF-8.
 pub(crate) fn parse<T: FromRead>(path: impl AsRef<Path>) -> io::Result<Option<T>> {
     let path = path.as_ref();
     let parsed = read_text(path)?.map(|text| T::from_read(text.as_bytes()));
@@ -217,8 +220,8 @@ fn read_text(path: &Path) -> io::Result<Option<String>> {
     }
 }
 
-/// True if the process or file does not exist (ENOENT), or if the process ended between the opening and the reading of
-/// the file (ESRCH).
+/// True if the process or file does not exist (ENOENT), or if the process ended between the opening and the
+/// reading of the file (ESRCH).
 fn is_not_found(error: &io::Error) -> bool {
     error.kind() == io::ErrorKind::NotFound || error.raw_os_error() == Some(libc::ESRCH)
 }

@@ -1,4 +1,5 @@
-//! Hands system calls of other processes to a thread of the harness (seccomp_unotify(2)). This needs no privileges.
+//! Hands system calls of other processes to a thread of the harness (seccomp_unotify(2)). This needs no
+//! privileges.
 
 use std::fs::{self, File};
 use std::io;
@@ -45,7 +46,8 @@ pub(crate) enum CallAnswer {
 }
 
 impl CallListener {
-    /// Installs a filter for the current thread and for all processes that it starts. A thread can have only one listener.
+    /// Installs a filter for the current thread and for all processes that it starts. A thread can have only
+    /// one listener.
     pub(crate) fn install(calls: &[Intercepted]) -> io::Result<Self> {
         let op = |code: u32, k: u32, jt, jf| libc::sock_filter { code: code as u16, jt, jf, k };
         // The offsets are those of `struct seccomp_data`.
@@ -53,7 +55,8 @@ impl CallListener {
         let if_equal = |value, then, otherwise| op(libc::BPF_JMP | libc::BPF_JEQ, value, then, otherwise);
         let notify = op(libc::BPF_RET, libc::SECCOMP_RET_USER_NOTIF, 0, 0);
         let allow = op(libc::BPF_RET, libc::SECCOMP_RET_ALLOW, 0, 0);
-        // A 32-bit program numbers its calls differently: its `pipe` would be taken for `connect`. So it is not intercepted.
+        // A 32-bit program numbers its calls differently: its `pipe` would be taken for `connect`. So it is
+        // not intercepted.
         let if_64_bit = op(libc::BPF_JMP | libc::BPF_JSET, AUDIT_ARCH_64BIT, 1, 0);
         let mut program = vec![load(4), if_64_bit, allow, load(0)];
         for call in calls {
@@ -79,7 +82,8 @@ impl CallListener {
                 libc::syscall(libc::SYS_seccomp, libc::SECCOMP_SET_MODE_FILTER, flags, &raw const program)
             })
         };
-        // A signal should not interrupt a call that is being performed. The flag for this exists since Linux 5.19.
+        // A signal should not interrupt a call that is being performed. The flag for this exists since Linux
+        // 5.19.
         let listener =
             install(flags | libc::SECCOMP_FILTER_FLAG_WAIT_KILLABLE_RECV).or_else(|_| install(flags))?;
         // SAFETY: the call has returned a new descriptor.

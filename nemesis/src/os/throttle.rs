@@ -1,10 +1,10 @@
 //! Slows the processes of a node by stopping them for a part of the time: a thread sends SIGSTOP and SIGCONT
 //! alternately.
 //!
-//! A cgroup quota would slow the processes more evenly. But a quota requires that the cpu controller is delegated to
-//! the user, which is rare, whereas signals need no permission. A node may start new processes at any time, so its
-//! processes are listed again before each stop. The thread that sends the signals ends when the main process of the
-//! node ends or the throttle is dropped.
+//! A cgroup quota would slow the processes more evenly. But a quota requires that the cpu controller is
+//! delegated to the user, which is rare, whereas signals need no permission. A node may start new processes
+//! at any time, so its processes are listed again before each stop. The thread that sends the signals ends
+//! when the main process of the node ends or the throttle is dropped.
 
 use std::io;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -20,12 +20,12 @@ use crate::os::Pidfd;
 /// Lists the pids of the processes of a node, its main process first.
 pub type ListPids = Box<dyn Fn() -> io::Result<Vec<Pid>> + Send>;
 
-/// The duration of one cycle, in which the processes are stopped once and run once. A cycle is much shorter than a
-/// heartbeat interval, so that the node seems slow and not paused.
+/// The duration of one cycle, in which the processes are stopped once and run once. A cycle is much shorter
+/// than a heartbeat interval, so that the node seems slow and not paused.
 const PERIOD: Duration = Duration::from_millis(50);
-/// The maximum time for which the processes are stopped in one cycle. On a busy machine, the processes may run for
-/// longer than planned, and the next stop is then longer as well. A stop beyond this maximum would have the same effect
-/// as pausing the node.
+/// The maximum time for which the processes are stopped in one cycle. On a busy machine, the processes may
+/// run for longer than planned, and the next stop is then longer as well. A stop beyond this maximum would
+/// have the same effect as pausing the node.
 const STOP_MAX: Duration = Duration::from_millis(500);
 
 /// Slows a node until [`Throttle::end`] is called or this value is dropped.
@@ -36,8 +36,8 @@ pub struct Throttle {
 }
 
 impl Throttle {
-    /// Lets the listed processes run for only `percent` % of the time. All listed processes are stopped and resumed
-    /// together.
+    /// Lets the listed processes run for only `percent` % of the time. All listed processes are stopped and
+    /// resumed together.
     ///
     /// # Errors
     ///
@@ -52,8 +52,8 @@ impl Throttle {
             let end = Arc::clone(&end);
             move || {
                 let mut ran = runs;
-                // If the processes cannot be listed, the node continues at full speed. The receipt of the heal then
-                // shows that the node was not slowed.
+                // If the processes cannot be listed, the node continues at full speed. The receipt of the
+                // heal then shows that the node was not slowed.
                 while !end.load(Ordering::Relaxed) && matches!(first.ends_within(Duration::ZERO), Ok(false)) {
                     let Ok(pids) = list() else { return };
                     // Processes that have ended in the meantime are ignored.
@@ -61,8 +61,9 @@ impl Throttle {
                     // Sending fails only if the process has ended.
                     let signal_all = |signal| processes.iter().for_each(|one| drop(one.signal(signal)));
                     signal_all(Signal::SIGSTOP);
-                    // On a busy machine, the processes may run for longer than planned. So the duration of each stop is
-                    // proportional to the measured time for which the processes ran before the stop.
+                    // On a busy machine, the processes may run for longer than planned. So the duration of
+                    // each stop is proportional to the measured time for which the processes ran before the
+                    // stop.
                     thread::sleep((ran * (100 - percent) / percent).min(STOP_MAX));
                     signal_all(Signal::SIGCONT);
                     let since = Instant::now();

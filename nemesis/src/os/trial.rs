@@ -34,8 +34,8 @@ impl MissingCapability {
     }
 }
 
-/// A test of a capability has shown a defect of the harness. This says nothing about the machine, so it is never a reason
-/// to run without a fault.
+/// A test of a capability has shown a defect of the harness. This says nothing about the machine, so it is
+/// never a reason to run without a fault.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 #[error("{0}")]
 pub struct Defect(pub String);
@@ -69,8 +69,8 @@ pub(crate) fn may_fork() -> Result<(), Defect> {
     }
 }
 
-/// The number of threads of this process; 1 if `/proc` cannot be read. The kernel makes a similar check: it does not
-/// create a user namespace for a process with several threads.
+/// The number of threads of this process; 1 if `/proc` cannot be read. The kernel makes a similar check: it
+/// does not create a user namespace for a process with several threads.
 pub(crate) fn thread_count() -> usize {
     let count = || fs::read_dir("/proc/self/task").map_or(1, Iterator::count);
     // The kernel lists a thread for a moment after it has been joined.
@@ -81,8 +81,8 @@ pub(crate) fn thread_count() -> usize {
     count()
 }
 
-/// Runs a test in a child process, which may change its namespaces. Returns `None` if the child ends without a result.
-/// Fails if the process has more than one thread.
+/// Runs a test in a child process, which may change its namespaces. Returns `None` if the child ends without
+/// a result. Fails if the process has more than one thread.
 pub(crate) fn in_child<T: Serialize + DeserializeOwned>(test: impl FnOnce() -> T) -> io::Result<Option<T>> {
     // Even on a busy machine, a test ends within this limit.
     const LIMIT: Duration = Duration::from_secs(20);

@@ -1,5 +1,5 @@
-//! The two forms of a line: a [`Line`] as a scenario has it, with ranges and with times in election timeouts, and the
-//! [`Instruction`] that [`Line::draw`] makes of it, with fixed numbers and times in milliseconds.
+//! The two forms of a line: a [`Line`] as a scenario has it, with ranges and with times in election timeouts,
+//! and the [`Instruction`] that [`Line::draw`] makes of it, with fixed numbers and times in milliseconds.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -25,7 +25,8 @@ pub enum Instruction {
     Until(Condition, u64),
     /// Controls the steps of a stepped run, while the fault `hold` is in force.
     StepCommand(StepCommand),
-    /// An `until` or a step command that may time out or fail without making the run of a named scenario unknown.
+    /// An `until` or a step command that may time out or fail without making the run of a named scenario
+    /// unknown.
     Optional(Box<Instruction>),
 }
 
@@ -126,8 +127,8 @@ pub enum Condition {
     Injected,
     /// No heal is in progress.
     Healed,
-    /// A new write has succeeded. If `availability` is checked, the wait outlasts the limit of that checker, and also ends if
-    /// the faults leave no connected majority.
+    /// A new write has succeeded. If `availability` is checked, the wait outlasts the limit of that checker,
+    /// and also ends if the faults leave no connected majority.
     Served,
     /// Each node reports at least the highest index that any node had at the last injection, heal or `until`.
     CaughtUp,
@@ -167,7 +168,8 @@ pub enum Line {
     Inject(Injection, Vec<(String, Amount)>),
     /// `any` or `any TARGET`: a random fault.
     Any(Option<Target>),
-    /// `-`: a placeholder for a fault, as in a choice. It injects nothing, but counts when `heal` numbers the faults.
+    /// `-`: a placeholder for a fault, as in a choice. It injects nothing, but counts when `heal` numbers the
+    /// faults.
     Nothing,
     /// `heal` or `heal 1 3`.
     Heal(BTreeSet<usize>),
@@ -177,8 +179,8 @@ pub enum Line {
     Await(Condition, Amount),
     /// `crash-point TARGET`: a crash before a disk operation. Each repetition takes the next one.
     CrashPoint(Target),
-    /// `bare-majority`: cuts off the nodes that faults have affected least recently, and heals all other faults. The remaining
-    /// nodes are just a majority, so each of them is needed to serve.
+    /// `bare-majority`: cuts off the nodes that faults have affected least recently, and heals all other
+    /// faults. The remaining nodes are just a majority, so each of them is needed to serve.
     BareMajority,
     /// `until 4 answers by TARGET within 2`: the increase, the counter, the nodes and the limit.
     Until(Amount, &'static Counter, Option<Target>, Amount),
@@ -186,7 +188,8 @@ pub enum Line {
     StepCommand(StepCommand, Option<Amount>),
     /// `rounds 4..8`: this number of drawn elections, each with its writes, deliveries and crashes.
     Rounds(Amount),
-    /// `optional` before an `until` or a step command that may fail, or before a fault that a run may have to leave out.
+    /// `optional` before an `until` or a step command that may fail, or before a fault that a run may have to
+    /// leave out.
     Optional(Box<Line>),
     /// `expect …` or `assert …`.
     Expect(Expectation),
@@ -215,7 +218,8 @@ pub enum ConditionSetting {
 pub struct Amount {
     pub(super) min: f64,
     pub(super) max: f64,
-    /// The factor for `min` and `max`: 1 for a count or `ms`, 1000 for `s`, and `None` for the election timeout.
+    /// The factor for `min` and `max`: 1 for a count or `ms`, 1000 for `s`, and `None` for the election
+    /// timeout.
     pub(super) unit: Option<u64>,
 }
 
@@ -236,8 +240,8 @@ impl Line {
         }
     }
 
-    /// Draws the ranges, and converts times to milliseconds. Returns `None` for an expectation, a placeholder, or a line that the
-    /// planner must expand, such as `any`.
+    /// Draws the ranges, and converts times to milliseconds. Returns `None` for an expectation, a
+    /// placeholder, or a line that the planner must expand, such as `any`.
     pub fn draw(&self, election_ms: u64, rng: &mut Rng) -> Option<Instruction> {
         let mut draw = |amount: &Amount| amount.draw(election_ms, rng);
         Some(match self {

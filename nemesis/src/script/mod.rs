@@ -7,12 +7,13 @@
 //! heal 1
 //! ```
 //!
-//! A scenario describes many runs: its [lines](Line) may contain choices and ranges. The planner draws these from the seed, and
-//! gets a [`Script`] of [instructions](Instruction). Their targets, such as `leader`, are resolved only during the run. Random
-//! faults and shrunk failures are scripts too, so one [executor](crate::actor) runs them all.
+//! A scenario describes many runs: its [lines](Line) may contain choices and ranges. The planner draws these
+//! from the seed, and gets a [`Script`] of [instructions](Instruction). Their targets, such as `leader`, are
+//! resolved only during the run. Random faults and shrunk failures are scripts too, so one
+//! [executor](crate::actor) runs them all.
 //!
-//! Every instruction prints as a line that parses to the same instruction. A plan stores that line, so one parser reads scenarios
-//! and plans. `docs/scenarios.md` describes the notation.
+//! Every instruction prints as a line that parses to the same instruction. A plan stores that line, so one
+//! parser reads scenarios and plans. `docs/scenarios.md` describes the notation.
 
 mod line;
 mod parse;
@@ -31,7 +32,8 @@ use crate::clock::ClockLevel;
 use crate::faults::{self, Needs};
 use crate::target::{Roles, Target, TargetError};
 
-/// The faults of a run: scripts that follow each other. Each begins on a cluster that serves, and ends with a heal.
+/// The faults of a run: scripts that follow each other. Each begins on a cluster that serves, and ends with a
+/// heal.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Schedule(pub Vec<Script>);
 
@@ -80,7 +82,8 @@ impl Schedule {
             .max()
     }
 
-    /// The initial member that does not start with the others, because the first instruction is `kill:before=boot`.
+    /// The initial member that does not start with the others, because the first instruction is
+    /// `kill:before=boot`.
     pub fn late_founder(&self) -> Option<NodeId> {
         self.0.first()?.late_founder()
     }
@@ -128,8 +131,8 @@ impl Script {
         })
     }
 
-    /// Estimates the duration. The start, each `until` and each `elect` count as one election, which takes one and a half timeouts
-    /// on average. So an election timeout of 0 gives a lower bound.
+    /// Estimates the duration. The start, each `until` and each `elect` count as one election, which takes
+    /// one and a half timeouts on average. So an election timeout of 0 gives a lower bound.
     pub fn length_ms(&self, election_ms: u64) -> u64 {
         let event_ms = election_ms * 3 / 2;
         let lengths = self.steps.iter().map(|instruction| match instruction.unmarked() {
@@ -143,8 +146,8 @@ impl Script {
         event_ms + lengths.sum::<u64>()
     }
 
-    /// The targets that select nodes: the definitions of the roles, and the targets of injections and `until`. A target that
-    /// names links contributes their ends.
+    /// The targets that select nodes: the definitions of the roles, and the targets of injections and
+    /// `until`. A target that names links contributes their ends.
     pub fn targets_mut(&mut self) -> Vec<&mut Target> {
         let mut targets: Vec<_> = self.roles.values_mut().collect();
         for instruction in &mut self.steps {
@@ -208,8 +211,8 @@ impl Script {
         self.injections().any(|injection| injection.fault.needs == Needs::Steps)
     }
 
-    /// Returns the first step command outside of a `hold`. That is invalid: only the record of `hold` shows the checkers that
-    /// clocks may have been advanced and messages lost.
+    /// Returns the first step command outside of a `hold`. That is invalid: only the record of `hold` shows
+    /// the checkers that clocks may have been advanced and messages lost.
     pub fn step_command_without_hold(&self) -> Option<&Instruction> {
         let mut holds = Vec::new();
         let mut faults = 0;
@@ -277,7 +280,8 @@ impl std::str::FromStr for Instruction {
         let refuse = |reason: &dyn fmt::Display| ParseError(format!("`{text}`: {reason}"));
         let line = parse::line(text).map_err(|error| refuse(&error))?;
         let draw = |election_ms| line.draw(election_ms, &mut Rng::new(0, 0));
-        // A plan has absolute times. A line whose result depends on the election timeout has a time without a unit.
+        // A plan has absolute times. A line whose result depends on the election timeout has a time without a
+        // unit.
         match draw(1) {
             Some(instruction) if draw(1000).as_ref() == Some(&instruction) => Ok(instruction),
             _ => Err(refuse(

@@ -10,8 +10,8 @@
 //! amount = NUMBER [".." NUMBER] ["t" | "ms" | "s"]
 //! ```
 //!
-//! A choice `{a|b}` can stand for any part of a line. So the choices are expanded first, and each combination is parsed. A
-//! mistake in a rarely drawn choice is thus reported when the file is read.
+//! A choice `{a|b}` can stand for any part of a line. So the choices are expanded first, and each combination
+//! is parsed. A mistake in a rarely drawn choice is thus reported when the file is read.
 
 use evidence::Bound;
 use evidence::timeline::{COUNTERS, Counter};
@@ -25,9 +25,11 @@ use super::line::{Amount, Condition, ConditionSetting, Expectation, Injection, L
 use crate::faults::{self, Params};
 use crate::target::Target;
 
-/// The default limit of `until`, in minimum election timeouts: four elections, each after a randomized timeout of twice that.
+/// The default limit of `until`, in minimum election timeouts: four elections, each after a randomized
+/// timeout of twice that.
 const LIMIT: f64 = 8.0;
-/// The default limit of `until successor`. It is longer, because the new leader must also serve requests of clients.
+/// The default limit of `until successor`. It is longer, because the new leader must also serve requests of
+/// clients.
 const SUCCESSOR_LIMIT: f64 = 24.0;
 /// The largest amount: a day in milliseconds.
 const NUMBER_MAX: f64 = 86_400_000.0;
@@ -53,7 +55,8 @@ struct UnknownCounter(String);
 /// One of them has a mistake.
 pub fn alternatives(text: &str) -> Result<Vec<Line>, SyntaxError> {
     let mut lines = Vec::new();
-    // Each character keeps its offset in `text`, so that an error in an expansion points to the line that the user wrote.
+    // Each character keeps its offset in `text`, so that an error in an expansion points to the line that the
+    // user wrote.
     let mut pending: Vec<Vec<_>> = vec![text.char_indices().collect()];
     while let Some(characters) = pending.pop() {
         let find = |wanted| characters.iter().position(|(_, character)| *character == wanted);
@@ -140,7 +143,8 @@ fn unmarked(input: &mut &str) -> Result<Line> {
     }
 }
 
-/// Parses the arguments of the step command `name`. Its number is a placeholder until [`Line::draw`] draws it.
+/// Parses the arguments of the step command `name`. Its number is a placeholder until [`Line::draw`] draws
+/// it.
 fn step_command(input: &mut &str, name: &str) -> Result<Line> {
     let links = |input: &mut &str| {
         alt((take_until(1.., " until"), rest)).try_map(|text: &str| text.trim().parse()).parse_next(input)
@@ -214,7 +218,8 @@ fn injection(input: &mut &str) -> Result<Line> {
             // A range, or a number with a unit, is drawn later. A plain number or a word is set at once.
             Ok(amount) if value.parse::<f64>().is_err() => {
                 amounts.push((name.to_owned(), amount));
-                // A time in election timeouts is clamped when it is drawn. Any other value must be in the setting's range.
+                // A time in election timeouts is clamped when it is drawn. Any other value must be in the
+                // setting's range.
                 let ends =
                     amount.unit.map(|unit| [amount.min, amount.max].map(|end| (end * unit as f64) as i64));
                 faults::check_range(fault.params, name, ends)

@@ -8,7 +8,8 @@ use super::{Target, TargetError};
 /// The name of the end of a link at which all clients are.
 const CLIENTS: &str = "clients";
 
-/// The links from each node of one target to each node of another. An end without a target stands for the clients.
+/// The links from each node of one target to each node of another. An end without a target stands for the
+/// clients.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct LinkTarget {
     pub(super) from: Option<Target>,

@@ -1,7 +1,9 @@
-//! The target of a fault. The plan contains a symbolic target, which is resolved to nodes when the fault is injected.
+//! The target of a fault. The plan contains a symbolic target, which is resolved to nodes when the fault is
+//! injected.
 //!
-//! For instance, the plan contains `leader` and not the number of a node, because the leader is not known before the run. If a
-//! target cannot be resolved, for instance because there is no leader, the injection is skipped and the reason is recorded.
+//! For instance, the plan contains `leader` and not the number of a node, because the leader is not known
+//! before the run. If a target cannot be resolved, for instance because there is no leader, the injection is
+//! skipped and the reason is recorded.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -34,8 +36,8 @@ pub enum Target {
     Followers,
     /// A random minority of the nodes, as large as possible. The minority may include the leader.
     Minority,
-    /// A minority, as large as possible, of the leader and the nodes whose last fault is longest ago. The node that was hurt last is
-    /// not among them, so the others need it.
+    /// A minority, as large as possible, of the leader and the nodes whose last fault is longest ago. The
+    /// node that was hurt last is not among them, so the others need it.
     Healthiest,
     /// A random majority of the nodes, as small as possible.
     Majority,
@@ -283,7 +285,8 @@ impl Target {
     }
 }
 
-/// Returns the nodes that are not `named`. If none is named, a fault for a part of the cluster would hit all of it.
+/// Returns the nodes that are not `named`. If none is named, a fault for a part of the cluster would hit all
+/// of it.
 fn rest(all: &[NodeId], named: &BTreeSet<NodeId>) -> Result<Vec<NodeId>, TargetError> {
     let rest = Vec::from_iter(all.iter().copied().filter(|node| !named.contains(node)));
     if rest.is_empty() {
@@ -298,8 +301,8 @@ fn rest(all: &[NodeId], named: &BTreeSet<NodeId>) -> Result<Vec<NodeId>, TargetE
 fn sample(nodes: &[NodeId], count: usize, affected: &BTreeSet<NodeId>, rng: &mut Rng) -> Vec<NodeId> {
     let mut shuffled = nodes.to_vec();
     shuffled.shuffle(rng);
-    // Nodes without a fault are sorted to the front. The sort is stable, so nodes with the same sort key stay in random
-    // order.
+    // Nodes without a fault are sorted to the front. The sort is stable, so nodes with the same sort key stay
+    // in random order.
     shuffled.sort_by_key(|node| affected.contains(node));
     shuffled.truncate(count);
     shuffled.sort_unstable();

@@ -1,10 +1,11 @@
 //! Resolves targets that contain roles and links.
 //!
-//! A role is a name for nodes, such as `old = "leader"`. It is assigned when the first instruction that targets it begins, and
-//! keeps its nodes for the rest of the script. A random choice prefers nodes without a role, so that two roles that are both
-//! defined as `follower` get different nodes.
+//! A role is a name for nodes, such as `old = "leader"`. It is assigned when the first instruction that
+//! targets it begins, and keeps its nodes for the rest of the script. A random choice prefers nodes without a
+//! role, so that two roles that are both defined as `follower` get different nodes.
 //!
-//! `rest` is what the script has not singled out: the nodes without a role, or without a fault as long as no role is assigned.
+//! `rest` is what the script has not singled out: the nodes without a role, or without a fault as long as no
+//! role is assigned.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -150,7 +151,8 @@ impl Resolver<'_> {
                     let definition = &self.roles[name];
                     let taken = BTreeSet::from_iter(self.assigned.values().flatten().copied());
                     let mut nodes = resolve(definition, &taken)?;
-                    // After `kill leader`, the dead node is a follower too, but no further fault could hit it.
+                    // After `kill leader`, the dead node is a follower too, but no further fault could hit
+                    // it.
                     if *definition != Target::Rest && nodes.iter().any(|node| self.down.contains(node)) {
                         let running = resolve(definition, &(&taken | &self.down))?;
                         if !running.iter().any(|node| taken.contains(node)) {

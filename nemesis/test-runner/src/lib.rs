@@ -1,10 +1,11 @@
 //! Runs each test in its own process. Several tests run in parallel.
 //!
-//! Only a process with a single thread can enter a sandbox, and libtest starts threads. Separate processes also isolate
-//! the tests. A test cannot leave anything behind that makes another test fail, and the runner kills a test that hangs.
+//! Only a process with a single thread can enter a sandbox, and libtest starts threads. Separate processes
+//! also isolate the tests. A test cannot leave anything behind that makes another test fail, and the runner
+//! kills a test that hangs.
 //!
-//! Unlike libtest, this runner can also report a test as ignored when it finds out that the machine lacks something. Its last
-//! lines then say what was missing, and how many tests that has cost.
+//! Unlike libtest, this runner can also report a test as ignored when it finds out that the machine lacks
+//! something. Its last lines then say what was missing, and how many tests that has cost.
 //!
 //! The command line and the output are those of libtest-mimic, so `cargo test` and nextest work as usual.
 //!
@@ -46,8 +47,8 @@ use nemesis::net::{Request, Sandbox, enter};
 pub use inventory;
 pub use macro_rules_attribute::apply;
 
-/// If the first argument has this prefix, the rest of the argument is the role in which the program runs. No test name
-/// contains the prefix.
+/// If the first argument has this prefix, the rest of the argument is the role in which the program runs. No
+/// test name contains the prefix.
 const ROLE: &str = "role=";
 /// The role of the process that runs a single test.
 const TEST_ROLE: &str = "test";
@@ -57,8 +58,8 @@ const IGNORED: i32 = 77;
 const REQUIRED: &str = "HARNESS_TESTS_REQUIRE";
 /// The time after which a test counts as hanging, and is killed.
 const LIMIT: Duration = Duration::from_secs(300);
-/// The limit if the tests with `#[ignore]` run too. One of them downloads and boots every released system, and
-/// any other test may have to wait for the CPU of a long one.
+/// The limit if the tests with `#[ignore]` run too. One of them downloads and boots every released system,
+/// and any other test may have to wait for the CPU of a long one.
 const SECOND_TIER_LIMIT: Duration = Duration::from_secs(7200);
 
 /// A test, as [`case!`] and [`tests!`] define it.
@@ -144,14 +145,16 @@ pub fn require_program(name: &str) {
     }
 }
 
-/// The runner probes the machine once. This variable passes to its tests the reason why a capability is missing.
+/// The runner probes the machine once. This variable passes to its tests the reason why a capability is
+/// missing.
 fn lack_variable(needs: Needs) -> String {
     format!("HARNESS_TESTS_LACK_{needs}")
 }
 
 /// Returns the command that starts this program in a role. The caller adds the arguments of the role.
 pub fn again(role: &str) -> Command {
-    // Do not use `/proc/self/exe`: if `/proc` belongs to the outer PID namespace, this link refers to another process.
+    // Do not use `/proc/self/exe`: if `/proc` belongs to the outer PID namespace, this link refers to another
+    // process.
     let mut command = Command::new(std::env::current_exe().expect("a test knows its binary"));
     command.arg(format!("{ROLE}{role}"));
     command
@@ -174,7 +177,8 @@ pub fn main(run_role: fn(&str, &[String]) -> ExitCode) -> ExitCode {
     }
 }
 
-/// Returns each test with its name in the format of libtest. A [`Body::Each`] occurs once for each of its values.
+/// Returns each test with its name in the format of libtest. A [`Body::Each`] occurs once for each of its
+/// values.
 fn instances() -> impl Iterator<Item = (String, &'static Test, &'static str)> {
     inventory::iter::<Test>().flat_map(|test| {
         let (_, name) = test.path.split_once("::").expect("a path begins with the crate");
@@ -205,7 +209,8 @@ static NOT_RUN: Mutex<BTreeMap<String, usize>> = Mutex::new(BTreeMap::new());
 
 /// Returns a `PATH` on which the real `python3` comes first, if there is one.
 ///
-/// Many nodes are Python scripts, and a shim such as pyenv's costs several times the start of the interpreter.
+/// Many nodes are Python scripts, and a shim such as pyenv's costs several times the start of the
+/// interpreter.
 fn path_without_python_shim() -> Option<String> {
     let output = Command::new("python3").args(["-c", "import sys; print(sys.executable)"]).output().ok()?;
     let interpreter = String::from_utf8(output.stdout).ok()?;

@@ -1,5 +1,5 @@
-//! Helpers for the test programs `faults` and `sandbox`. The helpers inject and heal faults on any cluster, and wait
-//! for conditions.
+//! Helpers for the test programs `faults` and `sandbox`. The helpers inject and heal faults on any cluster,
+//! and wait for conditions.
 
 use std::thread;
 use std::time::{Duration, Instant};

@@ -1,5 +1,5 @@
-//! Tests of the nemesis in simulated time. The tests check when the nemesis injects and heals faults, what it records,
-//! and in which state it leaves the cluster.
+//! Tests of the nemesis in simulated time. The tests check when the nemesis injects and heals faults, what it
+//! records, and in which state it leaves the cluster.
 
 use std::sync::{Arc, Mutex};
 use std::thread;
@@ -279,8 +279,8 @@ fn other_steps_begin_and_end_at_their_time_while_a_removal_is_pending() {
             "4000 heal partition n1 installed",
             "5000 inject pause n4 installed",
             "5500 heal pause n4 installed",
-            // The duration of the fault `remove-member` is over. So the fault stops waiting for the removal, and the nemesis
-            // heals the fault.
+            // The duration of the fault `remove-member` is over. So the fault stops waiting for the removal,
+            // and the nemesis heals the fault.
             "6500 inject remove-member n3 indeterminate",
             "6500 heal remove-member n3 installed",
         ]
@@ -301,8 +301,8 @@ fn a_slow_heal_delays_no_other_step() {
             "2500 inject pause n4 installed",
             "3000 heal pause n4 installed",
             "4100 heal remove-member n3 installed",
-            // The second removal waits for the heal of the first removal. Otherwise this heal would undo the second
-            // removal.
+            // The second removal waits for the heal of the first removal. Otherwise this heal would undo the
+            // second removal.
             "4150 inject remove-member n3 installed",
             "4700 heal remove-member n3 installed",
         ]

@@ -1,5 +1,6 @@
-//! A test cluster for faults: each node is a small process, and the links between the nodes are in memory. With a
-//! [`Flaw`], the cluster ignores or changes a request, so that tests can check whether the faults detect the flaw.
+//! A test cluster for faults: each node is a small process, and the links between the nodes are in memory.
+//! With a [`Flaw`], the cluster ignores or changes a request, so that tests can check whether the faults
+//! detect the flaw.
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
@@ -53,11 +54,13 @@ pub(crate) enum Flaw {
     SingleFailpointNotReached,
     /// The membership never changes.
     MembersFixed,
-    /// Only the leader reports the removal of a member. The leader is partitioned, so it cannot replicate the removal.
+    /// Only the leader reports the removal of a member. The leader is partitioned, so it cannot replicate the
+    /// removal.
     RemovalNotCommitted,
     /// Removed nodes are partitioned and continue to report that all nodes are members.
     RemovedNodesUnaware,
-    /// The first leader never answers a request to remove a member. Another node becomes leader a little later.
+    /// The first leader never answers a request to remove a member. Another node becomes leader a little
+    /// later.
     LeaderDoesNotRespond,
     /// The first node that is chosen for a leadership transfer refuses to become leader.
     SuccessorRefuses,
@@ -105,8 +108,8 @@ impl Program {
 
 const IS_A_NODE: &str = "NEMESIS_TEST_IS_A_NODE";
 
-/// [`Program::Threaded`] runs this test as a node. The node has two threads, because the test framework runs a test in
-/// a second thread. In an ordinary test run, this test does nothing.
+/// [`Program::Threaded`] runs this test as a node. The node has two threads, because the test framework runs
+/// a test in a second thread. In an ordinary test run, this test does nothing.
 #[test]
 fn sleeps_if_started_as_a_node() {
     if env::var_os(IS_A_NODE).is_some() {
@@ -116,12 +119,14 @@ fn sleeps_if_started_as_a_node() {
 
 pub(crate) struct TestCluster {
     pub(crate) leader: Cell<Option<NodeId>>,
-    /// The number of calls of `leader` that return no leader, and the node that becomes leader after these calls.
+    /// The number of calls of `leader` that return no leader, and the node that becomes leader after these
+    /// calls.
     pub(crate) leader_after_polls: Cell<Option<(u32, NodeId)>>,
     /// The number of calls of `signals` so far. Each node acknowledges one operation per call.
     pub(crate) answers: Cell<u64>,
     pub(crate) flaw: Flaw,
-    /// The total time for which faults would have waited for probes that did not arrive. The tests do not really wait.
+    /// The total time for which faults would have waited for probes that did not arrive. The tests do not
+    /// really wait.
     pub(crate) waited: Cell<Duration>,
     /// The simulated time, which advances only while a fault waits.
     now: Duration,
@@ -150,7 +155,8 @@ pub(crate) struct TestCluster {
     children: BTreeMap<NodeId, Child>,
     disks: BTreeMap<NodeId, Arc<TestDisk>>,
     rules: BTreeMap<Link, Rule>,
-    /// Whether the switch really blocks each link. With a flaw, the real state of a link may differ from `rules`.
+    /// Whether the switch really blocks each link. With a flaw, the real state of a link may differ from
+    /// `rules`.
     blocked: BTreeMap<Link, bool>,
     counters: RefCell<BTreeMap<Link, LinkCounters>>,
 }

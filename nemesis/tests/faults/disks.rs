@@ -1,5 +1,5 @@
-//! An in-memory disk for the nodes of the test cluster. The disk performs and records the requests of faults. The nodes
-//! do not write to the disk.
+//! An in-memory disk for the nodes of the test cluster. The disk performs and records the requests of faults.
+//! The nodes do not write to the disk.
 
 use std::collections::BTreeMap;
 use std::io;

@@ -48,8 +48,8 @@ fn shown(cluster: &TestCluster) -> FaultEffect {
 
 #[test]
 fn every_fault_records_the_effect_that_the_cluster_shows() {
-    // Skip the clock faults, because they need processes with a clock hook. `tests/sandbox/clock` tests the clock
-    // faults. `reset-connections` needs network namespaces, so `tests/sandbox/net` tests it. `hold` and
+    // Skip the clock faults, because they need processes with a clock hook. `tests/sandbox/clock` tests the
+    // clock faults. `reset-connections` needs network namespaces, so `tests/sandbox/net` tests it. `hold` and
     // `pause-thread` need a stepped run, and `new-address` a whole one.
     in_parallel(
         FAULTS.iter().filter(|fault| {
@@ -63,7 +63,8 @@ fn every_fault_records_the_effect_that_the_cluster_shows() {
             let effect = active.effect();
             let impaired = FaultEffect { impaired: [NodeId(2)].into(), ..FaultEffect::default() };
             match name {
-                // `slow` repeatedly stops and continues the node, and `restart-storm` repeatedly kills and restarts it.
+                // `slow` repeatedly stops and continues the node, and `restart-storm` repeatedly kills and
+                // restarts it.
                 "slow" | "restart-storm" => assert_eq!(effect, impaired, "{name}"),
                 "compact" => assert_eq!(effect.compacting, [NodeId(2)].into()),
                 "bit-flip" => {

@@ -1,5 +1,5 @@
-//! Tests of the network faults on in-memory links: which links change, which evidence is recorded, and what remains
-//! after the heal.
+//! Tests of the network faults on in-memory links: which links change, which evidence is recorded, and what
+//! remains after the heal.
 
 use std::time::Duration;
 

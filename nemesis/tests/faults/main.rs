@@ -1,5 +1,5 @@
-//! Tests of the faults on real processes and in-memory links. Each fault must take effect and heal, and a fault without
-//! effect must be detected.
+//! Tests of the faults on real processes and in-memory links. Each fault must take effect and heal, and a
+//! fault without effect must be detected.
 
 mod actor;
 mod cluster;

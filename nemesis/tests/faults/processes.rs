@@ -257,8 +257,8 @@ fn slow_reduces_the_processor_time_of_exactly_the_targets() {
     assert!(slow < fast, "n2 used {slow} ticks, n1 {fast}");
 
     let receipt = healed(&mut cluster, &mut active);
-    // A busy process enters state T only when it next gets a CPU. On an overloaded machine, too few samples show that
-    // state, and the receipt rightly says indeterminate. The ticks above are the proof here.
+    // A busy process enters state T only when it next gets a CPU. On an overloaded machine, too few samples
+    // show that state, and the receipt rightly says indeterminate. The ticks above are the proof here.
     let was_sampled = receipt.outcome == Outcome::Installed;
     let expected = if was_sampled { Outcome::Installed } else { Outcome::Indeterminate };
     assert_outcome(&receipt, expected, "0 of 1 threads in state T after SIGCONT");
@@ -273,7 +273,8 @@ fn slow_reduces_the_processor_time_of_exactly_the_targets() {
 
 #[test]
 fn a_node_that_is_not_slowed_or_not_resumed_is_indeterminate() {
-    // This test simulates a throttle that never stops the node, and then a throttle that never resumes the node.
+    // This test simulates a throttle that never stops the node, and then a throttle that never resumes the
+    // node.
     let mut cluster = TestCluster::running(1, Program::Busy);
     let (_, mut active) = injected(&mut cluster, "slow", &[1]);
     active.slowed[&NodeId(1)].throttle.end();

@@ -1,4 +1,5 @@
-//! What the settings of faults mean. A receipt proves that a rule acts, but not that it is the rule that was asked for.
+//! What the settings of faults mean. A receipt proves that a rule acts, but not that it is the rule that was
+//! asked for.
 
 use evidence::history::NodeId;
 use nemesis::Rng;

@@ -1,12 +1,12 @@
-//! Tests of the faults and of the sandbox, with real namespaces, mounted disks and traced processes. Each test runs in
-//! its own process.
+//! Tests of the faults and of the sandbox, with real namespaces, mounted disks and traced processes. Each
+//! test runs in its own process.
 //!
 //! ```text
 //! cargo test --workspace --test sandbox                    runs all tests
 //! cargo test --workspace --test sandbox clock::hooked      runs the tests whose names contain `clock::hooked`
 //! ```
-//! Some tests start this program again: as a node, as a program that uses a mounted disk, or as a harness process that
-//! the test kills. [`run_role`] lists these roles.
+//! Some tests start this program again: as a node, as a program that uses a mounted disk, or as a harness
+//! process that the test kills. [`run_role`] lists these roles.
 
 #[path = "../common/mod.rs"]
 mod common;

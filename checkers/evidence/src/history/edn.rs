@@ -25,8 +25,8 @@ pub enum Edn {
 }
 
 impl Edn {
-    /// Returns the value that a map contains for a name. The key can be a keyword, a string or a symbol, because JSON has
-    /// only strings.
+    /// Returns the value that a map contains for a name. The key can be a keyword, a string or a symbol,
+    /// because JSON has only strings.
     pub fn get(&self, name: &str) -> Option<&Edn> {
         let Edn::Map(entries) = self else { return None };
         entries.iter().find(|(key, _)| key.word() == Some(name)).map(|(_, value)| value)
@@ -122,7 +122,8 @@ fn write_text(f: &mut fmt::Formatter<'_>, text: &str) -> fmt::Result {
 impl TryFrom<Json> for Edn {
     type Error = serde_json::Error;
 
-    /// Fails for a number beyond 64 bits. The parser has rounded it, so that two different IDs could look the same.
+    /// Fails for a number beyond 64 bits. The parser has rounded it, so that two different IDs could look the
+    /// same.
     fn try_from(json: Json) -> serde_json::Result<Edn> {
         Ok(match json {
             Json::Null => Edn::Nil,

@@ -1,8 +1,8 @@
-//! The effects that a fault has on the cluster until the fault is healed. The nemesis records these effects in the
-//! history.
+//! The effects that a fault has on the cluster until the fault is healed. The nemesis records these effects
+//! in the history.
 //!
-//! Checkers use only the recorded effects of a fault, never its name. So a new fault does not require a change in the
-//! checkers.
+//! Checkers use only the recorded effects of a fault, never its name. So a new fault does not require a
+//! change in the checkers.
 
 use std::collections::BTreeSet;
 
@@ -10,8 +10,8 @@ use serde::{Deserialize, Serialize};
 
 use super::{NodeId, Time};
 
-/// The effects of one injection, from its start to its heal. An instantaneous action, such as a leadership transfer,
-/// has no effects.
+/// The effects of one injection, from its start to its heal. An instantaneous action, such as a leadership
+/// transfer, has no effects.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct FaultEffect {
@@ -33,14 +33,16 @@ pub struct FaultEffect {
     /// Whether only their time of day is wrong. Timers on the monotonic clock then work normally.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub only_time_of_day: bool,
-    /// If these clocks were stepped once and keep their rate: the size of the step of the time of day, in milliseconds of the
-    /// nodes. It is 0 if only the monotonic clock was stepped, which makes timers expire at once.
+    /// If these clocks were stepped once and keep their rate: the size of the step of the time of day, in
+    /// milliseconds of the nodes. It is 0 if only the monotonic clock was stepped, which makes timers expire
+    /// at once.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub clock_step_ms: Option<i64>,
     /// If these clocks run at another rate: that rate, in percent of the correct one.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub clock_rate_percent: Option<i64>,
-    /// Skewed nodes whose clocks the harness moves forward at will, so that their timers expire in a chosen order.
+    /// Skewed nodes whose clocks the harness moves forward at will, so that their timers expire in a chosen
+    /// order.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub driven: BTreeSet<NodeId>,
     /// Nodes whose disks fail, are full, are slow or return wrong data.
@@ -55,8 +57,8 @@ pub struct FaultEffect {
     /// Nodes that lost data which they had written but not synced.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub lost_unsynced: BTreeSet<NodeId>,
-    /// Nodes that lost directory entries because the fault was set to `mode=strict`. The file systems ext4, XFS and
-    /// btrfs would have kept these directory entries.
+    /// Nodes that lost directory entries because the fault was set to `mode=strict`. The file systems ext4,
+    /// XFS and btrfs would have kept these directory entries.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub lost_by_strict_mode: BTreeSet<NodeId>,
     /// Nodes whose disks were wiped.
@@ -78,13 +80,15 @@ pub struct FaultEffect {
     /// packets.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub impaired: BTreeSet<NodeId>,
-    /// If only links are impaired, and not the nodes at their ends: these links, as pairs of sender and receiver.
+    /// If only links are impaired, and not the nodes at their ends: these links, as pairs of sender and
+    /// receiver.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub impaired_links: BTreeSet<(NodeId, NodeId)>,
     /// Nodes whose links to the clients delay, lose or alter packets, or reset connections.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub impaired_clients: BTreeSet<NodeId>,
-    /// The time within which the impaired links deliver a packet, in milliseconds; `None` if they may lose packets.
+    /// The time within which the impaired links deliver a packet, in milliseconds; `None` if they may lose
+    /// packets.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub packet_delay_ms: Option<u64>,
     /// Nodes that receive requests to discard the old revisions of the whole cluster.

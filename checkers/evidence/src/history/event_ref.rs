@@ -1,4 +1,5 @@
-//! References from findings to events of a history or trace. A reference consists of a file name and a line number.
+//! References from findings to events of a history or trace. A reference consists of a file name and a line
+//! number.
 
 use std::collections::HashSet;
 use std::fmt;
@@ -20,8 +21,8 @@ impl fmt::Display for EventRef {
     }
 }
 
-/// Returns the line numbers of the given places that are in `file`. Comparing line numbers is much faster than building
-/// an [`EventRef`] for each event.
+/// Returns the line numbers of the given places that are in `file`. Comparing line numbers is much faster
+/// than building an [`EventRef`] for each event.
 pub fn lines_of(file: &str, places: &[&EventRef]) -> HashSet<usize> {
     places.iter().filter(|place| place.file == file).map(|place| place.line).collect()
 }

@@ -1,12 +1,12 @@
 //! Reads files of JSON lines. Errors name the file, the line and the field.
 //!
-//! If the process that wrote a file was killed, the last line can be incomplete. An incomplete last line causes only a
-//! warning, and all earlier lines are used. Any other damaged line is an error, because the lines after the damaged
-//! line may be incomplete too.
+//! If the process that wrote a file was killed, the last line can be incomplete. An incomplete last line
+//! causes only a warning, and all earlier lines are used. Any other damaged line is an error, because the
+//! lines after the damaged line may be incomplete too.
 //!
-//! A long history has tens of millions of lines. Nearly all lines contain only numbers and plain strings, and this
-//! module parses these lines itself, without copying the strings. `serde_json` parses all other lines and provides the
-//! error messages.
+//! A long history has tens of millions of lines. Nearly all lines contain only numbers and plain strings, and
+//! this module parses these lines itself, without copying the strings. `serde_json` parses all other lines
+//! and provides the error messages.
 
 use std::borrow::Cow;
 use std::iter::{Enumerate, Peekable};
@@ -65,8 +65,8 @@ impl Warning {
     }
 }
 
-/// An iterator that parses the lines of a text one by one, because all parsed lines of a long file would need too much
-/// memory.
+/// An iterator that parses the lines of a text one by one, because all parsed lines of a long file would need
+/// too much memory.
 pub(crate) struct Lines<'a> {
     file: &'a str,
     texts: Peekable<Enumerate<std::str::Lines<'a>>>,
@@ -98,8 +98,8 @@ impl<'a> Iterator for Lines<'a> {
             Ok(fields) => return Some(Ok(Line { file: self.file, number, fields })),
             Err(error) => error,
         };
-        // An incomplete object is an error, except in a last line without a newline. The last line can be incomplete if
-        // the process that wrote the file was killed.
+        // An incomplete object is an error, except in a last line without a newline. The last line can be
+        // incomplete if the process that wrote the file was killed.
         if error.is_eof() && self.texts.peek().is_none() && !line.is_empty() && !self.ends_with_newline {
             self.cut_short = Some(Warning::cut_short(self.file, number));
             return None;
@@ -107,7 +107,8 @@ impl<'a> Iterator for Lines<'a> {
         let problem = if line.trim().is_empty() {
             "the line is empty".to_owned()
         } else {
-            // `serde_json` parses one line at a time, so the line number in its message is always 1 and is removed.
+            // `serde_json` parses one line at a time, so the line number in its message is always 1 and is
+            // removed.
             format!("not a JSON object: {}", error.to_string().replace(" at line 1 column", " at column"))
         };
         Some(Err(Malformed { file: self.file.to_owned(), line: number, field: None, problem }))
@@ -115,8 +116,8 @@ impl<'a> Iterator for Lines<'a> {
 }
 
 impl Lines<'_> {
-    /// Returns the warning about an incomplete last line, if there is one. Call this function after all lines have been
-    /// read.
+    /// Returns the warning about an incomplete last line, if there is one. Call this function after all lines
+    /// have been read.
     pub(crate) fn warning(self) -> Option<Warning> {
         self.cut_short
     }
@@ -153,8 +154,8 @@ fn fields(line: &str) -> Result<Fields<'_>, serde_json::Error> {
 /// The initial capacity for the fields of a line, which is enough for most events.
 const FIELDS: usize = 8;
 
-/// Parses an object in the form that the harness writes, without spaces between the fields. Returns `None` for any
-/// other text.
+/// Parses an object in the form that the harness writes, without spaces between the fields. Returns `None`
+/// for any other text.
 fn plain_fields(line: &str) -> Option<Fields<'_>> {
     let mut rest = line.strip_prefix('{')?;
     let mut fields = Vec::with_capacity(FIELDS);
@@ -273,8 +274,8 @@ pub fn check_format(found: u32, known: u32) -> Result<(), OtherFormat> {
 mod tests {
     use super::*;
 
-    /// The parser of this module must return the same values as `serde_json`, and it must not accept a line that
-    /// `serde_json` rejects.
+    /// The parser of this module must return the same values as `serde_json`, and it must not accept a line
+    /// that `serde_json` rejects.
     #[test]
     fn a_plain_line_is_read_as_serde_json_reads_it() {
         let values = [

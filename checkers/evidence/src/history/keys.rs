@@ -11,7 +11,8 @@ pub const ONLY_KEY: &str = "x";
 /// The minimum number of operations for which threads save more time than their start takes.
 const PARALLEL_OPERATIONS_MIN: usize = 2000;
 
-/// Returns the operations of each key. Transactions are left out, because a transaction can access several keys.
+/// Returns the operations of each key. Transactions are left out, because a transaction can access several
+/// keys.
 pub fn by_key<'h>(
     operations: impl IntoIterator<Item = &'h Operation>,
 ) -> BTreeMap<&'h str, Vec<&'h Operation>> {

@@ -1,5 +1,5 @@
-//! The history of a run: the operations of logical clients with their results, and the faults that were injected during
-//! the run.
+//! The history of a run: the operations of logical clients with their results, and the faults that were
+//! injected during the run.
 
 mod appendix;
 mod edn;
@@ -46,12 +46,12 @@ pub(crate) const FORMAT: u32 = 2;
 /// What an [`Event::Fault`] has in place of the name of a fault if it is the final heal.
 pub const FINAL_HEAL: &str = "heal";
 
-/// Nanoseconds since the start of the run ([`Header::origin_ns`]). All times come from the same clock, which no fault
-/// changes.
+/// Nanoseconds since the start of the run ([`Header::origin_ns`]). All times come from the same clock, which
+/// no fault changes.
 pub type Time = u64;
 
-/// A logical client that invokes one operation at a time. After an operation with an unknown outcome (`info`), the
-/// logical client invokes no further operation.
+/// A logical client that invokes one operation at a time. After an operation with an unknown outcome
+/// (`info`), the logical client invokes no further operation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct ProcessId(pub u32);
@@ -90,11 +90,12 @@ impl<'de> Deserialize<'de> for NodeId {
     }
 }
 
-/// A value in an operation. Workloads write each value to a register at most once, which makes histories easy to check.
+/// A value in an operation. Workloads write each value to a register at most once, which makes histories easy
+/// to check.
 pub type Value = u64;
 
-/// An operation of a client. Each key is an independent object, and the workload determines the kind of object (see
-/// [`Object`]). The operations have the same names as in Jepsen.
+/// An operation of a client. Each key is an independent object, and the workload determines the kind of
+/// object (see [`Object`]). The operations have the same names as in Jepsen.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(tag = "f", rename_all = "kebab-case")]
 pub enum Op {
@@ -160,8 +161,8 @@ pub enum Op {
         /// The key of the lock.
         key: String,
     },
-    /// Become a candidate in the election, and wait until the process is elected. If the process is not elected in
-    /// time, the result is `fail`, and the process remains a candidate.
+    /// Become a candidate in the election, and wait until the process is elected. If the process is not
+    /// elected in time, the result is `fail`, and the process remains a candidate.
     Campaign {
         /// The key of the election.
         key: String,
@@ -186,7 +187,8 @@ pub enum Op {
         /// The first revision whose event the client wants.
         from: Revision,
     },
-    /// Remove all elements of the queue. The reply is a [`Reply::ReadList`]. Only other tools record this operation.
+    /// Remove all elements of the queue. The reply is a [`Reply::ReadList`]. Only other tools record this
+    /// operation.
     #[serde(skip_deserializing)]
     Drain {
         /// The key of the queue.
@@ -197,8 +199,8 @@ pub enum Op {
     Other(Box<OtherOp>),
 }
 
-/// An operation of a user's own workload, or of one that only other tools run, with the values as they were recorded. No built-in
-/// checker judges these values.
+/// An operation of a user's own workload, or of one that only other tools run, with the values as they were
+/// recorded. No built-in checker judges these values.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize)]
 pub struct OtherOp {
     /// The name of the operation.
@@ -216,7 +218,8 @@ pub struct OtherOp {
 }
 
 impl Op {
-    /// Returns the key of the object. Returns `None` for a transaction or a watch, which can access several keys.
+    /// Returns the key of the object. Returns `None` for a transaction or a watch, which can access several
+    /// keys.
     pub fn key(&self) -> Option<&str> {
         match self {
             Op::Read { key }
@@ -238,7 +241,8 @@ impl Op {
         }
     }
 
-    /// Returns whether it is the plain read of a built-in workload, or any operation of a user's workload that does not write.
+    /// Returns whether it is the plain read of a built-in workload, or any operation of a user's workload
+    /// that does not write.
     pub fn is_read(&self) -> bool {
         if let Op::Other(other) = self {
             other.writes == Some(false)
@@ -283,8 +287,8 @@ impl fmt::Display for Op {
     }
 }
 
-/// One micro-operation of a transaction, written as in Jepsen. An append is `["append","x",1]`. A read is `["r","x",null]` in a
-/// request and `["r","x",[1,2]]` in a reply.
+/// One micro-operation of a transaction, written as in Jepsen. An append is `["append","x",1]`. A read is
+/// `["r","x",null]` in a request and `["r","x",[1,2]]` in a reply.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(into = "RawMicroOp", try_from = "RawMicroOp")]
 pub enum MicroOp {
@@ -411,14 +415,14 @@ impl fmt::Display for OpKind {
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(tag = "reply", rename_all = "kebab-case")]
 pub enum Reply {
-    /// The value that was read from a register or a counter; `null` if the key does not exist. Also the value of a
-    /// counter that an addition returned.
+    /// The value that was read from a register or a counter; `null` if the key does not exist. Also the value
+    /// of a counter that an addition returned.
     Read {
         /// The value.
         value: Option<Value>,
     },
-    /// The elements that were read from a list or a set. The elements of a list are in the order of the list, and the
-    /// elements of a set are in any order.
+    /// The elements that were read from a list or a set. The elements of a list are in the order of the list,
+    /// and the elements of a set are in any order.
     ReadList {
         /// The elements; empty if the key does not exist.
         values: Vec<Value>,
@@ -453,8 +457,8 @@ pub enum Reply {
     Release,
     /// The process was elected.
     Elected {
-        /// The fencing token: a number that increases with each new leader. Other processes use the fencing token to
-        /// reject requests of earlier leaders.
+        /// The fencing token: a number that increases with each new leader. Other processes use the fencing
+        /// token to reject requests of earlier leaders.
         token: Value,
     },
     /// The process led until it resigned.
@@ -497,12 +501,12 @@ pub struct FailureReason {
     /// The reason for people. No verdict depends on it.
     #[serde(rename = "reason")]
     pub text: String,
-    /// Whether the node reported success, but its response contains no valid result. The data of the node may be corrupt, so
-    /// the run is not valid.
+    /// Whether the node reported success, but its response contains no valid result. The data of the node may
+    /// be corrupt, so the run is not valid.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub invalid_response: bool,
-    /// Whether the node gave a reply that neither the protocol nor the description declares. Faults cause many of these, but
-    /// if a healthy cluster repeats them, the run is not valid.
+    /// Whether the node gave a reply that neither the protocol nor the description declares. Faults cause
+    /// many of these, but if a healthy cluster repeats them, the run is not valid.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub undeclared: bool,
 }
@@ -540,8 +544,8 @@ pub enum Completion {
         #[serde(flatten)]
         reason: FailureReason,
     },
-    /// The outcome is unknown: the operation may have taken effect already, may take effect later, or may never take
-    /// effect.
+    /// The outcome is unknown: the operation may have taken effect already, may take effect later, or may
+    /// never take effect.
     Info {
         /// The reason why the outcome is unknown.
         #[serde(flatten)]
@@ -549,8 +553,8 @@ pub enum Completion {
     },
 }
 
-/// One event of a history. A history lists the events in the order in which they were recorded, and their times never
-/// decrease.
+/// One event of a history. A history lists the events in the order in which they were recorded, and their
+/// times never decrease.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Event {
     /// A client is about to send a request.
@@ -577,11 +581,11 @@ pub enum Event {
     Fault {
         /// The time when the nemesis had collected all evidence of the injection or heal.
         time: Time,
-        /// The time when the fault or heal started to take effect. `began` is never later than `time`, because the
-        /// nemesis collects the evidence between these two times.
+        /// The time when the fault or heal started to take effect. `began` is never later than `time`,
+        /// because the nemesis collects the evidence between these two times.
         began: Time,
-        /// The number of the injection. The heal of an injection has the same number as the injection.  `None` for
-        /// the final heal of all faults.
+        /// The number of the injection. The heal of an injection has the same number as the injection. `None`
+        /// for the final heal of all faults.
         injection: Option<usize>,
         /// The name of the fault, as in `harness list faults`.
         fault: String,
@@ -591,7 +595,8 @@ pub enum Event {
         nodes: Vec<NodeId>,
         /// The outcome, with evidence.
         receipt: Receipt,
-        /// The effect of the fault on the cluster from its injection to its heal. For a heal, the effect is empty.
+        /// The effect of the fault on the cluster from its injection to its heal. For a heal, the effect is
+        /// empty.
         effect: Box<FaultEffect>,
     },
     /// A node exited on its own.
@@ -602,12 +607,13 @@ pub enum Event {
         node: NodeId,
         /// The exit status as text: `signal 6 (SIGABRT)`, `exit status 101`.
         status: String,
-        /// Whether a panic or a crash of the node caused the exit. False if the node exited for another reason, for
-        /// example because the disk was full.
+        /// Whether a panic or a crash of the node caused the exit. False if the node exited for another
+        /// reason, for example because the disk was full.
         crash: bool,
         /// The message and the place with which the node ended; empty if its log shows none.
         cause: String,
-        /// Why the node may have ended on purpose. The checker `crashes` decides whether that excuses the unexpected exit.
+        /// Why the node may have ended on purpose. The checker `crashes` decides whether that excuses the
+        /// unexpected exit.
         intent: Option<ExitIntent>,
         /// The last lines of the node's log output.
         log: Vec<String>,
@@ -632,7 +638,8 @@ pub enum Event {
         /// The name of the process and the signal.
         text: String,
     },
-    /// A node that used to sleep has computed for its recovery limit, without a pause, an answer or a fault. The run ends.
+    /// A node that used to sleep has computed for its recovery limit, without a pause, an answer or a fault.
+    /// The run ends.
     Spin {
         /// The time when the limit had passed.
         time: Time,
@@ -706,7 +713,8 @@ pub enum ExitIntent {
 pub enum RunStage {
     /// Clients send operations while the nemesis injects faults.
     Drive,
-    /// All faults have been healed, and clients continue to send operations. Every node must serve clients again.
+    /// All faults have been healed, and clients continue to send operations. Every node must serve clients
+    /// again.
     Recovery,
     /// Clients read every key through every node.
     FinalReads,

@@ -27,7 +27,8 @@ pub enum Object {
 }
 
 impl Object {
-    /// Returns the object that has the name of the workload, or else the one that the first specific operation shows.
+    /// Returns the object that has the name of the workload, or else the one that the first specific
+    /// operation shows.
     pub(super) fn of(workload: &str, operations: &[Operation]) -> Object {
         use Object::{Counter, Election, List, Lock, Queue, Register, Set};
         let named = [Register, List, Set, Counter, Queue, Lock, Election, Object::Custom]
@@ -53,8 +54,8 @@ impl Object {
         self.into()
     }
 
-    /// Returns whether the model supports the operation and the type of its reply. `reply` is `None` if the client
-    /// received no reply.
+    /// Returns whether the model supports the operation and the type of its reply. `reply` is `None` if the
+    /// client received no reply.
     pub fn supports(self, op: &Op, reply: Option<&Reply>) -> bool {
         match (self, op) {
             (Object::Register | Object::Counter, Op::Read { .. }) => {
@@ -76,7 +77,8 @@ impl Object {
         }
     }
 
-    /// Returns the reason why the model of this object cannot judge the history; `None` if the model can judge it.
+    /// Returns the reason why the model of this object cannot judge the history; `None` if the model can
+    /// judge it.
     pub fn unsupported_reason(self, history: &History) -> Option<String> {
         let operation = self.first_unsupported(history)?;
         let line = history.locate(operation.invoke_event);
@@ -84,8 +86,8 @@ impl Object {
         Some(format!("{line}: a {} does not support this {what}", self.name()))
     }
 
-    /// Returns the first operation that this kind of object does not support. Failed operations are ignored, and so are transactions, because they do
-    /// not belong to a single object.
+    /// Returns the first operation that this kind of object does not support. Failed operations are ignored,
+    /// and so are transactions, because they do not belong to a single object.
     pub fn first_unsupported(self, history: &History) -> Option<&Operation> {
         history.operations().iter().find(|operation| {
             !operation.failed()

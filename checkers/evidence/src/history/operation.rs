@@ -1,8 +1,8 @@
 //! A well-formed history and its operations. An operation consists of an invocation and its completion.
 //!
-//! A history can have millions of operations, so each event is stored only once. The events of clients are stored as
-//! operations. All other events are stored as they were recorded. [`History::recorded`] returns all events in the order
-//! of recording.
+//! A history can have millions of operations, so each event is stored only once. The events of clients are
+//! stored as operations. All other events are stored as they were recorded. [`History::recorded`] returns all
+//! events in the order of recording.
 
 use super::{
     Appendix, Completion, Edn, Event, FailureReason, Header, MicroOp, NodeId, Object, Op, OpKind, ProcessId,
@@ -27,7 +27,8 @@ pub struct History {
     name: String,
     header: Header,
     events: Events,
-    /// The line of each event in the file. `None` if the header is line 1 and each following line contains one event.
+    /// The line of each event in the file. `None` if the header is line 1 and each following line contains
+    /// one event.
     lines: Option<Vec<usize>>,
     object: Object,
     values: Values,
@@ -74,15 +75,15 @@ pub struct Operation {
     pub invoked_at: Time,
     /// The event of the invocation.
     pub invoke_event: EventIndex,
-    /// The result; `None` if the operation was still open at the end of the history. An open operation is equivalent to
-    /// an operation with the result `info`.
+    /// The result; `None` if the operation was still open at the end of the history. An open operation is
+    /// equivalent to an operation with the result `info`.
     pub completion: Option<Completion>,
     /// The time just after the reply was received.
     pub completed_at: Option<Time>,
     /// The event of the completion.
     pub complete_event: Option<EventIndex>,
-    /// Whether another tool marked the operation as final. Final reads begin when all nodes had time to exchange their
-    /// data, so also an eventually consistent system must return complete results.
+    /// Whether another tool marked the operation as final. Final reads begin when all nodes had time to
+    /// exchange their data, so also an eventually consistent system must return complete results.
     pub is_final: bool,
 }
 
@@ -120,15 +121,16 @@ impl Operation {
 }
 
 impl History {
-    /// Creates a history from events in memory. The history gets the name `history.jsonl`, like the file in a run
-    /// directory, and each event gets the line number that it would have in this file.
+    /// Creates a history from events in memory. The history gets the name `history.jsonl`, like the file in a
+    /// run directory, and each event gets the line number that it would have in this file.
     pub fn new(header: Header, events: Vec<Event>) -> Result<History, Malformed> {
         let mut builder = HistoryBuilder::new("history.jsonl", 0);
         events.into_iter().try_for_each(|event| builder.add(event))?;
         Ok(builder.finish(header, Values::default()))
     }
 
-    /// Sets the state of all objects at the beginning: the value of a register or a counter, or the elements of a set.
+    /// Sets the state of all objects at the beginning: the value of a register or a counter, or the elements
+    /// of a set.
     pub fn begin_with(&mut self, initial: &Edn) {
         self.initial = match self.object {
             Object::Set => {
@@ -143,7 +145,8 @@ impl History {
         at_ns.saturating_sub(self.header.origin_ns)
     }
 
-    /// Returns the history of each workload, with all faults and stages. Events keep their indexes, and so their lines.
+    /// Returns the history of each workload, with all faults and stages. Events keep their indexes, and so
+    /// their lines.
     pub fn by_workload(&self) -> Vec<History> {
         let mut views = Vec::new();
         for (position, name) in self.header.workloads().enumerate() {
@@ -173,7 +176,8 @@ impl History {
         &self.initial
     }
 
-    /// Returns the kind of object that the keys represent. With several workloads, ask [each one](Self::by_workload).
+    /// Returns the kind of object that the keys represent. With several workloads, ask [each
+    /// one](Self::by_workload).
     pub fn object(&self) -> Object {
         self.object
     }
@@ -188,7 +192,8 @@ impl History {
         self.lines.is_some()
     }
 
-    /// Returns false if another tool recorded only the order of the events. Each event then takes a nanosecond.
+    /// Returns false if another tool recorded only the order of the events. Each event then takes a
+    /// nanosecond.
     pub fn has_times(&self) -> bool {
         !self.is_imported() || self.last_time() > self.events.count as Time + 1_000_000
     }
@@ -213,7 +218,8 @@ impl History {
         &self.events.operations
     }
 
-    /// Returns the events that do not belong to an operation (faults, unexpected exits and stages), in the order of recording.
+    /// Returns the events that do not belong to an operation (faults, unexpected exits and stages), in the
+    /// order of recording.
     pub fn incidents(&self) -> &[(EventIndex, Event)] {
         &self.events.incidents
     }
@@ -277,7 +283,8 @@ impl Header {
         self.workload.split('+')
     }
 
-    /// Returns the position of the workload of a process. Process numbers are dealt to the workloads round-robin.
+    /// Returns the position of the workload of a process. Process numbers are dealt to the workloads
+    /// round-robin.
     pub fn workload_of(&self, process: ProcessId) -> usize {
         process.0 as usize % self.workloads().count()
     }
@@ -357,8 +364,8 @@ impl HistoryBuilder {
         self.events.count
     }
 
-    /// Adds the next event of a history that another tool recorded, with its line. `is_final` marks an invocation as
-    /// [final](Operation::is_final).
+    /// Adds the next event of a history that another tool recorded, with its line. `is_final` marks an
+    /// invocation as [final](Operation::is_final).
     ///
     /// # Errors
     ///
@@ -458,8 +465,8 @@ impl HistoryBuilder {
 }
 
 impl Op {
-    /// Returns whether the operation can have this completion. For example, the reply to a write cannot complete a
-    /// read.
+    /// Returns whether the operation can have this completion. For example, the reply to a write cannot
+    /// complete a read.
     pub fn can_end(&self, completion: &Completion) -> bool {
         let Completion::Ok(reply) = completion else { return true };
         match (self, reply) {
@@ -488,8 +495,8 @@ impl Op {
     }
 }
 
-/// Returns whether a micro-operation in the reply to a transaction matches the one in the request. The reply repeats each append
-/// unchanged, and each read with its result.
+/// Returns whether a micro-operation in the reply to a transaction matches the one in the request. The reply
+/// repeats each append unchanged, and each read with its result.
 fn answers(requested: &MicroOp, answered: &MicroOp) -> bool {
     match (requested, answered) {
         (MicroOp::Append { .. }, _) => requested == answered,
@@ -498,8 +505,8 @@ fn answers(requested: &MicroOp, answered: &MicroOp) -> bool {
     }
 }
 
-/// Returns whether the request of a transaction contains results of reads. Such a request is an error, because only a
-/// reply can contain results.
+/// Returns whether the request of a transaction contains results of reads. Such a request is an error,
+/// because only a reply can contain results.
 fn contains_results(op: &Op) -> bool {
     match op {
         Op::Txn { ops } => ops.iter().any(|op| matches!(op, MicroOp::Read { values: Some(_), .. })),
@@ -520,9 +527,9 @@ pub fn is_write(operation: &Operation) -> bool {
     }
 }
 
-/// Returns whether the operation changes the state and succeeds whenever the cluster serves clients. Operations on
-/// locks and elections are excluded, because a client may have to wait for another client. Dequeues are excluded,
-/// because they can drain a backlog although the queue accepts no element.
+/// Returns whether the operation changes the state and succeeds whenever the cluster serves clients.
+/// Operations on locks and elections are excluded, because a client may have to wait for another client.
+/// Dequeues are excluded, because they can drain a backlog although the queue accepts no element.
 pub fn is_update(operation: &Operation) -> bool {
     match &operation.op {
         Op::Read { .. }

@@ -21,8 +21,8 @@ pub struct Receipt {
 pub enum Outcome {
     /// The evidence shows that the injection or heal worked.
     Installed,
-    /// The injection or heal was not attempted. The evidence contains the reason (no such target, node already down,
-    /// …).
+    /// The injection or heal was not attempted. The evidence contains the reason (no such target, node
+    /// already down, …).
     Skipped,
     /// The injection or heal was attempted, but the evidence does not show that it worked.
     Indeterminate,
@@ -58,7 +58,8 @@ pub enum Source {
     Expired,
     /// Like `Expired`, for a wait or a step command that is optional.
     Waived,
-    /// A write after the loss of the leader, without which the faults would have outlasted the limit of `availability`.
+    /// A write after the loss of the leader, without which the faults would have outlasted the limit of
+    /// `availability`.
     Failover,
     /// A remark of the nemesis, such as the reason why it skipped a node.
     Nemesis,

@@ -1,5 +1,5 @@
-//! The text format of histories: JSON lines. The first line is the header, and each following line contains one event
-//! as a flat object. `HISTORY.md` specifies the format.
+//! The text format of histories: JSON lines. The first line is the header, and each following line contains
+//! one event as a flat object. `HISTORY.md` specifies the format.
 
 use std::thread;
 
@@ -18,8 +18,8 @@ const TIME_LIMIT: Time = 1 << 62;
 /// The first line of a history, which describes the run.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Header {
-    /// The value of `CLOCK_MONOTONIC` at time 0 of the history, in nanoseconds. The timestamps of traces come from the
-    /// same clock.
+    /// The value of `CLOCK_MONOTONIC` at time 0 of the history, in nanoseconds. The timestamps of traces come
+    /// from the same clock.
     pub origin_ns: u64,
     /// The system under test.
     pub system: String,
@@ -35,7 +35,8 @@ impl Header {
         format!(r#"{{"format":{FORMAT},"kind":"history",{}}}"#, fields(self))
     }
 
-    /// Like [`Header::to_line`], with the plan of the run as the last field. The checkers do not interpret it.
+    /// Like [`Header::to_line`], with the plan of the run as the last field. The checkers do not interpret
+    /// it.
     pub fn to_line_with(&self, plan: &impl Serialize) -> String {
         let line = self.to_line();
         format!(r#"{},"plan":{}}}"#, &line[..line.len() - 1], to_json(plan))
@@ -126,8 +127,8 @@ fn to_json(line: &impl Serialize) -> String {
 }
 
 impl History {
-    /// Reads a history. `name` is the name of the file relative to the run directory. Errors and findings contain this
-    /// name.
+    /// Reads a history. `name` is the name of the file relative to the run directory. Errors and findings
+    /// contain this name.
     pub fn parse(text: &str, name: &str) -> Result<(History, Vec<Warning>), Malformed> {
         let mut reader = HistoryReader::new(name);
         reader.read(text)?;
@@ -145,8 +146,8 @@ pub struct HistoryReader {
     warnings: Vec<Warning>,
 }
 
-/// The number of bytes of text that one thread parses at a time. With this size, the parsed events are still in the
-/// CPU cache when their invocations and completions are paired.
+/// The number of bytes of text that one thread parses at a time. With this size, the parsed events are still
+/// in the CPU cache when their invocations and completions are paired.
 const BLOCK: usize = 1 << 18;
 
 impl HistoryReader {
@@ -189,7 +190,8 @@ impl HistoryReader {
             read = thread::scope(|scope| {
                 let reading: Vec<_> =
                     blocks.into_iter().map(|block| scope.spawn(|| read_block(block, &name))).collect();
-                // While the threads parse these blocks, pair the invocations and completions of the previous blocks.
+                // While the threads parse these blocks, pair the invocations and completions of the previous
+                // blocks.
                 read.into_iter().try_for_each(|block| self.pair(block))?;
                 let join = |thread: thread::ScopedJoinHandle<'_, Block>| thread.join();
                 let read = reading.into_iter().map(join).collect::<Result<Vec<_>, _>>();
@@ -250,7 +252,8 @@ impl HistoryReader {
     }
 }
 
-/// Splits the text after a newline. The first part is as short as possible, but has at least `bytes_min` bytes.
+/// Splits the text after a newline. The first part is as short as possible, but has at least `bytes_min`
+/// bytes.
 fn split_lines(text: &str, bytes_min: usize) -> (&str, &str) {
     let newline = text.bytes().skip(bytes_min - 1).position(|byte| byte == b'\n');
     text.split_at(newline.map_or(text.len(), |position| bytes_min + position))

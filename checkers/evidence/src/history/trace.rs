@@ -1,7 +1,7 @@
 //! The trace of a node: the events of its Raft implementation, one JSON line per event.
 //!
-//! `HISTORY.md` specifies the trace format. Unknown fields are ignored, so a node may record additional fields. An
-//! unknown event is an error, because a checker that ignores an event could give a wrong verdict.
+//! `HISTORY.md` specifies the trace format. Unknown fields are ignored, so a node may record additional
+//! fields. An unknown event is an error, because a checker that ignores an event could give a wrong verdict.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -24,8 +24,8 @@ pub type LogIndex = u64;
 /// The limit for terms and indexes. Many JSON readers do not represent larger numbers exactly.
 const NUMBER_LIMIT: u64 = 1 << 53;
 
-/// A 64-bit hash. JSON texts contain a digest as 16 hexadecimal digits, because many JSON readers do not represent
-/// 64-bit numbers exactly.
+/// A 64-bit hash. JSON texts contain a digest as 16 hexadecimal digits, because many JSON readers do not
+/// represent 64-bit numbers exactly.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Digest(pub u64);
 
@@ -133,13 +133,13 @@ pub enum TraceEvent {
         vote: Option<NodeId>,
         /// The last index of the snapshot found on disk; 0 if there is no snapshot.
         snapshot_index: LogIndex,
-        /// The index of the last entry found on disk. If the disk contains no entry after the snapshot, `last_index` is
-        /// the last index of the snapshot.
+        /// The index of the last entry found on disk. If the disk contains no entry after the snapshot,
+        /// `last_index` is the last index of the snapshot.
         last_index: LogIndex,
         /// The term of the entry at `last_index`.
         last_term: Term,
-        /// The length of an incompletely written record that the node removed from the end of its write-ahead log, in
-        /// bytes.
+        /// The length of an incompletely written record that the node removed from the end of its write-ahead
+        /// log, in bytes.
         torn_bytes: u64,
     },
     /// The node has entered a term.
@@ -154,8 +154,8 @@ pub enum TraceEvent {
         /// The term of the role.
         term: Term,
     },
-    /// The node has stored a vote durably and is about to send the vote. A vote for the node itself is counted instead
-    /// of sent.
+    /// The node has stored a vote durably and is about to send the vote. A vote for the node itself is
+    /// counted instead of sent.
     Vote {
         /// The term of the vote.
         term: Term,
@@ -204,8 +204,8 @@ pub enum TraceEvent {
         digest: Digest,
         /// The digest of the whole state machine after the node applied the entry.
         state: Digest,
-        /// The id of the client request that the entry executed. `None` if the entry executed no request, such as a
-        /// no-op or a suppressed duplicate, or if the node does not record requests.
+        /// The id of the client request that the entry executed. `None` if the entry executed no request,
+        /// such as a no-op or a suppressed duplicate, or if the node does not record requests.
         #[serde(skip_serializing_if = "Option::is_none")]
         request: Option<Digest>,
     },
@@ -223,8 +223,8 @@ pub enum TraceEvent {
         #[serde(skip_serializing_if = "Option::is_none")]
         members: Option<Box<Members>>,
     },
-    /// The node replaced the state of its state machine by the state in a snapshot. A node restores a snapshot at a
-    /// boot, or when the leader sends a snapshot.
+    /// The node replaced the state of its state machine by the state in a snapshot. A node restores a
+    /// snapshot at a boot, or when the leader sends a snapshot.
     Restore {
         /// The index of the last entry that the snapshot contains.
         index: LogIndex,
@@ -233,8 +233,8 @@ pub enum TraceEvent {
     },
     /// The node starts to use a membership configuration.
     Members {
-        /// The index of the log entry that contains the configuration; 0 for the initial configuration. If a snapshot
-        /// contains the configuration, `index` is the last index of the snapshot.
+        /// The index of the log entry that contains the configuration; 0 for the initial configuration. If a
+        /// snapshot contains the configuration, `index` is the last index of the snapshot.
         index: LogIndex,
         /// The nodes that vote.
         voters: Vec<NodeId>,
@@ -271,8 +271,8 @@ pub enum TraceEvent {
         term: Term,
         /// The last applied index.
         index: LogIndex,
-        /// The age of the leader lease on which the read relied, in milliseconds. `None` if the read did not rely on a
-        /// lease.
+        /// The age of the leader lease on which the read relied, in milliseconds. `None` if the read did not
+        /// rely on a lease.
         lease_age_ms: Option<u64>,
     },
     /// An entry that contains a membership configuration is committed.
@@ -315,14 +315,16 @@ pub enum TraceEvent {
         /// The term of the vote.
         term: Term,
     },
-    /// The harness requested a digest of the node's state. Each system under test numbers its states differently.
+    /// The harness requested a digest of the node's state. Each system under test numbers its states
+    /// differently.
     State {
         /// The index.
         index: LogIndex,
         /// The digest of the whole state at `index`.
         state: Digest,
     },
-    /// Like [`State`](Self::State), but the digests of the nodes differed, and further requests neither proved nor refuted that.
+    /// Like [`State`](Self::State), but the digests of the nodes differed, and further requests neither
+    /// proved nor refuted that.
     UnsettledState {
         /// The index.
         index: LogIndex,
@@ -331,7 +333,8 @@ pub enum TraceEvent {
     },
     /// On request, the node reported its members and settings.
     Configuration(Box<ReportedSettings>),
-    /// The node has changed its role in an additional Raft group. All other trace events belong to the main Raft group.
+    /// The node has changed its role in an additional Raft group. All other trace events belong to the main
+    /// Raft group.
     GroupRole {
         /// The name of the group.
         group: String,
@@ -356,7 +359,8 @@ pub enum TraceEvent {
     },
     /// The node has discarded its Raft state on purpose, so its terms begin again.
     Reset,
-    /// The log of the node contains a term below an earlier one, but does not show that the node took a role in it.
+    /// The log of the node contains a term below an earlier one, but does not show that the node took a role
+    /// in it.
     OlderTerm {
         /// The lower term.
         term: Term,
@@ -407,8 +411,8 @@ pub enum TraceEvent {
     },
     /// The log of the node, or its response to a status request, shows how far it has come.
     Progress(Progress),
-    /// After the cluster had settled, the nodes still reported their digests at different positions. Only the first node has
-    /// this event.
+    /// After the cluster had settled, the nodes still reported their digests at different positions. Only the
+    /// first node has this event.
     IncomparableStates {
         /// The index and the other values that each node reported.
         positions: String,
@@ -423,8 +427,8 @@ pub enum TraceEvent {
         /// The last error.
         reason: String,
     },
-    /// The processes of the node have ended, for any reason. The harness records this event, because a node cannot
-    /// record its own end.
+    /// The processes of the node have ended, for any reason. The harness records this event, because a node
+    /// cannot record its own end.
     Exit,
 }
 
@@ -434,7 +438,8 @@ impl TraceEvent {
         self.into()
     }
 
-    /// Returns whether the event concerns the term, the role, the vote, the log, the members or the state of the node.
+    /// Returns whether the event concerns the term, the role, the vote, the log, the members or the state of
+    /// the node.
     pub fn changes_state(&self) -> bool {
         use TraceEvent::{Append, Apply, Commit, Durable, Members, Restore, Snapshot, Truncate, Vote};
         self.entered_term().is_some()
@@ -450,7 +455,8 @@ impl TraceEvent {
         }
     }
 
-    /// Returns whether the event shows that the process of the node has ended, which can happen between any two events.
+    /// Returns whether the event shows that the process of the node has ended, which can happen between any
+    /// two events.
     pub fn ends_process(&self) -> bool {
         matches!(self, Self::Boot { .. } | Self::Exit | Self::Failpoint { .. })
     }
@@ -552,8 +558,8 @@ pub struct Trace {
 }
 
 impl Trace {
-    /// Creates a trace from events in memory. Findings refer to the trace by `name`, the name of its file relative to
-    /// the run directory.
+    /// Creates a trace from events in memory. Findings refer to the trace by `name`, the name of its file
+    /// relative to the run directory.
     pub fn new(name: &str, node: NodeId, lines: Vec<TraceLine>) -> Trace {
         Trace { name: name.to_owned(), node, lines, sources: BTreeMap::new(), numbers: Vec::new() }
     }
@@ -634,7 +640,8 @@ impl Place<'_> {
         self.trace.sources.get(&self.index)
     }
 
-    /// Quotes this line and its patterns, because a pattern that matches too much looks like a bug of the system.
+    /// Quotes this line and its patterns, because a pattern that matches too much looks like a bug of the
+    /// system.
     pub fn quote(&self) -> Vec<String> {
         let Some(source) = self.source() else { return Vec::new() };
         vec![
@@ -812,8 +819,8 @@ fn number(line: &Line<'_>, name: &str) -> Result<u64, Malformed> {
     }
 }
 
-/// Reads the index of the first entry of an append event. Returns an error for index 0, because entries are counted
-/// from 1.
+/// Reads the index of the first entry of an append event. Returns an error for index 0, because entries are
+/// counted from 1.
 fn first_index(line: &Line<'_>) -> Result<LogIndex, Malformed> {
     match number(line, "first_index")? {
         0 => Err(line.malformed("first_index", "no entry has index 0")),

@@ -1,8 +1,8 @@
 //! The values of a history, and how they and the operations are shown.
 //!
-//! The checkers work with numbers. If another tool recorded a different kind of value, such as a string or a negative
-//! number, a number stands for it. The system under test does not interpret values, so any one-to-one mapping gives the
-//! same verdict.
+//! The checkers work with numbers. If another tool recorded a different kind of value, such as a string or a
+//! negative number, a number stands for it. The system under test does not interpret values, so any
+//! one-to-one mapping gives the same verdict.
 
 use std::collections::HashMap;
 
@@ -41,7 +41,8 @@ impl Values {
         })
     }
 
-    /// Like [`Values::number`], for the content of a register. Returns `None` for nil, unless nil already has a number.
+    /// Like [`Values::number`], for the content of a register. Returns `None` for nil, unless nil already has
+    /// a number.
     pub fn held(&mut self, form: &Edn) -> Option<Value> {
         if *form == Edn::Nil { self.numbers.get(form).copied() } else { Some(self.number(form)) }
     }
@@ -61,8 +62,9 @@ impl Values {
         self.form(value).shown()
     }
 
-    /// Formats the elements of a list, for example `[1 … 36, 38 … 40]`. A long list is shown as ranges, of which the
-    /// middle ones can be left out. Workloads write consecutive values, so a gap between two ranges shows a missing element.
+    /// Formats the elements of a list, for example `[1 … 36, 38 … 40]`. A long list is shown as ranges, of
+    /// which the middle ones can be left out. Workloads write consecutive values, so a gap between two ranges
+    /// shows a missing element.
     pub fn list(&self, values: &[Value]) -> String {
         let is_long = values.len() > LISTED_MAX;
         let follows =
@@ -80,7 +82,8 @@ impl Values {
         format!("[{}]", listed.join(", "))
     }
 
-    /// Formats a request without its key, for example `cas 1 2`, because the surrounding text usually names the key.
+    /// Formats a request without its key, for example `cas 1 2`, because the surrounding text usually names
+    /// the key.
     pub fn request(&self, op: &Op) -> String {
         let arguments = match op {
             Op::Write { value, .. }

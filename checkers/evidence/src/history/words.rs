@@ -13,8 +13,8 @@ impl Operation {
         format!("p{}'s {}", self.process.0, self.op.name())
     }
 
-    /// Quotes the recorded error for the end of a row: `  error: timeout`. Empty if there is none. A client that takes an
-    /// uncertain outcome for a failure causes a violation, and only the error shows that.
+    /// Quotes the recorded error for the end of a row: ` error: timeout`. Empty if there is none. A client
+    /// that takes an uncertain outcome for a failure causes a violation, and only the error shows that.
     pub fn quoted_error(&self) -> String {
         match self.reason() {
             Some(reason) if !reason.text.is_empty() && reason.text != FailureReason::NOT_GIVEN => {
@@ -61,7 +61,8 @@ impl History {
         }
     }
 
-    /// Formats an operation as a table row: process, node, request and result, period, lines in the history, and error.
+    /// Formats an operation as a table row: process, node, request and result, period, lines in the history,
+    /// and error.
     pub fn row(&self, operation: &Operation) -> String {
         let node = operation.node.map_or_else(|| "-".to_owned(), |node| node.to_string());
         let what = match operation.completion.as_ref().filter(|_| !operation.is_uncertain()) {

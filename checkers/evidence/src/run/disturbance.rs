@@ -1,7 +1,8 @@
-//! Disturbances: periods in which a fault was in force, or in which a node was down after it had exited on its own.
+//! Disturbances: periods in which a fault was in force, or in which a node was down after it had exited on
+//! its own.
 //!
-//! A disturbance lasts from the start of the injection to the end of the heal. Injection and heal include the time in
-//! which the nemesis collects evidence.
+//! A disturbance lasts from the start of the injection to the end of the heal. Injection and heal include the
+//! time in which the nemesis collects evidence.
 
 use std::collections::BTreeSet;
 
@@ -43,7 +44,8 @@ impl Disturbance {
         self.began <= until && self.ended.is_none_or(|ended| ended >= from)
     }
 
-    /// Returns the time at which a majority had reported the removal that this fault requested; `None` if it never did.
+    /// Returns the time at which a majority had reported the removal that this fault requested; `None` if it
+    /// never did.
     pub fn removed_at(&self) -> Option<Time> {
         (self.shown && !self.effect.abandoned).then_some(self.injected)
     }
@@ -66,7 +68,8 @@ impl Disturbance {
 
 const EXIT: &str = "exit";
 
-/// Returns all faults that were or may have been in force, and all unexpected exits of nodes, ordered by their start.
+/// Returns all faults that were or may have been in force, and all unexpected exits of nodes, ordered by
+/// their start.
 pub fn disturbances(evidence: &Evidence) -> Vec<Disturbance> {
     let mut all: Vec<Disturbance> = Vec::new();
     for &(index, ref event) in evidence.history.incidents() {
@@ -86,7 +89,8 @@ pub fn disturbances(evidence: &Evidence) -> Vec<Disturbance> {
                 fault: fault.clone(),
                 nodes: nodes.clone(),
                 began: *began,
-                // A fault without a lasting effect, such as a leadership transfer, ends when its evidence is complete.
+                // A fault without a lasting effect, such as a leadership transfer, ends when its evidence is
+                // complete.
                 ended: effect.is_empty().then_some(*time),
                 shown: receipt.outcome == Outcome::Installed,
                 effect: (**effect).clone(),
@@ -101,7 +105,8 @@ pub fn disturbances(evidence: &Evidence) -> Vec<Disturbance> {
             } => {
                 let mut returned = BTreeSet::new();
                 for healed in undone(&mut all, *injection, fault, nodes) {
-                    // A change of members without proof, or a stale request for it, can still commit later, so it stays possible.
+                    // A change of members without proof, or a stale request for it, can still commit later,
+                    // so it stays possible.
                     let keeps_members = healed.effect.removed.is_empty();
                     healed.shown &= keeps_members || receipt.outcome == Outcome::Installed;
                     let is_over = keeps_members || (healed.shown && !healed.effect.stale_request);
@@ -145,7 +150,8 @@ pub fn disturbances(evidence: &Evidence) -> Vec<Disturbance> {
     all
 }
 
-/// Like [`disturbances`], for reports: each ends with its heal, even if the checkers must allow for a later effect.
+/// Like [`disturbances`], for reports: each ends with its heal, even if the checkers must allow for a later
+/// effect.
 pub fn until_healed(evidence: &Evidence) -> Vec<Disturbance> {
     let mut all = disturbances(evidence);
     for fault in &mut all {
@@ -154,8 +160,9 @@ pub fn until_healed(evidence: &Evidence) -> Vec<Disturbance> {
     all
 }
 
-/// Returns the disturbances that a heal ends: the injection with its number. Without a number, it ends the oldest injection
-/// of its fault on the same nodes, or all injections of the fault if none has exactly these nodes.
+/// Returns the disturbances that a heal ends: the injection with its number. Without a number, it ends the
+/// oldest injection of its fault on the same nodes, or all injections of the fault if none has exactly these
+/// nodes.
 fn undone<'a>(
     all: &'a mut [Disturbance],
     injection: Option<usize>,
@@ -176,8 +183,8 @@ fn open(all: &mut [Disturbance]) -> impl Iterator<Item = &mut Disturbance> {
     all.iter_mut().filter(|disturbance| disturbance.ended.is_none())
 }
 
-/// Returns the period from the exit of a node on its own to its restart, according to its trace. If the trace does not
-/// show the exit, the period starts at `noticed`, when the harness noticed the unexpected exit.
+/// Returns the period from the exit of a node on its own to its restart, according to its trace. If the trace
+/// does not show the exit, the period starts at `noticed`, when the harness noticed the unexpected exit.
 fn exit(evidence: &Evidence, node: NodeId, noticed: Time) -> (Time, Option<Time>) {
     let exits = evidence.of_node(node).filter(|(_, event)| matches!(event, TraceEvent::Exit));
     let ended = exits.map(|(at, _)| at).take_while(|at| *at <= noticed).last().unwrap_or(noticed);

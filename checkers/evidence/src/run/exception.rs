@@ -1,7 +1,7 @@
 //! Exceptions: the conditions under which something that looks like a violation is excused.
 //!
-//! Every exception could hide a real bug. So each is limited to the node, the time and the system that need it, and a
-//! finding counts each use. The tables in `docs/exceptions.md` are generated from this file.
+//! Every exception could hide a real bug. So each is limited to the node, the time and the system that need
+//! it, and a finding counts each use. The tables in `docs/exceptions.md` are generated from this file.
 
 use serde::{Deserialize, Serialize};
 
@@ -67,8 +67,8 @@ impl Exception {
     }
 }
 
-/// A way in which one system, or its log, differs from Raft. It is excused only if `[exceptions]` in its description, or
-/// in the preset of its library, declares it.
+/// A way in which one system, or its log, differs from Raft. It is excused only if `[exceptions]` in its
+/// description, or in the preset of its library, declares it.
 #[derive(
     Clone,
     Copy,

@@ -1,8 +1,8 @@
 //! Notices logs that are late or silent.
 //!
-//! An event of a log has the time at which the harness read it, and a missing line looks like a node that did nothing.
-//! So a buffer or a rotation can both invent and hide a violation. The history shows what a log must contain: a write
-//! needs a leader, an isolated follower seeks election, and a replaced leader steps down.
+//! An event of a log has the time at which the harness read it, and a missing line looks like a node that did
+//! nothing. So a buffer or a rotation can both invent and hide a violation. The history shows what a log must
+//! contain: a write needs a leader, an isolated follower seeks election, and a replaced leader steps down.
 
 use super::disturbance::disturbances;
 use super::overload::counted_between;
@@ -16,7 +16,8 @@ use crate::timeline::{Health, LeadershipInterval, leadership_intervals};
 const MILLISECOND: Time = 1_000_000;
 /// The time within which a logger without a buffer passes on a line.
 const WRITTEN_WITHIN: Time = 250 * MILLISECOND;
-/// Raft needs two election timeouts, but some libraries wait for a lease first, or check their timers only now and then.
+/// Raft needs two election timeouts, but some libraries wait for a lease first, or check their timers only
+/// now and then.
 const REACTS_WITHIN_TIMEOUTS: u64 = 6;
 
 /// Describes the first sign that a log is late or silent.
@@ -65,8 +66,8 @@ struct LogsInPeriod<'a> {
 }
 
 impl LogsInPeriod<'_> {
-    /// Returns the node, the start and the end of each write through a node with a majority. A write through another
-    /// node speaks against the system rather than against its log.
+    /// Returns the node, the start and the end of each write through a node with a majority. A write through
+    /// another node speaks against the system rather than against its log.
     fn writes(&self) -> impl Iterator<Item = (NodeId, Time, Time)> {
         let all = self.evidence.history.operations();
         let later = &all[all.partition_point(|operation| operation.invoked_at < self.period.from)..];
@@ -112,7 +113,8 @@ impl LogsInPeriod<'_> {
         let shows_campaigns = self.evidence.shows(Observable::Candidate) && !raft.pre_vote;
         let StablePeriod { from, until, running, .. } = self.period;
         let is_overdue = if !expected.bounds.is_empty() && (shows_rounds || shows_campaigns) {
-            // A scenario counts on the timers of Raft. Even if the node is only slow or overloaded, the bounds hold for no reason.
+            // A scenario counts on the timers of Raft. Even if the node is only slow or overloaded, the
+            // bounds hold for no reason.
             (until - from).saturating_sub(WRITTEN_WITHIN) > raft.election_ms.saturating_mul(2 * MILLISECOND)
         } else {
             // If no log has reacted to any fault of the run, a slow timer is the less likely explanation.
@@ -161,14 +163,16 @@ impl LogsInPeriod<'_> {
         ))
     }
 
-    /// Returns the time within which a node notices that it has no leader, or another one; `None` if its timers are unknown.
+    /// Returns the time within which a node notices that it has no leader, or another one; `None` if its
+    /// timers are unknown.
     fn reaction_limit(&self) -> Option<Time> {
         let expected = &self.evidence.expectations;
         let MajorityService::Required(_) = expected.majority_service else { return None };
         Some(expected.raft?.election_ms.saturating_mul(REACTS_WITHIN_TIMEOUTS * MILLISECOND))
     }
 
-    /// Whether a voter without a fault of its own logs no role and no round from this time until its process ends.
+    /// Whether a voter without a fault of its own logs no role and no round from this time until its process
+    /// ends.
     fn is_silent_since(&self, node: NodeId, since: Time) -> bool {
         let later = self.evidence.of_node(node).filter(|(at, _)| *at > since).map(|(_, event)| event);
         let mut of_process = later.take_while(|event| !event.ends_process());
@@ -188,7 +192,8 @@ impl LogsInPeriod<'_> {
         counted_between(&self.evidence.history, from, until) > limit.saturating_add(WRITTEN_WITHIN)
     }
 
-    /// Returns the last time at which the log lacked this election. It is not the fault of a log if the harness reads it late.
+    /// Returns the last time at which the log lacked this election. It is not the fault of a log if the
+    /// harness reads it late.
     fn absent_at(&self, leader: &LeadershipInterval) -> Time {
         let mut places = self.evidence.events().map(|(place, _)| place);
         let elected =

@@ -2,20 +2,22 @@
 //!
 //! # Terms
 //!
-//! Each committed transaction that writes to a key installs a *version* of this key. Dependencies order transactions:
+//! Each committed transaction that writes to a key installs a *version* of this key. Dependencies order
+//! transactions:
 //!
 //! - `ww`: both transactions wrote the same key, the earlier version first,
 //! - `wr`: the later transaction read the version that the earlier one had installed,
-//! - `rw` (anti-dependency): the earlier transaction read a version that is older than the version of the later one,
+//! - `rw` (anti-dependency): the earlier transaction read a version that is older than the version of the
+//!   later one,
 //! - `so`: one process invoked both transactions, the earlier one first,
 //! - `rt`: the earlier transaction completed before the later one was invoked.
 //!
 //! # Definitions
 //!
-//! A history satisfies a level if there are outcomes for all transactions with an unknown outcome, a writer for each
-//! value that was read, and an order of the versions of each key, such that the following holds. `order` stands for
-//! nothing, for `so` in levels with the prefix `strong-session-`, and for `so` and `rt` in levels with the prefix
-//! `strong-`.
+//! A history satisfies a level if there are outcomes for all transactions with an unknown outcome, a writer
+//! for each value that was read, and an order of the versions of each key, such that the following holds.
+//! `order` stands for nothing, for `so` in levels with the prefix `strong-session-`, and for `so` and `rt` in
+//! levels with the prefix `strong-`.
 //!
 //! | level | condition | source |
 //! |---|---|---|
@@ -29,12 +31,12 @@
 //! | snapshot isolation | no cycle without two adjacent `rw` | Cerone and Gotsman 2016, SI |
 //! | serializable | `ww ∪ wr ∪ rw ∪ order` has no cycle | Adya, PL-3 |
 //!
-//! The histories contain no predicate reads. Without them, Adya's repeatable read (PL-2.99) and serializability are the
-//! same condition, so `repeatable-read` is another name of `serializable`.
+//! The histories contain no predicate reads. Without them, Adya's repeatable read (PL-2.99) and
+//! serializability are the same condition, so `repeatable-read` is another name of `serializable`.
 //!
-//! The session guarantees are those of Terry et al. 1994. A transaction *sees* other transactions: at least those that it
-//! read from. Each read returns the latest version among the transactions that are seen, as in read atomic, and a
-//! transaction is committed after those that it sees.
+//! The session guarantees are those of Terry et al. 1994. A transaction *sees* other transactions: at least
+//! those that it read from. Each read returns the latest version among the transactions that are seen, as in
+//! read atomic, and a transaction is committed after those that it sees.
 //!
 //! | guarantee | a transaction also sees |
 //! |---|---|
@@ -44,9 +46,9 @@
 //! | writes follow reads | for each transaction that it sees, what this one and the earlier ones of the same process saw |
 //! | PRAM | the first three together |
 //!
-//! With monotonic writes, the writes of a process are committed in their order. With writes follow reads, a write is
-//! committed after everything that its process saw before. All guarantees together are causal consistency. In every level,
-//! a transaction reads its own writes.
+//! With monotonic writes, the writes of a process are committed in their order. With writes follow reads, a
+//! write is committed after everything that its process saw before. All guarantees together are causal
+//! consistency. In every level, a transaction reads its own writes.
 
 use std::fmt;
 use std::str::FromStr;

@@ -1,7 +1,8 @@
 //! The time within which a connected majority must serve again, as a sum of named terms.
 //!
-//! The plan has the terms that are known before the run. The nemesis keeps faults in force for longer than their sum, and the
-//! checker `availability` adds the terms that depend on the period. A violation lists all of them.
+//! The plan has the terms that are known before the run. The nemesis keeps faults in force for longer than
+//! their sum, and the checker `availability` adds the terms that depend on the period. A violation lists all
+//! of them.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -15,11 +16,13 @@ use crate::text::seconds;
 
 const MILLISECOND: Time = 1_000_000;
 
-/// With a longer timeout, waiting clients send so few requests that two short outages can look like one long outage.
+/// With a longer timeout, waiting clients send so few requests that two short outages can look like one long
+/// outage.
 const PROMPT_TIMEOUT_MAX_MS: u64 = 5000;
 
-/// The steps between the loss of a leader and the next commit. The old leader steps down. Then a follower times out, requests
-/// PreVotes, requests votes, and sends its first entry. Each needs a timer or a round trip.
+/// The steps between the loss of a leader and the next commit. The old leader steps down. Then a follower
+/// times out, requests PreVotes, requests votes, and sends its first entry. Each needs a timer or a round
+/// trip.
 const FAILOVER_STEPS: u64 = 5;
 
 /// A time limit: the purpose of each term, and its length in nanoseconds.
@@ -32,7 +35,8 @@ impl TimeLimit {
         Self(vec![("a failover".to_owned(), failover_ms.saturating_mul(MILLISECOND))])
     }
 
-    /// The limit of a plan. Without PreVote, a candidate that cannot win may delay the one that can: it `is_disrupted`.
+    /// The limit of a plan. Without PreVote, a candidate that cannot win may delay the one that can: it
+    /// `is_disrupted`.
     pub fn planned(failover_ms: u64, is_disrupted: bool, operation_timeout_ms: u64) -> Self {
         let mut limit = Self::stated(failover_ms);
         if is_disrupted {
@@ -44,8 +48,8 @@ impl TimeLimit {
         limit
     }
 
-    /// The limit for the `majority` of one period. `boot` is the time that the boot of the cluster took, and `lateness` that by
-    /// which the timers of the clients were late in the period.
+    /// The limit for the `majority` of one period. `boot` is the time that the boot of the cluster took, and
+    /// `lateness` that by which the timers of the clients were late in the period.
     #[must_use]
     pub fn in_period(
         &self,

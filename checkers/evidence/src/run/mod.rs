@@ -128,8 +128,8 @@ impl Evidence {
         self.traces.iter().filter(move |trace| trace.node() == node).flat_map(|trace| self.timed(trace))
     }
 
-    /// Returns the times at which a node voted for itself. Role changes would not show all campaigns, because a candidate that
-    /// times out campaigns again in the same role.
+    /// Returns the times at which a node voted for itself. Role changes would not show all campaigns, because
+    /// a candidate that times out campaigns again in the same role.
     pub fn campaigns(&self, node: NodeId) -> Vec<Time> {
         let is_own =
             |event: &TraceEvent| matches!(event, TraceEvent::Vote { candidate, .. } if *candidate == node);
@@ -172,7 +172,8 @@ impl From<History> for Evidence {
     }
 }
 
-/// What a run must have exercised for its verdict to be meaningful. The plan of the run contains these expectations.
+/// What a run must have exercised for its verdict to be meaningful. The plan of the run contains these
+/// expectations.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Expectations {
@@ -190,27 +191,29 @@ pub struct Expectations {
     /// The number of the first injection of the last scenario. The run must get that far.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub last_scenario: Option<usize>,
-    /// Whether each wait and step command that is not marked as optional must succeed, as in a named scenario.
+    /// Whether each wait and step command that is not marked as optional must succeed, as in a named
+    /// scenario.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub every_step: bool,
 
-    /// Whether faults that take the leader away must lead to a successor that acknowledges a write, at least once.
+    /// Whether faults that take the leader away must lead to a successor that acknowledges a write, at least
+    /// once.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub successor: bool,
 
     /// Whether the system may break its promises if its clocks drift apart, as one with leases does.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub relies_on_clocks: bool,
-    /// The time limit for recovery, in milliseconds. After all faults are healed, each node must complete a write
-    /// within this time.
+    /// The time limit for recovery, in milliseconds. After all faults are healed, each node must complete a
+    /// write within this time.
     pub recovery_limit_ms: u64,
     /// Whether the history must contain the end of the run.
     pub complete: bool,
     /// The consistency that the system guarantees to its clients.
     #[serde(default)]
     pub consistency: Consistency,
-    /// The maximum time for which a node may fail to serve one kind of operation while a connected majority exists, in
-    /// milliseconds. `None` if a single node without service does not affect the verdict.
+    /// The maximum time for which a node may fail to serve one kind of operation while a connected majority
+    /// exists, in milliseconds. `None` if a single node without service does not affect the verdict.
     #[serde(default)]
     pub unavailable_max_ms: Option<u64>,
     /// Whether a connected majority must serve clients, and within what time.
@@ -255,7 +258,8 @@ impl Expectations {
             Tolerance::Latency | Tolerance::Backoff if self.shown.contains(Observable::ExactTimers) => {
                 election / 2
             }
-            // Another library may look at a timer only once per election timeout, which can be twice the minimum.
+            // Another library may look at a timer only once per election timeout, which can be twice the
+            // minimum.
             Tolerance::Latency | Tolerance::Backoff => 2 * election,
             // Many libraries count ticks, and a node that waits for a CPU misses some.
             Tolerance::Load => LOAD_SLACK_MIN.max(10 * election),
@@ -318,7 +322,8 @@ pub enum MajorityService {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct ServiceTimes {
-    /// The maximum time for a connected majority to serve clients after each change of nodes, links or members.
+    /// The maximum time for a connected majority to serve clients after each change of nodes, links or
+    /// members.
     pub limit: TimeLimit,
     /// The time within which a request must be answered to count as served promptly, in milliseconds.
     pub answer_ms: u64,
@@ -332,24 +337,24 @@ impl Default for MajorityService {
     }
 }
 
-/// The consistency that a system guarantees to its clients. The guaranteed consistency determines which checker checks
-/// the operations.
+/// The consistency that a system guarantees to its clients. The guaranteed consistency determines which
+/// checker checks the operations.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Consistency {
     /// Operations and transactions take effect one at a time, in real-time order.
     #[default]
     Linearizable,
-    /// Operations take effect one at a time. The operations of each process take effect in the order in which the
-    /// process invoked them.
+    /// Operations take effect one at a time. The operations of each process take effect in the order in which
+    /// the process invoked them.
     Sequential,
     /// Updates are linearizable. A read may return a value that was overwritten at most the given number of
     /// milliseconds before the read.
     StaleWithinMs(u64),
     /// Updates are linearizable. A read may return any earlier value, until the cluster has settled.
     Stale,
-    /// Operations are linearizable. In addition, at most one process at a time believes that it is the leader of a
-    /// given election.
+    /// Operations are linearizable. In addition, at most one process at a time believes that it is the leader
+    /// of a given election.
     Exclusive,
     /// A queue returns every acknowledged element at least once, in any order.
     AtLeastOnce,
@@ -422,7 +427,8 @@ pub struct Bound {
     pub value: u64,
     /// Whether the counter must stay at or below the value.
     pub is_upper: bool,
-    /// Whether a run outside of the bound is invalid. Otherwise it has not exercised its scenario, and is unknown.
+    /// Whether a run outside of the bound is invalid. Otherwise it has not exercised its scenario, and is
+    /// unknown.
     pub is_asserted: bool,
     /// The reason for this bound; may be empty.
     pub because: String,

@@ -1,7 +1,7 @@
 //! What the evidence of a run can show: one set of [`Observable`]s.
 //!
-//! A missing event proves something only if the system would have reported it. So the plan lists the kinds of events that
-//! the description makes visible, and each checker and counter lists those that it needs.
+//! A missing event proves something only if the system would have reported it. So the plan lists the kinds of
+//! events that the description makes visible, and each checker and counter lists those that it needs.
 
 use std::collections::BTreeSet;
 
@@ -13,17 +13,18 @@ use serde::{Deserialize, Serialize};
 pub enum Observable {
     /// A node leads.
     Leader,
-    /// A leader loses its role, at the time at which that happens. Repeated status requests do not show this: they miss short
-    /// terms, and a response may have the role of one moment and the term of another.
+    /// A leader loses its role, at the time at which that happens. Repeated status requests do not show this:
+    /// they miss short terms, and a response may have the role of one moment and the term of another.
     StepDown,
     /// The term of a leader. Without it, the harness numbers the leaders in the order of their appearance.
     Term,
     /// The role and the term of a node that does not lead.
     Role,
-    /// The terms are those of Raft: a node stores one before it answers in it, and every write needs the leader of one.
+    /// The terms are those of Raft: a node stores one before it answers in it, and every write needs the
+    /// leader of one.
     DurableTerm,
-    /// A node appends, stores, commits or applies an entry. Only a complete trace shows this. It has each event before other
-    /// nodes or clients can observe its effect, while a line of a log may be late.
+    /// A node appends, stores, commits or applies an entry. Only a complete trace shows this. It has each
+    /// event before other nodes or clients can observe its effect, while a line of a log may be late.
     Entry,
     /// Every answer to a PreVote, of nodes that keep exactly to the timers of the Raft paper.
     ExactTimers,
@@ -87,7 +88,8 @@ impl Observable {
     }
 }
 
-/// The kinds of events that the evidence of a run can show. The default is a [complete trace](Self::of_trace).
+/// The kinds of events that the evidence of a run can show. The default is a [complete
+/// trace](Self::of_trace).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Observables(pub BTreeSet<Observable>);
 

@@ -1,20 +1,24 @@
 //! Time limits on an overloaded machine.
 //!
-//! Nodes that wait for a CPU miss their heartbeats and start slowly, so even a correct system is late. To notice this, the
-//! harness regularly times a short computation and a sync. The *slowdown* says how many times longer than usual they took, and a slowdown of at
-//! least [`SLOWDOWN`] is recorded as an [`Event::Overload`]. Time limits count overloaded time only in part: 10 s, of which 5 s
-//! were overloaded, count as 6 s.
+//! Nodes that wait for a CPU miss their heartbeats and start slowly, so even a correct system is late. To
+//! notice this, the harness regularly times a short computation and a sync. The *slowdown* says how many
+//! times longer than usual they took, and a slowdown of at least [`SLOWDOWN`] is recorded as an
+//! [`Event::Overload`]. Time limits count overloaded time only in part: 10 s, of which 5 s were overloaded,
+//! count as 6 s.
 //!
-//! An overload explains nothing but lateness: no panic, and no forbidden event. A node that still does not serve at the end of
-//! the extended limit is a violation, unless the overload was [severe](was_severe). The verdict is then unknown.
+//! An overload explains nothing but lateness: no panic, and no forbidden event. A node that still does not
+//! serve at the end of the extended limit is a violation, unless the overload was [severe](was_severe). The
+//! verdict is then unknown.
 
 use crate::history::{Event, History, RunStage, Time};
 
-/// The lowest slowdown that counts as an overload. Overloaded time is divided by this number, whatever the measured slowdown was.
-/// So a time limit is extended to at most this multiple, and a cluster that hangs still exceeds it.
+/// The lowest slowdown that counts as an overload. Overloaded time is divided by this number, whatever the
+/// measured slowdown was. So a time limit is extended to at most this multiple, and a cluster that hangs
+/// still exceeds it.
 pub const SLOWDOWN: u32 = 5;
 
-/// Returns how much of a period of `length` counts towards a time limit, if the machine was `overloaded` for a part of it.
+/// Returns how much of a period of `length` counts towards a time limit, if the machine was `overloaded` for
+/// a part of it.
 pub fn counted(length: Time, overloaded: Time) -> Time {
     let overloaded = overloaded.min(length);
     length - overloaded + overloaded / Time::from(SLOWDOWN)
@@ -75,8 +79,8 @@ fn stretched(limit: Time, overloads: impl Iterator<Item = (Time, Time)>) -> Time
     length.min(limit.saturating_mul(SLOWDOWN.into()))
 }
 
-/// The slowdown from which a longer limit does not help. The timeouts of clients and nodes are not extended, so requests and
-/// elections may then time out again and again in a correct system.
+/// The slowdown from which a longer limit does not help. The timeouts of clients and nodes are not extended,
+/// so requests and elections may then time out again and again in a correct system.
 const SEVERE_SLOWDOWN: u32 = 3 * SLOWDOWN;
 
 /// Whether the overload was severe for at least half of the time between `from` and `until`.

@@ -1,8 +1,8 @@
 //! Injections and heals that the harness could not prove.
 //!
-//! The checkers assume that a fault ends with its heal. If a probe shows that a link, a clock or a disk still does not
-//! work, this assumption is false, and an outage says nothing about the system. Violations of safety still count,
-//! because no fault permits them.
+//! The checkers assume that a fault ends with its heal. If a probe shows that a link, a clock or a disk still
+//! does not work, this assumption is false, and an outage says nothing about the system. Violations of safety
+//! still count, because no fault permits them.
 
 use crate::history::{Event, FaultAction, Observation, Outcome, Receipt, Source};
 use crate::text::seconds;
@@ -14,9 +14,9 @@ pub fn failed_heal(event: &Event) -> Option<String> {
     heal(event).filter(|_| contrary(receipt).is_some_and(|seen| seen.source.is_probe()))
 }
 
-/// Reports a heal if the evidence does not show that the heal worked, because the fault may still have been in force.
-/// An uncertain heal can also mean that the fault was incomplete. For example, the packets that passed through a cut
-/// link are counted only when the link is healed.
+/// Reports a heal if the evidence does not show that the heal worked, because the fault may still have been
+/// in force. An uncertain heal can also mean that the fault was incomplete. For example, the packets that
+/// passed through a cut link are counted only when the link is healed.
 pub fn heal(event: &Event) -> Option<String> {
     let Event::Fault { time, fault, action: FaultAction::Heal, receipt, .. } = event else { return None };
     (receipt.outcome == Outcome::Indeterminate).then(|| {

@@ -29,8 +29,8 @@ pub struct OperationCounts {
     pub ok: u64,
     /// The number of operations that are known to have no effect.
     pub fail: u64,
-    /// The number of operations whose outcome is unknown. Operations that were still open at the end of the run are
-    /// included.
+    /// The number of operations whose outcome is unknown. Operations that were still open at the end of the
+    /// run are included.
     pub info: u64,
 }
 
@@ -43,8 +43,8 @@ pub struct FaultCounts {
     pub installed: u64,
     /// The number of injections that were not attempted.
     pub skipped: u64,
-    /// The number of injections that were attempted, but for which the evidence does not show that the fault was in
-    /// force.
+    /// The number of injections that were attempted, but for which the evidence does not show that the fault
+    /// was in force.
     pub indeterminate: u64,
 }
 

@@ -1,6 +1,7 @@
 //! Which kinds of nodes a cluster has.
 //!
-//! In a plain Raft cluster, every node can lead, votes, and serves clients. Deployments split these jobs among *groups* of nodes:
+//! In a plain Raft cluster, every node can lead, votes, and serves clients. Deployments split these jobs
+//! among *groups* of nodes:
 //!
 //! | cluster | members | voters | servers |
 //! |---|---|---|---|
@@ -8,8 +9,9 @@
 //! | two Raft nodes and a witness | all | all | the two |
 //! | PostgreSQL with its lock in etcd | PostgreSQL | etcd | PostgreSQL |
 //!
-//! The *members* are the nodes from which the leader comes, and which replicate its log. A majority is one of the *voters*, and
-//! clients talk to the *servers*. There is only one set of voters, so a second quorum counts as a group that service needs.
+//! The *members* are the nodes from which the leader comes, and which replicate its log. A majority is one of
+//! the *voters*, and clients talk to the *servers*. There is only one set of voters, so a second quorum
+//! counts as a group that service needs.
 
 use std::collections::BTreeSet;
 
@@ -99,7 +101,8 @@ impl Topology {
         self.0.iter().find(|group| group.name == name)
     }
 
-    /// Whether these nodes include a server, and lack only spare nodes of each group. Service also needs a majority.
+    /// Whether these nodes include a server, and lack only spare nodes of each group. Service also needs a
+    /// majority.
     pub fn suffices(&self, nodes: &BTreeSet<NodeId>) -> bool {
         let mut has_server = false;
         for group in &self.0 {

@@ -1,10 +1,12 @@
 //! Normalizes a crash's message and location, so that every occurrence of one bug looks the same.
 
-/// The words of a longer text are usually data, such as a dump of the state. Its end is kept too, because it has the place.
+/// The words of a longer text are usually data, such as a dump of the state. Its end is kept too, because it
+/// has the place.
 const WORDS_MAX: usize = 30;
 const LAST_WORDS: usize = 4;
 
-/// Removes what differs between runs, nodes, builds and machines: numbers, identifiers, addresses and directories.
+/// Removes what differs between runs, nodes, builds and machines: numbers, identifiers, addresses and
+/// directories.
 ///
 /// ```
 /// use history_evidence::text::identity;
@@ -31,7 +33,8 @@ fn without_directory(word: &str) -> String {
     }
 }
 
-/// Replaces each number by `N`. A list of numbers, an address or a time becomes a single `N`, because its length varies.
+/// Replaces each number by `N`. A list of numbers, an address or a time becomes a single `N`, because its
+/// length varies.
 fn without_numbers(text: &str) -> String {
     let characters = text.chars().collect::<Vec<_>>();
     let mut result = String::new();

@@ -4,12 +4,14 @@ use serde::Deserializer;
 use serde::de::{MapAccess, Visitor};
 use serde_json::Value;
 
-/// Removes the escape sequences with which loggers colour their lines, so that patterns match what a reader sees.
+/// Removes the escape sequences with which loggers colour their lines, so that patterns match what a reader
+/// sees.
 pub fn without_colours(text: &str) -> String {
     let mut parts = text.split('\x1b');
     let mut plain = parts.next().unwrap_or_default().to_owned();
     for part in parts {
-        // ECMA-48, §5.4: parameters, and one final character. `tput sgr0` also selects a character set with `ESC ( B`.
+        // ECMA-48, §5.4: parameters, and one final character. `tput sgr0` also selects a character set with
+        // `ESC ( B`.
         let parameters = part.strip_prefix(['[', '(']).unwrap_or(part);
         let last = parameters.trim_start_matches(|c| (' '..='?').contains(&c));
         plain.push_str(last.strip_prefix(|c| ('@'..='~').contains(&c)).unwrap_or(last));
@@ -69,8 +71,9 @@ fn is_redis_notice(line: &str) -> bool {
     matches!(process, Some((_, "M" | "S" | "C" | "X"))) && matches!(words.nth(4), Some("." | "-" | "*"))
 }
 
-/// Turns a JSON line of zap, logrus, slog, hclog or MongoDB into `LEVEL message key=value…`, without its time, its caller and
-/// its stack trace. The line may have been shortened by [`printable`]. Any other line is returned as it is.
+/// Turns a JSON line of zap, logrus, slog, hclog or MongoDB into `LEVEL message key=value…`, without its
+/// time, its caller and its stack trace. The line may have been shortened by [`printable`]. Any other line is
+/// returned as it is.
 pub fn readable(line: &str) -> String {
     const TIMES: [&str; 5] = ["t", "ts", "time", "timestamp", "@timestamp"];
     const PLACES: [&str; 5] = ["caller", "@caller", "func", "stack", "stacktrace"];
@@ -87,7 +90,8 @@ pub fn readable(line: &str) -> String {
         fields.splice(..0, attributes);
     }
     for (name, value) in &fields {
-        // slog calls the caller `source`, and logrus calls it `file`. Programs also use these names for their data.
+        // slog calls the caller `source`, and logrus calls it `file`. Programs also use these names for their
+        // data.
         let is_caller = (name == "source" && value.get("line").is_some())
             || (name == "file" && value.as_str().is_some_and(|file| file.contains(".go:")));
         if is_caller || TIMES.contains(&name.as_str()) || PLACES.contains(&name.as_str()) {
@@ -115,7 +119,8 @@ fn level_name(level: &Value) -> String {
     name.to_uppercase()
 }
 
-/// Returns the fields of a JSON object in their order, up to the place where it was shortened. Any other line has none.
+/// Returns the fields of a JSON object in their order, up to the place where it was shortened. Any other line
+/// has none.
 fn json_fields(line: &str) -> Vec<(String, Value)> {
     struct Fields<'a>(&'a mut Vec<(String, Value)>);
 
@@ -143,8 +148,8 @@ fn json_fields(line: &str) -> Vec<(String, Value)> {
     if parsed.is_ok() || is_shortened { fields } else { Vec::new() }
 }
 
-/// Shortens a text from a node or client and replaces its control characters. With control characters, the text could
-/// imitate output of the harness.
+/// Shortens a text from a node or client and replaces its control characters. With control characters, the
+/// text could imitate output of the harness.
 pub fn printable(text: &str, chars_max: usize) -> String {
     let plain = text.chars().map(|c| if c.is_control() { ' ' } else { c });
     let mut short = plain.take(chars_max).collect::<String>();

@@ -6,7 +6,8 @@ pub mod plain;
 
 pub use identity::identity;
 
-/// A text from an option or a file is not a valid value. The message says what to write instead, and the caller adds the place.
+/// A text from an option or a file is not a valid value. The message says what to write instead, and the
+/// caller adds the place.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub struct ParseError(pub String);

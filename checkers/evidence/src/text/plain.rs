@@ -1,8 +1,8 @@
 //! Makes text from outside (keys, log lines, file names, replies) safe to print.
 //!
-//! Without escaping, a terminal would interpret control characters in the text, and a line break in a key could start a
-//! line that looks like a verdict. This module escapes unsafe characters as JSON does, for example as `\u001b`. So a
-//! JSON text has the same value after escaping.
+//! Without escaping, a terminal would interpret control characters in the text, and a line break in a key
+//! could start a line that looks like a verdict. This module escapes unsafe characters as JSON does, for
+//! example as `\u001b`. So a JSON text has the same value after escaping.
 
 use std::borrow::Cow;
 use std::fmt::Write;
@@ -50,8 +50,8 @@ fn escape(text: &str, is_escaped: impl Fn(char) -> bool) -> Cow<'_, str> {
     Cow::Owned(escaped)
 }
 
-/// Returns whether a character must always be escaped. All characters that must be escaped are below U+10000, so an
-/// escape needs only four hexadecimal digits.
+/// Returns whether a character must always be escaped. All characters that must be escaped are below U+10000,
+/// so an escape needs only four hexadecimal digits.
 fn is_unsafe(character: char) -> bool {
     let is_layout = matches!(character, '\n' | '\t');
     // Line and paragraph separators, characters that change the text direction, and characters without width.

@@ -1,10 +1,11 @@
 //! Connectivity: which nodes run, are connected, vote, or have other faults in each period of a run.
 //!
-//! These periods are the [`Health`] of a run, cut into pieces for questions about majorities. A new period starts
-//! whenever a fault starts or is healed, a node dies or boots, a configuration changes, or a stage of the run begins.
-//! While a fault is being installed or healed, its effect may be incomplete. So a period with an incomplete effect is
-//! not *settled*, and checkers draw no conclusions from this period. A change of members is different: it can take a
-//! minute, but only one node is in doubt. So a majority must do without this node, in the old and in the new configuration.
+//! These periods are the [`Health`] of a run, cut into pieces for questions about majorities. A new period
+//! starts whenever a fault starts or is healed, a node dies or boots, a configuration changes, or a stage of
+//! the run begins. While a fault is being installed or healed, its effect may be incomplete. So a period with
+//! an incomplete effect is not *settled*, and checkers draw no conclusions from this period. A change of
+//! members is different: it can take a minute, but only one node is in doubt. So a majority must do without
+//! this node, in the old and in the new configuration.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,8 +15,8 @@ use crate::history::trace::TraceEvent;
 use crate::history::{Event, FaultAction, FaultEffect, NodeId, Outcome, Time};
 use crate::{Evidence, Topology};
 
-/// The maximum number of node sets that the search for a connected majority tries. For common partitions, the search
-/// needs at most as many sets as there are nodes.
+/// The maximum number of node sets that the search for a connected majority tries. For common partitions, the
+/// search needs at most as many sets as there are nodes.
 const SETS_MAX: usize = 10_000;
 
 /// The voters of each configuration that may be in use.
@@ -64,7 +65,8 @@ pub struct StablePeriod {
     pub faulty: BTreeSet<NodeId>,
     /// The faulty nodes, once for each of their faults.
     faults: Vec<NodeId>,
-    /// The nodes with a faulty disk, each with the delay of its syncs in milliseconds; `None` for a disk that fails.
+    /// The nodes with a faulty disk, each with the delay of its syncs in milliseconds; `None` for a disk that
+    /// fails.
     pub disks: BTreeMap<NodeId, Option<u64>>,
     /// Nodes that clients cannot reach.
     pub(crate) unreachable: BTreeSet<NodeId>,
@@ -112,7 +114,8 @@ impl Health<'_> {
         };
         let boots = traced.boots.iter().flat_map(|(&node, boots)| boots.iter().map(move |&at| (node, at)));
         edges.extend(boots.filter(|&(node, at)| steady(node, at)).map(|(_, at)| at));
-        // The step of a clock wears off before its heal. This begins a period only if the rest is long enough to be judged.
+        // The step of a clock wears off before its heal. This begins a period only if the rest is long enough
+        // to be judged.
         for end in self.fault_periods.iter().map(|acting| acting.window.until) {
             if edges.range(end..).next().is_some_and(|next| next - end > length) {
                 edges.insert(end);
@@ -157,7 +160,8 @@ impl StablePeriod {
         );
         self.cut.extend(&impact.cut);
         self.unreachable.extend(&effect.unreachable);
-        // A request over a bad link can time out at a node that serves. The node still owes everything to its peers.
+        // A request over a bad link can time out at a node that serves. The node still owes everything to its
+        // peers.
         if impact.slight_delay == 0 {
             self.unreachable.extend(&effect.impaired_clients);
         }
@@ -217,13 +221,14 @@ impl StablePeriod {
             .any(|&(from, to)| (from == node || to == node) && self.receives_from(to, from))
     }
 
-    /// Returns whether there is a [serving majority](Self::serving_majority), and clients can reach all of its nodes.
+    /// Returns whether there is a [serving majority](Self::serving_majority), and clients can reach all of
+    /// its nodes.
     pub fn spares_majority(&self) -> bool {
         self.serving_majority().is_some_and(|nodes| nodes.is_disjoint(&self.unreachable))
     }
 
-    /// Returns whether even a perfect system could acknowledge a write: a node could lead, and clients can reach it or a node
-    /// that is connected with it.
+    /// Returns whether even a perfect system could acknowledge a write: a node could lead, and clients can
+    /// reach it or a node that is connected with it.
     pub fn allows_service(&self) -> bool {
         let takes_requests =
             |leader| self.running.iter().any(|&node| self.serves(node) && self.connected(node, leader));
@@ -241,12 +246,14 @@ impl StablePeriod {
         self.configurations.iter().all(of)
     }
 
-    /// Returns whether the node votes in every configuration in use. A removed node may not know of its removal.
+    /// Returns whether the node votes in every configuration in use. A removed node may not know of its
+    /// removal.
     pub fn is_voter(&self, node: NodeId) -> bool {
         self.configurations.iter().all(|voters| voters.contains(&node))
     }
 
-    /// Returns the running members that are connected with a majority, even if they have faults such as a skewed clock.
+    /// Returns the running members that are connected with a majority, even if they have faults such as a
+    /// skewed clock.
     pub fn could_lead(&self) -> impl Iterator<Item = NodeId> {
         self.running_members().filter(|&node| self.reaches_majority(node))
     }
@@ -284,8 +291,8 @@ impl StablePeriod {
             .any(|&(from, to)| self.running.iter().any(|&third| linked(from, third) && linked(to, third)))
     }
 
-    /// Returns a node that is connected with all voters, if no node is faulty. It receives the entries of any leader, so
-    /// its log is up to date, and it can be elected.
+    /// Returns a node that is connected with all voters, if no node is faulty. It receives the entries of any
+    /// leader, so its log is up to date, and it can be elected.
     pub fn centre(&self) -> Option<NodeId> {
         if !self.faulty.is_empty() || !self.impaired_links.is_empty() {
             return None;
@@ -304,13 +311,14 @@ impl StablePeriod {
         self.with_other_groups(&self.running & &BTreeSet::from_iter(self.topology.voters()))
     }
 
-    /// Returns a connected majority, and the nodes of other groups that it can use; `None` if they cannot serve clients.
+    /// Returns a connected majority, and the nodes of other groups that it can use; `None` if they cannot
+    /// serve clients.
     pub fn serving_majority(&self) -> Option<BTreeSet<NodeId>> {
         self.with_other_groups(self.connected_majority()?)
     }
 
-    /// Adds each healthy node without a vote that is well connected with all nodes so far. A description does not say which links
-    /// a system uses, so all must work.
+    /// Adds each healthy node without a vote that is well connected with all nodes so far. A description does
+    /// not say which links a system uses, so all must work.
     fn with_other_groups(&self, mut nodes: BTreeSet<NodeId>) -> Option<BTreeSet<NodeId>> {
         for &node in self.topology.0.iter().filter(|group| !group.votes).flat_map(|group| &group.nodes) {
             let is_healthy = !self.faulty.contains(&node) && !self.removed.contains(&node);
@@ -321,8 +329,8 @@ impl StablePeriod {
         self.topology.suffices(&nodes).then_some(nodes)
     }
 
-    /// Returns a connected majority of the voters: all its nodes run, are connected with each other, and have no other
-    /// fault. Returns `None` if the search finds no connected majority.
+    /// Returns a connected majority of the voters: all its nodes run, are connected with each other, and have
+    /// no other fault. Returns `None` if the search finds no connected majority.
     pub fn connected_majority(&self) -> Option<BTreeSet<NodeId>> {
         let free = self.running.difference(&self.faulty).copied().filter(|node| !self.removed.contains(node));
         let free = free.filter(|node| self.configurations.iter().any(|voters| voters.contains(node)));
@@ -330,8 +338,8 @@ impl StablePeriod {
         self.connected_among(free.collect(), &mut sets)
     }
 
-    /// Searches for a connected majority among `nodes`. The search tries two cases for the node with the most cut
-    /// links: a majority that contains this node, and a majority that does not.
+    /// Searches for a connected majority among `nodes`. The search tries two cases for the node with the most
+    /// cut links: a majority that contains this node, and a majority that does not.
     fn connected_among(&self, nodes: BTreeSet<NodeId>, sets: &mut usize) -> Option<BTreeSet<NodeId>> {
         *sets += 1;
         if *sets > SETS_MAX || !self.is_majority(&nodes) {
@@ -354,9 +362,9 @@ impl StablePeriod {
             && self.topology.group_of(node).is_some_and(|group| group.serves)
     }
 
-    /// Returns whether the node must serve clients: there is a connected majority, and the node is connected with every
-    /// node that could lead. A node that receives messages from a faulty node does not have to serve clients, because
-    /// the effect of these messages is unknown.
+    /// Returns whether the node must serve clients: there is a connected majority, and the node is connected
+    /// with every node that could lead. A node that receives messages from a faulty node does not have to
+    /// serve clients, because the effect of these messages is unknown.
     pub fn must_serve(&self, node: NodeId) -> bool {
         let disturbs = |other: &NodeId| self.receives_from(node, *other);
         self.settled

@@ -1,6 +1,7 @@
 //! The named counters. A counter decides nothing: everything that it counts can happen in a correct run.
 //!
-//! To add one, add it to [`COUNTERS`]. Scenarios can then wait for it and expect it, reports show it, and series compare it.
+//! To add one, add it to [`COUNTERS`]. Scenarios can then wait for it and expect it, reports show it, and
+//! series compare it.
 
 use super::state::ClusterState;
 use crate::history::{NodeId, Time};
@@ -17,8 +18,8 @@ pub struct Counter {
     pub name: &'static str,
     /// What it counts, in one line.
     pub about: &'static str,
-    /// One such event in plain words, if it is among those that faults are meant to provoke. Reports show only these
-    /// counters by default.
+    /// One such event in plain words, if it is among those that faults are meant to provoke. Reports show
+    /// only these counters by default.
     pub phrase: Option<&'static str>,
     /// The events that the evidence must show.
     pub needs: &'static [Observable],
@@ -360,7 +361,8 @@ fn is_step_down(state: &ClusterState, node: NodeId, event: &TraceEvent) -> bool 
     role != Role::Leader && state.leaders().any(|leader| leader == (node, term))
 }
 
-/// A candidate that campaigns again may trace only its vote, and a log may show only the role. The first of the two counts.
+/// A candidate that campaigns again may trace only its vote, and a log may show only the role. The first of
+/// the two counts.
 fn is_timeout(state: &ClusterState, node: NodeId, event: &TraceEvent) -> bool {
     let term = match *event {
         TraceEvent::PreVote { .. } => return true,

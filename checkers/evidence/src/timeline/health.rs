@@ -1,8 +1,9 @@
 //! When each node and each link was healthy. All checkers of liveness and timers share this definition.
 //!
-//! A late timer or an outage is a bug only if no fault explains it. To ignore everything during any fault would hide the
-//! interesting bugs, so a fault explains only what it can cause: a node or a link is **healthy** while no fault acts on *it*.
-//! [`Impact`] says what a fault acts on, and [`Health`] says when. The effects of a fault outlast its heal:
+//! A late timer or an outage is a bug only if no fault explains it. To ignore everything during any fault
+//! would hide the interesting bugs, so a fault explains only what it can cause: a node or a link is
+//! **healthy** while no fault acts on *it*. [`Impact`] says what a fault acts on, and [`Health`] says when.
+//! The effects of a fault outlast its heal:
 //!
 //! ```text
 //!          inject           heal
@@ -11,12 +12,12 @@
 //! links    |=================|- backlog -|- settling -|---- backoff ----|
 //! ```
 //!
-//! The *backlog* consists of the packets and syncs that the fault has delayed; most faults have none. While a node *settles*, it
-//! handles the messages that have queued up for it. *Backoff* is the wait until the next retransmission or reconnection: it
-//! keeps a connection silent, but makes no timer late.
+//! The *backlog* consists of the packets and syncs that the fault has delayed; most faults have none. While a
+//! node *settles*, it handles the messages that have queued up for it. *Backoff* is the wait until the next
+//! retransmission or reconnection: it keeps a connection silent, but makes no timer late.
 //!
-//! The rules about timers have tight limits, so they wait for all of this. The limits on service are long enough to include
-//! settling and reconnecting, so their [periods](Health::periods) begin at the heal.
+//! The rules about timers have tight limits, so they wait for all of this. The limits on service are long
+//! enough to include settling and reconnecting, so their [periods](Health::periods) begin at the heal.
 
 use std::collections::BTreeSet;
 
@@ -29,7 +30,8 @@ const MILLISECOND: Time = 1_000_000;
 /// The time after a heal or a boot within which a node has handled the messages that waited for it.
 pub const SETTLING: Time = 1000 * MILLISECOND;
 
-/// The backlog that is assumed for a link that loses or queues packets, and the longest one that is assumed for a slow disk.
+/// The backlog that is assumed for a link that loses or queues packets, and the longest one that is assumed
+/// for a slow disk.
 const BACKLOG_MAX: Time = 10_000 * MILLISECOND;
 
 /// A period on the clock of the history, including both ends.
@@ -75,11 +77,12 @@ pub struct Impact {
 }
 
 impl Impact {
-    /// Classifies the effect of a fault. `slight_delays` is the sum of the slight delays that are already in force, and
-    /// `election` is the election timeout.
+    /// Classifies the effect of a fault. `slight_delays` is the sum of the slight delays that are already in
+    /// force, and `election` is the election timeout.
     pub(super) fn of(effect: &FaultEffect, slight_delays: Time, election: Time) -> Self {
-        // Raft works if a round trip takes an order of magnitude less than the election timeout (Raft paper, §5.6).
-        // That is a twentieth for each direction. Delays add up, so several slight ones can exceed it together.
+        // Raft works if a round trip takes an order of magnitude less than the election timeout (Raft paper,
+        // §5.6). That is a twentieth for each direction. Delays add up, so several slight ones can exceed it
+        // together.
         if let Some(delay) = effect.delay()
             && slight_delays.saturating_add(delay) <= election / 20
         {
@@ -93,7 +96,8 @@ impl Impact {
         if !effect.only_time_of_day {
             degraded.extend(&effect.skewed);
         }
-        // A fault on packets lists the nodes of its links as impaired too. Their timers and disks still work, so they stay healthy.
+        // A fault on packets lists the nodes of its links as impaired too. Their timers and disks still work,
+        // so they stay healthy.
         if effect.impaired_links.is_empty() {
             degraded.extend(&effect.impaired);
         }
@@ -112,7 +116,8 @@ impl Impact {
         [&self.halted, &self.degraded, &self.dismissed].iter().any(|nodes| nodes.contains(&node))
     }
 
-    /// Whether the network may lose or delay a message between two nodes. TCP needs both directions for either of them.
+    /// Whether the network may lose or delay a message between two nodes. TCP needs both directions for
+    /// either of them.
     pub fn affects_packets(&self, one: NodeId, other: NodeId) -> bool {
         [(one, other), (other, one)].iter().any(|link| self.cut.contains(link) || self.slow.contains(link))
     }
@@ -144,7 +149,8 @@ pub struct Health<'a> {
 }
 
 impl<'a> Health<'a> {
-    /// Derives the health from the recorded effects of the faults, and never from their names. So a new fault needs no change here.
+    /// Derives the health from the recorded effects of the faults, and never from their names. So a new fault
+    /// needs no change here.
     pub fn of(evidence: &'a Evidence) -> Self {
         let expected = &evidence.expectations;
         let election_ms = match &expected.majority_service {
@@ -152,7 +158,8 @@ impl<'a> Health<'a> {
             MajorityService::NotJudged(_) => expected.raft.map_or(0, |raft| raft.election_ms),
         };
         let faults = disturbances(evidence);
-        // The faults are ordered by their start, so all that can be in force at the start of one have been classified before it.
+        // The faults are ordered by their start, so all that can be in force at the start of one have been
+        // classified before it.
         let mut fault_periods: Vec<FaultPeriod> = Vec::new();
         for fault in &faults {
             let earlier = fault_periods.iter().filter(|acting| acting.window.until >= fault.began);
@@ -180,7 +187,8 @@ impl<'a> Health<'a> {
         Self { evidence, fault_periods }
     }
 
-    /// Returns the faults that act at some time in the window. Backlog, settling and backoff are not included.
+    /// Returns the faults that act at some time in the window. Backlog, settling and backoff are not
+    /// included.
     pub fn in_force(&self, window: Window) -> impl Iterator<Item = &FaultPeriod> + Clone {
         self.fault_periods.iter().filter(move |acting| acting.window.overlaps(window))
     }
@@ -190,9 +198,9 @@ impl<'a> Health<'a> {
         self.fault_periods.iter().filter(move |acting| acting.until_settled.overlaps(window))
     }
 
-    /// Like [`Self::acting`], but until the connections work again. TCP and programs double the time between their attempts. So
-    /// if a fault ends just after an attempt, the next one comes about as long after the heal as the fault has lasted. The
-    /// network of the simulation has no backoff.
+    /// Like [`Self::acting`], but until the connections work again. TCP and programs double the time between
+    /// their attempts. So if a fault ends just after an attempt, the next one comes about as long after the
+    /// heal as the fault has lasted. The network of the simulation has no backoff.
     pub fn acting_on_connections(&self, window: Window) -> impl Iterator<Item = &FaultPeriod> {
         let has_backoff = self.evidence.expectations.tolerance >= Tolerance::Backoff;
         self.fault_periods.iter().filter(move |acting| {
@@ -253,8 +261,8 @@ fn backlog(fault: &Disturbance, all: &[Disturbance]) -> Time {
     if links.is_empty() {
         return fault.effect.delay().unwrap_or(0).min(BACKLOG_MAX);
     }
-    // The delays of overlapping faults on one link add up. A fault that loses or queues packets states no delay, so the maximum
-    // is assumed for it.
+    // The delays of overlapping faults on one link add up. A fault that loses or queues packets states no
+    // delay, so the maximum is assumed for it.
     let sharing = all.iter().filter(|other| {
         !other.effect.impaired_links.is_disjoint(links)
             && other.touches(fault.began, fault.ended.unwrap_or(Time::MAX))

@@ -32,8 +32,8 @@ impl LeadershipInterval {
     }
 }
 
-/// Returns all leadership intervals in the traces, ordered by their start. A leadership interval ends when the node
-/// records another role or term, or when its process ends for any reason.
+/// Returns all leadership intervals in the traces, ordered by their start. A leadership interval ends when
+/// the node records another role or term, or when its process ends for any reason.
 pub fn leadership_intervals(evidence: &Evidence) -> Vec<LeadershipInterval> {
     let has_term = evidence.shows(Observable::Term);
     let mut intervals = Vec::new();
@@ -61,8 +61,8 @@ pub fn leadership_intervals(evidence: &Evidence) -> Vec<LeadershipInterval> {
     intervals
 }
 
-/// Returns the times when the processes of a node ended, according to the history. Returns an empty list if the trace
-/// of the node contains these times.
+/// Returns the times when the processes of a node ended, according to the history. Returns an empty list if
+/// the trace of the node contains these times.
 pub(super) fn untraced_exits(evidence: &Evidence, trace: &Trace) -> Vec<Time> {
     if trace.records_exits() {
         return Vec::new();

@@ -1,14 +1,17 @@
-//! The timeline of a run: its leaders, members, links and faults over time, and the named [counters](COUNTERS) on them.
+//! The timeline of a run: its leaders, members, links and faults over time, and the named
+//! [counters](COUNTERS) on them.
 //!
-//! A scenario waits for events while it runs (`until truncation`), and reports count the same events afterwards (`truncations`).
-//! Two implementations could disagree, so both use one state machine, which consumes the events of a run in the order of time:
+//! A scenario waits for events while it runs (`until truncation`), and reports count the same events
+//! afterwards (`truncations`). Two implementations could disagree, so both use one state machine, which
+//! consumes the events of a run in the order of time:
 //!
 //! ```text
 //! trace events, requests, answers, faults ─▶ ClusterState ─▶ each counter ─▶ CounterValues
 //! ```
 //!
-//! During a run, the harness feeds a timeline with what it observes, and the nemesis waits for its counters. Afterwards,
-//! [`Timeline::of`] feeds one from the evidence, for expectations, coverage, comparisons and the search.
+//! During a run, the harness feeds a timeline with what it observes, and the nemesis waits for its counters.
+//! Afterwards, [`Timeline::of`] feeds one from the evidence, for expectations, coverage, comparisons and the
+//! search.
 //!
 //! [`Health`] is a second view of a recorded run: it says when nodes and links were free of faults.
 
@@ -49,15 +52,18 @@ pub struct Timeline {
 /// The counters at one point in time. The difference between two of these shows what happened between them.
 #[derive(Clone, Debug, Default)]
 pub struct CounterValues {
-    /// The values in the order of [`COUNTERS`], by the node that they belong to, if any. Times are in nanoseconds.
+    /// The values in the order of [`COUNTERS`], by the node that they belong to, if any. Times are in
+    /// nanoseconds.
     values: BTreeMap<Option<NodeId>, [u64; COUNTERS.len()]>,
     /// The time of the last event.
     pub now: Time,
-    /// The latest invocation time of any acknowledged write. The cluster has committed an entry after this time.
+    /// The latest invocation time of any acknowledged write. The cluster has committed an entry after this
+    /// time.
     pub last_write_request: Time,
     /// Whether a running node considers itself leader, although the faults separate it from the majority.
     pub has_cut_off_leader: bool,
-    /// The log index that each node has last reported in its status. A node that has not reported one since its start is absent.
+    /// The log index that each node has last reported in its status. A node that has not reported one since
+    /// its start is absent.
     pub reached: BTreeMap<NodeId, u64>,
 }
 
@@ -115,24 +121,28 @@ impl Timeline {
         }
     }
 
-    /// Adds the next event. Time never runs backwards: an event with an earlier time is treated as happening now.
+    /// Adds the next event. Time never runs backwards: an event with an earlier time is treated as happening
+    /// now.
     pub fn follow(&mut self, time: Time, event: TimelineEvent<'_>) {
         self.state.advance(time);
-        // Counters of events see the state before the event. For example, a step-down is a new role of a node that was leader.
+        // Counters of events see the state before the event. For example, a step-down is a new role of a node
+        // that was leader.
         match event {
             TimelineEvent::Traced(node, event) => {
                 self.count_event(node, event);
                 if let TraceEvent::Progress(status) = event {
                     self.counts.reached.extend(status.reached().map(|index| (node, index)));
                 } else if event.ends_process() {
-                    // A restarted node may have lost entries, so its old status no longer shows that it has caught up.
+                    // A restarted node may have lost entries, so its old status no longer shows that it has
+                    // caught up.
                     self.counts.reached.remove(&node);
                 }
             }
             TimelineEvent::Answer { node, .. } => self.counts.add("answers", node, 1),
             TimelineEvent::Request(..) | TimelineEvent::Incident(_) => {}
         }
-        // Counters of conditions see the state after the event. Most events cannot change a condition, and skip their evaluation.
+        // Counters of conditions see the state after the event. Most events cannot change a condition, and
+        // skip their evaluation.
         if self.state.follow(event) {
             self.count_conditions();
         }
@@ -157,8 +167,8 @@ impl Timeline {
                 continue;
             };
             let holds = condition(&self.state);
-            // `since` is set if the condition held at the previous evaluation. It can have changed only now, so all the time
-            // in between counts towards its duration.
+            // `since` is set if the condition held at the previous evaluation. It can have changed only now,
+            // so all the time in between counts towards its duration.
             match (counter.counting, self.since[position]) {
                 (Counting::Onsets(_), None) if holds => self.count(position, None),
                 (Counting::Duration(_), Some(since)) => self.counts.row(None)[position] += now - since,

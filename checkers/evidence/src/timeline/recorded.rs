@@ -1,4 +1,5 @@
-//! Builds the timeline of a recorded run. The times of all nodes are comparable, because they come from one clock.
+//! Builds the timeline of a recorded run. The times of all nodes are comparable, because they come from one
+//! clock.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -30,7 +31,8 @@ impl Timeline {
         timeline
     }
 
-    /// Returns the counters just before each of these times. Their differences show what happened in the periods between.
+    /// Returns the counters just before each of these times. Their differences show what happened in the
+    /// periods between.
     pub fn counts_at(evidence: &Evidence, times: &BTreeSet<Time>) -> BTreeMap<Time, CounterValues> {
         let mut timeline = Self::new(&evidence.expectations.topology());
         let mut events = events(evidence).into_iter().peekable();

@@ -1,10 +1,12 @@
-//! The state of a cluster at one point in time: which nodes lead, which faults are in force, and which links work.
+//! The state of a cluster at one point in time: which nodes lead, which faults are in force, and which links
+//! work.
 //!
-//! Whether an event is interesting depends on its context. For example, a campaign is disruptive only if a leader is connected
-//! with a majority. [`ClusterState`] accumulates this context from the events so far, and the counters are predicates on it.
+//! Whether an event is interesting depends on its context. For example, a campaign is disruptive only if a
+//! leader is connected with a majority. [`ClusterState`] accumulates this context from the events so far, and
+//! the counters are predicates on it.
 //!
-//! It never looks ahead, so it works during a run as well as afterwards. Roles are what each node has last reported, so several
-//! nodes can be leader at once, in different terms.
+//! It never looks ahead, so it works during a run as well as afterwards. Roles are what each node has last
+//! reported, so several nodes can be leader at once, in different terms.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -80,7 +82,8 @@ pub struct NodeState {
 
 #[derive(Debug)]
 struct FaultInForce {
-    /// The number of the injection, the name of the fault and its targets. The event of the heal has the same three.
+    /// The number of the injection, the name of the fault and its targets. The event of the heal has the same
+    /// three.
     identity: (Option<usize>, String, Vec<NodeId>),
     began: Time,
     effect: FaultEffect,
@@ -88,9 +91,9 @@ struct FaultInForce {
 
 /// How far a failover has come towards the situation in which a stale read can occur.
 ///
-/// A deposed leader can return a stale value only if a new leader was elected, a key was then written through another node, and
-/// a client then asked the old leader for this key (Raft thesis, §6.4). Counters report these stages, so that a scenario can
-/// keep its fault in force until they have happened.
+/// A deposed leader can return a stale value only if a new leader was elected, a key was then written through
+/// another node, and a client then asked the old leader for this key (Raft thesis, §6.4). Counters report
+/// these stages, so that a scenario can keep its fault in force until they have happened.
 #[derive(Debug)]
 pub(super) struct FailoverProgress {
     old: NodeId,
@@ -146,12 +149,14 @@ impl ClusterState {
         self.faults.iter().any(|fault| fault.effect.stopped.contains(&node))
     }
 
-    /// Returns the failover if a fault may have forced it: the fault began before the election, and still acts on the old leader.
+    /// Returns the failover if a fault may have forced it: the fault began before the election, and still
+    /// acts on the old leader.
     pub(super) fn forced_failover(&self) -> Option<&FailoverProgress> {
         self.failover.as_ref().filter(|failover| self.has_fault(failover.old, failover.elected_at))
     }
 
-    /// Whether a fault that began no later than `since` is in force, and targets the node or cuts one of its outgoing links.
+    /// Whether a fault that began no later than `since` is in force, and targets the node or cuts one of its
+    /// outgoing links.
     fn has_fault(&self, node: NodeId, since: Time) -> bool {
         self.faults.iter().any(|FaultInForce { identity: (.., targets), began, effect }| {
             *began <= since && (targets.contains(&node) || effect.cut.iter().any(|&(from, _)| from == node))
@@ -160,8 +165,8 @@ impl ClusterState {
 
     /// Lets the time pass until the next event. An event with an earlier time is treated as happening now.
     ///
-    /// The time without a write is meant to measure the system. So it stands still while the faults leave no way to serve, and
-    /// while clients that were cut off still wait for the timeouts of their lost requests.
+    /// The time without a write is meant to measure the system. So it stands still while the faults leave no
+    /// way to serve, and while clients that were cut off still wait for the timeouts of their lost requests.
     pub(super) fn advance(&mut self, time: Time) {
         let passed = time.saturating_sub(self.now);
         self.now += passed;
@@ -170,7 +175,8 @@ impl ClusterState {
         }
     }
 
-    /// Updates the state. Returns `false` if no role, fault or stage of a failover has changed, which is true of most events.
+    /// Updates the state. Returns `false` if no role, fault or stage of a failover has changed, which is true
+    /// of most events.
     pub(super) fn follow(&mut self, event: TimelineEvent<'_>) -> bool {
         match event {
             TimelineEvent::Traced(node, event) => self.follow_trace(node, event),
@@ -201,7 +207,8 @@ impl ClusterState {
         }
     }
 
-    /// Ends the current time without an acknowledged write. It is also called at the end of a run, so that a final outage counts.
+    /// Ends the current time without an acknowledged write. It is also called at the end of a run, so that a
+    /// final outage counts.
     pub(super) fn end_write_gap(&mut self) {
         let gap = std::mem::take(&mut self.without_write);
         self.write_gap = self.write_gap.max(gap);
@@ -218,7 +225,8 @@ impl ClusterState {
         let Some(next) = self.nodes.entry(node).or_default().after(event) else { return false };
         self.nodes.insert(node, next);
         self.highest_term = self.highest_term.max(next.term);
-        // Only a leader of a higher term is a new election: not one that resumes its term, or an old one whose log is read late.
+        // Only a leader of a higher term is a new election: not one that resumes its term, or an old one
+        // whose log is read late.
         if next.leads() && self.newest.is_none_or(|(term, _)| term < next.term) {
             self.follow_election(node, next.term);
         }
@@ -234,8 +242,9 @@ impl ClusterState {
         };
         // If the old leader is elected again, its state is no longer stale.
         self.failover.take_if(|failover| failover.old == leader);
-        // While a fault isolates the old leader, the others may change their leader again by themselves. The isolated node is
-        // still the one that can serve stale reads, so such an election does not replace the failover.
+        // While a fault isolates the old leader, the others may change their leader again by themselves. The
+        // isolated node is still the one that can serve stale reads, so such an election does not replace the
+        // failover.
         if old != leader && (self.has_fault(old, self.now) || self.forced_failover().is_none()) {
             self.failover = Some(FailoverProgress {
                 old,
@@ -251,7 +260,8 @@ impl ClusterState {
         match event {
             Event::Fault { began, injection, fault, action, nodes, receipt, effect, .. } => {
                 let identity = (*injection, fault.clone(), nodes.clone());
-                // An injection without evidence of its effect may still have had one, so only a skipped one is not in force.
+                // An injection without evidence of its effect may still have had one, so only a skipped one
+                // is not in force.
                 if *action == FaultAction::Inject && receipt.outcome != Outcome::Skipped {
                     self.outage.get_or_insert(0);
                     self.faults.push(FaultInForce { identity, began: *began, effect: (**effect).clone() });
@@ -272,7 +282,8 @@ impl ClusterState {
             }
             _ => return,
         }
-        // Faults overlap, so a heal cannot simply restore its links. Derive them again from all faults that are in force.
+        // Faults overlap, so a heal cannot simply restore its links. Derive them again from all faults that
+        // are in force.
         let effects: Vec<_> = self.faults.iter().map(|fault| fault.effect.clone()).collect();
         self.links = StablePeriod::under(&self.links.topology, &effects, 0);
         self.allows_service = self.links.allows_service();

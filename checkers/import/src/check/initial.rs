@@ -1,8 +1,8 @@
 //! The initial state of the objects of a recording.
 //!
-//! Objects start empty, unless the options name another state. A history cannot show whether a test began with a value
-//! or whether its first read was wrong. So if only another initial value explains a history, the verdict is unknown, and
-//! the user must confirm the value.
+//! Objects start empty, unless the options name another state. A history cannot show whether a test began
+//! with a value or whether its first read was wrong. So if only another initial value explains a history, the
+//! verdict is unknown, and the user must confirm the value.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -78,7 +78,8 @@ pub(super) fn candidate(model: ModelName, history: &History) -> Option<Edn> {
     if !matches!(model, Register | Counter | Set | SetFull) {
         return None;
     }
-    // The first invocation of an update with each value, and the first completion of an update of each object.
+    // The first invocation of an update with each value, and the first completion of an update of each
+    // object.
     let (mut began, mut updated) = (FxHashMap::default(), FxHashMap::<_, EventIndex>::default());
     for ValueUse { operation, key, value, .. } in accesses(history).filter(|access| !access.is_read) {
         began.entry((key, value)).or_insert(operation.invoke_event);

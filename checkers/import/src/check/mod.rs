@@ -50,7 +50,8 @@ pub struct CheckOutcome {
     pub model: ModelName,
     /// What the recording was judged by, in one line: `register, initially nil`.
     pub judged_as: String,
-    /// The options that the caller has not set and that would change how the recording is judged, such as `--model`.
+    /// The options that the caller has not set and that would change how the recording is judged, such as
+    /// `--model`.
     pub open_options: &'static [&'static str],
     /// The findings, the most important first.
     pub findings: Vec<Finding>,
@@ -74,8 +75,8 @@ impl CheckOutcome {
 #[error("{0}")]
 pub struct InvalidCheckOptions(String);
 
-/// Judges a recording. The verdict is unknown if the model cannot interpret all operations, or if the recording is valid only
-/// with another initial value.
+/// Judges a recording. The verdict is unknown if the model cannot interpret all operations, or if the
+/// recording is valid only with another initial value.
 ///
 /// # Errors
 ///

@@ -2,8 +2,8 @@
 
 use checkers::history::Edn;
 
-/// Summarizes the results of Jepsen's checkers in one line: `invalid: workload (G-single), exceptions`. Returns `None` if the
-/// results contain no verdict.
+/// Summarizes the results of Jepsen's checkers in one line: `invalid: workload (G-single), exceptions`.
+/// Returns `None` if the results contain no verdict.
 pub(super) fn summary(results: &Edn) -> Option<String> {
     let Edn::Map(checkers) = results else { return None };
     let verdict = verdict(results)?;

@@ -7,7 +7,8 @@ use checkers::{Finding, History, Verdict};
 
 use crate::convert::model::ModelName;
 
-/// Adds the parts that were not checked to the summary of a valid finding. If the check could not fail, the verdict is unknown.
+/// Adds the parts that were not checked to the summary of a valid finding. If the check could not fail, the
+/// verdict is unknown.
 pub(super) fn qualified(model: ModelName, history: &History, lacking: &[&str], finding: Finding) -> Finding {
     let mut finding = unless_unobserved(history, finding);
     if finding.verdict() != Verdict::Valid {

@@ -1,7 +1,7 @@
 //! Finds the operations that a model would not take into account.
 //!
-//! A model that skips an operation can accept a wrong result or reject a correct one. So these checks come before every
-//! model, and the models see only operations that they know.
+//! A model that skips an operation can accept a wrong result or reject a correct one. So these checks come
+//! before every model, and the models see only operations that they know.
 
 use checkers::history::Edn;
 
@@ -16,7 +16,8 @@ fn is_known(model: ModelName, operation: &RecordedOperation<'_>) -> bool {
     model.knows(operation.function) || (model == ModelName::ListAppend && operation.micro_ops().is_some())
 }
 
-/// Returns a line of the operation and the reason, if the operation prevents the model from judging the recording.
+/// Returns a line of the operation and the reason, if the operation prevents the model from judging the
+/// recording.
 pub(super) fn misfit(model: ModelName, operation: &RecordedOperation<'_>) -> Option<(usize, String)> {
     let RecordedOperation { function, request, invoked, .. } = operation;
     if operation.has_other_key {
@@ -42,7 +43,8 @@ pub(super) fn misfit(model: ModelName, operation: &RecordedOperation<'_>) -> Opt
     Some((operation.completed?.line, problem))
 }
 
-/// Returns whether the model can interpret the reply as a result of the request. The models check the results of reads.
+/// Returns whether the model can interpret the reply as a result of the request. The models check the results
+/// of reads.
 fn answers(model: ModelName, operation: &RecordedOperation<'_>, reply: &Edn) -> bool {
     let (function, request) = (operation.function, &operation.request);
     let confirms = || {
@@ -61,7 +63,8 @@ fn answers(model: ModelName, operation: &RecordedOperation<'_>, reply: &Edn) -> 
         (ModelName::Counter, _) => {
             confirms() || (reply.integer().is_some() && (function != "add" || *request != Edn::Nil))
         }
-        // These replies can contain a token or the name of a client, but a refusal must be recorded as a failure.
+        // These replies can contain a token or the name of a client, but a refusal must be recorded as a
+        // failure.
         (ModelName::Lock | ModelName::Election, _) | (_, "delete") => reply.word() != Some("false"),
         _ => confirms(),
     }

@@ -1,7 +1,8 @@
 //! Recognizes the workloads that only other tools can judge.
 //!
-//! A part of such a history can fit one of our models: the reads of a bank look like those of a register. A verdict on that
-//! part would say nothing about the workload, so no model judges it, not even one that the user has named.
+//! A part of such a history can fit one of our models: the reads of a bank look like those of a register. A
+//! verdict on that part would say nothing about the workload, so no model judges it, not even one that the
+//! user has named.
 
 use std::fmt;
 

@@ -36,8 +36,9 @@ pub(crate) struct Converted {
 }
 
 impl Recording {
-    /// Converts the recording by the model that its operations show. An operation that the model does not support becomes
-    /// an [`Op::Other`]. To get a verdict, use [`judge`](crate::judge), which also looks for doubtful events.
+    /// Converts the recording by the model that its operations show. An operation that the model does not
+    /// support becomes an [`Op::Other`]. To get a verdict, use [`judge`](crate::judge), which also looks for
+    /// doubtful events.
     pub fn to_history(&self) -> History {
         let stats = OperationStats::of(self);
         let model = ModelName::of(&stats, self.workload.as_deref());
@@ -197,7 +198,8 @@ impl Converter<'_> {
             (Object::Election, "resign") => Op::Resign { key },
             _ => return None,
         };
-        // A tool that records no results writes nil for every reply. Otherwise, nil is a counter that does not exist yet.
+        // A tool that records no results writes nil for every reply. Otherwise, nil is a counter that does
+        // not exist yet.
         let has_results = match object {
             Object::Set => self.stats.has_read_results,
             Object::Counter => self.stats.replies.iter().any(|shape| *shape != Shape::Nil),
@@ -206,8 +208,8 @@ impl Converter<'_> {
         let reply = match (&op, &operation.outcome) {
             (Op::Read { .. }, _) if !has_results => None,
             (_, RecordedOutcome::Ok(reply)) => Some(self.reply(object, &op, operation, reply)?),
-            // Without a reason, a failed compare-and-set shows only that it did not happen. The register may have held the
-            // expected value.
+            // Without a reason, a failed compare-and-set shows only that it did not happen. The register may
+            // have held the expected value.
             (Op::Cas { .. }, RecordedOutcome::Fail(Some(error))) => match error.pair() {
                 Some((mark, seen)) if mark.word() == Some(NOT_SWAPPED) => {
                     Some(Reply::NotSwapped { seen: self.values.held(seen) })

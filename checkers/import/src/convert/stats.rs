@@ -23,9 +23,11 @@ pub(crate) struct OperationStats<'a> {
     pub(crate) replies: BTreeSet<Shape>,
     /// Whether a read returned more than nil. A tool that records no results writes nil for every read.
     pub(crate) has_read_results: bool,
-    /// Whether a read returned rows with the timestamps of a database (`:sts`), as in Jepsen's monotonic workloads.
+    /// Whether a read returned rows with the timestamps of a database (`:sts`), as in Jepsen's monotonic
+    /// workloads.
     pub(crate) has_timestamped_rows: bool,
-    /// Whether an update returned another integer than its request. Most tools repeat the amount of an addition.
+    /// Whether an update returned another integer than its request. Most tools repeat the amount of an
+    /// addition.
     pub(crate) has_update_results: bool,
     /// Whether clients write nil or expect it in a compare-and-set, and whether they do so with other values.
     pub(crate) requests: (bool, bool),
@@ -121,7 +123,8 @@ fn action(name: &str) -> Option<RecordedAction> {
     }
 }
 
-/// Returns the micro-operations of a transaction. A single append, read or write has one. Returns `None` for other operations.
+/// Returns the micro-operations of a transaction. A single append, read or write has one. Returns `None` for
+/// other operations.
 pub(super) fn accesses<'a>(operation: &'a RecordedOperation<'_>) -> Option<Vec<RecordedMicroOp<'a>>> {
     let micro_op = |form: &'a Edn| {
         let [name, key, rest @ ..] = form.elements()? else { return None };

@@ -1,8 +1,9 @@
 //! Splits strings into the parts that clients appended.
 //!
-//! Some stores append to strings instead of lists. The strings that clients put or append are called *pieces*. If there
-//! is only one way to split the result of a read into pieces, the result is equivalent to a list of pieces. Then the
-//! search compares short lists of numbers, and a counterexample can name the missing piece.
+//! Some stores append to strings instead of lists. The strings that clients put or append are called
+//! *pieces*. If there is only one way to split the result of a read into pieces, the result is equivalent to
+//! a list of pieces. Then the search compares short lists of numbers, and a counterexample can name the
+//! missing piece.
 
 use std::collections::{BTreeSet, HashSet};
 
@@ -11,7 +12,8 @@ use std::collections::{BTreeSet, HashSet};
 pub(super) struct Pieces {
     texts: HashSet<String>,
     lengths: BTreeSet<usize>,
-    /// Whether a client wrote an empty string. A read does not show an empty piece, so no result can be split.
+    /// Whether a client wrote an empty string. A read does not show an empty piece, so no result can be
+    /// split.
     has_empty: bool,
 }
 
@@ -31,8 +33,9 @@ impl Pieces {
         self.lengths.insert(piece.len());
     }
 
-    /// Splits a string into pieces. A string that cannot be split contains something that no client wrote, and is
-    /// returned as a whole, so that the read remains a violation. Returns `None` if there are several ways.
+    /// Splits a string into pieces. A string that cannot be split contains something that no client wrote,
+    /// and is returned as a whole, so that the read remains a violation. Returns `None` if there are several
+    /// ways.
     pub(super) fn split<'t>(&self, text: &'t str) -> Option<Vec<&'t str>> {
         if self.has_empty {
             return None;

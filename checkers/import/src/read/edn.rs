@@ -1,11 +1,11 @@
 //! Reads EDN and JSON, as far as histories use them.
 //!
-//! The reader returns one value (a *form*) after the other. It also returns the line on which each form begins, so that
-//! errors can name this line. The nesting depth of forms is limited, so no input can overflow the stack. Tags are
-//! ignored: `#jepsen.history.Op{…}` is read as the map that follows the tag.
+//! The reader returns one value (a *form*) after the other. It also returns the line on which each form
+//! begins, so that errors can name this line. The nesting depth of forms is limited, so no input can overflow
+//! the stack. Tags are ignored: `#jepsen.history.Op{…}` is read as the map that follows the tag.
 //!
-//! JSON differs from EDN only in the colon between key and value and in the names of a few atoms. So the same reader
-//! reads both notations, and the rest of the crate needs only one type of value.
+//! JSON differs from EDN only in the colon between key and value and in the names of a few atoms. So the same
+//! reader reads both notations, and the rest of the crate needs only one type of value.
 
 use std::borrow::Cow;
 
@@ -140,8 +140,8 @@ impl<'a> EdnReader<'a> {
         Ok(())
     }
 
-    /// Consumes the opening bracket of a vector or list if it comes next, with the tag before it. Returns the matching
-    /// closing bracket.
+    /// Consumes the opening bracket of a vector or list if it comes next, with the tag before it. Returns the
+    /// matching closing bracket.
     pub(crate) fn open(&mut self) -> Result<Option<char>, Unreadable> {
         self.skip_tag()?;
         for (bracket, closing) in [('[', ']'), ('(', ')')] {
@@ -356,7 +356,8 @@ impl<'a> EdnReader<'a> {
             ':' => is_json,
             other => other.is_whitespace(),
         };
-        // Bytes are several times faster than characters, and most tokens end at one of the first other bytes.
+        // Bytes are several times faster than characters, and most tokens end at one of the first other
+        // bytes.
         let plain = self.rest.bytes().take_while(u8::is_ascii_alphanumeric).count();
         let end = match self.rest.as_bytes().get(plain) {
             Some(b' ' | b',' | b']') => plain,

@@ -21,10 +21,11 @@ use rows::RowList;
 pub enum Format {
     /// The format of harness: JSON lines with a header, specified in `HISTORY.md`.
     JsonLines,
-    /// Jepsen's operations in EDN: one map per event. The maps follow each other directly or are the elements of a vector
-    /// or list.
+    /// Jepsen's operations in EDN: one map per event. The maps follow each other directly or are the elements
+    /// of a vector or list.
     Edn,
-    /// The same operations in JSON: one object per event. The objects follow each other or are the elements of an array.
+    /// The same operations in JSON: one object per event. The objects follow each other or are the elements
+    /// of an array.
     Json,
     /// Porcupine's operations in JSON: one object per operation, with the times of its call and its return.
     Porcupine,
@@ -33,8 +34,8 @@ pub enum Format {
 }
 
 impl Format {
-    /// Returns the format of a text. If no format fits, returns [`Format::Edn`], whose reader then reports what is wrong
-    /// with the file.
+    /// Returns the format of a text. If no format fits, returns [`Format::Edn`], whose reader then reports
+    /// what is wrong with the file.
     pub fn of(text: &str) -> Format {
         let start = text.trim_start_matches('\u{feff}').trim_start();
         // The plan at the end of a header may contain any word.
@@ -74,20 +75,22 @@ fn begins_with_map(text: &str) -> bool {
     reader.open().and_then(|_| reader.open()).and_then(|_| reader.accept('{')) == Ok(true)
 }
 
-/// The number of lines in which a log must contain an event if it starts like EDN. The lines of some logs start with a
-/// bracket.
+/// The number of lines in which a log must contain an event if it starts like EDN. The lines of some logs
+/// start with a bracket.
 const LOG_LINES: usize = 1_000;
 
-/// The start of an export of the harness. The name of the workload follows, which determines what the system promises. Other
-/// tools ignore this line, because it is a comment.
+/// The start of an export of the harness. The name of the workload follows, which determines what the system
+/// promises. Other tools ignore this line, because it is a comment.
 pub(crate) const WORKLOAD: &str = "; exported by harness from a history of the workload ";
 
-/// The number of bytes that are read at a time, plus the rest of their last line. The first part shows the format.
+/// The number of bytes that are read at a time, plus the rest of their last line. The first part shows the
+/// format.
 const PART_BYTES: u64 = 4 << 20;
 
 impl Recording {
-    /// Reads a history that another tool recorded, in any [`Format`] except the one of harness. The input is read in parts,
-    /// and only the texts of the values are kept. `name` is the name of the file, which errors and findings contain.
+    /// Reads a history that another tool recorded, in any [`Format`] except the one of harness. The input is
+    /// read in parts, and only the texts of the values are kept. `name` is the name of the file, which errors
+    /// and findings contain.
     ///
     /// # Errors
     ///
@@ -164,8 +167,8 @@ impl Recording {
         Recording::read(&mut text.as_bytes(), name)
     }
 
-    /// Adds the results of Jepsen's own checkers: the text of `results.edn`. A text that is not EDN is ignored, because the
-    /// results are only shown beside the judgement.
+    /// Adds the results of Jepsen's own checkers: the text of `results.edn`. A text that is not EDN is
+    /// ignored, because the results are only shown beside the judgement.
     pub fn add_results(&mut self, text: &str) {
         self.results =
             EdnReader::new(text, Notation::Edn).next_form().ok().flatten().map(|(_, results)| results);

@@ -1,8 +1,8 @@
 //! Pairs the invocations of a file with their completions.
 //!
-//! The order of events depends on their positions in the file, not on their timestamps, because Jepsen and compatible
-//! tools write an event when it happens. So each event gets a later timestamp than the previous event. With equal
-//! timestamps, two ordered operations would count as concurrent.
+//! The order of events depends on their positions in the file, not on their timestamps, because Jepsen and
+//! compatible tools write an event when it happens. So each event gets a later timestamp than the previous
+//! event. With equal timestamps, two ordered operations would count as concurrent.
 
 use checkers::Warning;
 use checkers::history::{Edn, Time};
@@ -52,9 +52,10 @@ pub(super) fn pair(rows: RowList) -> Recording {
     recording
 }
 
-/// Sorts the rows if their order in the file is not the order of the events. Rows with an index are sorted by index. Some
-/// tools write an invocation only together with its completion. These rows have no index, but times that are not in
-/// order, and are sorted by time. Returns the first line that is out of order if the rows cannot be sorted.
+/// Sorts the rows if their order in the file is not the order of the events. Rows with an index are sorted by
+/// index. Some tools write an invocation only together with its completion. These rows have no index, but
+/// times that are not in order, and are sorted by time. Returns the first line that is out of order if the
+/// rows cannot be sorted.
 fn sort(rows: &mut [Row]) -> Option<(usize, String)> {
     if rows.iter().all(|row| row.index.is_some()) {
         return sort_by_index(rows);
@@ -75,8 +76,8 @@ fn sort(rows: &mut [Row]) -> Option<(usize, String)> {
     early.map(|line| (line, problem.to_owned()))
 }
 
-/// Sorts the rows by index. Returns a line if this changes their order although the indexes are doubtful. The times alone
-/// refute no index, because Jepsen reads the clock before it appends an event.
+/// Sorts the rows by index. Returns a line if this changes their order although the indexes are doubtful. The
+/// times alone refute no index, because Jepsen reads the clock before it appends an event.
 fn sort_by_index(rows: &mut [Row]) -> Option<(usize, String)> {
     first_decrease(rows, |row| row.index.as_ref())?;
     let early = |rows: &[Row]| first_decrease(rows, |row| row.time.as_ref());
@@ -91,7 +92,8 @@ fn sort_by_index(rows: &mut [Row]) -> Option<(usize, String)> {
     Some((line, "the index of this event contradicts its time and its position in the file".to_owned()))
 }
 
-/// Returns the line of the first row whose field is less than that of the last row before it that has the field.
+/// Returns the line of the first row whose field is less than that of the last row before it that has the
+/// field.
 fn first_decrease<T: Ord>(rows: &[Row], field: impl Fn(&Row) -> Option<&T>) -> Option<usize> {
     let fields = || rows.iter().filter_map(|row| Some((field(row)?, row.line)));
     fields().zip(fields().skip(1)).find(|(before, after)| after.0 < before.0).map(|(_, after)| after.1)
@@ -229,8 +231,8 @@ impl Pairing {
         }
     }
 
-    /// Returns the open operation that this completion of a client without a number completes. A completion repeats the
-    /// request, except for the values that were unknown before.
+    /// Returns the open operation that this completion of a client without a number completes. A completion
+    /// repeats the request, except for the values that were unknown before.
     fn open_unnamed(&mut self, row: &Row) -> Option<usize> {
         let (function, reply) = (self.function(row), self.store.get(row.values).0);
         let same_function = |&open: &usize| self.pairs[open].function == function;
@@ -242,14 +244,16 @@ impl Pairing {
         Some(self.unnamed.remove(found))
     }
 
-    /// Adds an operation whose invocation was not recorded. The operation began after the previous operation of its
-    /// process. A failed operation had no effect and is ignored. If the process recorded an invocation before, the
-    /// completion may also be a second one for that invocation, and the recording cannot be judged.
+    /// Adds an operation whose invocation was not recorded. The operation began after the previous operation
+    /// of its process. A failed operation had no effect and is ignored. If the process recorded an invocation
+    /// before, the completion may also be a second one for that invocation, and the recording cannot be
+    /// judged.
     fn complete_without_invocation(&mut self, row: &Row, completed: EventPosition) {
         let client = row.client.map(|client| client as usize);
         if let Some(client) = client {
             let name = &self.names[client];
-            // Like the nemesis, other parts of a test have a keyword as their name and only report what they did.
+            // Like the nemesis, other parts of a test have a keyword as their name and only report what they
+            // did.
             if row.kind == RowKind::Info && matches!(name, Edn::Keyword(_)) {
                 return;
             }

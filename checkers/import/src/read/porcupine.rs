@@ -1,12 +1,13 @@
-//! Reads a `[]porcupine.Operation` as Go's `encoding/json` writes it: one object per operation, with both of its times.
+//! Reads a `[]porcupine.Operation` as Go's `encoding/json` writes it: one object per operation, with both of
+//! its times.
 //!
 //! ```json
 //! [{"ClientId":0,"Input":{"Op":"put","Key":"x","Value":"1"},"Call":10,"Output":{},"Return":20},
 //!  {"ClientId":1,"Input":{"Op":"get","Key":"x"},"Call":30,"Output":{"Value":"1"},"Return":40}]
 //! ```
 //!
-//! Porcupine leaves the input and the output to the model of each test. This module knows those of its example, a key-value
-//! store. Any other field could change what an operation means, so it is an error.
+//! Porcupine leaves the input and the output to the model of each test. This module knows those of its
+//! example, a key-value store. Any other field could change what an operation means, so it is an error.
 
 use checkers::Malformed;
 use checkers::history::Edn;
@@ -61,7 +62,8 @@ pub(super) fn read(text: &str, file: &str) -> Result<RowList, Malformed> {
     let mut events = Vec::new();
     let mut busy_until = FxHashMap::default();
     for (number, operation) in operations.iter().enumerate() {
-        // Porcupine uses `ClientId` only for its picture, so the operations of one client may overlap. A process must not.
+        // Porcupine uses `ClientId` only for its picture, so the operations of one client may overlap. A
+        // process must not.
         let ended = operation.returned.filter(|_| operation.error.is_none());
         let mut process = Edn::Text(format!("operation {number}"));
         if busy_until.get(&operation.client).is_none_or(|until| *until < operation.call) {
@@ -144,7 +146,8 @@ fn operation(line: usize, form: &Edn) -> Result<Operation, String> {
     let set = |form: Edn| Some(form).filter(|form| *form != Edn::Nil && form.word() != Some(""));
     let is_read = matches!(function.as_str(), "get" | "read");
     let request = set(request).filter(|_| !is_read).unwrap_or(Edn::Nil);
-    // The zero value of a type means that there was no error. `ErrNoKey` is the result of a read of an absent key.
+    // The zero value of a type means that there was no error. `ErrNoKey` is the result of a read of an absent
+    // key.
     let is_error = |error: &Edn| match error.word() {
         Some("" | "OK" | "false") => false,
         Some("ErrNoKey") => !is_read,

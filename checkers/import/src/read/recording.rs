@@ -1,7 +1,8 @@
 //! The operations of a file before a model interprets them.
 //!
-//! Which model fits is known only at the end of the file. A tree of values for each event would need ten times the memory
-//! of the file, so a recording keeps the texts of the values, and parses one operation at a time.
+//! Which model fits is known only at the end of the file. A tree of values for each event would need ten
+//! times the memory of the file, so a recording keeps the texts of the values, and parses one operation at a
+//! time.
 
 use std::sync::mpsc;
 use std::thread;
@@ -65,13 +66,14 @@ pub(crate) struct RecordedOperation<'a> {
     /// The value of the invocation.
     pub(crate) request: Edn,
     pub(crate) outcome: RecordedOutcome,
-    /// The value of a completion with the type fail or info. A transaction that was aborted can have read messages before.
+    /// The value of a completion with the type fail or info. A transaction that was aborted can have read
+    /// messages before.
     pub(crate) partial: Option<Edn>,
     pub(crate) invoked: EventPosition,
     /// The moment when the client received the reply or gave up.
     pub(crate) completed: Option<EventPosition>,
-    /// Whether the tool marked the operation as final (`:final? true`). Final reads begin when all nodes had time to
-    /// exchange their data, so also an eventually consistent system must return complete results.
+    /// Whether the tool marked the operation as final (`:final? true`). Final reads begin when all nodes had
+    /// time to exchange their data, so also an eventually consistent system must return complete results.
     pub(crate) is_final: bool,
     /// Whether the completion has another key than the invocation.
     pub(crate) has_other_key: bool,
@@ -85,8 +87,8 @@ pub(crate) enum RecordedOutcome {
     Ok(Edn),
     /// The operation had no effect and never will. The variant contains the error, if one was recorded.
     Fail(Option<Edn>),
-    /// The operation may take effect at any time after its invocation, or never. The variant contains the error, if one
-    /// was recorded.
+    /// The operation may take effect at any time after its invocation, or never. The variant contains the
+    /// error, if one was recorded.
     Unknown(Option<Edn>),
 }
 
@@ -113,7 +115,8 @@ impl TextStore {
         })
     }
 
-    /// Adds the texts of the value, the error and the key of an event. A bracket follows the last one that is present.
+    /// Adds the texts of the value, the error and the key of an event. A bracket follows the last one that is
+    /// present.
     pub(super) fn add(&mut self, texts: [Option<&str>; 3]) -> Stored {
         let start = self.text.len();
         let nil = if self.notation == Notation::Json { "null" } else { "nil" };
@@ -143,7 +146,8 @@ impl Recording {
         self.pairs.len()
     }
 
-    /// Passes the operations to `visit`, in the order of their invocations. Another thread parses them a little ahead.
+    /// Passes the operations to `visit`, in the order of their invocations. Another thread parses them a
+    /// little ahead.
     pub(crate) fn for_each_operation<'a>(&'a self, visit: &mut dyn FnMut(&RecordedOperation<'a>)) {
         const BATCH: usize = 256;
         // With a single batch, the two threads would only wait for each other.
@@ -203,9 +207,10 @@ impl Recording {
         }
     }
 
-    /// Finds out whether the values contain keys. In histories of `jepsen.independent`, each value has the form
-    /// `[key value]`. Without keys, the value of a read is nil, and only a compare-and-set and a transaction with two micro-operations
-    /// are pairs. Tests of stores with versions record each value as `[version value]`, and the version of a request is nil.
+    /// Finds out whether the values contain keys. In histories of `jepsen.independent`, each value has the
+    /// form `[key value]`. Without keys, the value of a read is nil, and only a compare-and-set and a
+    /// transaction with two micro-operations are pairs. Tests of stores with versions record each value as
+    /// `[version value]`, and the version of a request is nil.
     pub(super) fn count_wrappers(&mut self) {
         let key = |pair: &Pair, is_inner: bool| {
             let (mut request, _, None) = self.store.get(pair.request) else { return None };
@@ -236,7 +241,8 @@ impl RecordedOperation<'_> {
         if let RecordedOutcome::Ok(value) = &self.outcome { Some(value) } else { None }
     }
 
-    /// Returns the micro-operations of a transaction, with the results if it took effect. Returns `None` for another operation.
+    /// Returns the micro-operations of a transaction, with the results if it took effect. Returns `None` for
+    /// another operation.
     pub(crate) fn micro_ops(&self) -> Option<&[Edn]> {
         micro_ops(self.reply().unwrap_or(&self.request))
     }
@@ -251,7 +257,8 @@ impl RecordedOperation<'_> {
     }
 }
 
-/// Returns the micro-operations of a value such as `[[:r x nil] [:w x 1]]`. Returns `None` if the value is not a transaction.
+/// Returns the micro-operations of a value such as `[[:r x nil] [:w x 1]]`. Returns `None` if the value is
+/// not a transaction.
 pub(crate) fn micro_ops(value: &Edn) -> Option<&[Edn]> {
     let is_micro_op = |micro_op: &Edn| {
         let name = micro_op.elements().and_then(<[Edn]>::first).and_then(Edn::word);

@@ -1,8 +1,8 @@
-//! Reads the rows of histories in the format of Jepsen and compatible tools. A row describes one event: a map in EDN or
-//! JSON, or a line of Jepsen's `history.txt` or log.
+//! Reads the rows of histories in the format of Jepsen and compatible tools. A row describes one event: a map
+//! in EDN or JSON, or a line of Jepsen's `history.txt` or log.
 //!
-//! Tools write only the fields that they need, so a row can lack its process, its time or the name of its operation. The module
-//! [`super::pairing`] combines the rows to operations.
+//! Tools write only the fields that they need, so a row can lack its process, its time or the name of its
+//! operation. The module [`super::pairing`] combines the rows to operations.
 
 use checkers::history::Edn;
 use checkers::{Malformed, Warning};
@@ -49,8 +49,8 @@ pub(super) struct RowList {
 /// The time that a tool recorded for an event.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Stamp {
-    /// A number of nanoseconds, and its fraction in units of 2⁻³². A tool that writes fractions uses another unit, but
-    /// only the order of the times affects a verdict.
+    /// A number of nanoseconds, and its fraction in units of 2⁻³². A tool that writes fractions uses another
+    /// unit, but only the order of the times affects a verdict.
     Number(i64, u32),
     /// A date, or another form whose order is not certain.
     Other(Box<str>),
@@ -69,8 +69,8 @@ impl Stamp {
         })
     }
 
-    /// Converts the time to a time of the history. In Jepsen's histories, a few events of the setup have negative times. A
-    /// time that is too large cannot be a number of nanoseconds.
+    /// Converts the time to a time of the history. In Jepsen's histories, a few events of the setup have
+    /// negative times. A time that is too large cannot be a number of nanoseconds.
     pub(super) fn nanoseconds(&self) -> Option<u64> {
         let &Stamp::Number(time, _) = self else { return None };
         u64::try_from(time.max(0)).ok().filter(|time| *time < u64::MAX / 4)
@@ -126,10 +126,11 @@ impl RowList {
         }
     }
 
-    /// Reads the maps in a part of a file, which begins on the given line and ends with a line or with the file. The maps
-    /// follow each other directly, or they are the elements of one vector or list. Returns the number of bytes that were
-    /// used. The rest is an incomplete event. At the end of the file, it is left out with a warning if it is on the last
-    /// line, because a program that is killed writes an incomplete line.
+    /// Reads the maps in a part of a file, which begins on the given line and ends with a line or with the
+    /// file. The maps follow each other directly, or they are the elements of one vector or list. Returns the
+    /// number of bytes that were used. The rest is an incomplete event. At the end of the file, it is left
+    /// out with a warning if it is on the last line, because a program that is killed writes an incomplete
+    /// line.
     pub(super) fn read_maps(&mut self, text: &str, line: usize, is_last: bool) -> Result<usize, Malformed> {
         let mut reader = EdnReader::at_line(text, self.store.notation, line);
         let last_line = || line + text.lines().count().saturating_sub(1);
@@ -191,7 +192,8 @@ impl RowList {
         Ok(true)
     }
 
-    /// Reads one event field by field. Some files contain a whole test, with the events in its field `:history`.
+    /// Reads one event field by field. Some files contain a whole test, with the events in its field
+    /// `:history`.
     fn read_map(&mut self, reader: &mut EdnReader<'_>, can_be_test: bool) -> Result<(), RowError> {
         reader.skip_tag()?;
         let line = reader.line();
@@ -202,7 +204,8 @@ impl RowList {
             );
             return Err(RowError::Event(line, None, problem));
         }
-        // A wrong field counts only if the map is complete, because the file can end in the middle of a field.
+        // A wrong field counts only if the map is complete, because the file can end in the middle of a
+        // field.
         let mut wrong = None;
         let (mut kind, mut process, mut function, mut index, mut time) = (None, Edn::Nil, None, None, None);
         let (mut value, mut error, mut key, mut is_final, mut is_test) = (None, None, None, false, false);
@@ -271,8 +274,8 @@ impl RowList {
         self.rows.push(Row { client, ..row });
     }
 
-    /// Reads the events in a part of Jepsen's `history.txt` or log, like [`RowList::read_maps`]. The order of the lines
-    /// determines the order of the events, because they have no timestamps.
+    /// Reads the events in a part of Jepsen's `history.txt` or log, like [`RowList::read_maps`]. The order of
+    /// the lines determines the order of the events, because they have no timestamps.
     pub(super) fn read_log(&mut self, text: &str, first_line: usize) -> Result<usize, Malformed> {
         for (line, content) in (first_line..).zip(text.split_inclusive('\n')) {
             let (field, problem) = match event_of_log(content).map(|event| self.add_from_log(line, &event)) {
@@ -327,8 +330,8 @@ struct LogEvent<'a> {
     rest: &'a str,
 }
 
-/// Finds the event in a line of text: a process, a type and the name of an operation, in this order. The text before the
-/// process differs between the versions of Jepsen. Returns `None` if the line contains no event.
+/// Finds the event in a line of text: a process, a type and the name of an operation, in this order. The text
+/// before the process differs between the versions of Jepsen. Returns `None` if the line contains no event.
 fn event_of_log(line: &str) -> Option<LogEvent<'_>> {
     let mut words = LineWords { rest: line };
     let mut before = None;
@@ -337,7 +340,8 @@ fn event_of_log(line: &str) -> Option<LogEvent<'_>> {
             let function = words.next()?.strip_prefix(':')?;
             return Some(LogEvent { process, kind, function, rest: words.rest });
         }
-        // Only a number or a keyword is a process. Other text before a type belongs to a message, or to a map.
+        // Only a number or a keyword is a process. Other text before a type belongs to a message, or to a
+        // map.
         let is_process =
             (word.starts_with(':') && !matches!(word, ":type" | ":value")) || word.parse::<i64>().is_ok();
         before = is_process.then_some(word);

@@ -1,5 +1,5 @@
-//! Tests how histories in other formats are read and which errors are reported. Also tests that an exported history has
-//! the same verdict.
+//! Tests how histories in other formats are read and which errors are reported. Also tests that an exported
+//! history has the same verdict.
 
 use checkers::history::{Completion, MicroOp, Reply};
 use checkers::{Budget, Evidence, Expectations, History, LINEARIZABLE, Verdict};
@@ -234,8 +234,8 @@ fn a_truncated_last_line_is_a_warning() {
     assert_eq!(cut(log), [expected]);
 }
 
-/// Exports a history and reads the export back. The history that was read back must have the same number of operations
-/// and the same verdict.
+/// Exports a history and reads the export back. The history that was read back must have the same number of
+/// operations and the same verdict.
 fn export_has_the_same_verdict(history: &History) {
     let exported = history_import::to_edn(history);
     let (again, warnings) =

@@ -1,4 +1,5 @@
-//! The histories with which Porcupine tests itself, and the verdicts that its tests expect. `go` downloads them with its source.
+//! The histories with which Porcupine tests itself, and the verdicts that its tests expect. `go` downloads
+//! them with its source.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -14,7 +15,8 @@ pub(crate) struct KnownHistory {
     pub(crate) is_linearizable: bool,
 }
 
-/// Returns Jepsen's histories of a register in etcd (`etcd_*.log`), and those of a key-value store with append (`*.txt`).
+/// Returns Jepsen's histories of a register in etcd (`etcd_*.log`), and those of a key-value store with
+/// append (`*.txt`).
 pub(crate) fn histories() -> Vec<KnownHistory> {
     go(&["mod", "download", MODULE]);
     let source = PathBuf::from(go(&["list", "-m", "-f", "{{.Dir}}", MODULE]));

@@ -1,4 +1,5 @@
-//! Random small histories. The tests compare the fast checks of the models with the general search on these histories.
+//! Random small histories. The tests compare the fast checks of the models with the general search on these
+//! histories.
 
 use crate::rng::SeededRng;
 use checkers::history::{Edn, Event};
@@ -49,7 +50,8 @@ fn recording(operations: &[Generated]) -> Recording {
         .expect("a history")
 }
 
-/// The number of histories that each test compares. With the environment variable `THOROUGH`, the tests take minutes.
+/// The number of histories that each test compares. With the environment variable `THOROUGH`, the tests take
+/// minutes.
 fn cases() -> u64 {
     if std::env::var_os("THOROUGH").is_some() { 50_000 } else { 200 }
 }
@@ -102,8 +104,8 @@ impl SequentialSpec for Object {
     }
 }
 
-/// Generates a history. The operations take effect at random moments of their intervals. In most histories, one
-/// reply is replaced by another one, so about half of the histories are invalid.
+/// Generates a history. The operations take effect at random moments of their intervals. In most histories,
+/// one reply is replaced by another one, so about half of the histories are invalid.
 fn history(
     rng: &mut SeededRng,
     start: &Object,

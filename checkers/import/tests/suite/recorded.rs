@@ -1,4 +1,5 @@
-//! Tests the linearizability checker with histories that other projects recorded and whose verdicts are known.
+//! Tests the linearizability checker with histories that other projects recorded and whose verdicts are
+//! known.
 
 use checkers::{Budget, Evidence, Expectations, History, LINEARIZABLE, Verdict};
 use history_import::Format;

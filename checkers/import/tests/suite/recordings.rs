@@ -1,4 +1,5 @@
-//! Tests how histories of other tools are judged: each format, each model, and the peculiarities of recorded files.
+//! Tests how histories of other tools are judged: each format, each model, and the peculiarities of recorded
+//! files.
 
 use checkers::Verdict;
 use history_import::Recording;

@@ -4,8 +4,8 @@ use checkers::transactions::{Level, boundary};
 use checkers::{Budget, Finding, Verdict};
 use history_import::{CheckOptions, CheckOutcome, ModelName, Recording};
 
-/// Reads a history in which each line contains a process and a transaction. The transactions follow each other, except
-/// that those on the same line overlap.
+/// Reads a history in which each line contains a process and a transaction. The transactions follow each
+/// other, except that those on the same line overlap.
 fn recording(lines: &[&[(u32, &str)]]) -> String {
     let mut text = String::new();
     for line in lines {

@@ -23,7 +23,8 @@ fn update(function: &'static str, value: String) -> Operation {
     Operation { function, request: value.clone(), reply: value, wrong: None }
 }
 
-/// Returns the operations of a correct store, in the order of their effects. The first operation is often a read.
+/// Returns the operations of a correct store, in the order of their effects. The first operation is often a
+/// read.
 fn operations(model: ModelName, rng: &mut SeededRng) -> Vec<Operation> {
     let mut store: BTreeMap<u64, VecDeque<u64>> = BTreeMap::new();
     let (keys, repeats) = (1 + rng.below(3), rng.one_in(2));
@@ -73,7 +74,8 @@ fn operations(model: ModelName, rng: &mut SeededRng) -> Vec<Operation> {
     (0..16).map(operation).collect()
 }
 
-/// Returns the history in which two operations overlap at a time, and the operation `wrong` has its wrong reply.
+/// Returns the history in which two operations overlap at a time, and the operation `wrong` has its wrong
+/// reply.
 fn history(operations: &[Operation], wrong: Option<usize>) -> String {
     let mut events = Vec::new();
     for (position, operation) in operations.iter().enumerate() {

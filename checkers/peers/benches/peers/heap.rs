@@ -1,4 +1,5 @@
-//! A memory allocator that records the number of bytes in use and the peak of this number since the last reset.
+//! A memory allocator that records the number of bytes in use and the peak of this number since the last
+//! reset.
 
 use std::alloc::{GlobalAlloc, Layout, System};
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -14,11 +15,12 @@ fn grow(bytes: usize) {
     PEAK.fetch_max(in_use, Ordering::Relaxed);
 }
 
-// SAFETY: every call is passed to the system allocator with unchanged arguments. The counters do not access the
-// allocated memory.
+// SAFETY: every call is passed to the system allocator with unchanged arguments. The counters do not access
+// the allocated memory.
 unsafe impl GlobalAlloc for Counting {
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
-        // SAFETY: the caller fulfills the contract of `alloc`, and the system allocator has the same contract.
+        // SAFETY: the caller fulfills the contract of `alloc`, and the system allocator has the same
+        // contract.
         let memory = unsafe { System.alloc(layout) };
         if !memory.is_null() {
             grow(layout.size());
@@ -55,8 +57,8 @@ pub(crate) fn peak() -> usize {
     PEAK.load(Ordering::Relaxed)
 }
 
-/// Returns free memory to the system, so that the next measurement includes the time to request new memory, as in a new
-/// process.
+/// Returns free memory to the system, so that the next measurement includes the time to request new memory,
+/// as in a new process.
 pub(crate) fn trim() {
     #[cfg(target_env = "gnu")]
     // SAFETY: the function takes a number and does not change memory that is in use.

@@ -1,12 +1,12 @@
-//! Compares the time and memory of our linearizability checker with those of other checkers, on the same histories and
-//! with one thread each. Run `cargo bench` in `checkers/peers`. The command `cargo bench -- --write` also updates the
-//! table in `docs/measurements.md`.
+//! Compares the time and memory of our linearizability checker with those of other checkers, on the same
+//! histories and with one thread each. Run `cargo bench` in `checkers/peers`. The command
+//! `cargo bench -- --write` also updates the table in `docs/measurements.md`.
 //!
-//! Each measurement runs in its own process. The process generates the history from a seed, judges it repeatedly for a
-//! limited time, and reports the median of the CPU time. It also reports the peak of the heap memory that judging
-//! needed in addition to the history. Before each repetition, the process returns its free memory to the system. If a
-//! process exceeds the time or memory limit, the table contains "no answer". If a verdict is wrong, the benchmark
-//! fails.
+//! Each measurement runs in its own process. The process generates the history from a seed, judges it
+//! repeatedly for a limited time, and reports the median of the CPU time. It also reports the peak of the
+//! heap memory that judging needed in addition to the history. Before each repetition, the process returns
+//! its free memory to the system. If a process exceeds the time or memory limit, the table contains "no
+//! answer". If a verdict is wrong, the benchmark fails.
 
 mod heap;
 #[path = "../../../import/tests/suite/porcupine.rs"]
@@ -84,8 +84,8 @@ fn table(options: &Options) -> String {
     table
 }
 
-/// Measures one cell of the table in a separate process that ends when it exceeds a limit. The limits apply to
-/// CPU time and memory, not to elapsed time. So a busy machine gives the same results.
+/// Measures one cell of the table in a separate process that ends when it exceeds a limit. The limits apply
+/// to CPU time and memory, not to elapsed time. So a busy machine gives the same results.
 fn run(row: &Row, checker: &str, options: &Options) -> Cell {
     let this = std::env::current_exe().expect("the running program has a path");
     let output = Command::new("sh")

@@ -21,8 +21,8 @@ pub(crate) struct Column {
     judge: fn(&[ModelCall<Register>]) -> bool,
 }
 
-/// The index of the column of our checker with which the other checkers are compared. In this column, our checker
-/// returns only a verdict without a proof, as the other checkers do.
+/// The index of the column of our checker with which the other checkers are compared. In this column, our
+/// checker returns only a verdict without a proof, as the other checkers do.
 pub(crate) const REFERENCE: usize = 1;
 
 /// The columns of the table, starting with the two columns of our checker.
@@ -54,8 +54,8 @@ pub(crate) struct Row {
     /// The description of the histories in this row.
     pub(crate) name: &'static str,
     source: Source,
-    /// Whether only our checker is measured, because the other checkers gave no answer even for a hundredth of the
-    /// operations.
+    /// Whether only our checker is measured, because the other checkers gave no answer even for a hundredth
+    /// of the operations.
     only_ours: bool,
 }
 
@@ -177,12 +177,13 @@ fn calls(history: &History) -> Vec<ModelCall<Register>> {
     history.operations().iter().filter(|operation| !operation.failed()).map(call).collect()
 }
 
-/// The time for which a measurement is repeated. The number of repetitions is also limited, to [`REPEATS_MAX`].
+/// The time for which a measurement is repeated. The number of repetitions is also limited, to
+/// [`REPEATS_MAX`].
 const REPEAT_FOR: Duration = Duration::from_secs(1);
 const REPEATS_MAX: usize = 11;
 
-/// Returns the CPU time of all threads of this process. Other processes on the machine have little effect on this
-/// time.
+/// Returns the CPU time of all threads of this process. Other processes on the machine have little effect on
+/// this time.
 pub(crate) fn processor_time() -> Duration {
     clock_gettime(ClockId::CLOCK_PROCESS_CPUTIME_ID).expect("every process has a CPU-time clock").into()
 }
@@ -190,8 +191,8 @@ pub(crate) fn processor_time() -> Duration {
 /// The exit status of a process that exceeded its limit of CPU time.
 pub(crate) const NO_ANSWER: i32 = 3;
 
-/// Ends this process when judging has used more CPU time than `limit`. A system limit (`setrlimit`) is not used,
-/// because the kernel then counts CPU time in whole ticks, which are longer than most measurements.
+/// Ends this process when judging has used more CPU time than `limit`. A system limit (`setrlimit`) is not
+/// used, because the kernel then counts CPU time in whole ticks, which are longer than most measurements.
 fn end_after(limit: Duration) {
     let started = processor_time();
     std::thread::spawn(move || {
@@ -279,7 +280,8 @@ impl Cell {
                         );
                         format!("{figures} ({slower} ×, {larger} ×)")
                     }
-                    // A history of a million operations needs more memory than judging it, so show the total as well.
+                    // A history of a million operations needs more memory than judging it, so show the total
+                    // as well.
                     _ if measured.bytes_in_all > 5e7 => {
                         format!("{figures} ({} in total)", memory(measured.bytes_in_all))
                     }

@@ -1,13 +1,13 @@
-//! Compares the time of our linearizability checker with `porcupine-rs` and Porcupine on Porcupine's own test data: 102
-//! histories of a register in etcd and 6 histories of a key-value store with append.
+//! Compares the time of our linearizability checker with `porcupine-rs` and Porcupine on Porcupine's own test
+//! data: 102 histories of a register in etcd and 6 histories of a key-value store with append.
 //!
-//! Set the environment variable `PORCUPINE` to the path of a checkout of <https://github.com/anishathalye/porcupine>, and
-//! run `cargo bench --bench porcupine` in `checkers/peers`. If the program `go` is missing, the table has no column for
-//! Porcupine.
+//! Set the environment variable `PORCUPINE` to the path of a checkout of
+//! <https://github.com/anishathalye/porcupine>, and run `cargo bench --bench porcupine` in `checkers/peers`.
+//! If the program `go` is missing, the table has no column for Porcupine.
 //!
 //! Each time is the CPU time of one check, from the parsed operations to the verdict. The column "with
-//! counterexample" is the time of our complete check, which also finds, verifies and explains a counterexample. The
-//! benchmark fails if two checkers disagree on a history.
+//! counterexample" is the time of our complete check, which also finds, verifies and explains a
+//! counterexample. The benchmark fails if two checkers disagree on a history.
 
 mod porcupine_rs_models;
 
@@ -163,8 +163,8 @@ fn is_linearizable(history: &History) -> bool {
 
 /// Runs Porcupine on all histories. Returns no results if `go` is missing or the build fails.
 ///
-/// The Go program is a test in Porcupine's package, because it uses the models and parsers of Porcupine's tests. The
-/// option `-overlay` adds the program to the package without a change to the checkout.
+/// The Go program is a test in Porcupine's package, because it uses the models and parsers of Porcupine's
+/// tests. The option `-overlay` adds the program to the package without a change to the checkout.
 fn measure_go(checkout: &Path) -> BTreeMap<String, Measured> {
     let program = Path::new(env!("CARGO_MANIFEST_DIR")).join("benches/porcupine/peers_test.go");
     let checkout = checkout.canonicalize().expect("PORCUPINE is the path of a checkout");

@@ -42,7 +42,8 @@ impl porcupine_rs::Model for PorcupineList {
 /// The time after which a check of one key ends without a verdict.
 const LIMIT: Duration = Duration::from_secs(10);
 
-/// Returns whether `porcupine-rs` finds the history linearizable; `None` if it has no verdict after [`LIMIT`].
+/// Returns whether `porcupine-rs` finds the history linearizable; `None` if it has no verdict after
+/// [`LIMIT`].
 pub(crate) fn is_linearizable(history: &History) -> Option<bool> {
     let is_list = history.object() == Object::List;
     for operations in by_key(history).values() {

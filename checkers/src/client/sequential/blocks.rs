@@ -1,9 +1,10 @@
 //! Decides in linear time whether a single register with unique values is sequentially consistent.
 //!
-//! The writer and the readers of a value form a *stage*. A compare-and-set that replaces value v by value w puts the
-//! stage of w directly after the stage of v. Stages that are connected by compare-and-sets form a *block*. In every
-//! valid order, no other operation comes between the operations of a block, so it is enough to order the blocks. If a
-//! process invoked an operation of block A and later an operation of block B, block A must come before block B.
+//! The writer and the readers of a value form a *stage*. A compare-and-set that replaces value v by value w
+//! puts the stage of w directly after the stage of v. Stages that are connected by compare-and-sets form a
+//! *block*. In every valid order, no other operation comes between the operations of a block, so it is enough
+//! to order the blocks. If a process invoked an operation of block A and later an operation of block B, block
+//! A must come before block B.
 //!
 //! The register is sequentially consistent if and only if these conditions hold:
 //!
@@ -11,8 +12,8 @@
 //! - the block of the initial value can come first,
 //! - each process invoked its operations within a block in the order of the stages.
 //!
-//! Every order of the blocks that respects the relation is then valid. In each stage, the writer comes first, followed
-//! by the readers in the order of their invocations.
+//! Every order of the blocks that respects the relation is then valid. In each stage, the writer comes first,
+//! followed by the readers in the order of their invocations.
 //!
 //! A write that never returned and whose value no operation needs is left out, because nothing depends on it.
 
@@ -42,26 +43,27 @@ pub(super) enum BlockReason {
     TwoSuccessors { first: usize, second: usize, value: u64 },
     /// A process invoked `earlier` before `later`, but their values require the opposite order.
     BackInBlock { earlier: usize, later: usize, earlier_value: Held, later_value: Held },
-    /// A cycle of blocks: each block must come before the next block, and the last block before the first. `values`
-    /// contains the first value of each block of the register.
+    /// A cycle of blocks: each block must come before the next block, and the last block before the first.
+    /// `values` contains the first value of each block of the register.
     Cycle { edges: Vec<CycleEdge<BlockOrder>>, values: Vec<Held> },
 }
 
 /// The reason why one block must come before another block.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum BlockOrder {
-    /// A process invoked `earlier`, an operation of the first block, before `later`, an operation of the second block.
+    /// A process invoked `earlier`, an operation of the first block, before `later`, an operation of the
+    /// second block.
     Process { earlier: usize, later: usize },
     /// The first block contains the initial value and therefore comes before all other blocks.
     Initial,
 }
 
-/// The position of an operation in a valid order: its block, its stage in the block, and whether the operation is a
-/// reader.
+/// The position of an operation in a valid order: its block, its stage in the block, and whether the
+/// operation is a reader.
 type Position = (usize, usize, bool);
 
-/// Judges the operations of one key. `operations` must be in the order of invocation and must not contain failed
-/// operations.
+/// Judges the operations of one key. `operations` must be in the order of invocation and must not contain
+/// failed operations.
 pub(super) fn judge(operations: &[&Operation]) -> Blocks {
     let Some(register) = Stages::of(operations) else { return Blocks::NotUnique };
     match register.order(operations) {
@@ -147,8 +149,8 @@ impl Stages {
         Ok(ordered.into_iter().map(|(.., id)| id).collect())
     }
 
-    /// Returns the position of each operation, and the first value of each block. Block 0 is the block of the initial
-    /// value.
+    /// Returns the position of each operation, and the first value of each block. Block 0 is the block of the
+    /// initial value.
     fn positions(&self) -> Result<(Vec<Option<Position>>, Vec<Held>), BlockReason> {
         let mut successors: BTreeMap<u64, (u64, usize)> = BTreeMap::new();
         for (id, view) in self.views.iter().enumerate() {
@@ -168,8 +170,8 @@ impl Stages {
             values.push(Some(root));
             let (mut value, mut stage) = (root, 0);
             stages.insert(Some(value), (block, stage));
-            // Each value has one writer, so a chain of compare-and-sets that starts at a plain write cannot form a
-            // cycle.
+            // Each value has one writer, so a chain of compare-and-sets that starts at a plain write cannot
+            // form a cycle.
             while let Some(&(next, _)) = successors.get(&value) {
                 (value, stage) = (next, stage + 1);
                 stages.insert(Some(value), (block, stage));
@@ -181,7 +183,8 @@ impl Stages {
                 let Some(held) = value_of(view) else { return Ok(None) };
                 match stages.get(&held) {
                     Some(&(block, stage)) => Ok(Some((block, stage, matches!(view, RegisterView::Read(_))))),
-                    // No operation wrote the value, or its chain of compare-and-sets does not start at a plain write.
+                    // No operation wrote the value, or its chain of compare-and-sets does not start at a
+                    // plain write.
                     None => {
                         let value = view.needs().flatten().or(held).unwrap_or_default();
                         Err(BlockReason::FromNowhere { reader: id, value })
@@ -193,8 +196,8 @@ impl Stages {
     }
 }
 
-/// Leaves out operations that never returned and write a value that is not needed. A value is *needed* if a completed
-/// operation read or replaced it, or if a compare-and-set replaced it by a needed value.
+/// Leaves out operations that never returned and write a value that is not needed. A value is *needed* if a
+/// completed operation read or replaced it, or if a compare-and-set replaced it by a needed value.
 fn drop_unneeded(operations: &[&Operation], views: &mut [Option<RegisterView>]) {
     let returned = |id: usize| operations[id].reply().is_some();
     let mut open: HashMap<u64, Vec<RegisterView>> = HashMap::new();

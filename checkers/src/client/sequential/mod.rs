@@ -1,10 +1,11 @@
-//! Sequential consistency (Lamport 1979): operations appear to happen one at a time, and the operations of each process
-//! appear in program order. A process may observe the effects of other processes late.
+//! Sequential consistency (Lamport 1979): operations appear to happen one at a time, and the operations of
+//! each process appear in program order. A process may observe the effects of other processes late.
 //!
-//! Unlike linearizability, sequential consistency is not local: a valid order may exist for each key, but not for all
-//! keys together. The checker first checks keys with unique values one by one (`blocks`). This check takes linear
-//! time, is exact for a single register, and finds most violations with a short proof. If this check does not decide
-//! the history, the checker searches for an order of the operations on all keys (`search`), within a budget.
+//! Unlike linearizability, sequential consistency is not local: a valid order may exist for each key, but not
+//! for all keys together. The checker first checks keys with unique values one by one (`blocks`). This check
+//! takes linear time, is exact for a single register, and finds most violations with a short proof. If this
+//! check does not decide the history, the checker searches for an order of the operations on all keys
+//! (`search`), within a budget.
 
 mod blocks;
 mod search;
@@ -86,8 +87,8 @@ fn check(evidence: &Evidence, budget: Budget) -> Finding {
 /// The violations, or the number of configurations after which the search gave up.
 type SearchResult = Result<Vec<Violation>, u64>;
 
-/// Judges a history of registers, one key at a time if possible. A valid order of all operations contains a valid order
-/// for each key. So a key without a valid order proves a violation.
+/// Judges a history of registers, one key at a time if possible. A valid order of all operations contains a
+/// valid order for each key. So a key without a valid order proves a violation.
 fn judge_registers(history: &History, operations: &[&Operation], budget: Budget) -> SearchResult {
     let keys = by_key(operations.iter().copied());
     let mut violations = Vec::new();
@@ -112,16 +113,16 @@ fn judge_registers(history: &History, operations: &[&Operation], budget: Budget)
 }
 
 /// Returns whether every key is linearizable if the positions of events are used as times. If every key is
-/// linearizable, the whole history is sequentially consistent, because the positions of events respect the program
-/// order of each process. This check decides most runs. It is much faster than a search over all keys at once, because
-/// each key has its own search.
+/// linearizable, the whole history is sequentially consistent, because the positions of events respect the
+/// program order of each process. This check decides most runs. It is much faster than a search over all keys
+/// at once, because each key has its own search.
 fn is_linearizable<M: ObjectModel>(operations: &[&Operation], budget: Budget) -> bool {
     let call = |(id, operation): (usize, &&Operation)| ModelCall {
         id,
         op: M::op(operation),
         ret: operation.reply().cloned(),
-        // Use the positions of events as times, because two operations of one process would be unordered if their times
-        // were equal.
+        // Use the positions of events as times, because two operations of one process would be unordered if
+        // their times were equal.
         invoked: operation.invoke_event.0 as u64,
         returned: operation.reply().and(operation.complete_event).map(|event| event.0 as u64),
     };
@@ -135,8 +136,8 @@ fn is_linearizable<M: ObjectModel>(operations: &[&Operation], budget: Budget) ->
     judgements.into_iter().all(|is_linearizable| is_linearizable)
 }
 
-/// Judges the operations on all keys. First checks whether each key is linearizable. If a key is not linearizable,
-/// searches for an order of the operations on all keys.
+/// Judges the operations on all keys. First checks whether each key is linearizable. If a key is not
+/// linearizable, searches for an order of the operations on all keys.
 fn judge<M: ObjectModel>(history: &History, operations: &[&Operation], budget: Budget) -> SearchResult {
     if is_linearizable::<M>(operations, budget) {
         return Ok(Vec::new());

@@ -1,11 +1,11 @@
-//! Searches for a sequentially consistent order of all operations. Such an order respects the program order of each
-//! process, and the model of each key allows each operation.
+//! Searches for a sequentially consistent order of all operations. Such an order respects the program order
+//! of each process, and the model of each key allows each operation.
 //!
-//! The search is depth-first. A *configuration* consists of the state of each key and, for each process, the number of
-//! its operations that are already in the order. The search stores complete configurations and not only hashes, so a
-//! hash collision cannot change the verdict. The search keeps its own stack, so long histories cannot overflow the
-//! thread's stack. An operation that never returned is the last operation of its process, and a valid order may leave
-//! this operation out.
+//! The search is depth-first. A *configuration* consists of the state of each key and, for each process, the
+//! number of its operations that are already in the order. The search stores complete configurations and not
+//! only hashes, so a hash collision cannot change the verdict. The search keeps its own stack, so long
+//! histories cannot overflow the thread's stack. An operation that never returned is the last operation of
+//! its process, and a valid order may leave this operation out.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 
@@ -29,17 +29,18 @@ pub(super) fn search<M: ObjectModel>(operations: &[&Operation], budget: Budget) 
     Search::<M>::new(operations).run(budget)
 }
 
-/// Returns whether `order` is a valid order. The order must contain every operation that returned and no operation
-/// twice. It must respect the program order of each process, and the models must allow each operation. This function
-/// shares no code with the search except the models, so it checks the search independently.
+/// Returns whether `order` is a valid order. The order must contain every operation that returned and no
+/// operation twice. It must respect the program order of each process, and the models must allow each
+/// operation. This function shares no code with the search except the models, so it checks the search
+/// independently.
 pub(super) fn replay<M: ObjectModel>(operations: &[&Operation], order: &[usize]) -> bool {
     let mut states: HashMap<&str, M> = HashMap::new();
     let mut last: HashMap<ProcessId, usize> = HashMap::new();
     let mut returned = 0;
     for &id in order {
         let operation = operations[id];
-        // The operations are numbered in the order of their invocations. So in a valid order, the operations of one
-        // process have increasing numbers.
+        // The operations are numbered in the order of their invocations. So in a valid order, the operations
+        // of one process have increasing numbers.
         if last.insert(operation.process, id).is_some_and(|before| before >= id) {
             return false;
         }
@@ -53,8 +54,8 @@ pub(super) fn replay<M: ObjectModel>(operations: &[&Operation], order: &[usize])
     returned == operations.iter().filter(|operation| operation.reply().is_some()).count()
 }
 
-/// Reduces operations that have no valid order to a smaller set that has no valid order either. Drops only whole keys
-/// and operations that change nothing, because a valid order remains valid without them.
+/// Reduces operations that have no valid order to a smaller set that has no valid order either. Drops only
+/// whole keys and operations that change nothing, because a valid order remains valid without them.
 pub(super) fn shrink<'a, M: ObjectModel>(operations: &[&'a Operation], budget: Budget) -> Vec<&'a Operation> {
     let mut core = operations.to_vec();
     let mut left = budget.configurations;
@@ -120,9 +121,9 @@ struct Search<'a, M: Model> {
     state: Vec<u32>,
     ids: HashMap<M, u32>,
     states: Vec<M>,
-    /// For each key and value, the number of remaining operations that need the value and the number of remaining
-    /// operations that can write the value. An operation is *remaining* if it is not in the order yet. `None` if the
-    /// key has operations with an unknown effect.
+    /// For each key and value, the number of remaining operations that need the value and the number of
+    /// remaining operations that can write the value. An operation is *remaining* if it is not in the order
+    /// yet. `None` if the key has operations with an unknown effect.
     pending_reads: Vec<Option<HashMap<Held, (u32, u32)>>>,
     memo: HashSet<Box<[u32]>>,
     stack: Vec<SequentialCall>,
@@ -214,8 +215,8 @@ impl<'a, M: ObjectModel> Search<'a, M> {
         Searched::Ordered(order.collect())
     }
 
-    /// Returns the processes that have operations left, sorted by the invocation of their next operation. The search
-    /// tries the processes in this order, because the real-time order of operations is often valid.
+    /// Returns the processes that have operations left, sorted by the invocation of their next operation. The
+    /// search tries the processes in this order, because the real-time order of operations is often valid.
     fn choices(&self) -> Vec<usize> {
         let head = |process: usize| self.processes[process].get(self.position[process]);
         let mut choices: Vec<usize> = (0..self.processes.len()).filter(|&p| head(p).is_some()).collect();
@@ -240,14 +241,14 @@ impl<'a, M: ObjectModel> Search<'a, M> {
         Some(id)
     }
 
-    /// Appends the next operation of a process to the order if the model allows the operation and the resulting
-    /// configuration is new. Returns whether the operation was appended.
+    /// Appends the next operation of a process to the order if the model allows the operation and the
+    /// resulting configuration is new. Returns whether the operation was appended.
     fn try_call(&mut self, process: usize, rank: usize) -> bool {
         let Some(state) = self.step(process) else { return false };
         let item = &self.processes[process][self.position[process]];
         let before = self.state[item.key];
-        // Skip an operation that never returned if it does not change the current state. The search can still append
-        // the operation later.
+        // Skip an operation that never returned if it does not change the current state. The search can still
+        // append the operation later.
         if item.operation.reply().is_none() && state == before {
             return false;
         }
@@ -268,9 +269,9 @@ impl<'a, M: ObjectModel> Search<'a, M> {
         true
     }
 
-    /// Returns whether the operation would overwrite a value that another operation still needs and that no remaining
-    /// operation can write again. It is sound to skip an operation that would overwrite such a value. Otherwise, the
-    /// operation that needs the value could never be appended to the order.
+    /// Returns whether the operation would overwrite a value that another operation still needs and that no
+    /// remaining operation can write again. It is sound to skip an operation that would overwrite such a
+    /// value. Otherwise, the operation that needs the value could never be appended to the order.
     fn loses_needed_value(&self, item: &Item<'_, M>) -> bool {
         let (Some(pending_reads), Some(held)) =
             (&self.pending_reads[item.key], self.states[self.state[item.key] as usize].register_value())
@@ -281,10 +282,10 @@ impl<'a, M: ObjectModel> Search<'a, M> {
         needed > u32::from(item.needs == Some(held)) && writers == 0
     }
 
-    /// Appends the next operations of each process to the order, as long as these operations change nothing and the
-    /// model allows them. Appending these operations early is sound, because in every valid order, such an operation
-    /// can be moved forward to this position. The model allows the operation here, the operation changes nothing, and
-    /// it is the next operation of its process.
+    /// Appends the next operations of each process to the order, as long as these operations change nothing
+    /// and the model allows them. Appending these operations early is sound, because in every valid order,
+    /// such an operation can be moved forward to this position. The model allows the operation here, the
+    /// operation changes nothing, and it is the next operation of its process.
     fn order_pure_operations(&mut self) {
         let mut process = 0;
         while process < self.processes.len() {
@@ -309,8 +310,8 @@ impl<'a, M: ObjectModel> Search<'a, M> {
         self.stack.push(SequentialCall { process, state_before, rank });
     }
 
-    /// Undoes the last choice of the search: removes the chosen call and all calls after it from the order. Returns the
-    /// `rank` of the chosen call; `None` if the search has no choice left to undo.
+    /// Undoes the last choice of the search: removes the chosen call and all calls after it from the order.
+    /// Returns the `rank` of the chosen call; `None` if the search has no choice left to undo.
     fn backtrack(&mut self) -> Option<usize> {
         while let Some(SequentialCall { process, state_before, rank }) = self.stack.pop() {
             self.position[process] -= 1;

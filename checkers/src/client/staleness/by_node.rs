@@ -1,5 +1,5 @@
-//! Counts the stale reads of each node. A client process uses only one node, so all its stale reads come from this
-//! node.
+//! Counts the stale reads of each node. A client process uses only one node, so all its stale reads come from
+//! this node.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -28,8 +28,8 @@ impl ByNode {
         reads.oldest = reads.oldest.max(age);
     }
 
-    /// Lists the nodes with stale reads, for example ` (n3 41 of 400, n1 2 of 390)`. The node with the most stale reads
-    /// comes first.
+    /// Lists the nodes with stale reads, for example ` (n3 41 of 400, n1 2 of 390)`. The node with the most
+    /// stale reads comes first.
     pub(super) fn summary(&self) -> String {
         let mut stale_nodes: Vec<_> = self.of.iter().filter(|(_, reads)| reads.stale > 0).collect();
         stale_nodes.sort_by_key(|(node, reads)| (Reverse(reads.stale), **node));

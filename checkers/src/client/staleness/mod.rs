@@ -1,16 +1,17 @@
 //! Bounded staleness: determines for each read how long ago the returned value had been overwritten.
 //!
-//! This checker is for systems that serve reads from followers or caches. Without its reads, the history must be
-//! linearizable. A read must return a value that was written. The *age* of a read is the time from the overwriting of
-//! the returned value to the start of the read. The age must not exceed the limit that the system promises. For
-//! registers whose values are unique, the checker determines a lower bound of the age as follows:
+//! This checker is for systems that serve reads from followers or caches. Without its reads, the history must
+//! be linearizable. A read must return a value that was written. The *age* of a read is the time from the
+//! overwriting of the returned value to the start of the read. The age must not exceed the limit that the
+//! system promises. For registers whose values are unique, the checker determines a lower bound of the age as
+//! follows:
 //!
-//! - A value is *shown* when the first operation that wrote or observed the value returns. A value that was shown has
-//!   certainly been written.
-//! - If a compare-and-set replaced value v, or if a write was invoked after v was shown, v is certainly overwritten
-//!   when the new value is shown.
-//! - If a read of v is invoked after v was certainly overwritten, the time between the two events is a lower bound of
-//!   the age.
+//! - A value is *shown* when the first operation that wrote or observed the value returns. A value that was
+//!   shown has certainly been written.
+//! - If a compare-and-set replaced value v, or if a write was invoked after v was shown, v is certainly
+//!   overwritten when the new value is shown.
+//! - If a read of v is invoked after v was certainly overwritten, the time between the two events is a lower
+//!   bound of the age.
 //!
 //! A delete counts as a write of nil. A read of nil gets the lowest age that the initial value or any delete
 //! explains. Reads of keys with other repeated values are not judged.
@@ -132,8 +133,8 @@ fn percentile(sorted: &[Time], percent: usize) -> Time {
     sorted.get(rank.saturating_sub(1)).copied().unwrap_or(0)
 }
 
-/// Judges whether the updates of a key are linearizable. A compare-and-set that did not find the expected value counts
-/// as a read, because a follower may have answered it.
+/// Judges whether the updates of a key are linearizable. A compare-and-set that did not find the expected
+/// value counts as a read, because a follower may have answered it.
 fn judge_updates(
     history: &History,
     key: &str,
@@ -170,7 +171,8 @@ const LISTED_MAX: usize = 12;
 /// The writer of each value of a key, and the time when the value was certainly overwritten.
 struct Overwrites<'a> {
     writers: BTreeMap<u64, &'a Operation>,
-    /// For each value, the time when the value was certainly overwritten, and the operation that overwrote it.
+    /// For each value, the time when the value was certainly overwritten, and the operation that overwrote
+    /// it.
     overwritten: BTreeMap<Held, (Time, &'a Operation)>,
     /// The invocation of each delete, and the same for the nil that it has written.
     deletes: Vec<(Time, Option<(Time, &'a Operation)>)>,
@@ -209,9 +211,9 @@ impl<'a> Overwrites<'a> {
                 *first = at.min(*first);
             }
         }
-        // `by_invocation` contains the writes whose values were shown, in the order of their invocations. For each of
-        // these writes, `earliest` contains the write whose value was shown first among this write and all later
-        // writes.
+        // `by_invocation` contains the writes whose values were shown, in the order of their invocations. For
+        // each of these writes, `earliest` contains the write whose value was shown first among this write
+        // and all later writes.
         let mut by_invocation: Vec<(Time, Time, &Operation)> = writers
             .iter()
             .filter_map(|(value, writer)| Some((writer.invoked_at, *shown.get(value)?, *writer)))

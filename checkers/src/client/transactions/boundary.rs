@@ -24,15 +24,16 @@ pub struct Boundary {
 }
 
 impl Boundary {
-    /// Determines the boundary for transactions that violate the level `violated`. The verdict is already known, so this
-    /// search gets only a small share of the work.
+    /// Determines the boundary for transactions that violate the level `violated`. The verdict is already
+    /// known, so this search gets only a small share of the work.
     pub(super) fn of(transactions: &Transactions, violated: Level, budget: Budget) -> Boundary {
         let (mut satisfied, mut refuted, mut undecided) = (Vec::new(), vec![violated], Vec::new());
         let mut open: Vec<Level> =
             Level::all().filter(|level| !level.is_guarantee() && !level.implies(violated)).collect();
         let mut left = (budget.configurations / 2 + work(budget, transactions) / 16)
             .min(budget.configurations.saturating_mul(4));
-        // Each answer also decides all weaker or all stronger levels. So ask first about a level in the middle.
+        // Each answer also decides all weaker or all stronger levels. So ask first about a level in the
+        // middle.
         while let Some(&level) = open.iter().max_by_key(|level| {
             let weaker = open.iter().filter(|other| level.implies(**other)).count();
             let stronger = open.iter().filter(|other| other.implies(**level)).count();

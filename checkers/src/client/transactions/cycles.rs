@@ -21,8 +21,8 @@ pub(super) struct Cycle {
 /// The number of edges that the search for short cycles examines in one component.
 const COMPONENT_WORK: u64 = 200_000;
 
-/// Returns short cycles that violate the rules; an empty list if there is no such cycle. `work` decreases by the number
-/// of examined edges. If it reaches 0, the list can be incomplete. `pairs` orders unread appends.
+/// Returns short cycles that violate the rules; an empty list if there is no such cycle. `work` decreases by
+/// the number of examined edges. If it reaches 0, the list can be incomplete. `pairs` orders unread appends.
 pub(super) fn forbidden(
     transactions: &Transactions,
     observed: &Observations,
@@ -74,8 +74,9 @@ fn in_graph(dependencies: &Dependencies, work: &mut u64) -> Vec<Cycle> {
     found
 }
 
-/// Joins consecutive dependencies that concern versions of the same key. For example, if T1 missed a version of T2, and T3
-/// wrote a later version, T1 also missed the version of T3. `one_point` has the meaning of [`LevelRules::one_point`].
+/// Joins consecutive dependencies that concern versions of the same key. For example, if T1 missed a version
+/// of T2, and T3 wrote a later version, T1 also missed the version of T3. `one_point` has the meaning of
+/// [`LevelRules::one_point`].
 pub(super) fn shortened(edges: &[CycleEdge<Dependency>], one_point: bool) -> Vec<CycleEdge<Dependency>> {
     let mut edges = edges.to_vec();
     let mut position = 0;
@@ -115,7 +116,8 @@ fn is_rotation(a: &[CycleEdge<Dependency>], b: &[CycleEdge<Dependency>]) -> bool
 
 /// A search for shortest paths, which reuses its memory.
 pub(super) struct PathSearch {
-    /// For each node, the number of the search that reached it last, and the edge through which it was reached.
+    /// For each node, the number of the search that reached it last, and the edge through which it was
+    /// reached.
     reached: Vec<(u32, Option<CycleEdge<Edge>>)>,
     settled: Vec<u32>,
     search: u32,
@@ -126,8 +128,8 @@ impl PathSearch {
         PathSearch { reached: vec![(0, None); nodes], settled: vec![0; nodes], search: 0 }
     }
 
-    /// Returns the path with the fewest dependencies from one node to another. The path has at least one edge. Examines
-    /// at most `work` edges and subtracts the number of examined edges from `work`.
+    /// Returns the path with the fewest dependencies from one node to another. The path has at least one
+    /// edge. Examines at most `work` edges and subtracts the number of examined edges from `work`.
     pub(super) fn shortest(
         &mut self,
         dependencies: &Dependencies,

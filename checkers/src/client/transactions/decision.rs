@@ -1,9 +1,10 @@
 //! Decides whether a history satisfies a level.
 //!
-//! The reads show the order of all elements that they returned. Most levels accept the remaining appends in any order that
-//! respects the dependencies, so one graph decides them. Snapshot isolation also requires that the writers of a list do not
-//! overlap. There, the order of the unread appends is guessed, and corrected where it causes a cycle. A correction is never
-//! taken back, so a history with unread appends can stay undecided, even one of four transactions.
+//! The reads show the order of all elements that they returned. Most levels accept the remaining appends in
+//! any order that respects the dependencies, so one graph decides them. Snapshot isolation also requires that
+//! the writers of a list do not overlap. There, the order of the unread appends is guessed, and corrected
+//! where it causes a cycle. A correction is never taken back, so a history with unread appends can stay
+//! undecided, even one of four transactions.
 
 use std::collections::BTreeMap;
 
@@ -27,7 +28,8 @@ pub(super) enum Decision {
     Undecided,
 }
 
-/// Judges the dependencies by the rules of a level. Examines about `work` edges at most, and subtracts their number.
+/// Judges the dependencies by the rules of a level. Examines about `work` edges at most, and subtracts their
+/// number.
 pub(super) fn decide(
     transactions: &Transactions,
     observed: &Observations,
@@ -35,7 +37,8 @@ pub(super) fn decide(
     budget: Budget,
     work: &mut u64,
 ) -> Decision {
-    // The levels in which transactions see others are expensive to check, and strong snapshot isolation implies them all.
+    // The levels in which transactions see others are expensive to check, and strong snapshot isolation
+    // implies them all.
     if rules.sees != Visibility::Nothing {
         let stronger = LevelRules::of(Level { isolation: Isolation::Snapshot, order: Order::RealTime });
         let mut share = *work / 2;
@@ -90,7 +93,8 @@ fn guess(observed: &Observations, dependencies: &Dependencies) -> Vec<VersionPai
     pairs
 }
 
-/// Reverses each guessed pair that is the only guess in a cycle. If there is none, reverses another one, and returns false.
+/// Reverses each guessed pair that is the only guess in a cycle. If there is none, reverses another one, and
+/// returns false.
 fn correct(
     observed: &Observations,
     cycles: Vec<Cycle>,

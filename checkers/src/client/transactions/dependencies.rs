@@ -1,7 +1,7 @@
 //! The dependencies between transactions, as a graph of the starts and commits of the transactions.
 //!
-//! Besides starts and commits, the graph has helper nodes. For example, a chain of nodes stands for real time, so the
-//! number of edges grows linearly with the number of transactions.
+//! Besides starts and commits, the graph has helper nodes. For example, a chain of nodes stands for real
+//! time, so the number of edges grows linearly with the number of transactions.
 
 use std::collections::HashMap;
 
@@ -224,8 +224,8 @@ impl Builder<'_> {
         }
     }
 
-    /// Adds a node for each element of each list. A transaction that reads the element sees the writers of this element
-    /// and of all earlier elements.
+    /// Adds a node for each element of each list. A transaction that reads the element sees the writers of
+    /// this element and of all earlier elements.
     fn add_shown(&mut self) -> HashMap<VersionId, usize> {
         let mut shown = HashMap::new();
         for versions in &self.observed.keys {
@@ -277,8 +277,8 @@ impl Builder<'_> {
         }
     }
 
-    /// Adds nodes that lead to many versions without a known order, so that a reader needs at most two edges to reach all
-    /// versions except its own.
+    /// Adds nodes that lead to many versions without a known order, so that a reader needs at most two edges
+    /// to reach all versions except its own.
     fn add_unordered(&mut self, versions: &[VersionId]) -> Unordered {
         let mut chain = |versions: &mut dyn Iterator<Item = VersionId>| {
             let mut nodes: Vec<usize> = Vec::new();
@@ -339,10 +339,11 @@ impl Builder<'_> {
         }
     }
 
-    /// Adds a chain of nodes for the moments at which a transaction was invoked after another one had completed.
+    /// Adds a chain of nodes for the moments at which a transaction was invoked after another one had
+    /// completed.
     fn add_real_time(&mut self) {
-        // If an invocation and a completion have equal times, the invocation comes first, because transactions with equal
-        // times are concurrent.
+        // If an invocation and a completion have equal times, the invocation comes first, because
+        // transactions with equal times are concurrent.
         let mut events = Vec::new();
         for (index, transaction) in self.transactions.list.iter().enumerate() {
             if self.observed.took_effect[index] {

@@ -1,5 +1,5 @@
-//! Explains violations of transactions in the style of Elle. The text shows which transactions must come before which
-//! other transactions, and why this is a contradiction.
+//! Explains violations of transactions in the style of Elle. The text shows which transactions must come
+//! before which other transactions, and why this is a contradiction.
 
 use evidence::history::{EventRef, History, Op, Operation, Reply, Time};
 use evidence::text::{count, seconds};
@@ -19,8 +19,8 @@ pub(super) struct Explainer<'a> {
     pub(super) observed: &'a Observations,
 }
 
-/// The maximum number of edges of a cycle that a text shows. For a longer cycle, the text shows the first edges and the
-/// last edge.
+/// The maximum number of edges of a cycle that a text shows. For a longer cycle, the text shows the first
+/// edges and the last edge.
 const EDGES_MAX: usize = 6;
 /// The maximum number of characters of a transaction or a list that a text shows.
 const SHOWN_MAX: usize = 120;
@@ -225,8 +225,8 @@ fn ending_with_the_most_surprising(edges: &[CycleEdge<Dependency>]) -> Vec<Cycle
     rotated
 }
 
-/// Shortens a long text by removing its middle. The start of the text identifies a transaction, and long lists usually
-/// differ at the end.
+/// Shortens a long text by removing its middle. The start of the text identifies a transaction, and long
+/// lists usually differ at the end.
 fn clip(text: String) -> String {
     let length = text.chars().count();
     if length <= SHOWN_MAX {

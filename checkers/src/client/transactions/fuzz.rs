@@ -1,8 +1,8 @@
-//! Compares the checker with [`oracle`](super::oracle) on small random histories, for every level. Another test checks that
-//! the comparison detects rules that were broken on purpose.
+//! Compares the checker with [`oracle`](super::oracle) on small random histories, for every level. Another
+//! test checks that the comparison detects rules that were broken on purpose.
 //!
-//! The environment variables `TRANSACTION_HISTORIES` and `TRANSACTION_SEED` set the number of histories and the first
-//! seed.
+//! The environment variables `TRANSACTION_HISTORIES` and `TRANSACTION_SEED` set the number of histories and
+//! the first seed.
 
 use evidence::level::{Isolation, Level};
 
@@ -33,8 +33,8 @@ impl SeededRng {
 /// The elements of both lists.
 type State = [Vec<Value>; 2];
 
-/// Generates two to five transactions with one to three micro-operations over two keys. Transactions take effect one after the
-/// other, but their reads can return older states.
+/// Generates two to five transactions with one to three micro-operations over two keys. Transactions take
+/// effect one after the other, but their reads can return older states.
 fn history(seed: u64) -> Transactions {
     let mut rng = SeededRng(seed.wrapping_mul(0x2545_f491_4f6c_dd1d));
     let mut transactions = Transactions { keys: vec!["x".into(), "y".into()], ..Transactions::default() };
@@ -98,7 +98,8 @@ fn history(seed: u64) -> Transactions {
 
 /// Assigns each transaction to a process that is idle when the transaction begins.
 fn assign_processes(transactions: &mut Transactions, rng: &mut SeededRng) {
-    // The time at which each process completed its last transaction. After an unknown outcome, a process ends.
+    // The time at which each process completed its last transaction. After an unknown outcome, a process
+    // ends.
     let mut idle_since: Vec<Option<u64>> = Vec::new();
     for transaction in &mut transactions.list {
         let is_idle = |since: &Option<u64>| since.is_some_and(|since| since < transaction.invoked);

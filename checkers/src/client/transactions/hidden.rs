@@ -1,7 +1,7 @@
 //! Finds reads that missed a version although their transaction sees a later one.
 //!
-//! To find out which transactions see which versions, the search sends 64 versions at a time through the graph, one bit for
-//! each version.
+//! To find out which transactions see which versions, the search sends 64 versions at a time through the
+//! graph, one bit for each version.
 
 use std::collections::HashMap;
 use std::rc::Rc;
@@ -16,8 +16,8 @@ use crate::client::graph::CycleEdge;
 /// The maximum number of cycles that one search returns.
 const CYCLES_MAX: usize = 500;
 
-/// Returns cycles that consist of one missed version and of dependencies through which the reader sees this version.
-/// `dependencies` has no cycles.
+/// Returns cycles that consist of one missed version and of dependencies through which the reader sees this
+/// version. `dependencies` has no cycles.
 pub(super) fn find(
     transactions: &Transactions,
     observed: &Observations,
@@ -115,7 +115,8 @@ pub(super) fn find(
     cycles
 }
 
-/// Returns the sets of transactions that have no serial order. A missed version is always a part of such a set.
+/// Returns the sets of transactions that have no serial order. A missed version is always a part of such a
+/// set.
 fn suspicious(
     transactions: &Transactions,
     observed: &Observations,

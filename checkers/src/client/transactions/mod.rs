@@ -1,12 +1,13 @@
-//! Checks transactions over lists of unique elements for every common consistency level, as Elle does (Kingsbury and Alvaro,
-//! VLDB 2020).
+//! Checks transactions over lists of unique elements for every common consistency level, as Elle does
+//! (Kingsbury and Alvaro, VLDB 2020).
 //!
 //! Transactions over registers are out of scope, because their reads do not show the order of the writes.
 //!
 //! [`Level`] defines the levels. The check has these stages:
 //!
 //! 1. `transaction` reads the transactions of a history.
-//! 2. `observed` determines which version each read returned, and what the reads show about the order of the versions.
+//! 2. `observed` determines which version each read returned, and what the reads show about the order of the
+//!    versions.
 //! 3. `serial` tries to find an order that satisfies all levels, which most correct systems have.
 //! 4. `dependencies` builds the graph in which a cycle violates the level, by the `rules` of the level.
 //! 5. `decision` looks for such a cycle, and orders the appends that no read returned.
@@ -91,8 +92,8 @@ fn level(evidence: &Evidence) -> Level {
     }
 }
 
-/// Returns whether the history contains only single reads and appends, and no element is appended to a list twice. The
-/// reads then show the order of each list.
+/// Returns whether the history contains only single reads and appends, and no element is appended to a list
+/// twice. The reads then show the order of each list.
 fn has_unique_appends(history: &History) -> bool {
     let mut elements = FxHashSet::default();
     let mut operations = history.operations().iter();
@@ -118,8 +119,8 @@ pub fn boundary(evidence: &Evidence, findings: &[Finding], budget: Budget) -> Op
     Some(Boundary::of(&Transactions::of(&violated.history).ok()?, level(evidence), budget))
 }
 
-/// Returns the number of edges that a search may examine. A search examines the whole history for each order of the appends
-/// that it tries, so long histories get a larger limit.
+/// Returns the number of edges that a search may examine. A search examines the whole history for each order
+/// of the appends that it tries, so long histories get a larger limit.
 fn work(budget: Budget, transactions: &Transactions) -> u64 {
     let micro_ops: usize = transactions.list.iter().map(|transaction| transaction.micro_ops.len()).sum();
     budget.configurations.saturating_mul(30_000 + 2 * micro_ops as u64) / 10_000

@@ -8,8 +8,8 @@
 //! | G-nonadjacent | several read-write dependencies, but never two in a row |
 //! | G2-item | two read-write dependencies in a row |
 //!
-//! The suffix `-process` or `-realtime` means that the cycle also contains the order of transactions in one process or in
-//! real time.
+//! The suffix `-process` or `-realtime` means that the cycle also contains the order of transactions in one
+//! process or in real time.
 
 use evidence::history::EventRef;
 

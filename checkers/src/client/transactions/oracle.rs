@@ -1,8 +1,9 @@
 //! A second, much slower definition of each level, for tests.
 //!
-//! The checker looks for cycles of dependencies. This module instead tries every order in which the transactions can have
-//! committed, and every choice of their outcomes. For each order, it computes which transactions a transaction *sees*
-//! (Cerone, Bernardi and Gotsman 2015), or from which snapshot it can have read.
+//! The checker looks for cycles of dependencies. This module instead tries every order in which the
+//! transactions can have committed, and every choice of their outcomes. For each order, it computes which
+//! transactions a transaction *sees* (Cerone, Bernardi and Gotsman 2015), or from which snapshot it can have
+//! read.
 
 use evidence::level::{Isolation, Level, Order};
 
@@ -118,7 +119,8 @@ impl<'a> CommitOrder<'a> {
         micro_ops.filter_map(|micro_op| written(micro_op, key)).collect()
     }
 
-    /// Adds the reads of a transaction, each with all its possible versions. Returns false if a read has none.
+    /// Adds the reads of a transaction, each with all its possible versions. Returns false if a read has
+    /// none.
     fn add_reads(&self, reader: usize, reads: &mut Vec<Vec<OrderedRead>>) -> bool {
         let micro_ops = self.micro_ops(reader);
         micro_ops.iter().enumerate().all(|(position, micro_op)| {
@@ -142,7 +144,8 @@ impl<'a> CommitOrder<'a> {
         })
     }
 
-    /// Returns whether the reads of a transaction are possible if it can read uncommitted and intermediate states.
+    /// Returns whether the reads of a transaction are possible if it can read uncommitted and intermediate
+    /// states.
     fn is_dirty_but_possible(&self, reader: usize) -> bool {
         let micro_ops = self.micro_ops(reader);
         let all = &self.transactions.list;

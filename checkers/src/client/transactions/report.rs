@@ -89,8 +89,8 @@ pub(super) fn find_violations(
     })
 }
 
-/// Returns the cycles that need no order of unread appends. If a component contains a cycle that was already found, its other
-/// cycles are left out, because they usually show the same problem.
+/// Returns the cycles that need no order of unread appends. If a component contains a cycle that was already
+/// found, its other cycles are left out, because they usually show the same problem.
 fn certain_cycles(
     transactions: &Transactions,
     observed: &Observations,

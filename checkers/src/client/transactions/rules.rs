@@ -1,8 +1,9 @@
 //! Translates the definition of each level into edges between the *start* and the *commit* of transactions.
 //!
-//! A transaction starts before it commits. The versions that it read were committed before its start, and its own
-//! versions are installed by its commit. A level is violated if the edges form a cycle. For example, snapshot isolation
-//! allows a transaction T to miss a concurrent write of U, which gives only the edge from T's start to U's commit:
+//! A transaction starts before it commits. The versions that it read were committed before its start, and its
+//! own versions are installed by its commit. A level is violated if the edges form a cycle. For example,
+//! snapshot isolation allows a transaction T to miss a concurrent write of U, which gives only the edge from
+//! T's start to U's commit:
 //!
 //! | dependency | snapshot isolation | prefix | others |
 //! |---|---|---|---|
@@ -10,9 +11,10 @@
 //! | `wr`, order | commit → start | commit → start | commit → start |
 //! | `rw` | start → commit | start → commit | only serializability |
 //!
-//! In serializable histories, start and commit are one point. In the levels between read committed and snapshot isolation,
-//! a transaction *sees* others. The edges through which it sees them are marked as visible. These levels are also violated
-//! if a read returned a version although the transaction sees a later version.
+//! In serializable histories, start and commit are one point. In the levels between read committed and
+//! snapshot isolation, a transaction *sees* others. The edges through which it sees them are marked as
+//! visible. These levels are also violated if a read returned a version although the transaction sees a later
+//! version.
 
 use evidence::level::{Isolation, Level, Order};
 

@@ -1,8 +1,10 @@
-//! Searches for a serial order of the transactions that respects real time and the order of each process. Such an order
-//! satisfies every level. It is found in nearly linear time, and needs less memory than a graph of dependencies.
+//! Searches for a serial order of the transactions that respects real time and the order of each process.
+//! Such an order satisfies every level. It is found in nearly linear time, and needs less memory than a graph
+//! of dependencies.
 //!
-//! A transaction can come next if it reads the current versions, and overwrites no version that a remaining transaction
-//! reads. The reads fix the order of each list, so placing such a transaction excludes no order, and is never taken back.
+//! A transaction can come next if it reads the current versions, and overwrites no version that a remaining
+//! transaction reads. The reads fix the order of each list, so placing such a transaction excludes no order,
+//! and is never taken back.
 
 use evidence::history::Time;
 use rustc_hash::FxHashMap;
@@ -21,8 +23,8 @@ pub(super) enum Serial {
 /// The number of transactions before and after the position of a violation that an excerpt contains.
 const EXCERPT: usize = 500;
 
-/// The versions of all keys after the placed transactions. The initial version of a key has the number of all versions
-/// plus the key.
+/// The versions of all keys after the placed transactions. The initial version of a key has the number of all
+/// versions plus the key.
 struct SerialState<'a> {
     observed: &'a Observations,
     /// The reads of transaction `t` are those from `reads[t]` to `reads[t + 1]`.
@@ -105,7 +107,8 @@ pub(super) fn find(transactions: &Transactions, observed: &Observations, budget:
         (0..included.len()).map(|at| last_of_process.insert(list[included[at]].process, at)).collect();
     let returned = |at: usize| list[included[at]].returned().unwrap_or(Time::MAX);
 
-    // The transactions before `next` that are not placed, by the time of their return and their position in `included`.
+    // The transactions before `next` that are not placed, by the time of their return and their position in
+    // `included`.
     let mut enabled: Vec<(Time, usize)> = Vec::new();
     let mut next = 0;
     let mut is_placed = vec![false; included.len()];
@@ -128,10 +131,10 @@ pub(super) fn find(transactions: &Transactions, observed: &Observations, budget:
     Serial::Found
 }
 
-/// Returns the transactions around a position, with the later readers of older versions, and with the writes that all these
-/// read. Leaving out transactions and reads only removes dependencies, so a violation in the excerpt is one of the whole
-/// history. Returns `None` if the excerpt would not be much shorter, or if `observed` lacks reads. The caller must
-/// exclude dirty reads, which it lacks too.
+/// Returns the transactions around a position, with the later readers of older versions, and with the writes
+/// that all these read. Leaving out transactions and reads only removes dependencies, so a violation in the
+/// excerpt is one of the whole history. Returns `None` if the excerpt would not be much shorter, or if
+/// `observed` lacks reads. The caller must exclude dirty reads, which it lacks too.
 pub(super) fn excerpt(
     transactions: &Transactions,
     observed: &Observations,

@@ -62,8 +62,8 @@ impl Transaction {
         self.micro_ops.iter().any(|micro_op| matches!(micro_op, TxnMicroOp::Append { .. }))
     }
 
-    /// Returns the time after which the transaction has no further effect. `None` if its outcome is unknown, because
-    /// it can then take effect at any later time.
+    /// Returns the time after which the transaction has no further effect. `None` if its outcome is unknown,
+    /// because it can then take effect at any later time.
     pub(super) fn returned(&self) -> Option<Time> {
         self.completed.filter(|_| self.outcome != CommitOutcome::Unknown)
     }

@@ -1,9 +1,9 @@
 //! Watch: no event is lost, duplicated or reordered.
 //!
-//! A reply to `watch` claims to contain every event from the requested revision up to its last event. A client requests
-//! the revision after its last event, whether it continues a stream or has reconnected. So a gap or a repetition between
-//! two replies shows in the second reply alone. This file compares the replies with each other, and [`updates`]
-//! compares them with the writes and deletes of the clients.
+//! A reply to `watch` claims to contain every event from the requested revision up to its last event. A
+//! client requests the revision after its last event, whether it continues a stream or has reconnected. So a
+//! gap or a repetition between two replies shows in the second reply alone. This file compares the replies
+//! with each other, and [`updates`] compares them with the writes and deletes of the clients.
 //!
 //! ```text
 //! p1  watch from 4 → 4 5 6

@@ -1,7 +1,8 @@
-//! Compares the events of watches with the updates of clients. This finds the errors on which all watches agree.
+//! Compares the events of watches with the updates of clients. This finds the errors on which all watches
+//! agree.
 //!
-//! The history does not contain the revision of an update. But each value is written once, so an event identifies its
-//! write, and the real-time order limits the revisions of all other updates:
+//! The history does not contain the revision of an update. But each value is written once, so an event
+//! identifies its write, and the real-time order limits the revisions of all other updates:
 //!
 //! ```text
 //! write 1  |---|                     its event has revision 4
@@ -19,8 +20,8 @@ use crate::finding::ViolationKind;
 /// A write with the revision of its event.
 type Located<'h> = (Revision, &'h Operation);
 
-/// Adds the violations to `violations`. Returns the number of acknowledged writes that have no event and may be at a
-/// revision that no watch covered.
+/// Adds the violations to `violations`. Returns the number of acknowledged writes that have no event and may
+/// be at a revision that no watch covered.
 pub(super) fn check(history: &History, watched: &Watched<'_>, violations: &mut Vec<WatchViolation>) -> usize {
     let located = locate(history, watched, violations);
     let order = RevisionOrder::of(located.values().copied().collect());
@@ -35,7 +36,8 @@ pub(super) fn check(history: &History, watched: &Watched<'_>, violations: &mut V
         if update.reply().is_none() {
             continue;
         }
-        // A delete of a missing key has no event. But after a write of the key, this delete or another one has an event.
+        // A delete of a missing key has no event. But after a write of the key, this delete or another one
+        // has an event.
         let before = if value.is_some() {
             order.before(update)
         } else {
@@ -77,13 +79,15 @@ fn change(operation: &Operation) -> Option<(&str, Option<Value>)> {
     }
 }
 
-/// Assigns an update to each event, and reports the events that are left over. Returns the writes by key and value.
+/// Assigns an update to each event, and reports the events that are left over. Returns the writes by key and
+/// value.
 fn locate<'h>(
     history: &'h History,
     watched: &Watched<'h>,
     violations: &mut Vec<WatchViolation>,
 ) -> BTreeMap<(&'h str, Value), Located<'h>> {
-    // The deletes of a key cannot be told apart. Each event takes the earliest one, which is the last in its list.
+    // The deletes of a key cannot be told apart. Each event takes the earliest one, which is the last in its
+    // list.
     let mut unused: BTreeMap<_, Vec<&Operation>> = BTreeMap::new();
     for operation in history.operations().iter().rev() {
         if let Some(change) = change(operation) {

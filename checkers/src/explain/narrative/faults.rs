@@ -15,8 +15,8 @@ use super::{Line, TimedFault, Topic, listed, tenths};
 /// More links than this are only counted.
 const LINKS_MAX: usize = 6;
 
-/// What a fault did, and what its heal did. `NODES` stands for its targets, `WAS` for the verb that agrees with
-/// them, and `PACKETS` for those on its links.
+/// What a fault did, and what its heal did. `NODES` stands for its targets, `WAS` for the verb that agrees
+/// with them, and `PACKETS` for those on its links.
 const PHRASES: &[(&str, &str, &str)] = &[
     ("stop", "NODES got SIGTERM", "NODES WAS restarted"),
     ("power-loss", "NODES lost power", "NODES WAS restarted"),
@@ -184,7 +184,8 @@ fn end_of_cut(evidence: &Evidence, faults: &[TimedFault], number: usize, nodes: 
     }
 }
 
-/// Returns the name of a fault with its settings, as a scenario writes them: `clock-rate:clock=both:rate_percent=10`.
+/// Returns the name of a fault with its settings, as a scenario writes them:
+/// `clock-rate:clock=both:rate_percent=10`.
 pub(in crate::explain) fn settings(evidence: &Evidence, fault: &Disturbance) -> String {
     let mut text = fault.fault.clone();
     if let Some(Event::Fault { receipt, .. }) = incident(evidence, fault.event) {

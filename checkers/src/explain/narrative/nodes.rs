@@ -13,8 +13,8 @@ use crate::explain::read::LOG_DELAY;
 
 /// Among several targets of a fault, this role is not worth a word.
 pub(super) const FOLLOWER: &str = "follower";
-/// Every failover has some lost campaigns and rounds of PreVotes. For a node without a fault, fewer than these
-/// are omitted.
+/// Every failover has some lost campaigns and rounds of PreVotes. For a node without a fault, fewer than
+/// these are omitted.
 const ATTEMPTS_MIN: usize = 3;
 /// Under these faults, a leader may ask another node to take over.
 pub(super) const HANDOVERS: [&str; 5] =
@@ -57,7 +57,8 @@ impl<'a> Nodes<'a> {
         self.leaders.iter().filter(|leader| leader.touches(at, at)).max_by_key(|leader| leader.term)
     }
 
-    /// Returns the role of a node at this time, unless it is down, a candidate or no member, or there is no leader.
+    /// Returns the role of a node at this time, unless it is down, a candidate or no member, or there is no
+    /// leader.
     pub(super) fn role_at(&self, node: NodeId, at: Time) -> Option<&'static str> {
         if self.evidence.expectations.topology().group_of(node).is_some_and(|group| !group.is_member) {
             return None;
@@ -115,8 +116,8 @@ impl<'a> Nodes<'a> {
         own.map(|&(at, _, event)| (at, event))
     }
 
-    /// Returns a term if it may be printed. In a trace, 0 stands for an unknown term. Some logs show only the terms of leaders,
-    /// so the last term of another node is no longer true.
+    /// Returns a term if it may be printed. In a trace, 0 stands for an unknown term. Some logs show only the
+    /// terms of leaders, so the last term of another node is no longer true.
     fn known(&self, term: Term) -> Option<Term> {
         (term > 0 && self.evidence.shows(Observable::Role)).then_some(term)
     }
@@ -158,8 +159,8 @@ impl<'a> Nodes<'a> {
         Line::new(leader.from, Topic::Election, format!("{} {predicate}", leader.node))
     }
 
-    /// A leader is *deposed* if it steps down for a term that has no leader yet, in which exactly one other node
-    /// campaigns, and if it has not asked for that.
+    /// A leader is *deposed* if it steps down for a term that has no leader yet, in which exactly one other
+    /// node campaigns, and if it has not asked for that.
     fn end_of_leadership(&self, leader: &LeadershipInterval) -> Option<Line> {
         let LeadershipInterval { node, until, .. } = *leader;
         let mut states =

@@ -100,7 +100,8 @@ fn leading_to(faults: &[TimedFault], failure: &[Diagnosis], proven: Time) -> BTr
     chosen
 }
 
-/// Chooses the first faults of different kinds. If there are too few kinds, it adds faults with other targets.
+/// Chooses the first faults of different kinds. If there are too few kinds, it adds faults with other
+/// targets.
 fn typical(faults: &[TimedFault]) -> BTreeSet<usize> {
     let (mut kinds, mut targets) = (BTreeSet::new(), BTreeSet::new());
     let (mut new_kinds, mut new_targets) = (Vec::new(), Vec::new());

@@ -1,14 +1,14 @@
 //! Draws a counterexample as an SVG timeline.
 //!
-//! At the top, a picture shows the violation, the leaders with their terms, and the faults in force. In the middle, each
-//! process has a row with its operations, and each node has a row with its trace events. The times and the explanation
-//! are at the bottom. Faults are also shaded across all rows.
+//! At the top, a picture shows the violation, the leaders with their terms, and the faults in force. In the
+//! middle, each process has a row with its operations, and each node has a row with its trace events. The
+//! times and the explanation are at the bottom. Faults are also shaded across all rows.
 //!
-//! Operations of the counterexample have labels. Other operations on the same keys are faint and show their description
-//! as a tooltip. Only the operation or the trace event that completes the violation is red.
+//! Operations of the counterexample have labels. Other operations on the same keys are faint and show their
+//! description as a tooltip. Only the operation or the trace event that completes the violation is red.
 //!
-//! A picture depends only on evidence and finding, contains no scripts, and has at most [`BYTES_MAX`] bytes for any
-//! history.
+//! A picture depends only on evidence and finding, contains no scripts, and has at most [`BYTES_MAX`] bytes
+//! for any history.
 
 mod scale;
 mod scene;
@@ -42,7 +42,8 @@ const BAR: f64 = 18.0;
 const CORE_MAX: usize = 24;
 /// The maximum number of operations that are not part of the counterexample.
 const CONCURRENT_MAX: usize = 300;
-/// The maximum number of rows for processes. A process with an operation in the counterexample always has a row.
+/// The maximum number of rows for processes. A process with an operation in the counterexample always has a
+/// row.
 const ROWS_MAX: usize = 14;
 /// The maximum number of arrows. More arrows would be unreadable.
 const ARROWS_MAX: usize = 20;
@@ -53,8 +54,8 @@ const LINE_MAX: usize = 180;
 /// The maximum number of lines of the explanation.
 const LINES_MAX: usize = 15;
 
-/// Draws the first violation of a finding. Returns `None` if the violation refers neither to operations nor to trace
-/// events.
+/// Draws the first violation of a finding. Returns `None` if the violation refers neither to operations nor
+/// to trace events.
 pub fn draw(evidence: &Evidence, finding: &Finding) -> Option<String> {
     let violation = finding.violations.first()?;
     let mut core = Counterexample::of(evidence, violation);
@@ -76,8 +77,8 @@ struct Picture<'a> {
 impl<'a> Picture<'a> {
     fn new(evidence: &'a Evidence, core: Counterexample) -> Self {
         let mut important = core.times();
-        // Include the last election: a stale read is easier to understand if the picture shows when the leader was
-        // replaced.
+        // Include the last election: a stale read is easier to understand if the picture shows when the
+        // leader was replaced.
         let last = important.iter().copied().max().unwrap_or_default();
         let intervals = leadership_intervals(evidence);
         let elections = intervals.iter().map(|interval| interval.from).filter(|from| *from <= last);
@@ -116,8 +117,8 @@ impl<'a> Picture<'a> {
         self.y += 18.0;
     }
 
-    /// Draws the nodes that considered themselves leader, with their terms. Leaders that overlap in time are drawn
-    /// below each other.
+    /// Draws the nodes that considered themselves leader, with their terms. Leaders that overlap in time are
+    /// drawn below each other.
     fn leaders(&mut self) {
         let (from, until) = self.scale.window();
         let intervals = leadership_intervals(self.evidence);
@@ -137,8 +138,8 @@ impl<'a> Picture<'a> {
         }
     }
 
-    /// Draws the faults with their names. Returns the top of the rows below the faults, where the shading of the faults
-    /// starts.
+    /// Draws the faults with their names. Returns the top of the rows below the faults, where the shading of
+    /// the faults starts.
     fn faults(&mut self) -> f64 {
         let (from, until) = self.scale.window();
         let mut known = disturbances(self.evidence);
@@ -216,8 +217,8 @@ impl<'a> Picture<'a> {
             let (class, begin, end) = if arrow.before {
                 ("before", (from.right, from.middle), (to.left, to.middle))
             } else {
-                // The arrow starts at the lower edge of the operation that wrote the value, because other operations
-                // may lie on the direct line.
+                // The arrow starts at the lower edge of the operation that wrote the value, because other
+                // operations may lie on the direct line.
                 ("seen", (from.left + 8.0, from.middle + BAR / 2.0), (to.left, to.middle + 4.0))
             };
             self.svg.arrow(class, begin, end);
@@ -368,9 +369,9 @@ impl Lanes {
     }
 }
 
-/// Places a label inside its bar if the bar is wide enough. Otherwise, places the label to the right of the bar or, at
-/// the edge of the picture, to the left. Returns the left and right end of the area that bar and label cover, the
-/// anchor of the label, and the position of the label.
+/// Places a label inside its bar if the bar is wide enough. Otherwise, places the label to the right of the
+/// bar or, at the edge of the picture, to the left. Returns the left and right end of the area that bar and
+/// label cover, the anchor of the label, and the position of the label.
 fn label_position(left: f64, right: f64, label: &str) -> (f64, f64, &'static str, f64) {
     let width = width_of(label) + 8.0;
     if width <= right - left {
@@ -383,7 +384,8 @@ fn label_position(left: f64, right: f64, label: &str) -> (f64, f64, &'static str
     }
 }
 
-/// Returns the part of a label that fits into the bar or next to the bar. The tooltip of the bar shows the whole label.
+/// Returns the part of a label that fits into the bar or next to the bar. The tooltip of the bar shows the
+/// whole label.
 fn fitted(left: f64, right: f64, label: &str) -> String {
     let room = (RIGHT + 16.0 - right).max(left - LEFT).max(right - left) - 8.0;
     clipped_to(label, (room / width_of("x")).max(1.0) as usize)

@@ -1,5 +1,5 @@
-//! The time axis of a counterexample. Operations take milliseconds, but can be seconds apart. So the distance between
-//! two events in the picture grows with the logarithm of the time between the events.
+//! The time axis of a counterexample. Operations take milliseconds, but can be seconds apart. So the distance
+//! between two events in the picture grows with the logarithm of the time between the events.
 
 use evidence::history::Time;
 
@@ -8,14 +8,15 @@ const MOMENTS_MAX: usize = 60;
 
 /// Maps times to positions on the picture.
 pub(super) struct Scale {
-    /// The times of events, with their positions on the picture. The times and the positions increase. There are at
-    /// least two entries.
+    /// The times of events, with their positions on the picture. The times and the positions increase. There
+    /// are at least two entries.
     places: Vec<(Time, f64)>,
 }
 
 impl Scale {
-    /// Creates a scale for the period from the first to the last of the `important` times, between the positions `left`
-    /// and `right`. Of the `others`, only the first [`MOMENTS_MAX`] times in this period are used.
+    /// Creates a scale for the period from the first to the last of the `important` times, between the
+    /// positions `left` and `right`. Of the `others`, only the first [`MOMENTS_MAX`] times in this period are
+    /// used.
     pub(super) fn new(important: &[Time], others: &[Time], left: f64, right: f64) -> Self {
         let mut moments = important.to_vec();
         let (first, last) = (important.iter().min(), important.iter().max());

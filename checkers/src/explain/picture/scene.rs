@@ -8,8 +8,8 @@ use evidence::history::{Completion, Op, Operation, Reply, Time};
 
 use crate::explain::counterexample::{CoreOperation, Counterexample};
 
-/// Returns the operations that are not part of the counterexample, but access the same keys and were open during the
-/// period of the picture.
+/// Returns the operations that are not part of the counterexample, but access the same keys and were open
+/// during the period of the picture.
 pub(super) fn concurrent<'a>(
     evidence: &'a Evidence,
     core: &Counterexample,
@@ -31,15 +31,16 @@ pub(super) fn concurrent<'a>(
 pub(super) struct Arrow {
     pub(super) from: usize,
     pub(super) to: usize,
-    /// Whether the first operation returned before the second one started, with no other operation in between.
+    /// Whether the first operation returned before the second one started, with no other operation in
+    /// between.
     pub(super) before: bool,
     /// The value that the first operation wrote and the second one read.
     pub(super) seen: Option<u64>,
 }
 
-/// Returns two kinds of arrows between operations. An arrow of the first kind shows that one operation returned before
-/// the other operation started. Arrows that follow from two other arrows are left out. An arrow of the second kind
-/// leads from the operation that wrote a value to an operation that read the value.
+/// Returns two kinds of arrows between operations. An arrow of the first kind shows that one operation
+/// returned before the other operation started. Arrows that follow from two other arrows are left out. An
+/// arrow of the second kind leads from the operation that wrote a value to an operation that read the value.
 pub(super) fn arrows(operations: &[CoreOperation]) -> Vec<Arrow> {
     let before = |a: &CoreOperation, b: &CoreOperation| {
         matches!(a.completion, Some(Completion::Ok(_)))

@@ -1,5 +1,5 @@
-//! Writes the SVG shapes that the pictures need. CSS classes define the colors, so one style sheet supports light and
-//! dark pages. This module escapes all text that it writes.
+//! Writes the SVG shapes that the pictures need. CSS classes define the colors, so one style sheet supports
+//! light and dark pages. This module escapes all text that it writes.
 
 /// The width of a character in a monospace font of 12 px, in pixels, as rendered by browsers.
 const CHARACTER: f64 = 7.3;
@@ -52,7 +52,8 @@ impl Svg {
         self.shape(&format!("{}><title>{}</title></rect>", open_rect(class, at, size), escape(tooltip)));
     }
 
-    /// Draws an entry of a legend: a box of the given height, and its label. Returns the position of the next entry.
+    /// Draws an entry of a legend: a box of the given height, and its label. Returns the position of the next
+    /// entry.
     pub(super) fn legend_box(&mut self, class: &str, (x, y): (f64, f64), height: f64, label: &str) -> f64 {
         self.rect(class, (x, y + 2.0 - height), (18.0, height));
         self.text("faint", (x + 24.0, y), "start", label);
@@ -114,8 +115,8 @@ pub(super) fn width_of(text: &str) -> f64 {
     text.chars().count() as f64 * CHARACTER
 }
 
-/// Escapes the characters that have a special meaning in XML. Control characters are not allowed in XML and become
-/// spaces.
+/// Escapes the characters that have a special meaning in XML. Control characters are not allowed in XML and
+/// become spaces.
 fn escape(text: &str) -> String {
     let mut escaped = String::with_capacity(text.len());
     for character in text.chars() {

@@ -9,13 +9,16 @@
 //! read                        |- 4 … 5 -|
 //! ```
 //!
-//! - at least the additions that began after the first read had returned, and returned before the second read began,
-//! - at most the additions that returned after the first read began, and began before the second read returned.
+//! - at least the additions that began after the first read had returned, and returned before the second read
+//!   began,
+//! - at most the additions that returned after the first read began, and began before the second read
+//!   returned.
 //!
-//! For additions with the same amount, the bounds are also sufficient. The reads limit the time at which the counter can
-//! reach each value. So the question is whether each addition can be assigned to a value that the counter reaches while
-//! the addition is open. Both the limits and the open times are intervals, and in this case Hall's theorem needs to be
-//! checked only for ranges of values. These ranges are the differences between reads.
+//! For additions with the same amount, the bounds are also sufficient. The reads limit the time at which the
+//! counter can reach each value. So the question is whether each addition can be assigned to a value that the
+//! counter reaches while the addition is open. Both the limits and the open times are intervals, and in this
+//! case Hall's theorem needs to be checked only for ranges of values. These ranges are the differences
+//! between reads.
 
 use evidence::history::{Operation, Time};
 use evidence::text::count;
@@ -25,7 +28,8 @@ use crate::finding::{FindingBuilder, ViolationKind};
 /// The number of additions that a violation lists.
 const LISTED_MAX: usize = 5;
 
-/// Reports the first read that is out of bounds. A lost addition shifts all later reads, so these prove nothing new.
+/// Reports the first read that is out of bounds. A lost addition shifts all later reads, so these prove
+/// nothing new.
 pub(super) fn check(counter: &CounterCalls<'_>, report: &mut FindingBuilder<'_>) {
     let before = report.total();
     check_from_start(counter, report);
@@ -70,7 +74,8 @@ impl Sums {
     }
 }
 
-/// Compares each read with all additions since the start. These bounds also hold for amounts with different signs.
+/// Compares each read with all additions since the start. These bounds also hold for amounts with different
+/// signs.
 fn check_from_start(counter: &CounterCalls<'_>, report: &mut FindingBuilder<'_>) {
     let began = |sign: i128| {
         let additions = counter.additions.iter().filter(move |addition| addition.amount * sign > 0);
@@ -151,7 +156,8 @@ impl Pairs<'_> {
         }
     }
 
-    /// Finds reads that exceed an earlier read by more than the additions that can have taken effect in between.
+    /// Finds reads that exceed an earlier read by more than the additions that can have taken effect in
+    /// between.
     fn check_possible(&self, report: &mut FindingBuilder<'_>) {
         let reads = &self.counter.reads;
         let count_before = |time: Time| reads.partition_point(|read| read.operation.invoked_at < time);
@@ -216,8 +222,8 @@ impl Pairs<'_> {
     }
 }
 
-/// Numbers in a fixed order. An amount can be added to all numbers of a prefix, and the maximum of a prefix can be
-/// queried. Both take logarithmic time, because the numbers are the leaves of a binary tree.
+/// Numbers in a fixed order. An amount can be added to all numbers of a prefix, and the maximum of a prefix
+/// can be queried. Both take logarithmic time, because the numbers are the leaves of a binary tree.
 struct Prefixes {
     /// The number of leaves, a power of two.
     width: usize,
@@ -261,7 +267,8 @@ impl Prefixes {
         self.maxima[node] = (maximum + self.added[node], position);
     }
 
-    /// Returns the maximum of the first `length` numbers, and its position. Of equal numbers, the last one counts.
+    /// Returns the maximum of the first `length` numbers, and its position. Of equal numbers, the last one
+    /// counts.
     fn max(&self, length: usize) -> Option<(i128, usize)> {
         (length > 0).then(|| self.max_below(1, self.width, length))
     }

@@ -2,12 +2,14 @@
 //!
 //! Three checks follow each other, and each one needs more work than the one before:
 //!
-//! 1. A read returns at least the additions that returned before it began, and at most the additions that began before it
-//!    returned. The same holds for the difference between two reads ([`bounds`]).
-//! 2. If all additions have the same amount, these bounds are also sufficient, so the counter is linearizable.
+//! 1. A read returns at least the additions that returned before it began, and at most the additions that
+//!    began before it returned. The same holds for the difference between two reads ([`bounds`]).
+//! 2. If all additions have the same amount, these bounds are also sufficient, so the counter is
+//!    linearizable.
 //! 3. Otherwise, the search of [`crate::linearizable`] decides.
 //!
-//! An addition can return the value of the counter after it, or before it. The search then checks these results too.
+//! An addition can return the value of the counter after it, or before it. The search then checks these
+//! results too.
 
 mod bounds;
 mod search;

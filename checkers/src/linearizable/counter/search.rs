@@ -1,4 +1,5 @@
-//! Decides with the search whether a counter with different amounts, or with additions that return its value, is linearizable.
+//! Decides with the search whether a counter with different amounts, or with additions that return its value,
+//! is linearizable.
 
 use evidence::history::Operation;
 use evidence::text::count;
@@ -49,7 +50,8 @@ impl Model for Sum {
     }
 }
 
-/// Returns the calls of a counter, the additions first. `returns_old` is whether an addition returns the value before it.
+/// Returns the calls of a counter, the additions first. `returns_old` is whether an addition returns the
+/// value before it.
 fn calls(counter: &CounterCalls<'_>, returns_old: bool) -> Vec<ModelCall<Sum>> {
     let call = |operation: &Operation, op, ret| {
         let returned = operation.returned();

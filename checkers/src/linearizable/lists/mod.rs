@@ -1,20 +1,21 @@
-//! The fast check for lists. If each element is appended or written only once, this check decides in nearly linear time
-//! whether a history is linearizable. If elements repeat, [`repeated`] distinguishes their occurrences. If this is not
-//! possible, the check has no verdict, and the search judges the list.
+//! The fast check for lists. If each element is appended or written only once, this check decides in nearly
+//! linear time whether a history is linearizable. If elements repeat, [`repeated`] distinguishes their
+//! occurrences. If this is not possible, the check has no verdict, and the search judges the list.
 //!
-//! The result of a read shows the order of all appends before the read. So the last element of a list identifies the
-//! whole list, and the list is equivalent to a register that contains only the last element:
+//! The result of a read shows the order of all appends before the read. So the last element of a list
+//! identifies the whole list, and the list is equivalent to a register that contains only the last element:
 //!
 //! - A read that returned a list is a read of its last element. The empty list has its own value.
 //! - A write replaces the whole list, so it is a write of its element.
-//! - An append whose element a read returned is a compare-and-set: it replaces the element before it by its own element.
-//! - An append whose element no read returned is also a plain write. Until the next write of the list, neither a read nor
-//!   an append whose element a read returned can follow. The same holds for a plain write of a value that no operation
-//!   needs.
+//! - An append whose element a read returned is a compare-and-set: it replaces the element before it by its
+//!   own element.
+//! - An append whose element no read returned is also a plain write. Until the next write of the list,
+//!   neither a read nor an append whose element a read returned can follow. The same holds for a plain write
+//!   of a value that no operation needs.
 //!
-//! [`zones`](super::zones) judges the register. Two cases have no equivalent register, but are always violations: two
-//! reads returned the same element after different elements, and a read returned an element that no operation wrote or
-//! that a write placed after another element.
+//! [`zones`](super::zones) judges the register. Two cases have no equivalent register, but are always
+//! violations: two reads returned the same element after different elements, and a read returned an element
+//! that no operation wrote or that a write placed after another element.
 
 mod repeated;
 
@@ -29,9 +30,11 @@ use crate::model::{List, Model, ModelCall, ObjectJudgement, Register};
 use evidence::history::{Op, Reply, Value, Values};
 use rustc_hash::FxBuildHasher;
 
-/// Judges the calls of a list that is empty at the beginning. Returns `None` if the fast check has no verdict.
+/// Judges the calls of a list that is empty at the beginning. Returns `None` if the fast check has no
+/// verdict.
 ///
-/// The replies in a core contain only the elements that the violation concerns. If `budget` is `None`, the core is empty.
+/// The replies in a core contain only the elements that the violation concerns. If `budget` is `None`, the
+/// core is empty.
 fn judge(calls: &[ModelCall<List>], budget: Option<Budget>) -> Option<ObjectJudgement<List>> {
     Some(match check(calls)? {
         Ok(order) => {
@@ -45,8 +48,8 @@ fn judge(calls: &[ModelCall<List>], budget: Option<Budget>) -> Option<ObjectJudg
     })
 }
 
-/// Returns a valid order of the calls, or the positions of the calls that prove a violation. Returns `None` if the check has
-/// no verdict.
+/// Returns a valid order of the calls, or the positions of the calls that prove a violation. Returns `None`
+/// if the check has no verdict.
 fn check(calls: &[ModelCall<List>]) -> Option<Result<Vec<usize>, Vec<usize>>> {
     let (writers, repeated) = writers(calls);
     if !repeated.is_empty() {
@@ -70,7 +73,8 @@ fn check(calls: &[ModelCall<List>]) -> Option<Result<Vec<usize>, Vec<usize>>> {
     }
 }
 
-/// Returns the position of the last writer of each element, and the positions of all writers of each repeated element.
+/// Returns the position of the last writer of each element, and the positions of all writers of each repeated
+/// element.
 fn writers(calls: &[ModelCall<List>]) -> (HashMap<Value, usize, FxBuildHasher>, BTreeMap<Value, Vec<usize>>) {
     let mut writers = HashMap::default();
     let mut repeated: BTreeMap<Value, Vec<usize>> = BTreeMap::new();
@@ -83,7 +87,8 @@ fn writers(calls: &[ModelCall<List>]) -> (HashMap<Value, usize, FxBuildHasher>, 
     (writers, repeated)
 }
 
-/// The value of the register if the list is empty. All other values are the positions of the writers, plus one.
+/// The value of the register if the list is empty. All other values are the positions of the writers, plus
+/// one.
 const EMPTY: u64 = 0;
 
 /// The place of an element in a list.
@@ -110,14 +115,14 @@ fn result(call: &ModelCall<List>) -> Option<&[Value]> {
     }
 }
 
-/// Returns the place of each element that a read returned. The error contains one or two reads that contradict each other
-/// or the writers.
+/// Returns the place of each element that a read returned. The error contains one or two reads that
+/// contradict each other or the writers.
 fn places(
     calls: &[ModelCall<List>],
     writers: &HashMap<Value, usize, FxBuildHasher>,
 ) -> Result<HashMap<Value, ListPosition, FxBuildHasher>, Vec<usize>> {
-    // Only the longest result for each first element is examined element by element, because all other results must be
-    // prefixes of a longest result.
+    // Only the longest result for each first element is examined element by element, because all other
+    // results must be prefixes of a longest result.
     let mut longest: Vec<(&[Value], usize)> = Vec::new();
     let mut by_first: HashMap<Value, usize, FxBuildHasher> = HashMap::default();
     for (position, call) in calls.iter().enumerate() {
@@ -186,8 +191,8 @@ const WORK_MAX: usize = 10_000_000;
 
 /// Reduces a proof to a small core.
 ///
-/// If elements repeat, the function first reduces the proof with a unique label for each occurrence. The result proves the
-/// violation only if it also has no valid order without the labels.
+/// If elements repeat, the function first reduces the proof with a unique label for each occurrence. The
+/// result proves the violation only if it also has no valid order without the labels.
 fn core(calls: &[ModelCall<List>], proof: &[usize], budget: Budget) -> Vec<ModelCall<List>> {
     let (_, repeated) = writers(calls);
     if !repeated.is_empty()
@@ -213,10 +218,11 @@ fn core(calls: &[ModelCall<List>], proof: &[usize], budget: Budget) -> Vec<Model
     reduce(calls, proof, budget)
 }
 
-/// Leaves out reads, and elements together with the calls that write them, as long as the rest proves the violation.
+/// Leaves out reads, and elements together with the calls that write them, as long as the rest proves the
+/// violation.
 ///
-/// The writer of a repeated element may be known only because of calls that are not part of the proof. In this case, the
-/// function starts with all calls.
+/// The writer of a repeated element may be known only because of calls that are not part of the proof. In
+/// this case, the function starts with all calls.
 fn reduce(calls: &[ModelCall<List>], proof: &[usize], budget: Budget) -> Vec<ModelCall<List>> {
     let mut elements: HashSet<Value> =
         proof.iter().filter_map(|&position| element(&calls[position])).collect();
@@ -259,8 +265,8 @@ fn reduce(calls: &[ModelCall<List>], proof: &[usize], budget: Budget) -> Vec<Mod
     }
 }
 
-/// If the fast check has no verdict for a part of a proof, the search judges the part. These are the maximum number of calls
-/// and the maximum number of configurations of this search.
+/// If the fast check has no verdict for a part of a proof, the search judges the part. These are the maximum
+/// number of calls and the maximum number of configurations of this search.
 const SEARCHED_MAX: usize = 20;
 const CONFIGURATIONS_MAX: u64 = 300;
 
@@ -280,8 +286,8 @@ fn is_illegal(calls: &[ModelCall<List>]) -> bool {
 /// The calls from which a core is chosen.
 struct Relevant {
     calls: Vec<ModelCall<List>>,
-    /// The position in `calls` of the last writer of each element. The other writers of a repeated element are kept or left
-    /// out together with the last writer.
+    /// The position in `calls` of the last writer of each element. The other writers of a repeated element
+    /// are kept or left out together with the last writer.
     writers: HashMap<Value, usize, FxBuildHasher>,
     /// The elements that a write placed at the beginning of the list.
     written: HashSet<Value>,
@@ -295,12 +301,13 @@ impl Relevant {
         Relevant { writers, written: written.collect(), calls }
     }
 
-    /// Returns only the calls at the given positions. The elements of all other calls are removed from the results of
-    /// reads.
+    /// Returns only the calls at the given positions. The elements of all other calls are removed from the
+    /// results of reads.
     ///
-    /// If the calls of a list are linearizable, the returned calls are linearizable too. The only element that cannot be
-    /// removed from a result is an element that a write placed at the beginning of the list. Without this write, the list
-    /// would still contain older elements. So this function also returns the writes of such elements.
+    /// If the calls of a list are linearizable, the returned calls are linearizable too. The only element
+    /// that cannot be removed from a result is an element that a write placed at the beginning of the list.
+    /// Without this write, the list would still contain older elements. So this function also returns the
+    /// writes of such elements.
     fn only(&self, kept: &[usize]) -> Vec<ModelCall<List>> {
         let mut is_kept = vec![false; self.calls.len()];
         for &position in kept {
@@ -360,8 +367,8 @@ mod tests {
     use crate::linearizable::fuzz::{SeededRng, brute_force};
     use crate::model::Model;
 
-    /// Generates a random history of concurrent clients. The function first generates a linearizable history and then
-    /// changes the results of up to two reads.
+    /// Generates a random history of concurrent clients. The function first generates a linearizable history
+    /// and then changes the results of up to two reads.
     fn history(seed: u64, repeats: bool) -> Vec<ModelCall<List>> {
         let mut rng = SeededRng(seed << 16);
         let clients = 2 + rng.below(3) as usize;
@@ -426,8 +433,8 @@ mod tests {
         }
     }
 
-    /// Compares the verdict of the fast check with the verdicts of brute force and of the search. Returns the number of
-    /// histories that the fast check found linearizable and not linearizable.
+    /// Compares the verdict of the fast check with the verdicts of brute force and of the search. Returns the
+    /// number of histories that the fast check found linearizable and not linearizable.
     fn compare(histories: u64, repeats: bool) -> (u32, u32) {
         let (mut legal, mut illegal) = (0, 0);
         for seed in 0..histories {

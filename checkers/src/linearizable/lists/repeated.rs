@@ -1,7 +1,8 @@
 //! Distinguishes the occurrences of list elements that were appended or written more than once.
 //!
-//! If real time allows only one writer for each occurrence of a repeated element, the writers and their occurrences get
-//! unique labels. The labels do not change the verdict, because each valid order of the calls must use the same writers.
+//! If real time allows only one writer for each occurrence of a repeated element, the writers and their
+//! occurrences get unique labels. The labels do not change the verdict, because each valid order of the calls
+//! must use the same writers.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 
@@ -19,11 +20,11 @@ struct RepeatedElement {
     writers: Vec<usize>,
 }
 
-/// Returns the calls with unique elements. `repeated` contains the positions of the writers of each repeated element.
-/// Returns `None` if an occurrence has several possible writers.
+/// Returns the calls with unique elements. `repeated` contains the positions of the writers of each repeated
+/// element. Returns `None` if an occurrence has several possible writers.
 ///
-/// If an occurrence has no possible writer, the calls have no valid order. The occurrence then gets the label of any writer,
-/// and the check of the labelled calls finds the violation.
+/// If an occurrence has no possible writer, the calls have no valid order. The occurrence then gets the label
+/// of any writer, and the check of the labelled calls finds the violation.
 pub(super) fn label(
     calls: &[ModelCall<List>],
     repeated: &BTreeMap<Value, Vec<usize>>,
@@ -87,8 +88,9 @@ pub(super) fn label(
     Some(labelled)
 }
 
-/// Returns whether a call can have written the first element of the list that `read` returned. This is impossible if a write
-/// of another list certainly came between the call and the read. An append is also impossible after any write.
+/// Returns whether a call can have written the first element of the list that `read` returned. This is
+/// impossible if a write of another list certainly came between the call and the read. An append is also
+/// impossible after any write.
 fn can_begin(calls: &[ModelCall<List>], writer: usize, read: &ModelCall<List>) -> bool {
     let call = &calls[writer];
     let is_append = matches!(call.op, Op::Append { .. });
@@ -102,9 +104,9 @@ fn can_begin(calls: &[ModelCall<List>], writer: usize, read: &ModelCall<List>) -
     !precedes(read, call) && !calls.iter().enumerate().any(prevents)
 }
 
-/// Returns whether a call can have appended the element at `index`, according to the reads of the same list. This is
-/// impossible if a read returned the element before the call began, or did not return the element although the read began
-/// after the call had returned.
+/// Returns whether a call can have appended the element at `index`, according to the reads of the same list.
+/// This is impossible if a read returned the element before the call began, or did not return the element
+/// although the read began after the call had returned.
 fn can_append(calls: &[ModelCall<List>], writer: usize, reads: &[usize], index: usize) -> bool {
     let call = &calls[writer];
     matches!(call.op, Op::Append { .. })
@@ -117,11 +119,12 @@ fn can_append(calls: &[ModelCall<List>], writer: usize, reads: &[usize], index: 
         })
 }
 
-/// Reduces the possible writers of each occurrence of an element to one. Returns `None` if several assignments are
-/// possible.
+/// Reduces the possible writers of each occurrence of an element to one. Returns `None` if several
+/// assignments are possible.
 fn assign(calls: &[ModelCall<List>], writers: &[usize], occurrences: &mut [RepeatedElement]) -> Option<()> {
-    // If one list contains the elements of all writers, and no writer returned before an earlier one, the writers are in the
-    // order of their invocations. In any other valid order, two of the writers can be exchanged.
+    // If one list contains the elements of all writers, and no writer returned before an earlier one, the
+    // writers are in the order of their invocations. In any other valid order, two of the writers can be
+    // exchanged.
     let mut in_order = writers.to_vec();
     in_order.sort_by_key(|&writer| (calls[writer].invoked, calls[writer].returned.unwrap_or(u64::MAX)));
     let returns = in_order.iter().map(|&writer| calls[writer].returned.unwrap_or(u64::MAX));

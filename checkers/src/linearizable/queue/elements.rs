@@ -1,7 +1,7 @@
 //! The elements of a queue, as far as all models of queues judge them alike.
 //!
-//! A failed dequeue took no element. Most tests record an empty queue as a failure, so a failure proves nothing about the
-//! elements in the queue. A dequeue with an unknown outcome may have taken one element.
+//! A failed dequeue took no element. Most tests record an empty queue as a failure, so a failure proves
+//! nothing about the elements in the queue. A dequeue with an unknown outcome may have taken one element.
 
 use crate::finding::{FindingBuilder, ViolationKind};
 use evidence::history::{Op, Operation, Reply, Value};
@@ -15,7 +15,8 @@ pub(crate) struct QueueElement<'a> {
     pub(crate) enqueues: Vec<&'a Operation>,
     /// An enqueue that had no effect.
     failed: Option<&'a Operation>,
-    /// The dequeues that returned the element, in the order of their completions. A drain counts once for each element.
+    /// The dequeues that returned the element, in the order of their completions. A drain counts once for
+    /// each element.
     pub(crate) dequeues: Vec<&'a Operation>,
 }
 
@@ -86,8 +87,9 @@ impl<'a> QueueCalls<'a> {
         &mut self.elements[position]
     }
 
-    /// Reports elements that came out before they were put in, or more often. For a queue without order, these rules are
-    /// sufficient: if they hold, each enqueue can take effect as early as possible and each dequeue as late as possible.
+    /// Reports elements that came out before they were put in, or more often. For a queue without order,
+    /// these rules are sufficient: if they hold, each enqueue can take effect as early as possible and each
+    /// dequeue as late as possible.
     pub(crate) fn check_sources(&self, duplicates: Duplicates, report: &mut FindingBuilder<'_>) {
         for element in &self.elements {
             let values = report.history.values();

@@ -1,12 +1,14 @@
 //! Judges a linearizable queue that returns its elements in the order in which they were enqueued.
 //!
-//! If each element is enqueued once, three rules are necessary and sufficient (Henzinger, Sezgin and Vafeiadis,
-//! "Aspect-Oriented Linearizability Proofs", 2013):
+//! If each element is enqueued once, three rules are necessary and sufficient (Henzinger, Sezgin and
+//! Vafeiadis, "Aspect-Oriented Linearizability Proofs", 2013):
 //!
 //! - An element comes out at most once, and not before it was put in.
-//! - If the enqueue of `a` returned before the enqueue of `b` began, no dequeue of `b` returns before a dequeue of `a`
-//!   begins. An element that was never dequeued can have been taken by a dequeue with an unknown outcome.
-//! - A dequeue does not find the queue empty while elements are certainly in the queue during the whole dequeue.
+//! - If the enqueue of `a` returned before the enqueue of `b` began, no dequeue of `b` returns before a
+//!   dequeue of `a` begins. An element that was never dequeued can have been taken by a dequeue with an
+//!   unknown outcome.
+//! - A dequeue does not find the queue empty while elements are certainly in the queue during the whole
+//!   dequeue.
 //!
 //! ```text
 //! enqueue  |- a -|  |- b -|
@@ -15,8 +17,8 @@
 //!
 //! A drain dequeues its elements in the order of its result, and then finds the queue empty.
 //!
-//! If an element was enqueued several times, or an empty queue was found while dequeues have an unknown outcome, the search
-//! of [`crate::LINEARIZABLE`] decides.
+//! If an element was enqueued several times, or an empty queue was found while dequeues have an unknown
+//! outcome, the search of [`crate::LINEARIZABLE`] decides.
 
 mod elements;
 
@@ -61,8 +63,8 @@ fn enqueued(element: &QueueElement<'_>) -> Option<Time> {
 
 /// Reports elements that were overtaken by an element that was enqueued later.
 fn check_order(queue: &QueueCalls<'_>, report: &mut FindingBuilder<'_>) {
-    // The elements that came out, the last enqueue first. Each one has the earliest completion of a dequeue among the
-    // elements up to this one.
+    // The elements that came out, the last enqueue first. Each one has the earliest completion of a dequeue
+    // among the elements up to this one.
     let mut out: Vec<(Time, &QueueElement<'_>)> = Vec::new();
     out.extend(
         queue

@@ -1,4 +1,5 @@
-//! The elements and reads of a set that only grows, as far as linearizable and eventually consistent sets share them.
+//! The elements and reads of a set that only grows, as far as linearizable and eventually consistent sets
+//! share them.
 
 use crate::finding::{FindingBuilder, ViolationKind};
 use evidence::history::{History, Op, Operation, Reply, Time, Value};
@@ -138,9 +139,9 @@ impl<'a> Elements<'a> {
         }
     }
 
-    /// Finds elements that were in the set before a read began, but that the read did not return. Returns the positions
-    /// of these elements for each read. Only the first read that misses an element counts. The reads must be in the order
-    /// of their invocations.
+    /// Finds elements that were in the set before a read began, but that the read did not return. Returns the
+    /// positions of these elements for each read. Only the first read that misses an element counts. The
+    /// reads must be in the order of their invocations.
     pub(crate) fn missing<'r>(
         &self,
         reads: impl IntoIterator<Item = &'r SetRead<'a>>,
@@ -155,8 +156,8 @@ impl<'a> Elements<'a> {
             while let Some((_, position)) = upcoming.next_if(|&(known, _)| known < read.invoked()) {
                 due.push(position);
             }
-            // Each element is either found in the read or removed from the list. So the work is proportional to the size
-            // of the recording.
+            // Each element is either found in the read or removed from the list. So the work is proportional
+            // to the size of the recording.
             let (kept, missed): (Vec<usize>, Vec<usize>) =
                 due.into_iter().partition(|position| read.elements.binary_search(position).is_ok());
             due = kept;

@@ -1,10 +1,11 @@
 //! Judges a linearizable set that only grows and is read as a whole.
 //!
-//! The verdict is exact, and the work is nearly proportional to the size of the history. A set has a valid order if and
-//! only if none of these rules is broken:
+//! The verdict is exact, and the work is nearly proportional to the size of the history. A set has a valid
+//! order if and only if none of these rules is broken:
 //!
 //! - A read returns only elements whose addition had begun, and each element once.
-//! - An element stays in the set: if an addition or a read of the element has returned, all later reads return it.
+//! - An element stays in the set: if an addition or a read of the element has returned, all later reads
+//!   return it.
 //! - Of two reads, one returns all elements of the other.
 //! - If an addition returned before another addition began, no read returns only the later element:
 //!
@@ -14,10 +15,12 @@
 //! p2         |--- read {2} ------|      ← 2 was added after 1, so the read must also return 1
 //! ```
 //!
-//! These rules are sufficient because the reads, in the order of their sizes, divide the additions into groups. The rules
-//! state that no operation of a group returned before an operation of an earlier group began.
+//! These rules are sufficient because the reads, in the order of their sizes, divide the additions into
+//! groups. The rules state that no operation of a group returned before an operation of an earlier group
+//! began.
 //!
-//! An addition with an unknown outcome may take effect at any later time or never. A failed addition had no effect.
+//! An addition with an unknown outcome may take effect at any later time or never. A failed addition had no
+//! effect.
 
 mod elements;
 

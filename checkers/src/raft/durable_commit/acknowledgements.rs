@@ -1,7 +1,8 @@
 //! A leader counts only acknowledgements of its own term (Raft paper, §5.1).
 //!
-//! An older acknowledgement causes a wrong commit only if the entry at its index was replaced, which is rare. But a
-//! follower records a term before it sends a message in this term, so the traces show the mistake without such a commit.
+//! An older acknowledgement causes a wrong commit only if the entry at its index was replaced, which is rare.
+//! But a follower records a term before it sends a message in this term, so the traces show the mistake
+//! without such a commit.
 
 use evidence::Evidence;
 use evidence::history::trace::TraceEvent;

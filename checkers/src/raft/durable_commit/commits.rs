@@ -1,7 +1,7 @@
 //! The commits of all nodes, and the rules for who may commit an entry (Raft paper, Figure 2).
 //!
-//! A leader counts copies only for entries of its own term, because a later leader can overwrite an older entry even if
-//! a majority has it (Figure 8). A follower commits only entries that a leader has committed.
+//! A leader counts copies only for entries of its own term, because a later leader can overwrite an older
+//! entry even if a majority has it (Figure 8). A follower commits only entries that a leader has committed.
 
 use std::cell::LazyCell;
 use std::collections::BTreeMap;
@@ -67,11 +67,12 @@ impl<'a> Commits<'a> {
         Self { of_leaders, of_followers }
     }
 
-    /// Returns the earliest commit of each entry, in the order of the entries. At equal times, the leader comes first.
+    /// Returns the earliest commit of each entry, in the order of the entries. At equal times, the leader
+    /// comes first.
     ///
-    /// A leader can commit several entries at once and record only the last commit index. A follower with another
-    /// configuration may then be the first to record a lower commit index. The lower commit index is left out, because
-    /// the higher commit index of the leader is checked instead.
+    /// A leader can commit several entries at once and record only the last commit index. A follower with
+    /// another configuration may then be the first to record a lower commit index. The lower commit index is
+    /// left out, because the higher commit index of the leader is checked instead.
     pub(super) fn earliest(&self) -> Vec<&Commit<'a>> {
         let of_leaders = self.of_leaders.values().flatten();
         let mut reached: Vec<(u64, LogIndex)> =

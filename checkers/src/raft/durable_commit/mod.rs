@@ -1,21 +1,23 @@
-//! Durable commit: an entry is committed only when a majority of the voters has the entry on disk (Raft paper, Figure
-//! 2, rules for leaders). A leader may send an entry before its own copy is on disk, but it must count only copies that
-//! are on disk (Raft thesis, §10.2.1).
+//! Durable commit: an entry is committed only when a majority of the voters has the entry on disk (Raft
+//! paper, Figure 2, rules for leaders). A leader may send an entry before its own copy is on disk, but it
+//! must count only copies that are on disk (Raft thesis, §10.2.1).
 //!
-//! If a majority has a committed entry only in memory, a power failure can remove the entry after the client received a
-//! successful reply. The traces show the violation even without a power failure: at the time of the commit, less than a
-//! majority of the voters had recorded the event `durable` for the entry.
+//! If a majority has a committed entry only in memory, a power failure can remove the entry after the client
+//! received a successful reply. The traces show the violation even without a power failure: at the time of
+//! the commit, less than a majority of the voters had recorded the event `durable` for the entry.
 //!
-//! Timestamps of different nodes are comparable, because all nodes run on one machine and read the same clock,
-//! `CLOCK_MONOTONIC`. A node records `durable` before it acknowledges an entry, and the leader records `commit` after
-//! it has received the acknowledgement. So in a correct run, a majority has recorded `durable` no later than the time
-//! of the commit.
+//! Timestamps of different nodes are comparable, because all nodes run on one machine and read the same
+//! clock, `CLOCK_MONOTONIC`. A node records `durable` before it acknowledges an entry, and the leader records
+//! `commit` after it has received the acknowledgement. So in a correct run, a majority has recorded `durable`
+//! no later than the time of the commit.
 //!
-//! If a node truncates an entry that was on its disk, the copy still counts as on disk, because the leader may receive
-//! the acknowledgement later. A copy also counts as on disk if the traces do not show whether it was on disk, for
-//! example on a node without a trace. Counting too many copies can hide a violation, but never causes a false alarm.
+//! If a node truncates an entry that was on its disk, the copy still counts as on disk, because the leader
+//! may receive the acknowledgement later. A copy also counts as on disk if the traces do not show whether it
+//! was on disk, for example on a node without a trace. Counting too many copies can hide a violation, but
+//! never causes a false alarm.
 //!
-//! [`commits`] checks which entries a leader or a follower may commit, and [`acknowledgements`] which replies count.
+//! [`commits`] checks which entries a leader or a follower may commit, and [`acknowledgements`] which replies
+//! count.
 
 mod acknowledgements;
 mod commits;

@@ -82,9 +82,9 @@ fn report<'a>(violations: &mut Violations<'a>, group: RaftGroup<'_>, term: Term,
     violations.add_text(kind, None, places, text);
 }
 
-/// Returns a hint that the violation may be a false alarm. If the terms and roles were read from the log output of the
-/// nodes, they may belong to several Raft groups. If no fault was injected before the second election, several Raft
-/// groups are a more likely cause than a real violation.
+/// Returns a hint that the violation may be a false alarm. If the terms and roles were read from the log
+/// output of the nodes, they may belong to several Raft groups. If no fault was injected before the second
+/// election, several Raft groups are a more likely cause than a real violation.
 fn pattern_hint(evidence: &Evidence, places: &[Place<'_>]) -> Option<String> {
     let second = places.iter().map(|&place| evidence.time(place)).max()?;
     let after_fault = disturbances(evidence).iter().any(|fault| fault.began <= second);

@@ -4,7 +4,8 @@
 //!
 //! - A leader may resume its term after a restart, without a campaign, if its system declares that.
 //! - A status may show a new leader with its old term, so it counts only if the node then served a write.
-//! - A node that has discarded its Raft state on purpose may use a term again, once its earlier leader is gone.
+//! - A node that has discarded its Raft state on purpose may use a term again, once its earlier leader is
+//!   gone.
 
 use std::collections::BTreeMap;
 
@@ -111,8 +112,8 @@ impl<'a> Winners<'a> {
     }
 }
 
-/// Whether a node has acknowledged a write between two status responses in which it leads the same term. A single response
-/// proves nothing: a new leader of etcd reports the old term until it has applied an entry.
+/// Whether a node has acknowledged a write between two status responses in which it leads the same term. A
+/// single response proves nothing: a new leader of etcd reports the old term until it has applied an entry.
 fn has_served(evidence: &Evidence, elected: &Place<'_>) -> bool {
     let from = evidence.time(*elected);
     let later = evidence.of_node(elected.node()).skip_while(|(at, _)| *at <= from);

@@ -1,10 +1,10 @@
 //! Log matching: if two logs contain an entry with the same index and term, then the logs are identical in
 //! all entries up through that index (Figure 3).
 //!
-//! Comparing whole logs at every event would take quadratic time. Instead, this checker verifies that each pair of
-//! index and term identifies one entry *and the term of the previous entry*, on all nodes and over all restarts. If two
-//! logs contain the same entry, the previous entries then have the same index and the same term, so they are equal too.
-//! By induction, all earlier entries are equal.
+//! Comparing whole logs at every event would take quadratic time. Instead, this checker verifies that each
+//! pair of index and term identifies one entry *and the term of the previous entry*, on all nodes and over
+//! all restarts. If two logs contain the same entry, the previous entries then have the same index and the
+//! same term, so they are equal too. By induction, all earlier entries are equal.
 //!
 //! The terms in a log never decrease. `removals` checks which entries a node removes.
 
@@ -27,7 +27,8 @@ use rustc_hash::FxHashMap;
 struct Known<'a> {
     digest: Digest,
     digest_place: Place<'a>,
-    /// The term of the previous entry, and the event that shows this term. `None` until an append event shows the term.
+    /// The term of the previous entry, and the event that shows this term. `None` until an append event shows
+    /// the term.
     predecessor: Option<(Term, Place<'a>)>,
 }
 
@@ -103,7 +104,8 @@ impl<'a> KnownEntries<'a> {
         }
     }
 
-    /// Checks that a node does not recover a snapshot together with the log that it replaced (Raft paper, Figure 13).
+    /// Checks that a node does not recover a snapshot together with the log that it replaced (Raft paper,
+    /// Figure 13).
     fn recoveries(&mut self, trace: &'a Trace) {
         let mut committed = None;
         for (place, event) in trace.events() {
@@ -125,8 +127,8 @@ impl<'a> KnownEntries<'a> {
         }
     }
 
-    /// Checks that new entries follow the last entry of the log, and that the last entry has the term that the append
-    /// event claims (Raft paper, §5.3).
+    /// Checks that new entries follow the last entry of the log, and that the last entry has the term that
+    /// the append event claims (Raft paper, §5.3).
     fn attach(&mut self, log: &LogView, place: Place<'a>, first_index: LogIndex, prev_term: Term) {
         let problem = match log.append_position(first_index) {
             AppendPosition::After(term) if term != prev_term => {
@@ -180,7 +182,8 @@ impl<'a> KnownEntries<'a> {
     }
 }
 
-/// A node never removes an entry that it has reported as committed. Returns the number of truncations after such a report.
+/// A node never removes an entry that it has reported as committed. Returns the number of truncations after
+/// such a report.
 fn commits_stay(evidence: &Evidence, violations: &mut Violations<'_>) -> usize {
     let mut committed = None;
     let mut truncations = 0;

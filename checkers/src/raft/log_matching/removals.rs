@@ -1,7 +1,7 @@
 //! A node removes entries only if they conflict with the log of its leader (Raft paper, §5.3).
 //!
-//! A node must keep the entries that it has recorded as committed since its last boot. The commits of other nodes do
-//! not count: a replaced leader may still overwrite a copy that was not part of the majority.
+//! A node must keep the entries that it has recorded as committed since its last boot. The commits of other
+//! nodes do not count: a replaced leader may still overwrite a copy that was not part of the majority.
 
 use std::cell::OnceCell;
 
@@ -65,8 +65,8 @@ impl<'a, 'l> Removals<'a, 'l> {
     }
 }
 
-/// Returns the first index that a truncation removes and no snapshot replaces. Returns `None` if the process ended
-/// before the trace shows whether the truncation belongs to the installation of a snapshot.
+/// Returns the first index that a truncation removes and no snapshot replaces. Returns `None` if the process
+/// ended before the trace shows whether the truncation belongs to the installation of a snapshot.
 fn first_lost(truncation: Place<'_>, from: LogIndex) -> Option<LogIndex> {
     for event in truncation.following().take_while(|event| !event.ends_process()) {
         match event {

@@ -1,7 +1,8 @@
 //! The log of one node, reconstructed from the appends, truncations, snapshots and restarts in its trace.
 //!
-//! If a crash may have removed an entry, the entry is unknown until the trace shows it again. Checkers must not report
-//! a violation because of an unknown entry. This rule avoids false alarms, but may delay the detection of a violation.
+//! If a crash may have removed an entry, the entry is unknown until the trace shows it again. Checkers must
+//! not report a violation because of an unknown entry. This rule avoids false alarms, but may delay the
+//! detection of a violation.
 
 mod terms;
 
@@ -22,8 +23,8 @@ pub(crate) struct LogView {
     last: Option<LogIndex>,
     /// The index of the last entry that the snapshot contains.
     snapshot_index: LogIndex,
-    /// The last index of the latest snapshot that replaced the state and the log. A leader sent this snapshot, or the
-    /// node found it on disk at the last boot.
+    /// The last index of the latest snapshot that replaced the state and the log. A leader sent this
+    /// snapshot, or the node found it on disk at the last boot.
     installed_index: LogIndex,
 }
 
@@ -77,7 +78,8 @@ impl LogView {
             &TraceEvent::Durable { index, .. } => self.confirm(index),
             &TraceEvent::Snapshot { index, entry_term, origin: SnapshotOrigin::Installed, .. } => {
                 self.install(index);
-                // After the installation, the log contains the last entry of the snapshot, and possibly later entries.
+                // After the installation, the log contains the last entry of the snapshot, and possibly later
+                // entries.
                 self.terms.insert(index, entry_term);
             }
             &TraceEvent::Snapshot { index, origin: SnapshotOrigin::Taken, .. } => {
@@ -107,7 +109,8 @@ impl LogView {
         }
     }
 
-    /// Returns the index of the last entry, or 0 for an empty log. Returns `None` while the end of the log is unknown.
+    /// Returns the index of the last entry, or 0 for an empty log. Returns `None` while the end of the log is
+    /// unknown.
     pub(crate) fn last(&self) -> Option<LogIndex> {
         self.last
     }
@@ -126,11 +129,11 @@ impl LogView {
         self.terms.range(after + 1, before)
     }
 
-    /// Handles a restart. After a crash, the disk contains the durable log, the log that was in memory, or, after a
-    /// truncation that was not durable, a mixture of both. The last entry found on disk shows which of the two logs the
-    /// disk contains. If one of the two logs has an entry with the same index and the same term as the last entry on
-    /// disk, all earlier entries are the same too. This conclusion is wrong only if log matching is violated, which the
-    /// checker `log-matching` reports.
+    /// Handles a restart. After a crash, the disk contains the durable log, the log that was in memory, or,
+    /// after a truncation that was not durable, a mixture of both. The last entry found on disk shows which
+    /// of the two logs the disk contains. If one of the two logs has an entry with the same index and the
+    /// same term as the last entry on disk, all earlier entries are the same too. This conclusion is wrong
+    /// only if log matching is violated, which the checker `log-matching` reports.
     fn restart(&mut self, snapshot_index: LogIndex, last_index: LogIndex, last_term: Term) {
         self.cut(last_index + 1);
         self.durable.cut(last_index + 1);
@@ -148,13 +151,14 @@ impl LogView {
         self.unconfirmed_from = last_index + 1;
     }
 
-    /// Handles a snapshot that a leader sent. If the log contains the last entry of the snapshot, the node keeps all
-    /// later entries. Otherwise, the snapshot replaces the whole log (Raft paper, §7). The log is unknown until the
-    /// next append event shows whether the snapshot replaced the whole log.
+    /// Handles a snapshot that a leader sent. If the log contains the last entry of the snapshot, the node
+    /// keeps all later entries. Otherwise, the snapshot replaces the whole log (Raft paper, §7). The log is
+    /// unknown until the next append event shows whether the snapshot replaced the whole log.
     ///
-    /// A node records the installation of a snapshot twice: when the snapshot replaces the state, and when the snapshot
-    /// is durable. The node may append entries between these two events, so only the first event counts. The restore
-    /// event after a boot is ignored, because the boot event has already recorded the snapshot.
+    /// A node records the installation of a snapshot twice: when the snapshot replaces the state, and when
+    /// the snapshot is durable. The node may append entries between these two events, so only the first event
+    /// counts. The restore event after a boot is ignored, because the boot event has already recorded the
+    /// snapshot.
     fn install(&mut self, index: LogIndex) {
         if index <= self.installed_index {
             return;
@@ -171,8 +175,8 @@ impl LogView {
         self.unconfirmed_from = self.unconfirmed_from.min(from_index);
     }
 
-    /// Records that the log is durable up to `index`. Processes only the entries since the last call, because a long
-    /// log would otherwise take quadratic time.
+    /// Records that the log is durable up to `index`. Processes only the entries since the last call, because
+    /// a long log would otherwise take quadratic time.
     fn confirm(&mut self, index: LogIndex) {
         self.durable.cut(self.unconfirmed_from);
         if index >= self.unconfirmed_from {

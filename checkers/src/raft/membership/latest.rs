@@ -1,7 +1,8 @@
 //! A node uses the latest configuration in its log or snapshot, committed or not (Raft thesis, §4.1).
 //!
-//! A boot, an append, a truncation and the installation of a snapshot each consist of several events, between which the
-//! log and the configuration may disagree. So they are compared at the next event that begins another action.
+//! A boot, an append, a truncation and the installation of a snapshot each consist of several events, between
+//! which the log and the configuration may disagree. So they are compared at the next event that begins
+//! another action.
 
 use evidence::history::trace::{LogIndex, Place, Trace, TraceEvent};
 
@@ -74,8 +75,8 @@ fn begins_action(event: &TraceEvent) -> bool {
     )
 }
 
-/// Returns the end of a log after the installation of a snapshot. A log that contains the last entry of the snapshot
-/// keeps its later entries (Raft paper, §7).
+/// Returns the end of a log after the installation of a snapshot. A log that contains the last entry of the
+/// snapshot keeps its later entries (Raft paper, §7).
 fn installed(leader_logs: &LeaderLogs<'_>, end: EntryId, snapshot: EntryId) -> Option<EntryId> {
     let keeps = end.0 > snapshot.0 && leader_logs.term(end, snapshot.0)? == snapshot.1;
     Some(if keeps { end } else { snapshot })

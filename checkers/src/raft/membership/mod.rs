@@ -4,8 +4,8 @@
 //!
 //! - a change adds or removes one voter;
 //! - a leader starts a change only after the previous change is committed;
-//! - a leader starts a change only after it has committed an entry of its own term (a correction from 2015, because
-//!   otherwise two leaders could each start a change);
+//! - a leader starts a change only after it has committed an entry of its own term (a correction from 2015,
+//!   because otherwise two leaders could each start a change);
 //! - a configuration whose entry was truncated is no longer in use.
 //!
 //! [`latest`] checks that each node uses the latest configuration in its log or snapshot.

@@ -26,7 +26,8 @@ pub(super) struct Answer<'a> {
     pub(super) event: NodeEvent<'a>,
 }
 
-/// Returns the answers that voters have logged. If they log no grants, adds those that candidates have logged.
+/// Returns the answers that voters have logged. If they log no grants, adds those that candidates have
+/// logged.
 pub(super) fn all<'a>(run: &Conditions<'a>) -> Vec<Answer<'a>> {
     let mut answers = Vec::new();
     for &event in run.events().all() {
@@ -43,7 +44,8 @@ pub(super) fn all<'a>(run: &Conditions<'a>) -> Vec<Answer<'a>> {
     answers
 }
 
-/// Returns the grant that a candidate has logged, unless the state of the voter has changed since the request.
+/// Returns the grant that a candidate has logged, unless the state of the voter has changed since the
+/// request.
 fn received_grant<'a>(run: &Conditions<'a>, voter: NodeId, place: Place<'a>) -> Option<Answer<'a>> {
     let (candidate, at) = (place.node(), run.evidence.time(place));
     let round = run.events().latest(candidate, ElectionEvent::PreVote, at)?;
@@ -104,10 +106,11 @@ fn recent_message<'a>(run: &Conditions<'_>, event: &NodeEvent<'a>) -> Option<(Pl
     is_recent.then_some((contact, age))
 }
 
-/// Returns the leader that a follower has certainly heard within the last election timeout, and a time until which it has.
+/// Returns the leader that a follower has certainly heard within the last election timeout, and a time until
+/// which it has.
 ///
-/// No log shows heartbeats. But if timers are punctual, they arrive for as long as no fault acts on the link. The margin
-/// allows for the interval between two of them, and for a timer that counts whole ticks.
+/// No log shows heartbeats. But if timers are punctual, they arrive for as long as no fault acts on the link.
+/// The margin allows for the interval between two of them, and for a timer that counts whole ticks.
 fn recent_leader<'r, 'a>(
     run: &'r Conditions<'a>,
     node: NodeId,
@@ -182,7 +185,8 @@ fn why_leaderless(run: &Conditions<'_>, event: &NodeEvent<'_>) -> Option<String>
     }
 }
 
-/// A follower stops trusting its leader an election timeout after that node has given up. A timer may take two ticks of a tenth more.
+/// A follower stops trusting its leader an election timeout after that node has given up. A timer may take
+/// two ticks of a tenth more.
 fn answers_to_former_leaders(run: &Conditions<'_>, answers: &[Answer<'_>], violations: &mut Violations<'_>) {
     let mut refusals = RepeatedViolations::default();
     for &Answer { voter, candidate, kind, ref event } in answers {

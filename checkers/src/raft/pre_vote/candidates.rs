@@ -1,7 +1,7 @@
 //! A campaign follows a transfer, or a round in which a majority has granted its PreVote.
 //!
-//! With every answer in the traces, the grants that the voters have *sent* decide. Otherwise, only those that the candidate has
-//! logged as *received* are known, and the links over which it cannot have received any.
+//! With every answer in the traces, the grants that the voters have *sent* decide. Otherwise, only those that
+//! the candidate has logged as *received* are known, and the links over which it cannot have received any.
 
 use std::collections::BTreeSet;
 
@@ -21,8 +21,8 @@ use crate::raft::events::{ElectionEvent, NodeEvent, NodeEvents, Reason};
 use crate::raft::repeated::RepeatedViolations;
 use crate::raft::voters::booted_at;
 
-/// The time within which a node handles a PreVote that had arrived before its links were cut. A longer stall of the machine
-/// is [noticed](Conditions::is_steady).
+/// The time within which a node handles a PreVote that had arrived before its links were cut. A longer stall
+/// of the machine is [noticed](Conditions::is_steady).
 const HANDLED_WITHIN: Time = 3 * SECOND;
 
 /// Judges all campaigns, and returns their number.
@@ -95,7 +95,8 @@ fn without_round(run: &Conditions<'_>, campaign: &NodeEvent<'_>, violations: &mu
     }
 }
 
-/// A majority has sent grants that can have arrived in the last round. `previous` is the term before the campaign.
+/// A majority has sent grants that can have arrived in the last round. `previous` is the term before the
+/// campaign.
 fn sent_grants(
     run: &Conditions<'_>,
     campaign: &NodeEvent<'_>,
@@ -105,7 +106,8 @@ fn sent_grants(
 ) {
     let candidate = campaign.place.node();
     let granted = ElectionEvent::Answer { term: previous + 1, candidate, answer: PreVoteAnswer::Granted };
-    // The voters with a grant in this round, with one that a fault may have delayed until then, and with any grant.
+    // The voters with a grant in this round, with one that a fault may have delayed until then, and with any
+    // grant.
     let mut recent = BTreeSet::from([candidate]);
     let mut delayed = BTreeSet::new();
     let mut ever = BTreeSet::from([candidate]);
@@ -180,7 +182,8 @@ fn received_grants(
     }
 }
 
-/// While the harness drives the clocks, many rounds fall into one second, and a logger with a rate limit drops some lines.
+/// While the harness drives the clocks, many rounds fall into one second, and a logger with a rate limit
+/// drops some lines.
 fn may_lack_lines(run: &Conditions<'_>, campaign: &NodeEvent<'_>) -> bool {
     run.evidence.expectations.declares(Quirk::SampledLog)
         && run.faults(Window::ending(campaign.at, run.election)).any(|fault| !fault.effect.driven.is_empty())

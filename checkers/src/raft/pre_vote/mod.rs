@@ -1,9 +1,9 @@
 //! PreVote: a node campaigns only if a majority has just lost its leader (Raft thesis, §9.6).
 //!
-//! Mistakes in PreVote never violate safety. They depose working leaders or delay elections. Traces contain neither
-//! heartbeats nor the arrival of messages, so most rules apply only if [`Conditions`] rules out other explanations.
-//! They need log lines about PreVotes. The suite `pre-vote` also provokes the outcome of each mistake, for
-//! which terms and leaders are enough.
+//! Mistakes in PreVote never violate safety. They depose working leaders or delay elections. Traces contain
+//! neither heartbeats nor the arrival of messages, so most rules apply only if [`Conditions`] rules out other
+//! explanations. They need log lines about PreVotes. The suite `pre-vote` also provokes the outcome of each
+//! mistake, for which terms and leaders are enough.
 //!
 //! | module | judges |
 //! |---|---|
@@ -99,7 +99,8 @@ fn count_pre_votes(run: &Conditions<'_>) -> usize {
     pre_votes
 }
 
-/// Returns whether the traces contain every answer before it is sent, so that a missing or a single wrong one is a proof.
+/// Returns whether the traces contain every answer before it is sent, so that a missing or a single wrong one
+/// is a proof.
 fn has_all_answers(run: &Conditions<'_>) -> bool {
     run.evidence.is_traced() && run.evidence.shows(Observable::ExactTimers)
 }

@@ -1,4 +1,5 @@
-//! Mistakes that keep a node from being elected: it never begins a round of PreVotes, or repeats rounds for a passed term.
+//! Mistakes that keep a node from being elected: it never begins a round of PreVotes, or repeats rounds for a
+//! passed term.
 
 use evidence::history::trace::Role;
 use evidence::timeline::Window;
@@ -65,8 +66,9 @@ fn missing_round(
 
 /// A pre-candidate adopts a newer term from the refusal of any voter that it reaches.
 ///
-/// Its fourth round for a passed term is reported. The first may find a broken connection, the second opens a new one, and the
-/// refusal of the third must arrive before the fourth. An overload extends that time, so it takes more rounds.
+/// Its fourth round for a passed term is reported. The first may find a broken connection, the second opens a
+/// new one, and the refusal of the third must arrive before the fourth. An overload extends that time, so it
+/// takes more rounds.
 fn outdated_round(
     run: &Conditions<'_>,
     node: &NodeEvents<'_>,

@@ -1,8 +1,9 @@
-//! Small random histories. Each history depends only on its seed. So if two checkers disagree on a history, the seed is
-//! sufficient to reproduce the disagreement.
+//! Small random histories. Each history depends only on its seed. So if two checkers disagree on a history,
+//! the seed is sufficient to reproduce the disagreement.
 //!
-//! The histories contain unique and repeated values, equal times, wrong replies, and operations of each kind that never
-//! return. They also contain refused compare-and-sets with and without the current value in the reply.
+//! The histories contain unique and repeated values, equal times, wrong replies, and operations of each kind
+//! that never return. They also contain refused compare-and-sets with and without the current value in the
+//! reply.
 
 use history_checker::history::{Op, Reply};
 use history_checker::linearizable::ModelCall;

@@ -1,10 +1,11 @@
-//! Histories of one register with closed-loop clients: each client invokes an operation, waits for its end, and invokes
-//! the next operation.
+//! Histories of one register with closed-loop clients: each client invokes an operation, waits for its end,
+//! and invokes the next operation.
 //!
-//! An operation takes effect at a random time between its invocation and its return. Some operations never return, and
-//! half of the operations that never return still take effect, much later. The generator can insert a stale read near
-//! the end of the history. The stale read returns an overwritten value that no later operation can have written again.
-//! The generator passes events to the caller and does not store them, so a history may be larger than memory.
+//! An operation takes effect at a random time between its invocation and its return. Some operations never
+//! return, and half of the operations that never return still take effect, much later. The generator can
+//! insert a stale read near the end of the history. The stale read returns an overwritten value that no later
+//! operation can have written again. The generator passes events to the caller and does not store them, so a
+//! history may be larger than memory.
 
 use std::cmp::Reverse;
 use std::collections::{BinaryHeap, HashMap};
@@ -20,15 +21,16 @@ use super::rng::SeededRng;
 pub struct Load {
     pub operations: usize,
     pub clients: usize,
-    /// Whether the load contains compare-and-sets. If true, reads, writes and compare-and-sets are equally frequent. If
-    /// false, half of the operations are reads and half are writes.
+    /// Whether the load contains compare-and-sets. If true, reads, writes and compare-and-sets are equally
+    /// frequent. If false, half of the operations are reads and half are writes.
     pub cas: bool,
     /// The number of different values; `None` if each value is written once.
     pub values: Option<u64>,
     /// Whether a refused compare-and-set returns the current value.
     pub reports_seen: bool,
     pub never_return_percent: u64,
-    /// Whether a read at 95 % of the history returns a value that was certainly overwritten before the read began.
+    /// Whether a read at 95 % of the history returns a value that was certainly overwritten before the read
+    /// began.
     pub violation: bool,
     pub seed: u64,
 }
@@ -72,8 +74,8 @@ pub fn perform(load: Load) -> Vec<ModelCall<Register>> {
     calls
 }
 
-/// Generates a load and passes each event, with the number of its call, to `emit`. Returns whether a violation was
-/// inserted.
+/// Generates a load and passes each event, with the number of its call, to `emit`. Returns whether a
+/// violation was inserted.
 pub fn perform_for(load: Load, emit: impl FnMut(usize, Event)) -> bool {
     let clients = u32::try_from(load.clients).expect("the number of clients fits in 32 bits");
     let client = |process| Client { process, pending_call: None, last_value: None };
@@ -140,8 +142,8 @@ struct Run<F> {
     register: Register,
     stale_read: Option<StaleRead>,
     clients: Vec<Client>,
-    /// The number of processes used so far. After an operation that never returned, the client continues as a new
-    /// process.
+    /// The number of processes used so far. After an operation that never returned, the client continues as a
+    /// new process.
     processes: u32,
     invoked: usize,
     in_flight: HashMap<usize, InFlight>,
@@ -245,17 +247,18 @@ impl<F: FnMut(usize, Event)> Run<F> {
     }
 }
 
-/// Inserts a stale read that is a violation whatever the other operations of the history are. All writes of the value
-/// that the stale read returns have returned before a write of another value begins. The write of the other value
-/// returns before the stale read is invoked.
+/// Inserts a stale read that is a violation whatever the other operations of the history are. All writes of
+/// the value that the stale read returns have returned before a write of another value begins. The write of
+/// the other value returns before the stale read is invoked.
 ///
 /// ```text
 /// |- the last write of v -|  |- write of another value -|  |- read v -|
 /// ```
 ///
-/// If values repeat, the stale read returns the largest value of the load. Each write of this value is acknowledged. Near
-/// the end of the history, no operation writes the largest value until the stale read has returned. If values are
-/// unique, the stale read returns the first value that is written near the end of the history.
+/// If values repeat, the stale read returns the largest value of the load. Each write of this value is
+/// acknowledged. Near the end of the history, no operation writes the largest value until the stale read has
+/// returned. If values are unique, the stale read returns the first value that is written near the end of the
+/// history.
 #[derive(Default)]
 struct StaleRead {
     value: Option<u64>,

@@ -1,5 +1,5 @@
-//! A seeded random number generator. The sequence of numbers for a seed must never change, because a seed identifies a
-//! random history.
+//! A seeded random number generator. The sequence of numbers for a seed must never change, because a seed
+//! identifies a random history.
 
 /// The random number generator SplitMix64.
 pub struct SeededRng(u64);

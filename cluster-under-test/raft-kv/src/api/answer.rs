@@ -1,5 +1,5 @@
-//! Replies in the JSON format of etcd's gateway. 64-bit numbers are strings, and zero, false and empty values are
-//! omitted.
+//! Replies in the JSON format of etcd's gateway. 64-bit numbers are strings, and zero, false and empty values
+//! are omitted.
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
@@ -122,8 +122,8 @@ fn names(nodes: &[NodeId]) -> Vec<String> {
     nodes.iter().map(ToString::to_string).collect()
 }
 
-/// Returns the reply to `/v3/maintenance/status`. etcd does not have the fields `hash`, `voters`, `learners`, `isLeader` and
-/// `role`.
+/// Returns the reply to `/v3/maintenance/status`. etcd does not have the fields `hash`, `voters`, `learners`,
+/// `isLeader` and `role`.
 pub(super) fn status(identity: HeaderIds, status: &Status) -> Value {
     header(identity, status.revision, status.term)
         .value("version", VERSION)
@@ -169,7 +169,8 @@ pub(super) enum ApiFailure {
 
 impl From<ApiFailure> for Response {
     fn from(failure: ApiFailure) -> Self {
-        // The numbers are gRPC status codes: 3 invalid argument, 5 not found, 9 failed precondition, 12 unimplemented, 14 unavailable.
+        // The numbers are gRPC status codes: 3 invalid argument, 5 not found, 9 failed precondition, 12
+        // unimplemented, 14 unavailable.
         let (code, may_write, message) = match failure {
             ApiFailure::Invalid(Invalid(message)) => (3, false, message),
             ApiFailure::Rejected(reason) => rejected(reason),

@@ -1,9 +1,9 @@
-//! Limits the number and the idle time of client connections, because the log, the snapshots and the connections to
-//! other nodes also need file descriptors.
+//! Limits the number and the idle time of client connections, because the log, the snapshots and the
+//! connections to other nodes also need file descriptors.
 //!
 //! If a client connects and sends no complete request header, the node closes the connection after
-//! [`Limits::idle_max`]. When the maximum number of connections is open, a new connection replaces the one that has
-//! been idle for the longest time. A connection whose request is being answered is never replaced.
+//! [`Limits::idle_max`]. When the maximum number of connections is open, a new connection replaces the one
+//! that has been idle for the longest time. A connection whose request is being answered is never replaced.
 
 use std::collections::VecDeque;
 use std::convert::Infallible;
@@ -55,8 +55,8 @@ pub(super) async fn serve(listener: TcpListener, handler: Handler, limits: Limit
         let stream = match listener.accept().await {
             Ok((stream, _)) => stream,
             Err(error) => {
-                // `accept` fails if no file descriptors are left. Without a delay, this loop would retry at once and
-                // use all CPU time.
+                // `accept` fails if no file descriptors are left. Without a delay, this loop would retry at
+                // once and use all CPU time.
                 tracing::warn!("accept a client's connection: {error}");
                 sleep(PAUSE).await;
                 continue;
@@ -82,7 +82,8 @@ fn close_idle(connections: &mut VecDeque<LimitedConnection>) -> bool {
 }
 
 fn open(stream: TcpStream, handler: Handler, limits: Limits) -> LimitedConnection {
-    // Without TCP_NODELAY, Nagle's algorithm and delayed acknowledgements would add 40 ms to each small reply.
+    // Without TCP_NODELAY, Nagle's algorithm and delayed acknowledgements would add 40 ms to each small
+    // reply.
     if let Err(error) = stream.set_nodelay(true) {
         tracing::debug!("set TCP_NODELAY for a client: {error}");
     }
@@ -128,12 +129,14 @@ mod tests {
         address
     }
 
-    /// Sends a text to the server and returns everything that the server sends until it closes the connection.
+    /// Sends a text to the server and returns everything that the server sends until it closes the
+    /// connection.
     async fn exchange(address: std::net::SocketAddr, text: &str) -> String {
         let mut stream = TcpStream::connect(address).await.expect("it listens");
         stream.write_all(text.as_bytes()).await.expect("it reads");
         let mut answer = String::new();
-        // Ignore a read error: if the server closes a connection before it has read all data, the client gets an error.
+        // Ignore a read error: if the server closes a connection before it has read all data, the client gets
+        // an error.
         let _ = timeout(DEADLINE, stream.read_to_string(&mut answer)).await.expect("it is closed in time");
         answer
     }

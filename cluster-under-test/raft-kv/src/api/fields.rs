@@ -1,15 +1,16 @@
 //! Parses JSON requests in the same way as etcd's gateway, and reports which field is invalid.
 //!
-//! Field names can be in `snake_case` or `camelCase`, and 64-bit numbers can be JSON numbers or strings. Byte strings
-//! are base64 in the standard alphabet with padding. A field with the value `null` counts as missing. An unknown field
-//! is an error: if a misspelled `serializable` were ignored, the client would get a different kind of read than it
-//! requested.
+//! Field names can be in `snake_case` or `camelCase`, and 64-bit numbers can be JSON numbers or strings. Byte
+//! strings are base64 in the standard alphabet with padding. A field with the value `null` counts as missing.
+//! An unknown field is an error: if a misspelled `serializable` were ignored, the client would get a
+//! different kind of read than it requested.
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use serde_json::{Map, Value};
 
-/// An error message for an invalid request. If a field is invalid, the message begins with the path of this field.
+/// An error message for an invalid request. If a field is invalid, the message begins with the path of this
+/// field.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Invalid(pub(super) String);
 
@@ -65,8 +66,8 @@ impl Fields {
         }
     }
 
-    /// Parses a value that the client can specify by name or by number. Returns the first choice if the field is
-    /// missing.
+    /// Parses a value that the client can specify by name or by number. Returns the first choice if the field
+    /// is missing.
     pub(super) fn choice<T: Copy>(&mut self, name: &str, choices: &[(&str, T)]) -> Result<T, Invalid> {
         let Some(value) = self.take(name) else { return Ok(choices[0].1) };
         let found = match &value {
@@ -126,7 +127,8 @@ impl Fields {
         self.map.contains_key(name) || self.map.contains_key(&camel_case(name))
     }
 
-    /// Returns an error if the JSON object contains an unknown field, that is, a field that has not been parsed.
+    /// Returns an error if the JSON object contains an unknown field, that is, a field that has not been
+    /// parsed.
     pub(super) fn finish(self) -> Result<(), Invalid> {
         match self.map.keys().next() {
             None => Ok(()),

@@ -36,7 +36,8 @@ pub struct Response {
     pub body: Value,
 }
 
-/// A future that waits for the node's reply to a request. If it is dropped, the node still executes the request.
+/// A future that waits for the node's reply to a request. If it is dropped, the node still executes the
+/// request.
 pub struct PendingReply {
     response: Pin<Box<dyn Future<Output = Response> + Send>>,
     /// Whether the request may take effect after it has timed out.
@@ -105,7 +106,8 @@ pub(super) const ENDPOINTS: &[(&str, Endpoint)] = &[
 ];
 
 impl Gateway {
-    /// Parses a request. The caller passes the [`ApiRequest`] to the node and then waits for the [`PendingReply`].
+    /// Parses a request. The caller passes the [`ApiRequest`] to the node and then waits for the
+    /// [`PendingReply`].
     ///
     /// # Errors
     ///

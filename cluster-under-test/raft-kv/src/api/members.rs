@@ -1,9 +1,9 @@
-//! Requests to change the membership or transfer the leadership, and their replies, in the JSON format of etcd's
-//! gateway.
+//! Requests to change the membership or transfer the leadership, and their replies, in the JSON format of
+//! etcd's gateway.
 //!
-//! etcd generates the id of a new member. A raft-kv node gets its id from its command line, so a request to add a node
-//! must contain this id in the field `ID`. The client can omit the field `ID` if the option `--peers` lists the address
-//! of the new node.
+//! etcd generates the id of a new member. A raft-kv node gets its id from its command line, so a request to
+//! add a node must contain this id in the field `ID`. The client can omit the field `ID` if the option
+//! `--peers` lists the address of the new node.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;

@@ -1,5 +1,5 @@
-//! The client API: a subset of etcd's v3 JSON gateway. The same client program therefore works with raft-kv and with
-//! etcd.
+//! The client API: a subset of etcd's v3 JSON gateway. The same client program therefore works with raft-kv
+//! and with etcd.
 //!
 //! | path | reply |
 //! |---|---|
@@ -11,12 +11,12 @@
 //! | `POST /v3/maintenance/transfer-leadership` | sent when `targetID` is the leader; followers reject the request |
 //! | `GET /health` | 200 if the node knows a leader, otherwise 503 |
 //!
-//! Each error reply has a field `effect`. The value `"none"` means that the request had no effect and never will. The
-//! value `"unknown"` means that the request may have taken effect or may still take effect after the reply. The gateway
-//! itself never repeats a client's request.
+//! Each error reply has a field `effect`. The value `"none"` means that the request had no effect and never
+//! will. The value `"unknown"` means that the request may have taken effect or may still take effect after
+//! the reply. The gateway itself never repeats a client's request.
 //!
-//! This module only translates requests and replies. The node receives each request as an [`ApiRequest`] and executes
-//! it.
+//! This module only translates requests and replies. The node receives each request as an [`ApiRequest`] and
+//! executes it.
 
 mod answer;
 mod connections;
@@ -33,7 +33,8 @@ pub(crate) use self::http::serve;
 use crate::kv::{Txn, TxnOutcome};
 use crate::raft::{Index, MemberChange, Members, NodeId, RejectReason, Role, Term};
 
-/// The maximum number of client requests that wait for the node's main loop. The API rejects further requests.
+/// The maximum number of client requests that wait for the node's main loop. The API rejects further
+/// requests.
 pub(crate) const API_REQUESTS_MAX: usize = 1024;
 
 /// The ids of the cluster and the node, which the header of each reply contains.

@@ -3,7 +3,8 @@
 use super::fields::{Fields, Invalid};
 use crate::kv::{Compare, CompareTarget, KeyRange, Relation, Txn, TxnOp};
 
-/// The maximum length of each of the lists `compare`, `success` and `failure` in a transaction (etcd's default).
+/// The maximum length of each of the lists `compare`, `success` and `failure` in a transaction (etcd's
+/// default).
 const TXN_OPS_MAX: usize = 128;
 
 /// The relations of a compare, in the order of their numbers in etcd's protocol.
@@ -14,8 +15,8 @@ const RELATIONS: &[(&str, Relation)] = &[
     ("NOT_EQUAL", Relation::NotEqual),
 ];
 
-/// The fields of a key that a compare can check, in the order of their numbers in etcd's protocol. Each field has a
-/// function that parses the value to compare the field with.
+/// The fields of a key that a compare can check, in the order of their numbers in etcd's protocol. Each field
+/// has a function that parses the value to compare the field with.
 const TARGETS: &[(&str, ReadTarget)] = &[
     ("VERSION", |fields| fields.number("version").map(CompareTarget::Version)),
     ("CREATE", |fields| fields.number("create_revision").map(CompareTarget::Create)),
@@ -104,7 +105,8 @@ fn op(mut fields: Fields) -> Result<TxnOp, Invalid> {
     let op = if let Some(request) = fields.object("request_put")? {
         put(request)?
     } else if let Some(request) = fields.object("request_range")? {
-        // All reads of a transaction use the same state, so the field `serializable` of a single read has no effect.
+        // All reads of a transaction use the same state, so the field `serializable` of a single read has no
+        // effect.
         range(request)?.op
     } else if let Some(request) = fields.object("request_delete_range")? {
         delete_range(request)?
@@ -137,8 +139,8 @@ fn key_range(fields: &mut Fields) -> Result<KeyRange, Invalid> {
     Ok(KeyRange { key: key(fields)?, range_end: fields.bytes("range_end")? })
 }
 
-/// Whether a branch of a transaction writes a key twice, or writes a key that it also deletes. etcd rejects such a
-/// transaction, because the key would have two states in one revision.
+/// Whether a branch of a transaction writes a key twice, or writes a key that it also deletes. etcd rejects
+/// such a transaction, because the key would have two states in one revision.
 fn puts_a_key_twice(branch: &[TxnOp]) -> bool {
     let puts = || {
         branch.iter().enumerate().filter_map(|(i, op)| match op {

@@ -1,8 +1,8 @@
 //! Planted bugs: mistakes that real Raft systems made. Each planted bug can be activated by its name.
 //!
-//! Each bug is one entry in the list of its topic, and changes one or two decisions of [`Rules`]. A node with a
-//! planted bug continues when an invariant is violated, so that the checkers can find the effects of the bug. Each bug
-//! lists the checkers that are expected to find it, and the kill matrix checks this list.
+//! Each bug is one entry in the list of its topic, and changes one or two decisions of [`Rules`]. A node with
+//! a planted bug continues when an invariant is violated, so that the checkers can find the effects of the
+//! bug. Each bug lists the checkers that are expected to find it, and the kill matrix checks this list.
 
 use std::sync::LazyLock;
 
@@ -21,13 +21,16 @@ mod storage;
 pub struct Bug {
     /// The name of the bug on the command line.
     pub name: &'static str,
-    /// What the node does wrong, in one clause, with the section of the Raft paper or thesis that the bug violates.
+    /// What the node does wrong, in one clause, with the section of the Raft paper or thesis that the bug
+    /// violates.
     pub about: &'static str,
     /// A bug report about this mistake, or the publication that warns of it.
     pub source: &'static str,
-    /// The checkers whose findings name the broken rule. A finding of another checker does not count as finding the bug.
+    /// The checkers whose findings name the broken rule. A finding of another checker does not count as
+    /// finding the bug.
     pub breaks: &'static [&'static str],
-    /// The options of `harness test` that expose the bug. The correct system must be valid with these options.
+    /// The options of `harness test` that expose the bug. The correct system must be valid with these
+    /// options.
     pub exposed_by: &'static str,
     /// The rules that contain the bug.
     pub rules: Rules,
@@ -48,7 +51,8 @@ pub static BUGS: LazyLock<Vec<&'static Bug>> = LazyLock::new(|| {
     topics.into_iter().flatten().collect()
 });
 
-/// The scenarios that [`Bug::exposed_by`] names and the harness does not have itself, as the text of a scenario file.
+/// The scenarios that [`Bug::exposed_by`] names and the harness does not have itself, as the text of a
+/// scenario file.
 pub const SCENARIOS: &str = include_str!("scenarios.toml");
 
 /// The rules from which each bug deviates.

@@ -4,8 +4,8 @@ use super::{BASE, Bug};
 use crate::raft::rules::Rules;
 
 pub(super) const BUGS: &[Bug] = &[
-    // A restarted node serves reads from its store before it has applied its log again. The store then contains only
-    // the state of the last snapshot.
+    // A restarted node serves reads from its store before it has applied its log again. The store then
+    // contains only the state of the last snapshot.
     Bug {
         name: "read-before-replay",
         about: "a restarted node serves reads from its store before it has applied its log again (Raft §8)",
@@ -14,8 +14,8 @@ pub(super) const BUGS: &[Bug] = &[
         exposed_by: "--faults kill:all",
         rules: Rules { reads_wait_for_replay: false, ..BASE },
     },
-    // Recovery treats a damaged record as the end of the log, although later records were synced. The node silently
-    // loses votes and entries that it has acknowledged.
+    // Recovery treats a damaged record as the end of the log, although later records were synced. The node
+    // silently loses votes and entries that it has acknowledged.
     Bug {
         name: "drop-damaged-log",
         about: "recovery treats a damaged record as the end of the log, although later records were synced (Raft Figure 2)",
@@ -24,8 +24,8 @@ pub(super) const BUGS: &[Bug] = &[
         exposed_by: "--scenario damaged-first-segment --param segment_bytes=500",
         rules: Rules { refuses_damaged_log: false, ..BASE },
     },
-    // A node acknowledges entries although their fsync has failed. Linux does not write the pages of a failed sync
-    // later, so a power loss destroys the entries.
+    // A node acknowledges entries although their fsync has failed. Linux does not write the pages of a failed
+    // sync later, so a power loss destroys the entries.
     Bug {
         name: "ignore-fsync-error",
         about: "a node acknowledges entries although their fsync has failed (Raft Figure 2)",
@@ -34,8 +34,8 @@ pub(super) const BUGS: &[Bug] = &[
         exposed_by: "--scenario failed-sync-then-power-loss",
         rules: Rules { stops_after_failed_sync: false, ..BASE },
     },
-    // A node deletes its damaged data and starts with an empty disk under its old id. The node has lost its votes and
-    // entries, but still counts towards majorities.
+    // A node deletes its damaged data and starts with an empty disk under its old id. The node has lost its
+    // votes and entries, but still counts towards majorities.
     Bug {
         name: "restart-empty",
         about: "a node deletes its damaged data and starts with an empty disk under its old id (Raft thesis §3.8)",
@@ -53,8 +53,9 @@ pub(super) const BUGS: &[Bug] = &[
         exposed_by: "--faults kill:leader",
         rules: Rules { followers_apply: false, ..BASE },
     },
-    // A node writes its log but never syncs it. When a node is killed, the kernel's page cache keeps the written data.
-    // Only a power loss exposes this bug: a majority of the nodes can then lose entries that they have acknowledged.
+    // A node writes its log but never syncs it. When a node is killed, the kernel's page cache keeps the
+    // written data. Only a power loss exposes this bug: a majority of the nodes can then lose entries that
+    // they have acknowledged.
     Bug {
         name: "no-fsync",
         about: "a node writes its log but never syncs it, so a power loss can destroy acknowledged entries (Raft Figure 2)",

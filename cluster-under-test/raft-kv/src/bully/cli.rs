@@ -11,8 +11,8 @@ use tokio::net::TcpListener;
 use super::{BullySettings, run};
 use crate::cli::{NodeArgs, exit_on_panic};
 
-/// A node of a cluster that elects its leader with the Bully algorithm, with etcd's v3 JSON API. The running node with
-/// the highest number is the leader.
+/// A node of a cluster that elects its leader with the Bully algorithm, with etcd's v3 JSON API. The running
+/// node with the highest number is the leader.
 #[derive(Debug, Parser)]
 #[command(name = "bully", version)]
 struct BullyCli {
@@ -26,7 +26,8 @@ struct BullyCli {
     patience_ms: u64,
 }
 
-/// Runs a node with the command line `args`, which begins with the program's name. Returns when the node has stopped.
+/// Runs a node with the command line `args`, which begins with the program's name. Returns when the node has
+/// stopped.
 pub fn main_from(args: impl Iterator<Item = OsString>) -> ExitCode {
     let cli = BullyCli::parse_from(args);
     exit_on_panic();

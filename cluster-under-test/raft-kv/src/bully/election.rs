@@ -20,8 +20,8 @@ pub(super) async fn run_elections(node: &BullyNode) {
     }
 }
 
-/// Whether the node's group is intact. The coordinator of a group asks all nodes. Any other node asks only its
-/// coordinator, or the node that halted it.
+/// Whether the node's group is intact. The coordinator of a group asks all nodes. Any other node asks only
+/// its coordinator, or the node that halted it.
 async fn is_group_intact(node: &BullyNode) -> bool {
     let me = node.settings.id;
     let (status, group, members) = {

@@ -1,8 +1,9 @@
 //! A node and its group: answers the requests of other nodes and replicates the group's store.
 //!
-//! The coordinator acknowledges a write only when every node of the group has the write. Only the coordinator answers
-//! reads. If a node does not confirm a write, the client gets the reply that the outcome is unknown. A write with an
-//! unknown outcome takes effect if the next group starts with a copy of the store that contains the write.
+//! The coordinator acknowledges a write only when every node of the group has the write. Only the coordinator
+//! answers reads. If a node does not confirm a write, the client gets the reply that the outcome is unknown.
+//! A write with an unknown outcome takes effect if the next group starts with a copy of the store that
+//! contains the write.
 
 use std::collections::BTreeSet;
 use std::sync::{Mutex, MutexGuard};
@@ -39,8 +40,8 @@ pub(super) enum PeerRequest {
 pub(super) enum PeerReply {
     Yes,
     No,
-    /// The node that replies has stopped serving clients. The reply contains the number of the node's last group and
-    /// its copy of the store.
+    /// The node that replies has stopped serving clients. The reply contains the number of the node's last
+    /// group and its copy of the store.
     Halted {
         group: u64,
         state: Vec<u8>,
@@ -65,8 +66,8 @@ pub(super) enum RequestResult {
 pub(super) enum GroupStatus {
     /// The node is in a group with this coordinator.
     Normal { coordinator: NodeId },
-    /// The node was halted by the node `by`, which is forming a new group. A node that has just started is also
-    /// `Halted`, with its own number as `by`.
+    /// The node was halted by the node `by`, which is forming a new group. A node that has just started is
+    /// also `Halted`, with its own number as `by`.
     Halted { by: NodeId },
 }
 
@@ -85,12 +86,12 @@ pub(super) struct BullyNode {
     pub(super) settings: BullySettings,
     /// The connections for messages about the group.
     pub(super) peers: Peers,
-    /// The connections for forwarded client requests. A slow client request does not delay messages about the group,
-    /// because they use other connections. A busy coordinator is therefore not considered failed.
+    /// The connections for forwarded client requests. A slow client request does not delay messages about the
+    /// group, because they use other connections. A busy coordinator is therefore not considered failed.
     requests: Peers,
     state: Mutex<BullyState>,
-    /// The coordinator holds this lock while it replicates a write, because the next write depends on the revision that
-    /// results from this write.
+    /// The coordinator holds this lock while it replicates a write, because the next write depends on the
+    /// revision that results from this write.
     writing: tokio::sync::Mutex<()>,
 }
 
@@ -106,8 +107,8 @@ impl BullyState {
         self.coordinator() == Some(coordinator) && self.group == group
     }
 
-    /// Changes the status of the node. Writes the new role to the trace before the node sends a message that depends on
-    /// this role.
+    /// Changes the status of the node. Writes the new role to the trace before the node sends a message that
+    /// depends on this role.
     pub(super) fn set_status(&mut self, status: GroupStatus, role: Role) {
         self.status = status;
         self.write_trace(TraceEvent::Role { role, term: self.group });

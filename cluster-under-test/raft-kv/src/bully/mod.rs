@@ -1,5 +1,5 @@
-//! The Bully algorithm (Garcia-Molina, Elections in a Distributed Computing System, 1982): the running node with the
-//! highest number is the leader.
+//! The Bully algorithm (Garcia-Molina, Elections in a Distributed Computing System, 1982): the running node
+//! with the highest number is the leader.
 //!
 //! ```text
 //! a node receives no reply from its coordinator ─▶ is a node with a higher number running? ── yes ─▶ wait for it
@@ -11,23 +11,24 @@
 //!                                 send the new coordinator and the state to the members of the group
 //! ```
 //!
-//! A node also holds an election when it starts. The node with the highest number therefore becomes the leader as soon
-//! as it is running again.
+//! A node also holds an election when it starts. The node with the highest number therefore becomes the
+//! leader as soon as it is running again.
 //!
-//! **Assumptions.** The paper assumes that no message is lost and that every running node replies within a known time.
-//! Under these assumptions, a node that does not reply has failed, and there is only one coordinator. On a real
-//! network, a node that does not reply may still be running, but cut off or paused. In a partition, each side therefore
-//! elects its own coordinator and serves clients. This implementation does not prevent two coordinators, and thereby
-//! shows why Raft needs majorities.
+//! **Assumptions.** The paper assumes that no message is lost and that every running node replies within a
+//! known time. Under these assumptions, a node that does not reply has failed, and there is only one
+//! coordinator. On a real network, a node that does not reply may still be running, but cut off or paused. In
+//! a partition, each side therefore elects its own coordinator and serves clients. This implementation does
+//! not prevent two coordinators, and thereby shows why Raft needs majorities.
 //!
-//! **Group numbers instead of terms.** The Bully algorithm has no terms, but each group has a number. The number of a
-//! new group is one higher than the highest group number that its members know. A coordinator forms a new group when a
-//! member stops replying or when another node starts to reply. The trace reports the group number as the term. Under
-//! the paper's assumptions, two coordinators never have the same group number, but in a partition they can.
+//! **Group numbers instead of terms.** The Bully algorithm has no terms, but each group has a number. The
+//! number of a new group is one higher than the highest group number that its members know. A coordinator
+//! forms a new group when a member stops replying or when another node starts to reply. The trace reports the
+//! group number as the term. Under the paper's assumptions, two coordinators never have the same group
+//! number, but in a partition they can.
 //!
-//! **The store** is kept only in memory. The coordinator copies every write to the whole group before it acknowledges
-//! the write. A new group starts with the copy of the store that has the highest revision. If all nodes fail at the
-//! same time, all data is lost.
+//! **The store** is kept only in memory. The coordinator copies every write to the whole group before it
+//! acknowledges the write. A new group starts with the copy of the store that has the highest revision. If
+//! all nodes fail at the same time, all data is lost.
 
 pub mod cli;
 mod election;
@@ -70,7 +71,8 @@ pub(crate) struct BullySettings {
 ///
 /// # Errors
 ///
-/// Returns an error if the trace cannot be written, or if the kernel does not provide a socket or a signal handler.
+/// Returns an error if the trace cannot be written, or if the kernel does not provide a socket or a signal
+/// handler.
 pub(crate) async fn run(
     settings: BullySettings,
     clients: TcpListener,
@@ -100,8 +102,8 @@ pub(crate) async fn run(
     }
 }
 
-/// Answers a client's request. If the outcome is unknown, this function drops the reply channel, and the API reports
-/// that the effect of the request is unknown.
+/// Answers a client's request. If the outcome is unknown, this function drops the reply channel, and the API
+/// reports that the effect of the request is unknown.
 async fn answer(node: Arc<BullyNode>, request: ApiRequest) {
     // Sending a reply fails only if the client has disconnected, which is not an error.
     match request {

@@ -1,7 +1,7 @@
 //! Requests and replies between Bully nodes, with a timeout.
 //!
-//! Each [`Peers`] keeps one connection to each other node. If a node does not answer a request in time, the connection
-//! is closed. A late reply can therefore not be mistaken for the reply to the next request.
+//! Each [`Peers`] keeps one connection to each other node. If a node does not answer a request in time, the
+//! connection is closed. A late reply can therefore not be mistaken for the reply to the next request.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -21,12 +21,12 @@ use super::BullySettings;
 use super::group::{BullyNode, PeerReply, PeerRequest};
 use crate::raft::NodeId;
 
-/// The maximum size of a message in bytes. This maximum also limits the size of the store, because one message must
-/// contain the complete store.
+/// The maximum size of a message in bytes. This maximum also limits the size of the store, because one
+/// message must contain the complete store.
 const MESSAGE_BYTES_MAX: usize = 64 << 20;
 
-/// The maximum number of connections from other nodes. Each node needs two connections: one for messages about the
-/// group and one for client requests. Connections beyond the maximum are closed at once.
+/// The maximum number of connections from other nodes. Each node needs two connections: one for messages
+/// about the group and one for client requests. Connections beyond the maximum are closed at once.
 const CONNECTIONS_MAX: usize = 64;
 /// The delay after a failed attempt to accept a connection.
 const PAUSE: Duration = Duration::from_millis(50);
@@ -80,8 +80,8 @@ impl Peers {
 impl BullyPeer {
     async fn ask(&self, message: Vec<u8>) -> io::Result<PeerReply> {
         let mut connection = self.connection.lock().await;
-        // Take the stream out of `connection` while a request uses the stream. If the request fails or times out, the
-        // stream is dropped and thereby closed.
+        // Take the stream out of `connection` while a request uses the stream. If the request fails or times
+        // out, the stream is dropped and thereby closed.
         let mut stream = match connection.take() {
             Some(stream) => stream,
             None => connect(self.address).await?,

@@ -7,8 +7,8 @@ use serde::{Deserialize, Serialize};
 
 use super::KeyValue;
 
-/// An atomic transaction. If all conditions in `compares` hold, the operations in `success` are executed, otherwise the
-/// operations in `failure`.
+/// An atomic transaction. If all conditions in `compares` hold, the operations in `success` are executed,
+/// otherwise the operations in `failure`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Txn {
     /// The conditions that decide between `success` and `failure`.
@@ -95,8 +95,8 @@ pub(crate) enum TxnOp {
 pub(crate) struct KeyRange {
     /// The first key of the range.
     pub key: Vec<u8>,
-    /// The end of the range (exclusive). If `range_end` is empty, the range contains only `key`. If `range_end` is one
-    /// zero byte, the range contains all keys from `key` on.
+    /// The end of the range (exclusive). If `range_end` is empty, the range contains only `key`. If
+    /// `range_end` is one zero byte, the range contains all keys from `key` on.
     pub range_end: Vec<u8>,
 }
 

@@ -1,13 +1,14 @@
 //! The state machine: a key-value store with etcd's revisions.
 //!
-//! The state depends only on the applied entries, not on a clock, a random number or the order of a hash map. The state
-//! has a digest, so that a difference between two nodes is detected immediately and not only after a failover. The cost
-//! of updating the digest depends on the size of the change, not on the size of the state.
+//! The state depends only on the applied entries, not on a clock, a random number or the order of a hash map.
+//! The state has a digest, so that a difference between two nodes is detected immediately and not only after
+//! a failover. The cost of updating the digest depends on the size of the change, not on the size of the
+//! state.
 //!
-//! A *revision* is the number of transactions that have changed the store, plus 1: the empty store has revision 1. All
-//! changes of a transaction have the same revision. Each key stores the revision that created it, the revision that
-//! last changed it, and its *version*: the number of puts since its creation. The store does not keep the values of old
-//! revisions.
+//! A *revision* is the number of transactions that have changed the store, plus 1: the empty store has
+//! revision 1. All changes of a transaction have the same revision. Each key stores the revision that created
+//! it, the revision that last changed it, and its *version*: the number of puts since its creation. The store
+//! does not keep the values of old revisions.
 
 mod command;
 mod pieces;
@@ -43,9 +44,9 @@ pub(crate) struct KeyValue {
     pub mod_revision: i64,
     /// The number of puts since the key was created.
     pub version: i64,
-    /// A number that is always 0, unless a planted bug makes the state depend on the node. Replies to clients never
-    /// contain the salt. The salt represents the parts of a real store that a read does not show (leases, indexes,
-    /// counters).
+    /// A number that is always 0, unless a planted bug makes the state depend on the node. Replies to clients
+    /// never contain the salt. The salt represents the parts of a real store that a read does not show
+    /// (leases, indexes, counters).
     pub salt: u64,
 }
 
@@ -56,8 +57,8 @@ pub(crate) struct Kv {
     keys: SharedPieces,
     /// The total size of all keys and values, in bytes.
     size_bytes: usize,
-    /// The wrapping sum of the hashes of all keys. A change of a key subtracts the key's old hash and adds its new
-    /// hash.
+    /// The wrapping sum of the hashes of all keys. A change of a key subtracts the key's old hash and adds
+    /// its new hash.
     sum: u64,
     sessions: Sessions,
 }
@@ -237,7 +238,8 @@ impl Kv {
         let upper = match keys.range_end.as_slice() {
             [] => Bound::Included(first),
             [0] => Bound::Unbounded,
-            // If the end of a range is before its start, the range is empty in etcd, but `BTreeMap` would panic.
+            // If the end of a range is before its start, the range is empty in etcd, but `BTreeMap` would
+            // panic.
             end => Bound::Excluded(end.max(first)),
         };
         // `BTreeMap` accepts the range `[k, k)`, which is empty.
@@ -248,8 +250,8 @@ impl Kv {
         compares.iter().all(|compare| {
             let mut pairs = self.pairs(&compare.keys).peekable();
             if pairs.peek().is_none() {
-                // A missing key has version 0, revision 0 and lease 0, but no value, so every compare of its value
-                // fails.
+                // A missing key has version 0, revision 0 and lease 0, but no value, so every compare of its
+                // value fails.
                 let absent = KeyValue::default();
                 return !matches!(compare.target, CompareTarget::Value(_)) && holds_for(compare, &absent);
             }

@@ -1,8 +1,9 @@
 //! The keys of a store, divided into pieces. Clones of the store share these pieces.
 //!
-//! A snapshot is encoded from a clone of the store, while the store continues to change. Cloning a million keys would
-//! take as long as encoding them, and would block the loop that sends heartbeats. A clone of the store therefore
-//! contains only references to the pieces. A piece is copied when one of its keys changes while a clone still uses it.
+//! A snapshot is encoded from a clone of the store, while the store continues to change. Cloning a million
+//! keys would take as long as encoding them, and would block the loop that sends heartbeats. A clone of the
+//! store therefore contains only references to the pieces. A piece is copied when one of its keys changes
+//! while a clone still uses it.
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
@@ -13,8 +14,8 @@ use serde::{Serialize, Serializer};
 
 use super::KeyValue;
 
-/// The maximum number of keys in a piece. With this limit, copying a piece takes a few microseconds, and a million keys
-/// need a few thousand pieces.
+/// The maximum number of keys in a piece. With this limit, copying a piece takes a few microseconds, and a
+/// million keys need a few thousand pieces.
 const PIECE_KEYS_MAX: usize = 512;
 
 type Piece = BTreeMap<Vec<u8>, KeyValue>;
@@ -22,7 +23,8 @@ type Piece = BTreeMap<Vec<u8>, KeyValue>;
 /// The keys with their values, revisions and versions (as in etcd), in order.
 #[derive(Clone, Debug, Default)]
 pub(super) struct SharedPieces {
-    /// The pieces, by the start of their key range. The range of a piece ends where the range of the next piece starts.
+    /// The pieces, by the start of their key range. The range of a piece ends where the range of the next
+    /// piece starts.
     pieces: BTreeMap<Vec<u8>, Arc<Piece>>,
 }
 
@@ -74,8 +76,8 @@ impl SharedPieces {
     }
 }
 
-/// Returns the bounds of all pieces that start at or before `key`. If the store contains `key`, the last of these
-/// pieces contains it.
+/// Returns the bounds of all pieces that start at or before `key`. If the store contains `key`, the last of
+/// these pieces contains it.
 fn up_to(key: &[u8]) -> (Bound<&[u8]>, Bound<&[u8]>) {
     (Bound::Unbounded, Bound::Included(key))
 }

@@ -1,9 +1,9 @@
 //! The session table: which requests the state machine has executed (thesis §6.3).
 //!
-//! A node that proposes a write again can cause two log entries for one request. The state machine executes only the
-//! first entry. A session consists of the requests that one node receives between two restarts. The table has a sliding
-//! window for each session, like the replay protection of IPsec (RFC 4303, section 3.4.3). A request that is older than
-//! the window is not executed, and its client gets a timeout.
+//! A node that proposes a write again can cause two log entries for one request. The state machine executes
+//! only the first entry. A session consists of the requests that one node receives between two restarts. The
+//! table has a sliding window for each session, like the replay protection of IPsec (RFC 4303, section
+//! 3.4.3). A request that is older than the window is not executed, and its client gets a timeout.
 
 use std::collections::BTreeMap;
 

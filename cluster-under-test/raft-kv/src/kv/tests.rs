@@ -1,5 +1,5 @@
-//! Checks that the store assigns revisions like etcd, and that its digest equals a digest that is calculated from
-//! scratch.
+//! Checks that the store assigns revisions like etcd, and that its digest equals a digest that is calculated
+//! from scratch.
 
 use proptest::prelude::*;
 
@@ -25,7 +25,8 @@ fn compare(key: &str, target: CompareTarget, relation: Relation) -> Compare {
     Compare { keys: keys(key, ""), target, relation }
 }
 
-/// Returns `key=value c<create> m<mod> v<version>` for each key of the range, with its revisions and its version.
+/// Returns `key=value c<create> m<mod> v<version>` for each key of the range, with its revisions and its
+/// version.
 fn show(kv: &Kv, key: &str, range_end: &str) -> Vec<String> {
     let outcome = kv.read(&Txn::only(get(key, range_end)));
     let [OpResult::Range { kvs, .. }] = outcome.results.as_slice() else {

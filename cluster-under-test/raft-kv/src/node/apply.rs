@@ -21,8 +21,8 @@ impl SnapshotJob {
     /// Encodes the store and makes the snapshot durable. Returns the input that reports this to the node.
     pub fn run(self, files: &Files) -> Result<Input, StorageError> {
         let snapshot = Snapshot { data: self.kv.encode().into(), ..self.snapshot };
-        // Release the copy of the store as early as possible. While this copy exists, the node must duplicate each
-        // shared piece of the store before it can change the piece.
+        // Release the copy of the store as early as possible. While this copy exists, the node must duplicate
+        // each shared piece of the store before it can change the piece.
         drop(self.kv);
         storage::write_taken(files, &snapshot)?;
         Ok(Input::SnapshotTaken { index: snapshot.index, data: snapshot.data })
@@ -74,8 +74,8 @@ impl Node {
     fn execute(&mut self, request: RequestId, command: &[u8]) {
         let txn = Txn::decode(command).expect("a committed command was encoded by a node of this version");
         let outcome = self.kv.apply(&txn, (self.rules.state_salt)(self.raft.id()));
-        // Find the client's request by its id, not by the index of the entry: another leader's entry may have replaced
-        // the original entry.
+        // Find the client's request by its id, not by the index of the entry: another leader's entry may have
+        // replaced the original entry.
         if let Some(Waiting { reply, .. }) = self.take_waiting(request) {
             self.effects.push(NodeEffect::Applied(reply, Done { outcome, term: self.raft.term() }));
         }
@@ -96,9 +96,9 @@ impl Node {
         }
     }
 
-    /// Starts to take a snapshot if one is due. Another thread encodes a copy of the store and writes the snapshot. The
-    /// snapshot therefore delays neither heartbeats nor the next sync of the log. The protocol uses the snapshot only
-    /// after it is durable.
+    /// Starts to take a snapshot if one is due. Another thread encodes a copy of the store and writes the
+    /// snapshot. The snapshot therefore delays neither heartbeats nor the next sync of the log. The protocol
+    /// uses the snapshot only after it is durable.
     pub(super) fn take_snapshot(&mut self, host: &mut dyn Host) {
         let is_due = self.applied_index >= self.snapshot_index.saturating_add(self.snapshot_entries);
         if !is_due || self.is_taking_snapshot || self.raft.delays_snapshot() {

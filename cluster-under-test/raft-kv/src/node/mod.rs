@@ -1,11 +1,12 @@
 //! One node: the loop that owns the protocol and the store, and carries out the protocol's outputs.
 //!
-//! Every event (a tick, a message, a client's request, a completed write) becomes one [`Input`]. All inputs that have
-//! arrived since the last iteration of the loop are handled in one step of the protocol. The node carries out the
-//! outputs of a step before the next step. Under load, many commands therefore share one write, one sync and one
-//! message to each follower. The node writes the trace events of a step before it sends messages, writes to the log or
-//! answers clients. The loop never waits for a sync or for another node, because the [`Host`] writes the log and
-//! sends the messages. [`process`] is the host of a real node, and the simulation of the harness is another host.
+//! Every event (a tick, a message, a client's request, a completed write) becomes one [`Input`]. All inputs
+//! that have arrived since the last iteration of the loop are handled in one step of the protocol. The node
+//! carries out the outputs of a step before the next step. Under load, many commands therefore share one
+//! write, one sync and one message to each follower. The node writes the trace events of a step before it
+//! sends messages, writes to the log or answers clients. The loop never waits for a sync or for another node,
+//! because the [`Host`] writes the log and sends the messages. [`process`] is the host of a real node, and
+//! the simulation of the harness is another host.
 
 mod apply;
 mod error;
@@ -35,13 +36,15 @@ pub use self::settings::{RaftKvSettings, Tuning};
 
 /// The duration of one tick of the protocol.
 pub const TICK: Duration = Duration::from_millis(10);
-/// The maximum number of inputs in one step of the protocol. The results of the first input in a step are delayed until
-/// the last input is handled.
+/// The maximum number of inputs in one step of the protocol. The results of the first input in a step are
+/// delayed until the last input is handled.
 pub const STEP_INPUTS_MAX: usize = 256;
-/// The interval, in ticks, at which the node discards requests that have timed out or whose client has disconnected.
+/// The interval, in ticks, at which the node discards requests that have timed out or whose client has
+/// disconnected.
 const SWEEP_TICKS: u64 = 100;
 
-/// The environment of a node: its trace, connections, disk and clocks. No method waits for a sync or for another node.
+/// The environment of a node: its trace, connections, disk and clocks. No method waits for a sync or for
+/// another node.
 pub trait Host {
     /// Adds an event to the trace. A crash loses the event until [`Host::flush_trace`] is called.
     fn trace(&mut self, event: TraceEvent);
@@ -79,7 +82,8 @@ struct Waiting {
 /// The reply channel of a client that requested a membership change or a leadership transfer.
 type AdminReply = oneshot::Sender<Result<KnownMembers, RejectReason>>;
 
-/// An effect outside of the node, such as a message. The node writes the trace before it carries out an effect.
+/// An effect outside of the node, such as a message. The node writes the trace before it carries out an
+/// effect.
 enum NodeEffect {
     Send(Envelope),
     Write(Write),
@@ -91,7 +95,8 @@ enum NodeEffect {
 
 /// A running node.
 pub struct Node {
-    /// Whether all peers refuse connections. The host keeps this value current, and only a planted bug uses it.
+    /// Whether all peers refuse connections. The host keeps this value current, and only a planted bug uses
+    /// it.
     pub is_refused_by_all: bool,
     raft: Raft,
     kv: Kv,
@@ -132,21 +137,23 @@ struct Leadership {
     leader: Option<NodeId>,
 }
 
-/// Returns a number that determines the order of the inputs within a step. Inputs with lower numbers are handled first.
+/// Returns a number that determines the order of the inputs within a step. Inputs with lower numbers are
+/// handled first.
 fn input_order(input: &Input) -> u8 {
     match input {
-        // Client requests come first, so that one message to a follower contains both the new entries and the new
-        // commit index.
+        // Client requests come first, so that one message to a follower contains both the new entries and the
+        // new commit index.
         Input::Propose { .. } | Input::Read { .. } | Input::Change { .. } | Input::Transfer { .. } => 0,
         Input::Message(_) | Input::Persisted { .. } | Input::SnapshotTaken { .. } => 1,
-        // Ticks come last, so that the messages that have arrived are handled before an election timeout is checked.
+        // Ticks come last, so that the messages that have arrived are handled before an election timeout is
+        // checked.
         Input::Tick => 2,
     }
 }
 
 impl Node {
-    /// Starts a node with the state from its disk. `torn_bytes` is the size of an incomplete record that the recovery
-    /// has removed. `incarnation` must be different for each start of the node.
+    /// Starts a node with the state from its disk. `torn_bytes` is the size of an incomplete record that the
+    /// recovery has removed. `incarnation` must be different for each start of the node.
     pub fn start(
         settings: &RaftKvSettings,
         (recovered, torn_bytes): (Recovered, u64),
@@ -192,8 +199,8 @@ impl Node {
         &self.raft
     }
 
-    /// Lets ticks pass that cause no output: at most [`Raft::idle_ticks`]. The simulation uses this function to skip idle
-    /// time.
+    /// Lets ticks pass that cause no output: at most [`Raft::idle_ticks`]. The simulation uses this function
+    /// to skip idle time.
     pub fn skip_ticks(&mut self, ticks: u32) {
         self.ticks += u64::from(ticks);
         self.raft.skip_ticks(ticks);
@@ -317,7 +324,8 @@ impl Node {
                     self.effects.push(NodeEffect::Answer(reply, Ok(done)));
                 }
             }
-            // Another proposal of this request may still be committed, so the client must not get a rejection.
+            // Another proposal of this request may still be committed, so the client must not get a
+            // rejection.
             Output::Rejected { request, .. } if self.is_retried(request) => {}
             Output::Rejected { request, reason } => {
                 if let Some(Waiting { reply, was_appended, .. }) = self.take_waiting(request) {
@@ -338,8 +346,8 @@ impl Node {
             Output::Members(members) => host.connect(&members),
             Output::AckEarly { request } => {
                 if let Some(Waiting { txn, reply, .. }) = self.take_waiting(request) {
-                    // A planted bug makes the leader answer before the command is applied. The reply is correct only if
-                    // no other entry is applied before this command.
+                    // A planted bug makes the leader answer before the command is applied. The reply is
+                    // correct only if no other entry is applied before this command.
                     let outcome = self.kv.clone().apply(&txn, 0);
                     self.effects
                         .push(NodeEffect::Answer(reply, Ok(Done { outcome, term: self.raft.term() })));

@@ -1,4 +1,5 @@
-//! A node as an OS process: the main loop, and the [`Host`] that uses sockets, files, threads and the kernel's clocks.
+//! A node as an OS process: the main loop, and the [`Host`] that uses sockets, files, threads and the
+//! kernel's clocks.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -30,8 +31,8 @@ pub(crate) struct Paths {
     pub failpoints: Option<PathBuf>,
 }
 
-/// The channel through which the threads that write to the disk report to the main loop. Sending fails only if the node
-/// is stopping.
+/// The channel through which the threads that write to the disk report to the main loop. Sending fails only
+/// if the node is stopping.
 type Reports = mpsc::UnboundedSender<Result<Input, StorageError>>;
 
 struct ProcessHost {
@@ -64,8 +65,8 @@ pub(crate) async fn run(
     let server = api::serve(clients, settings.gateway(), api_sender, settings.request_timeout());
     tokio::pin!(server);
     let mut ticks = interval(TICK);
-    // After a pause, the node must not receive all missed ticks at once. Otherwise, the election timeout would expire
-    // before the node reads the messages that arrived during the pause.
+    // After a pause, the node must not receive all missed ticks at once. Otherwise, the election timeout
+    // would expire before the node reads the messages that arrived during the pause.
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut inputs = Vec::new();
     loop {
@@ -138,7 +139,8 @@ fn start(
         let _ = persisted.send(outcome.map(|seq| Input::Persisted { seq }));
     })
     .map_err(|source| NodeError::Runtime { action: "start the storage thread", source })?;
-    // The transport has its own random stream, so that connection attempts do not change the election timeouts.
+    // The transport has its own random stream, so that connection attempts do not change the election
+    // timeouts.
     let rng = Pcg64::seed_from_u64(settings.seed ^ id.rotate_left(32));
     let election_timeout = Duration::from_millis(settings.election_ms.into());
     let (transport, received) =
@@ -153,8 +155,8 @@ fn start(
         started: Instant::now(),
         snapshot_task: None,
     };
-    // The monotonic clock does not go back while the machine runs, and a start at the same nanosecond after a reboot is
-    // very unlikely.
+    // The monotonic clock does not go back while the machine runs, and a start at the same nanosecond after a
+    // reboot is very unlikely.
     let incarnation = monotonic_ns();
     let node = Node::start(settings, (recovered, torn_bytes), incarnation, failpoints, &mut process)?;
     Ok((node, process, received))

@@ -4,7 +4,8 @@ use super::{AdminReply, Node, Waiting};
 use crate::api::{ApiRequest, Done, KnownMembers, Status};
 use crate::raft::{Input, Member, Members, NodeId, RejectReason, RequestId};
 
-/// The maximum number of client requests that wait for a result from the protocol. The node rejects further requests.
+/// The maximum number of client requests that wait for a result from the protocol. The node rejects further
+/// requests.
 const WAITING_MAX: usize = 4096;
 /// The minimum age, in ticks, at which a write is proposed to the same leader again.
 const RETRY_TICKS: u64 = 30;
@@ -106,8 +107,8 @@ impl Node {
         }
     }
 
-    /// Proposes unanswered writes again, to a new leader or after some time, if retries are enabled. A retry keeps the id of
-    /// its request, so that the state machine can detect a duplicate (thesis §6.3).
+    /// Proposes unanswered writes again, to a new leader or after some time, if retries are enabled. A retry
+    /// keeps the id of its request, so that the state machine can detect a duplicate (thesis §6.3).
     pub(super) fn retry_writes(&mut self, inputs: &mut Vec<Input>) {
         if !self.retries_writes || self.raft.leader().is_none() {
             return;

@@ -94,8 +94,8 @@ impl RaftKvSettings {
             voters: self.membership.founders.iter().copied().collect(),
             joins: self.joins,
             logs: self.logs,
-            // Subtract one tick from the election timeout: a follower counts whole ticks, and its first tick may come
-            // immediately after the heartbeat.
+            // Subtract one tick from the election timeout: a follower counts whole ticks, and its first tick
+            // may come immediately after the heartbeat.
             lease_ms: self.lease_margin.map(|margin| (f64::from(self.election_ms - tick_ms) * margin) as u64),
             heartbeat_ticks: self.heartbeat_ms / tick_ms,
             election_ticks: self.election_ms / tick_ms,

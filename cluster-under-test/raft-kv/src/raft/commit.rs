@@ -1,9 +1,9 @@
 //! Committing entries and passing them to the state machine (§5.3, §5.4.2).
 //!
-//! A leader commits an entry of its own term when a majority of the voters has a durable replica. The leader's own
-//! replica counts like any other replica. All entries before a committed entry are also committed. Followers receive
-//! the commit index with the leader's next message. A node applies the committed entries in order, and applies each
-//! entry only once until it restarts.
+//! A leader commits an entry of its own term when a majority of the voters has a durable replica. The
+//! leader's own replica counts like any other replica. All entries before a committed entry are also
+//! committed. Followers receive the commit index with the leader's next message. A node applies the committed
+//! entries in order, and applies each entry only once until it restarts.
 
 use super::events::TraceEvent;
 use super::{Index, NodeId, Output, Raft, RoleState};
@@ -24,8 +24,8 @@ impl Raft {
         let own = (counts(&self.id()) || self.rules.counts_itself_when_removed).then_some(self.disk.durable);
         let mut matched: Vec<Index> = own.into_iter().chain(others).collect();
         if self.rules.counts_learners {
-            // With the planted bug that counts learners, use only the highest match indexes, as many as there are
-            // voters.
+            // With the planted bug that counts learners, use only the highest match indexes, as many as there
+            // are voters.
             matched.sort_unstable_by(|a, b| b.cmp(a));
             matched.truncate(members.voters().len());
         }
@@ -37,8 +37,8 @@ impl Raft {
             return;
         }
         self.commit_to(index);
-        // A follower that forwarded a request answers its client when it applies the entry. Send the commit index now,
-        // so that the client does not wait for the next heartbeat.
+        // A follower that forwarded a request answers its client when it applies the entry. Send the commit
+        // index now, so that the client does not wait for the next heartbeat.
         self.broadcast();
         self.begin_round();
         self.drop_removed_members();
@@ -66,8 +66,8 @@ impl Raft {
         self.serve_applied_reads();
     }
 
-    /// Whether the leader has committed an entry in its term. After this first commit, the leader's commit index
-    /// includes all entries that former leaders committed.
+    /// Whether the leader has committed an entry in its term. After this first commit, the leader's commit
+    /// index includes all entries that former leaders committed.
     pub(super) fn has_committed_in_term(&self) -> bool {
         self.log.term(self.commit) == Some(self.term)
     }

@@ -1,13 +1,13 @@
 //! Disk writes that are in progress, and the actions that wait until these writes are durable.
 //!
-//! A restart must not revoke anything that a node has sent to other nodes (Figure 2, persistent state). A node therefore
-//! waits until its data is durable before it sends or counts a vote, acknowledges entries or reports an installed
-//! snapshot. Writes become durable in the order of their `seq`, so when one write is durable, all earlier writes are
-//! durable, too.
+//! A restart must not revoke anything that a node has sent to other nodes (Figure 2, persistent state). A
+//! node therefore waits until its data is durable before it sends or counts a vote, acknowledges entries or
+//! reports an installed snapshot. Writes become durable in the order of their `seq`, so when one write is
+//! durable, all earlier writes are durable, too.
 //!
-//! Messages that do not depend on a write are sent at once. In particular, a leader sends entries to its followers
-//! while it writes the same entries to its own disk. The leader counts its own replica only when this replica is
-//! durable, like the replicas of followers (thesis §10.2.1).
+//! Messages that do not depend on a write are sent at once. In particular, a leader sends entries to its
+//! followers while it writes the same entries to its own disk. The leader counts its own replica only when
+//! this replica is durable, like the replicas of followers (thesis §10.2.1).
 
 use std::collections::VecDeque;
 
@@ -46,7 +46,8 @@ pub(super) struct PendingWrites {
 }
 
 impl PendingWrites {
-    /// Returns the state of a node that has just started. `durable` is the last index of the log on the node's disk.
+    /// Returns the state of a node that has just started. `durable` is the last index of the log on the
+    /// node's disk.
     pub(super) fn new(durable: Index) -> Self {
         Self { durable, ..Self::default() }
     }
@@ -65,8 +66,9 @@ impl PendingWrites {
         self.building.entries.extend_from_slice(entries);
     }
 
-    /// Whether the current write already changes the log. The parts of a write are applied in a fixed order: snapshot,
-    /// truncation, entries. A snapshot or truncation after another change therefore needs a new write.
+    /// Whether the current write already changes the log. The parts of a write are applied in a fixed order:
+    /// snapshot, truncation, entries. A snapshot or truncation after another change therefore needs a new
+    /// write.
     pub(super) fn changes_log(&self) -> bool {
         let Write { snapshot, truncate_from, entries, .. } = &self.building;
         snapshot.is_some() || truncate_from.is_some() || !entries.is_empty()
@@ -87,7 +89,8 @@ impl PendingWrites {
         self.building.snapshot = Some(snapshot);
     }
 
-    /// Records that no entry at or after the index `from` is durable, even if a pending write contains such entries.
+    /// Records that no entry at or after the index `from` is durable, even if a pending write contains such
+    /// entries.
     fn limit_durable(&mut self, from: Index) {
         let last = from.saturating_sub(1);
         self.durable = self.durable.min(last);
@@ -155,8 +158,8 @@ impl Raft {
 
     fn perform(&mut self, promise: AfterSync) {
         match promise {
-            // Do not send a reply from an earlier term. The receiver would ignore the reply, and this node's log may
-            // have changed in the meantime.
+            // Do not send a reply from an earlier term. The receiver would ignore the reply, and this node's
+            // log may have changed in the meantime.
             AfterSync::Send(envelope) if envelope.term == self.term => {
                 self.outputs.push(Output::Send(envelope));
             }

@@ -1,12 +1,13 @@
-//! Elections: timeouts, votes and terms (§5.2, §5.4.1), and the quorum check that makes a leader step down (thesis
-//! §6.2).
+//! Elections: timeouts, votes and terms (§5.2, §5.4.1), and the quorum check that makes a leader step down
+//! (thesis §6.2).
 //!
-//! A candidate makes its term and its own vote durable before it requests votes. A node that restarts can therefore
-//! never lead a term that it has led before. A candidate repeats its vote requests after every heartbeat interval,
-//! because messages may be lost.
+//! A candidate makes its term and its own vote durable before it requests votes. A node that restarts can
+//! therefore never lead a term that it has led before. A candidate repeats its vote requests after every
+//! heartbeat interval, because messages may be lost.
 //!
-//! With CheckQuorum, a follower that receives messages from a leader ignores `Vote` requests (leader stickiness, thesis
-//! §4.2.3). With CheckQuorum, a leader also steps down when it receives no replies from a majority.
+//! With CheckQuorum, a follower that receives messages from a leader ignores `Vote` requests (leader
+//! stickiness, thesis §4.2.3). With CheckQuorum, a leader also steps down when it receives no replies from a
+//! majority.
 
 use rand::Rng;
 use rand_pcg::Pcg32;
@@ -20,8 +21,8 @@ use super::{HardState, Members, Message, NodeId, Raft, RejectReason, Role, RoleS
 /// The timer that determines when this node campaigns.
 #[derive(Debug)]
 pub(super) struct ElectionTimer {
-    /// Ticks since the timer was last reset. Messages from the leader, granted votes and campaigns of this node reset
-    /// the timer.
+    /// Ticks since the timer was last reset. Messages from the leader, granted votes and campaigns of this
+    /// node reset the timer.
     elapsed: u32,
     /// The number of ticks after which this node campaigns.
     timeout: u32,
@@ -42,11 +43,11 @@ impl ElectionTimer {
     }
 }
 
-/// Returns a random timeout between one and two times `election_ticks`, so that one node usually campaigns well before
-/// the other nodes (§5.2).
+/// Returns a random timeout between one and two times `election_ticks`, so that one node usually campaigns
+/// well before the other nodes (§5.2).
 fn random_timeout(election_ticks: u32, rng: &mut Pcg32) -> u32 {
-    // Scale a random number to `0..election_ticks`. Do not use a library function to scale the number, because a new
-    // version of the library could return other values for the same seed.
+    // Scale a random number to `0..election_ticks`. Do not use a library function to scale the number,
+    // because a new version of the library could return other values for the same seed.
     let extra = (u64::from(rng.next_u32()) * u64::from(election_ticks)) >> 32;
     election_ticks + u32::try_from(extra).expect("less than election_ticks")
 }
@@ -94,16 +95,16 @@ impl Raft {
     pub(super) fn tick_election(&mut self) {
         if self.timer.elapsed >= self.timer.timeout {
             if !self.may_campaign() || self.timer.is_disarmed {
-                // A node that may not campaign, for example because it was removed, becomes a follower and waits for a
-                // leader.
+                // A node that may not campaign, for example because it was removed, becomes a follower and
+                // waits for a leader.
                 if !matches!(self.state, RoleState::Follower) {
                     self.become_follower(self.term);
                 }
                 self.restart_timer();
                 return;
             }
-            // A candidate that did not win sends `PreVote` requests before it campaigns again, so its term does not
-            // rise while it is cut off.
+            // A candidate that did not win sends `PreVote` requests before it campaigns again, so its term
+            // does not rise while it is cut off.
             if self.config.pre_vote && (self.rules.asks_for_pre_votes)(self.role()) {
                 self.pre_campaign();
             } else {
@@ -119,12 +120,13 @@ impl Raft {
         self.timer.timeout = random_timeout(self.config.election_ticks, &mut self.rng);
     }
 
-    /// Whether this node is the leader, or has received a message from the leader within the minimum election timeout.
+    /// Whether this node is the leader, or has received a message from the leader within the minimum election
+    /// timeout.
     pub(super) fn has_active_leader(&self) -> bool {
         match self.state {
             RoleState::Leader(_) => true,
-            // With leases, a recent message from the leader of an earlier term also counts. After a restart, the node
-            // assumes that it received a message from a leader just before the restart.
+            // With leases, a recent message from the leader of an earlier term also counts. After a restart,
+            // the node assumes that it received a message from a leader just before the restart.
             RoleState::Follower => {
                 (self.leader.is_some() || self.config.lease_ms.is_some())
                     && self.timer.since_leader < self.config.election_ticks
@@ -139,7 +141,8 @@ impl Raft {
         self.config.check_quorum && self.has_active_leader() && self.rules.sticks_to_leader
     }
 
-    /// Enters the next term and votes for itself. `by_transfer` is true if a leadership transfer causes the campaign.
+    /// Enters the next term and votes for itself. `by_transfer` is true if a leadership transfer causes the
+    /// campaign.
     pub(super) fn campaign(&mut self, by_transfer: bool) {
         self.enter_term(self.term + 1);
         self.vote = Some(self.id());
@@ -176,8 +179,8 @@ impl Raft {
                     self.send_pre_vote(peer);
                 }
             }
-            // A candidate sends its first vote requests only when its own vote is durable, so there is nothing to
-            // repeat before that.
+            // A candidate sends its first vote requests only when its own vote is durable, so there is
+            // nothing to repeat before that.
             RoleState::Candidate(votes) if votes.has(self.id()) => {
                 for peer in self.missing_votes(votes) {
                     self.send_vote_request(peer);
@@ -198,7 +201,8 @@ impl Raft {
     pub(super) fn on_vote(&mut self, from: NodeId, end: LogEnd) {
         // If the term has a leader, the election is over. A late vote would only reset this node's timer.
         let open = self.leader.is_none();
-        // With one vote per node and term, a term cannot have two leaders (§5.2). A repeated request gets the same vote.
+        // With one vote per node and term, a term cannot have two leaders (§5.2). A repeated request gets the
+        // same vote.
         let is_free = self.vote.is_none_or(|given| given == from);
         let granted = open && is_free && (self.rules.is_up_to_date)(end, self.log.end());
         self.log_answer(if granted { "cast MsgVote for" } else { "rejected MsgVote from" }, from, end);
@@ -327,8 +331,8 @@ impl Raft {
         self.trace(TraceEvent::Term { term });
     }
 
-    /// Adds term and vote to the write of this step. Term and vote are in one write, so that a crash cannot leave only
-    /// one of them on disk.
+    /// Adds term and vote to the write of this step. Term and vote are in one write, so that a crash cannot
+    /// leave only one of them on disk.
     fn save_hard_state(&mut self) {
         let vote = self.vote.filter(|_| self.rules.persists_vote);
         self.disk.save(HardState { term: self.term, vote });

@@ -1,4 +1,5 @@
-//! The events that a node reports in its [trace](crate::trace). The checkers define them, because they specify the format.
+//! The events that a node reports in its [trace](crate::trace). The checkers define them, because they
+//! specify the format.
 
 pub(crate) use evidence::trace::Members as MemberIds;
 pub use evidence::trace::{Digest, PreVoteAnswer, SnapshotOrigin, TraceEvent, TransferProgress};

@@ -1,26 +1,29 @@
 //! Reads that the leader serves under a lease, without a round of messages (thesis §6.4.1).
 //!
-//! After a follower has received a message from its leader, it grants no vote until the minimum election timeout has
-//! passed (leader stickiness). After a restart, a node also waits for the minimum election timeout before it votes,
-//! because it may have received a leader's message just before. If a majority has answered a heartbeat, no other leader
-//! can be elected until the minimum election timeout has passed *since the heartbeat was sent*. The lease starts when
-//! the heartbeat is sent and not when the replies arrive, because replies can be delayed.
+//! After a follower has received a message from its leader, it grants no vote until the minimum election
+//! timeout has passed (leader stickiness). After a restart, a node also waits for the minimum election
+//! timeout before it votes, because it may have received a leader's message just before. If a majority has
+//! answered a heartbeat, no other leader can be elected until the minimum election timeout has passed *since
+//! the heartbeat was sent*. The lease starts when the heartbeat is sent and not when the replies arrive,
+//! because replies can be delayed.
 //!
 //! ```text
 //!   leader    ├─ round sent ──────── replies ─────── lease ends ┤
 //!   follower        ├─ received ────── does not vote ────────────────┤
 //! ```
 //!
-//! The leader and its followers measure time with different clocks. The margin of the lease covers small differences
-//! between the clocks. If the leader's clock is slower by more than this margin, followers may vote for another node
-//! while the lease is still valid. Reads can then return old values, so leases are disabled by default. After a pause,
-//! a leader reads its clock before it handles other inputs, so it never uses a lease that ended during the pause.
+//! The leader and its followers measure time with different clocks. The margin of the lease covers small
+//! differences between the clocks. If the leader's clock is slower by more than this margin, followers may
+//! vote for another node while the lease is still valid. Reads can then return old values, so leases are
+//! disabled by default. After a pause, a leader reads its clock before it handles other inputs, so it never
+//! uses a lease that ended during the pause.
 
 use std::collections::{BTreeMap, VecDeque};
 
 use super::{NodeId, Raft, RoleState};
 
-/// The number of rounds of messages whose start the leader remembers. Replies to older rounds cannot extend the lease.
+/// The number of rounds of messages whose start the leader remembers. Replies to older rounds cannot extend
+/// the lease.
 const ROUNDS_MAX: usize = 64;
 
 /// The data from which a leader calculates how long its followers grant no vote to another node.
@@ -28,7 +31,8 @@ const ROUNDS_MAX: usize = 64;
 pub(super) struct ReadLease {
     /// The number of each round, and the time at which the round started, in ms on the leader's clock.
     started: VecDeque<(u64, u64)>,
-    /// For each follower, the start of the latest round that the follower has answered, in ms on the leader's clock.
+    /// For each follower, the start of the latest round that the follower has answered, in ms on the leader's
+    /// clock.
     reply_starts: BTreeMap<NodeId, u64>,
     ended: bool,
 }
@@ -49,14 +53,14 @@ impl ReadLease {
 }
 
 impl Raft {
-    /// Sets the time of the node's monotonic clock. Only leases use this time. All other parts of the protocol count
-    /// ticks.
+    /// Sets the time of the node's monotonic clock. Only leases use this time. All other parts of the
+    /// protocol count ticks.
     pub fn observe_clock(&mut self, now_ms: u64) {
         self.clock_ms = now_ms;
     }
 
-    /// Starts a new round if leases are enabled. All later messages carry the number of this round. The replies repeat
-    /// the number, which distinguishes them from older replies.
+    /// Starts a new round if leases are enabled. All later messages carry the number of this round. The
+    /// replies repeat the number, which distinguishes them from older replies.
     pub(super) fn begin_lease_round(&mut self) {
         let RoleState::Leader(leader) = &mut self.state else { return };
         if self.config.lease_ms.is_some() {
@@ -85,8 +89,9 @@ impl Raft {
             true => self.clock_ms,
             false => leader.lease.reply_starts.get(&voter).copied().unwrap_or(0),
         };
-        // `starts` contains the start of the latest round that each voter has answered. The lease starts at the highest
-        // of these times that a quorum has reached. `quorum_index` makes the same calculation for match indexes.
+        // `starts` contains the start of the latest round that each voter has answered. The lease starts at
+        // the highest of these times that a quorum has reached. `quorum_index` makes the same calculation for
+        // match indexes.
         let starts: Vec<u64> = self.members().voters().into_iter().map(start).collect();
         let started_ms = (self.rules.quorum_index)(self.rules, &starts);
         let age_ms = self.clock_ms.saturating_sub(started_ms);

@@ -1,15 +1,16 @@
 //! The log in memory: the entries after the compacted part, and the term of the last compacted entry.
 //!
-//! The entries up to `base` are compacted into a snapshot (§7). All compacted entries are committed. Of the compacted
-//! entries, only the term of the last one is still needed, for the consistency check of the next entry (§5.3).
+//! The entries up to `base` are compacted into a snapshot (§7). All compacted entries are committed. Of the
+//! compacted entries, only the term of the last one is still needed, for the consistency check of the next
+//! entry (§5.3).
 
 use std::collections::VecDeque;
 
 use super::rules::LogEnd;
 use super::{Entry, Index, Payload, Term};
 
-/// The maximum total size of the commands in one message, in bytes. An entry that is larger than this maximum is sent
-/// alone.
+/// The maximum total size of the commands in one message, in bytes. An entry that is larger than this maximum
+/// is sent alone.
 const SLICE_BYTES_MAX: usize = 1 << 20;
 
 /// Consecutive entries from `base.index + 1` on, whose terms never decrease.
@@ -45,8 +46,8 @@ impl MemoryLog {
         self.position(index).map(|position| self.entries[position].term)
     }
 
-    /// Returns the entries from `first` on: at most `entries_max` entries, and at most [`SLICE_BYTES_MAX`] bytes unless
-    /// the first entry alone is larger.
+    /// Returns the entries from `first` on: at most `entries_max` entries, and at most [`SLICE_BYTES_MAX`]
+    /// bytes unless the first entry alone is larger.
     pub(super) fn slice(&self, first: Index, entries_max: usize) -> Vec<Entry> {
         let Some(position) = self.position(first) else { return Vec::new() };
         let mut bytes = 0;
@@ -57,8 +58,8 @@ impl MemoryLog {
         self.entries.range(position..).take(entries_max).take_while(fits).cloned().collect()
     }
 
-    /// Returns the entries with the indexes `first..=last`, as far as they exist. Returns no entries if the entry at
-    /// `first` is not in memory.
+    /// Returns the entries with the indexes `first..=last`, as far as they exist. Returns no entries if the
+    /// entry at `first` is not in memory.
     pub(super) fn range(&self, first: Index, last: Index) -> Vec<Entry> {
         let Some(position) = self.position(first) else { return Vec::new() };
         self.entries.range(position..).take_while(|entry| entry.index <= last).cloned().collect()

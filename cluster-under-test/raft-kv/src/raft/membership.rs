@@ -1,11 +1,11 @@
 //! The members of the cluster, and changes to the membership by one server at a time (thesis §4.1 to §4.4).
 //!
-//! A configuration is a log entry that contains all members. A node uses the *latest* configuration in its log,
-//! committed or not (§4.1). A configuration therefore takes effect when its entry is appended, and is reverted when the
-//! entry is removed. If two configurations differ by one voter, every majority of one overlaps with every majority of
-//! the other. A leader therefore makes one membership change at a time. Two successive leaders could still each make a
-//! change. A new leader therefore changes the membership only after it has committed an entry in its own term (the
-//! correction of 2015 to §4.1).
+//! A configuration is a log entry that contains all members. A node uses the *latest* configuration in its
+//! log, committed or not (§4.1). A configuration therefore takes effect when its entry is appended, and is
+//! reverted when the entry is removed. If two configurations differ by one voter, every majority of one
+//! overlaps with every majority of the other. A leader therefore makes one membership change at a time. Two
+//! successive leaders could still each make a change. A new leader therefore changes the membership only
+//! after it has committed an entry in its own term (the correction of 2015 to §4.1).
 //!
 //! ```text
 //!   add (learner)          promote                     remove
@@ -15,9 +15,9 @@
 //!                  no vote
 //! ```
 //!
-//! A node accepts votes and entries from any node, member or not, because its own log may not contain the current
-//! members yet (§4.2.2). A removed node may not know that it was removed. PreVote and leader stickiness prevent a
-//! removed node from disturbing the remaining nodes (§4.2.3).
+//! A node accepts votes and entries from any node, member or not, because its own log may not contain the
+//! current members yet (§4.2.2). A removed node may not know that it was removed. PreVote and leader
+//! stickiness prevent a removed node from disturbing the remaining nodes (§4.2.3).
 
 use std::collections::BTreeMap;
 
@@ -41,8 +41,8 @@ pub enum Suffrage {
 pub struct Member {
     /// Whether the member has a vote.
     pub suffrage: Suffrage,
-    /// The address at which the member listens for other nodes. The address is empty for an initial member, because all
-    /// nodes know this member's address from their command lines.
+    /// The address at which the member listens for other nodes. The address is empty for an initial member,
+    /// because all nodes know this member's address from their command lines.
     pub address: String,
 }
 
@@ -127,7 +127,8 @@ impl Members {
     }
 }
 
-/// The membership configurations in a log: the last configuration of the compacted part, and all later configurations.
+/// The membership configurations in a log: the last configuration of the compacted part, and all later
+/// configurations.
 #[derive(Debug)]
 pub(super) struct Configurations {
     base: (Index, Members),
@@ -164,15 +165,16 @@ impl Configurations {
         self.later.push((index, members));
     }
 
-    /// Removes the configurations in the entries from `from` on. Returns true if it removed at least one configuration.
+    /// Removes the configurations in the entries from `from` on. Returns true if it removed at least one
+    /// configuration.
     pub(super) fn truncate(&mut self, from: Index) -> bool {
         let before = self.later.len();
         self.later.retain(|(index, _)| *index < from);
         self.later.len() < before
     }
 
-    /// Discards old configurations, because the log was compacted up to `index`. Keeps all configurations after
-    /// `index`, and the last configuration before them.
+    /// Discards old configurations, because the log was compacted up to `index`. Keeps all configurations
+    /// after `index`, and the last configuration before them.
     pub(super) fn compact(&mut self, index: Index) {
         while self.later.first().is_some_and(|(at, _)| *at <= index) {
             self.base = self.later.remove(0);
@@ -186,7 +188,8 @@ impl Raft {
         self.configurations.latest()
     }
 
-    /// Whether no later leader can revert the current members, or complete an earlier leader's change of them.
+    /// Whether no later leader can revert the current members, or complete an earlier leader's change of
+    /// them.
     pub fn has_settled_members(&self) -> bool {
         self.has_committed_in_term() && self.configurations.latest_index() <= self.commit
     }
@@ -213,8 +216,9 @@ impl Raft {
         self.is_quorum(voters + own)
     }
 
-    /// Whether this node may campaign. A removed node may campaign until it knows that its removal is committed. Before
-    /// that, the removed node may be the only one whose log is up-to-date enough to win (§4.2.2).
+    /// Whether this node may campaign. A removed node may campaign until it knows that its removal is
+    /// committed. Before that, the removed node may be the only one whose log is up-to-date enough to win
+    /// (§4.2.2).
     pub(super) fn may_campaign(&self) -> bool {
         let leaves = self.configurations.latest_index() > self.commit
             && self.configurations.previous().is_voter(self.id());
@@ -258,8 +262,8 @@ impl Raft {
         {
             return Err(RejectReason::NotInSync);
         }
-        // A quorum of the new configuration must be active. Otherwise, the leader could commit neither this membership
-        // change nor a change that reverts it.
+        // A quorum of the new configuration must be active. Otherwise, the leader could commit neither this
+        // membership change nor a change that reverts it.
         let is_active = |node: &NodeId| {
             let last_reply = leader.progress.get(node).and_then(|progress| progress.last_reply_at);
             *node == self.id()
@@ -286,8 +290,8 @@ impl Raft {
         }
     }
 
-    /// Reports the current membership configuration as an output. A leader also starts to track the progress of each
-    /// new member.
+    /// Reports the current membership configuration as an output. A leader also starts to track the progress
+    /// of each new member.
     pub(super) fn members_changed(&mut self) {
         let members = self.members().clone();
         let MemberIds { voters, learners } = member_ids(&members);
@@ -310,8 +314,8 @@ impl Raft {
         }
     }
 
-    /// Stops sending entries to removed members when their removal is committed. Steps down if the leader itself was
-    /// removed.
+    /// Stops sending entries to removed members when their removal is committed. Steps down if the leader
+    /// itself was removed.
     pub(super) fn drop_removed_members(&mut self) {
         if self.configurations.latest_index() > self.commit {
             return;
@@ -325,8 +329,8 @@ impl Raft {
     }
 }
 
-/// Whether a learner has caught up enough to become a voter. A voter that lacks more than a tenth of the log would
-/// delay commits (§4.2.1; etcd uses the same limit).
+/// Whether a learner has caught up enough to become a voter. A voter that lacks more than a tenth of the log
+/// would delay commits (§4.2.1; etcd uses the same limit).
 fn in_sync(progress: &FollowerProgress, last_index: Index) -> bool {
     progress.matched.saturating_mul(10) >= last_index.saturating_mul(9)
 }

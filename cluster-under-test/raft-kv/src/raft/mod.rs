@@ -1,22 +1,23 @@
 //! The Raft protocol as a pure state machine.
 //!
 //! [`Raft::step`] takes [`Input`]s (ticks, messages, requests of clients, completed writes) and returns the
-//! [`Output`]s, which the caller carries out in order. The core uses no sockets, files, clocks or threads. The only
-//! random values are the election timeouts, which come from a seeded generator. The same inputs therefore give the same
-//! outputs, on a real network and in simulated time.
+//! [`Output`]s, which the caller carries out in order. The core uses no sockets, files, clocks or threads.
+//! The only random values are the election timeouts, which come from a seeded generator. The same inputs
+//! therefore give the same outputs, on a real network and in simulated time.
 //!
 //! # The protocol in one page
 //!
-//! Time is divided into **terms**, each with at most one leader (§5.1, §5.2). If a node receives no message from a
-//! leader for a randomized time, it asks the other nodes for their **votes** in the next term. A node that receives the
-//! votes of a majority becomes the leader. A node votes once per term, and only for a candidate whose log is at least
-//! as up-to-date as its own (§5.4.1). The winner of an election therefore has every committed entry.
+//! Time is divided into **terms**, each with at most one leader (§5.1, §5.2). If a node receives no message
+//! from a leader for a randomized time, it asks the other nodes for their **votes** in the next term. A node
+//! that receives the votes of a majority becomes the leader. A node votes once per term, and only for a
+//! candidate whose log is at least as up-to-date as its own (§5.4.1). The winner of an election therefore has
+//! every committed entry.
 //!
-//! The leader appends its clients' commands to its **log** and sends them to the followers. A follower accepts entries
-//! only if it has the entry that precedes them in the leader's log (§5.3). Two logs that contain the same entry
-//! therefore also agree on all earlier entries. An entry of the leader's own term that is durable on a majority of
-//! nodes is **committed**, and so are all entries before it (§5.4.2). Every node applies the committed entries in
-//! order, so all nodes go through the same states.
+//! The leader appends its clients' commands to its **log** and sends them to the followers. A follower
+//! accepts entries only if it has the entry that precedes them in the leader's log (§5.3). Two logs that
+//! contain the same entry therefore also agree on all earlier entries. An entry of the leader's own term that
+//! is durable on a majority of nodes is **committed**, and so are all entries before it (§5.4.2). Every node
+//! applies the committed entries in order, so all nodes go through the same states.
 //!
 //! ```text
 //!              timeout         PreVote majority         Vote majority
@@ -43,14 +44,15 @@
 //! | `durability` | actions that wait for the disk | Figure 2 |
 //! | `log`, `progress` | the log in memory; the leader's view of a follower | §5.3, §7 |
 //!
-//! Every decision on which safety depends is a field of [`Rules`], with a reference to the section in the paper.
+//! Every decision on which safety depends is a field of [`Rules`], with a reference to the section in the
+//! paper.
 //!
 //! # What the caller must guarantee
 //!
-//! The caller of [`Raft::step`] must carry out the outputs in order. The caller must make writes durable in the order
-//! of their `seq`, and report each write when it is durable. Messages may be lost, delayed, reordered and duplicated,
-//! with one exception. A forwarded [`Message::Propose`] must be delivered at most once, because the protocol does not
-//! detect duplicate commands. TCP never delivers a message twice.
+//! The caller of [`Raft::step`] must carry out the outputs in order. The caller must make writes durable in
+//! the order of their `seq`, and report each write when it is durable. Messages may be lost, delayed,
+//! reordered and duplicated, with one exception. A forwarded [`Message::Propose`] must be delivered at most
+//! once, because the protocol does not detect duplicate commands. TCP never delivers a message twice.
 
 mod commit;
 mod durability;
@@ -109,8 +111,8 @@ pub struct Raft {
 
     log: MemoryLog,
     commit: Index,
-    /// The index of the last entry that was passed to the state machine. Outputs are carried out in order, so the node
-    /// applies this entry before it carries out a later output.
+    /// The index of the last entry that was passed to the state machine. Outputs are carried out in order, so
+    /// the node applies this entry before it carries out a later output.
     applied: Index,
     /// The latest snapshot, for followers that need compacted entries.
     snapshot: Option<Snapshot>,
@@ -136,8 +138,8 @@ enum RoleState {
 }
 
 impl Raft {
-    /// Creates the protocol state of a node that has just started, from the state on its disk. Carry out the returned
-    /// outputs before the outputs of the first step.
+    /// Creates the protocol state of a node that has just started, from the state on its disk. Carry out the
+    /// returned outputs before the outputs of the first step.
     ///
     /// # Panics
     ///
@@ -193,8 +195,8 @@ impl Raft {
         (raft, outputs)
     }
 
-    /// Handles inputs in order. Carry out the outputs in order before the next step. The commands of one call share one
-    /// write, and are sent to each follower together.
+    /// Handles inputs in order. Carry out the outputs in order before the next step. The commands of one call
+    /// share one write, and are sent to each follower together.
     pub fn step(&mut self, inputs: impl IntoIterator<Item = Input>) -> Vec<Output> {
         for input in inputs {
             match input {
@@ -215,7 +217,8 @@ impl Raft {
         self.finish_step()
     }
 
-    /// Takes back the emptied outputs of the last step, so that the next step need not allocate memory for its outputs.
+    /// Takes back the emptied outputs of the last step, so that the next step need not allocate memory for
+    /// its outputs.
     pub(crate) fn reuse(&mut self, outputs: Vec<Output>) {
         assert!(outputs.is_empty(), "all outputs are carried out");
         self.outputs = outputs;
@@ -263,7 +266,8 @@ impl Raft {
         self.term
     }
 
-    /// Returns the leader of the current term, which can be this node. Returns `None` if the leader is not known.
+    /// Returns the leader of the current term, which can be this node. Returns `None` if the leader is not
+    /// known.
     pub fn leader(&self) -> Option<NodeId> {
         self.leader
     }
@@ -305,15 +309,16 @@ impl Raft {
 
     fn on_message(&mut self, envelope: Envelope) {
         let Envelope { from, to, term, message } = envelope;
-        // Ignore messages that are not for this node. Messages from non-members are accepted: a node whose log is
-        // behind does not know all members (thesis §4.2.2). The code that counts votes and replicas checks whether the
-        // sender is a member.
+        // Ignore messages that are not for this node. Messages from non-members are accepted: a node whose
+        // log is behind does not know all members (thesis §4.2.2). The code that counts votes and replicas
+        // checks whether the sender is a member.
         if to != self.id() || from == self.id() {
             return;
         }
         match message {
-            // `PreVote` requests and the replies that grant them carry the term in which the sender of the request
-            // would campaign. The receiver must not adopt this term, because the sender has not entered the term yet.
+            // `PreVote` requests and the replies that grant them carry the term in which the sender of the
+            // request would campaign. The receiver must not adopt this term, because the sender has not
+            // entered the term yet.
             Message::PreVote { last_index, last_term } => {
                 self.on_pre_vote(from, term, LogEnd { term: last_term, index: last_index });
             }
@@ -378,8 +383,8 @@ impl Raft {
         }
     }
 
-    /// Rejects a message of an earlier term and replies with the newer term, so that the sender adopts the newer term
-    /// (§5.1).
+    /// Rejects a message of an earlier term and replies with the newer term, so that the sender adopts the
+    /// newer term (§5.1).
     fn on_message_of_old_term(&mut self, from: NodeId, message: Message) {
         match message {
             Message::Append { .. } | Message::InstallSnapshot { .. } if !self.rules.answers_old_leader => {}
@@ -454,8 +459,8 @@ impl Raft {
         );
     }
 
-    /// Panics if `holds` is false. With a planted bug, the node continues, so that the checkers can find the effects of
-    /// the bug.
+    /// Panics if `holds` is false. With a planted bug, the node continues, so that the checkers can find the
+    /// effects of the bug.
     fn invariant(&self, holds: bool, rule: &str) {
         assert!(holds || !self.rules.enforces_invariants, "{rule}: violated by {self:?}");
     }

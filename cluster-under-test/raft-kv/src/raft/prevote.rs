@@ -1,15 +1,16 @@
 //! PreVote: before a node starts an election, it checks whether it could win (thesis §9.6).
 //!
-//! Without PreVote, a node that is cut off increments its term again and again, and deposes a working leader when it is
-//! connected again. A `PreVote` request does not change the term, vote or timer of the node that receives it. A node
-//! refuses a `PreVote` request if the request has no newer term, or if the sender's log is less up-to-date than the
-//! node's log. A node that has received a message from a leader within the minimum election timeout refuses every
-//! `PreVote` request.
+//! Without PreVote, a node that is cut off increments its term again and again, and deposes a working leader
+//! when it is connected again. A `PreVote` request does not change the term, vote or timer of the node that
+//! receives it. A node refuses a `PreVote` request if the request has no newer term, or if the sender's log
+//! is less up-to-date than the node's log. A node that has received a message from a leader within the
+//! minimum election timeout refuses every `PreVote` request.
 //!
-//! A `PreVote` request carries the term in which the sender would campaign. A reply that grants the request repeats
-//! this term, which distinguishes the reply from replies to older requests. A refusal carries the current term of the
-//! node that refuses. If the refusal has a newer term than the sender of the request, the sender adopts this term.
-//! Otherwise, a node with a longer log and a node with a newer term could refuse each other forever.
+//! A `PreVote` request carries the term in which the sender would campaign. A reply that grants the request
+//! repeats this term, which distinguishes the reply from replies to older requests. A refusal carries the
+//! current term of the node that refuses. If the refusal has a newer term than the sender of the request, the
+//! sender adopts this term. Otherwise, a node with a longer log and a node with a newer term could refuse
+//! each other forever.
 
 use super::election::Votes;
 use super::events::{PreVoteAnswer, TraceEvent, traced};
@@ -19,8 +20,8 @@ use super::{Envelope, Message, NodeId, Output, Raft, RoleState, Term};
 impl Raft {
     /// Sends `PreVote` requests to the other voters, without changing this node's term or vote.
     pub(super) fn pre_campaign(&mut self) {
-        // Forget the leader, which has probably failed. Otherwise, this node would still forward client requests to the
-        // failed leader.
+        // Forget the leader, which has probably failed. Otherwise, this node would still forward client
+        // requests to the failed leader.
         if self.rules.pre_candidate_forgets_leader {
             self.set_leader(None);
         }
@@ -44,8 +45,8 @@ impl Raft {
         self.outputs.push(Output::Send(envelope));
     }
 
-    /// Handles a `PreVote` request: a node whose log ends at `end` asks whether it would receive this node's vote in
-    /// `term`.
+    /// Handles a `PreVote` request: a node whose log ends at `end` asks whether it would receive this node's
+    /// vote in `term`.
     pub(super) fn on_pre_vote(&mut self, from: NodeId, term: Term, end: LogEnd) {
         if term <= self.term {
             if self.rules.answers_stale_pre_vote {
@@ -95,8 +96,8 @@ impl Raft {
     fn count_pre_vote(&mut self, voter: NodeId) {
         // Ignore a reply that arrives when this node is no longer a pre-candidate.
         let RoleState::PreCandidate(votes) = &mut self.state else { return };
-        // Count each PreVote only once. The planted bug that counts votes twice does not affect PreVotes, because
-        // PreVotes do not bind the voters.
+        // Count each PreVote only once. The planted bug that counts votes twice does not affect PreVotes,
+        // because PreVotes do not bind the voters.
         votes.add(voter, true);
         let count = votes.count(self.configurations.latest());
         self.log(format_args!("received MsgPreVoteResp from {voter} at term {}", { self.term }));

@@ -1,4 +1,5 @@
-//! The leader's state for one follower: how far the follower's log matches, and which messages are unanswered.
+//! The leader's state for one follower: how far the follower's log matches, and which messages are
+//! unanswered.
 //!
 //! ```text
 //!            matches                          conflict, or lost entries
@@ -8,8 +9,9 @@
 //!                                  installed
 //! ```
 //!
-//! In `Probe`, the leader sends one message at a time and repeats it with each heartbeat. In `Replicate`, the leader
-//! sends the next entries before the previous entries are acknowledged (thesis §10.2.1), up to a limit.
+//! In `Probe`, the leader sends one message at a time and repeats it with each heartbeat. In `Replicate`, the
+//! leader sends the next entries before the previous entries are acknowledged (thesis §10.2.1), up to a
+//! limit.
 
 use std::collections::VecDeque;
 
@@ -18,9 +20,9 @@ use super::Index;
 /// A leader's view of one follower.
 #[derive(Debug, Default)]
 pub(super) struct FollowerProgress {
-    /// The index up to which the follower's log is durable and matches the leader's log (`matchIndex`). This index
-    /// never decreases within a term, because a follower does not remove entries that it has acknowledged to the
-    /// leader.
+    /// The index up to which the follower's log is durable and matches the leader's log (`matchIndex`). This
+    /// index never decreases within a term, because a follower does not remove entries that it has
+    /// acknowledged to the leader.
     pub(super) matched: Index,
     /// The index of the next entry to send (`nextIndex`), which is always greater than `matched`.
     pub(super) next: Index,
@@ -61,7 +63,8 @@ pub(super) struct SnapshotTransfer {
 }
 
 impl FollowerProgress {
-    /// Returns the state for a follower whose log is unknown. `next` is the index after the leader's last entry (§5.3).
+    /// Returns the state for a follower whose log is unknown. `next` is the index after the leader's last
+    /// entry (§5.3).
     pub(super) fn new(next: Index) -> Self {
         assert!(next > 0, "log indexes begin at 1");
         Self { next, ..Self::default() }
@@ -80,8 +83,8 @@ impl FollowerProgress {
     pub(super) fn sent(&mut self, last: Index) {
         self.unanswered.push_back(last);
         if self.mode == ReplicationMode::Replicate {
-            // Assume that the entries arrive. If the entries are lost, the follower reports a conflict in its reply to
-            // the next heartbeat.
+            // Assume that the entries arrive. If the entries are lost, the follower reports a conflict in its
+            // reply to the next heartbeat.
             self.next = last + 1;
         }
     }
@@ -94,8 +97,8 @@ impl FollowerProgress {
     /// Records that the follower's log matches up to `index`. Returns true if `matched` has increased.
     pub(super) fn match_to(&mut self, index: Index) -> bool {
         let advanced = index > self.matched;
-        // A heartbeat with `prev_index` 0 matches every log, so the reply does not show up to which index the logs
-        // match.
+        // A heartbeat with `prev_index` 0 matches every log, so the reply does not show up to which index the
+        // logs match.
         let found = advanced || index + 1 >= self.next;
         self.matched = self.matched.max(index);
         self.next = self.next.max(self.matched + 1);
@@ -109,7 +112,8 @@ impl FollowerProgress {
         advanced
     }
 
-    /// Decreases `next`, because the follower's log does not match at `rejected`. The logs may match at `hint - 1`.
+    /// Decreases `next`, because the follower's log does not match at `rejected`. The logs may match at
+    /// `hint - 1`.
     pub(super) fn decrease_next(&mut self, rejected: Index, hint: Index) {
         let stale = match self.mode {
             // The rejection is out of date if `next` has changed since the leader sent the rejected message.
@@ -125,7 +129,8 @@ impl FollowerProgress {
         self.unanswered.clear();
     }
 
-    /// Starts to send the snapshot that ends at `index`, because the entries that the follower needs are compacted.
+    /// Starts to send the snapshot that ends at `index`, because the entries that the follower needs are
+    /// compacted.
     pub(super) fn begin_snapshot(&mut self, index: Index) {
         self.snapshot_sent = Some(index);
         self.unanswered.clear();
@@ -146,13 +151,13 @@ impl FollowerProgress {
         transfer.heartbeats > 1
     }
 
-    /// Records that the follower has installed the snapshot that ends at `index`, so its log matches up to this index.
-    /// Returns true if `matched` has increased.
+    /// Records that the follower has installed the snapshot that ends at `index`, so its log matches up to
+    /// this index. Returns true if `matched` has increased.
     pub(super) fn installed(&mut self, index: Index) -> bool {
         if let ReplicationMode::Snapshot(_) = self.mode {
             self.mode = ReplicationMode::Probe;
-            // Send the entries after `matched` again, because entries that were sent before the snapshot may not have
-            // arrived.
+            // Send the entries after `matched` again, because entries that were sent before the snapshot may
+            // not have arrived.
             self.next = self.matched + 1;
         }
         let advanced = index > self.matched;

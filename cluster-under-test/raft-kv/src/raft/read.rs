@@ -7,13 +7,14 @@
 //!   the index is applied        the node that received the read serves it
 //! ```
 //!
-//! Only one round of messages is in progress at a time. A round serves all reads that were waiting when the round
-//! started. Later reads wait for the next round. Every `Append` carries the number of the round, and every reply
-//! repeats this number. The leader's heartbeats repeat the messages of a round until a majority has replied or the
-//! leader steps down.
+//! Only one round of messages is in progress at a time. A round serves all reads that were waiting when the
+//! round started. Later reads wait for the next round. Every `Append` carries the number of the round, and
+//! every reply repeats this number. The leader's heartbeats repeat the messages of a round until a majority
+//! has replied or the leader steps down.
 //!
-//! A follower asks its leader for a read index, applies the entries up to this index, and serves the read from its own
-//! state. A read has no effect, so a follower can reject a read when the leader changes or does not reply in time.
+//! A follower asks its leader for a read index, applies the entries up to this index, and serves the read
+//! from its own state. A read has no effect, so a follower can reject a read when the leader changes or does
+//! not reply in time.
 
 use std::collections::BTreeMap;
 
@@ -22,8 +23,8 @@ use super::{Index, Message, NodeId, Output, Raft, RejectReason, RequestId, RoleS
 
 /// The maximum number of reads that wait at a leader, and also of forwarded reads that wait at a follower.
 const READS_MAX: usize = 16_384;
-/// The time after which a forwarded read is rejected, as a multiple of the minimum election timeout. After this time,
-/// the request or the reply was probably lost.
+/// The time after which a forwarded read is rejected, as a multiple of the minimum election timeout. After
+/// this time, the request or the reply was probably lost.
 const FORWARDED_READ_TIMEOUTS: u64 = 2;
 
 /// The read rounds of one leader.
@@ -63,8 +64,8 @@ impl Rounds {
     }
 }
 
-/// The reads that this node has forwarded to the leader for its clients. Each read waits until the leader has sent a read
-/// index. Then the read waits until this node has applied all entries up to the read index.
+/// The reads that this node has forwarded to the leader for its clients. Each read waits until the leader has
+/// sent a read index. Then the read waits until this node has applied all entries up to the read index.
 #[derive(Debug, Default)]
 pub(super) struct ForwardedReads(BTreeMap<RequestId, ForwardedRead>);
 
@@ -131,8 +132,8 @@ impl Raft {
         self.end_round();
     }
 
-    /// Handles a follower's reply to a message of round `number`. The reply shows that the follower knew no newer term
-    /// when it sent the reply.
+    /// Handles a follower's reply to a message of round `number`. The reply shows that the follower knew no
+    /// newer term when it sent the reply.
     pub(super) fn on_round_reply(&mut self, from: NodeId, number: u64) {
         self.extend_lease(from, number);
         let RoleState::Leader(leader) = &mut self.state else { return };
@@ -192,8 +193,8 @@ impl Raft {
     }
 
     pub(super) fn on_read_index_reply(&mut self, request: RequestId, index: Index) {
-        // This node does not know the read if the read has timed out or arrived before a restart. Only the first
-        // reply counts.
+        // This node does not know the read if the read has timed out or arrived before a restart. Only the
+        // first reply counts.
         let Some(read) = self.reads.0.get_mut(&request).filter(|read| read.index.is_none()) else { return };
         read.index = Some(index);
         if index <= self.applied || !self.rules.reads_wait_for_apply {
@@ -213,8 +214,8 @@ impl Raft {
         }
     }
 
-    /// Rejects the forwarded reads that have no read index yet, because the former leader may never reply. Reads that
-    /// already have a read index remain valid.
+    /// Rejects the forwarded reads that have no read index yet, because the former leader may never reply.
+    /// Reads that already have a read index remain valid.
     pub(super) fn reject_unanswered_reads(&mut self) {
         for (request, _) in self.reads.0.extract_if(.., |_, read| read.index.is_none()) {
             self.outputs.push(Output::Rejected { request, reason: RejectReason::NotLeader });

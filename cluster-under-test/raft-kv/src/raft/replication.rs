@@ -1,14 +1,14 @@
 //! Log replication: sending the leader's entries to the followers (§5.3).
 //!
-//! Every `Append` contains the index and term of the entry that precedes the entries in the message. A follower that
-//! has the preceding entry accepts the new entries. A follower that lacks the preceding entry replies with the index at
-//! which the logs might match, and the leader continues from there. By induction, two logs that agree on one entry
-//! agree on all earlier entries. An `Append` without entries is a heartbeat, which carries the commit index and the
-//! number of the leader's read round. A heartbeat also detects lost messages, because it contains the index and term of
-//! the last entry that the follower should have.
+//! Every `Append` contains the index and term of the entry that precedes the entries in the message. A
+//! follower that has the preceding entry accepts the new entries. A follower that lacks the preceding entry
+//! replies with the index at which the logs might match, and the leader continues from there. By induction,
+//! two logs that agree on one entry agree on all earlier entries. An `Append` without entries is a heartbeat,
+//! which carries the commit index and the number of the leader's read round. A heartbeat also detects lost
+//! messages, because it contains the index and term of the last entry that the follower should have.
 //!
-//! A follower acknowledges its log only up to the last index that the `Append` covers (previous index plus number of
-//! entries). The follower sends the acknowledgement when its log is durable up to this index.
+//! A follower acknowledges its log only up to the last index that the `Append` covers (previous index plus
+//! number of entries). The follower sends the acknowledgement when its log is durable up to this index.
 
 use std::collections::BTreeMap;
 
@@ -20,7 +20,8 @@ use super::read::Rounds;
 use super::rules::LogEnd;
 use super::{AppendOutcome, Config, Entry, Index, Message, NodeId, Raft, RoleState};
 
-/// The state that only a leader has, and that each new leader creates again (Figure 2, volatile state on leaders).
+/// The state that only a leader has, and that each new leader creates again (Figure 2, volatile state on
+/// leaders).
 #[derive(Debug, Default)]
 pub(super) struct LeaderState {
     pub(super) progress: BTreeMap<NodeId, FollowerProgress>,
@@ -81,8 +82,8 @@ impl Raft {
         }
     }
 
-    /// Sends the entries that the follower lacks, as far as the maximum number of unanswered messages allows. Then
-    /// sends the current commit index, unless an earlier message contained this index.
+    /// Sends the entries that the follower lacks, as far as the maximum number of unanswered messages allows.
+    /// Then sends the current commit index, unless an earlier message contained this index.
     pub(super) fn send_updates(&mut self, to: NodeId) {
         self.send_entries(to);
         let RoleState::Leader(leader) = &self.state else { return };
@@ -118,8 +119,8 @@ impl Raft {
         }
     }
 
-    /// Asks every follower to confirm that this node is still the leader. These messages contain no entries, so
-    /// unacknowledged entries are not sent again.
+    /// Asks every follower to confirm that this node is still the leader. These messages contain no entries,
+    /// so unacknowledged entries are not sent again.
     pub(super) fn broadcast_round(&mut self) {
         for peer in self.followers() {
             let RoleState::Leader(leader) = &self.state else { return };
@@ -130,8 +131,8 @@ impl Raft {
         }
     }
 
-    /// Sends a heartbeat with `prev_index` 0, which matches every log. The heartbeat carries the commit index, but the
-    /// follower does not use this index, because no entries were compared.
+    /// Sends a heartbeat with `prev_index` 0, which matches every log. The heartbeat carries the commit
+    /// index, but the follower does not use this index, because no entries were compared.
     fn send_plain_heartbeat(&mut self, to: NodeId) {
         let RoleState::Leader(leader) = &self.state else { return };
         let round = leader.rounds.latest;
@@ -139,8 +140,8 @@ impl Raft {
         self.send(to, Message::Append { prev_index: 0, prev_term: 0, entries: Vec::new(), commit, round });
     }
 
-    /// Sends entries to a follower until the maximum number of unanswered messages is reached. Sends a snapshot if the
-    /// entries are compacted.
+    /// Sends entries to a follower until the maximum number of unanswered messages is reached. Sends a
+    /// snapshot if the entries are compacted.
     fn send_entries(&mut self, to: NodeId) {
         loop {
             let RoleState::Leader(leader) = &self.state else { return };
@@ -185,7 +186,8 @@ impl Raft {
         progress.active = true;
         progress.last_reply_at = Some(self.now);
         match outcome {
-            // Limit the index to the end of the leader's log. With a planted bug, a follower may report a higher index.
+            // Limit the index to the end of the leader's log. With a planted bug, a follower may report a
+            // higher index.
             AppendOutcome::Matched { index } => {
                 let is_first = progress.matched == 0;
                 if progress.match_to(index.min(last_index)) && is_first {
@@ -201,9 +203,10 @@ impl Raft {
                 self.send_append(from, Vec::new());
             }
             AppendOutcome::Conflict { term, first_index, rejected_index } => {
-                // `term` is the term of the follower's entry that did not match. If the leader's log also has entries
-                // of this term, the logs may match up to the last of these entries. If the leader's log has no entries
-                // of this term, the leader skips all of the follower's entries of the term at once (§5.3).
+                // `term` is the term of the follower's entry that did not match. If the leader's log also has
+                // entries of this term, the logs may match up to the last of these entries. If the leader's
+                // log has no entries of this term, the leader skips all of the follower's entries of the term
+                // at once (§5.3).
                 let here = term.and_then(|term| self.log.last_of_term(term));
                 progress.decrease_next(rejected_index, here.map_or(first_index, |last| last + 1));
             }
@@ -231,16 +234,16 @@ impl Raft {
             return;
         }
         if self.disk.durable < self.log.base.index {
-            // Do not append entries until the snapshot that replaced the log is durable. The leader sends the entries
-            // again later.
+            // Do not append entries until the snapshot that replaced the log is durable. The leader sends the
+            // entries again later.
             return;
         }
         let is_heartbeat = entries.is_empty();
         let checked = prev.index + entries.len() as u64;
         let base = self.log.base;
         if prev.index < base.index {
-            // Compare only the entries after the compacted entries. The compacted entries are committed, so the log of
-            // every later leader contains them (leader completeness, §5.4.3).
+            // Compare only the entries after the compacted entries. The compacted entries are committed, so
+            // the log of every later leader contains them (leader completeness, §5.4.3).
             entries.retain(|entry| entry.index > base.index);
             prev = base;
         }
@@ -254,8 +257,8 @@ impl Raft {
         self.reply_matched(from, checked, is_heartbeat, round);
     }
 
-    /// Appends the entries that the log lacks and replaces the entries that conflict (Figure 2, AppendEntries steps 3
-    /// and 4).
+    /// Appends the entries that the log lacks and replaces the entries that conflict (Figure 2, AppendEntries
+    /// steps 3 and 4).
     fn append_new_entries(&mut self, entries: &[Entry], checked: Index) {
         let first_new = entries.iter().position(|entry| self.log.term(entry.index) != Some(entry.term));
         if let Some(first_new) = first_new {
@@ -289,8 +292,9 @@ impl Raft {
     fn reply_matched(&mut self, to: NodeId, checked: Index, is_heartbeat: bool, round: u64) {
         let index = (self.rules.match_index)(checked, self.log.last_index());
         let durable = self.disk.durable;
-        // The reply to a heartbeat acknowledges only durable entries, so the follower need not wait until other entries
-        // are durable. But the reply to a heartbeat carries the current term, so this term must be durable.
+        // The reply to a heartbeat acknowledges only durable entries, so the follower need not wait until
+        // other entries are durable. But the reply to a heartbeat carries the current term, so this term must
+        // be durable.
         let (index, seq) = if is_heartbeat && self.rules.syncs_before_ack {
             (index.min(durable), self.disk.hard_state_seq)
         } else if index <= durable {

@@ -1,11 +1,13 @@
 //! The decisions on which Raft's safety and liveness depend. Each decision is a field of [`Rules`].
 //!
-//! The protocol in [`crate::raft`] consults [`Rules`] wherever the paper uses "must". So do the storage, the transport,
-//! the node and the API. [`PAPER`] contains the correct decisions. A planted bug ([`crate::bugs`]) changes only the
-//! fields that contain its mistake. Tests with a planted bug therefore run the same code as tests without a bug.
+//! The protocol in [`crate::raft`] consults [`Rules`] wherever the paper uses "must". So do the storage, the
+//! transport, the node and the API. [`PAPER`] contains the correct decisions. A planted bug ([`crate::bugs`])
+//! changes only the fields that contain its mistake. Tests with a planted bug therefore run the same code as
+//! tests without a bug.
 //!
-//! "Raft paper" is "In Search of an Understandable Consensus Algorithm (Extended Version)" (Ongaro, Ousterhout 2014),
-//! cited by section (§5.1) and figure. "Thesis" is "Consensus: Bridging Theory and Practice" (Ongaro 2014).
+//! "Raft paper" is "In Search of an Understandable Consensus Algorithm (Extended Version)" (Ongaro,
+//! Ousterhout 2014), cited by section (§5.1) and figure. "Thesis" is "Consensus: Bridging Theory and
+//! Practice" (Ongaro 2014).
 
 use crate::raft::{Index, NodeId, Role, Term};
 
@@ -18,36 +20,41 @@ pub(crate) struct LogEnd {
     pub index: Index,
 }
 
-/// The decisions on which safety and liveness depend. The planted bug that changes a field explains what goes wrong if a
-/// node decides differently.
+/// The decisions on which safety and liveness depend. The planted bug that changes a field explains what goes
+/// wrong if a node decides differently.
 #[derive(Clone, Copy, Debug)]
 pub struct Rules {
-    /// Whether `votes` out of `voters` are enough to win an election, commit an entry, serve a read or stay leader.
+    /// Whether `votes` out of `voters` are enough to win an election, commit an entry, serve a read or stay
+    /// leader.
     ///
-    /// Any two majorities have a node in common. The common node prevents a second leader in the same term (§5.2), and
-    /// a new leader that lacks committed entries (§5.4.3).
+    /// Any two majorities have a node in common. The common node prevents a second leader in the same term
+    /// (§5.2), and a new leader that lacks committed entries (§5.4.3).
     pub(crate) is_quorum: fn(votes: usize, voters: usize) -> bool,
     /// Whether the node panics when an invariant is violated.
     ///
-    /// The paper's rules violate no invariant, so a violation is a defect of this program, and the node must stop. A
-    /// planted bug violates invariants on purpose. A node with a planted bug continues, so that the checkers can find
-    /// the effects of the bug.
+    /// The paper's rules violate no invariant, so a violation is a defect of this program, and the node must
+    /// stop. A planted bug violates invariants on purpose. A node with a planted bug continues, so that the
+    /// checkers can find the effects of the bug.
     pub(crate) enforces_invariants: bool,
     /// Whether the vote is written to disk before it is sent or counted (Figure 2, persistent state).
     ///
-    /// A voter that forgets its vote when it restarts can vote again in the same term, which can lead to two leaders.
+    /// A voter that forgets its vote when it restarts can vote again in the same term, which can lead to two
+    /// leaders.
     pub(crate) persists_vote: bool,
     /// Whether a node remembers its vote when it becomes a follower in the same term.
     ///
-    /// A candidate that receives a message from the leader of its own term becomes a follower (§5.2). The former
-    /// candidate must not vote again in the same term, because it has voted for itself.
+    /// A candidate that receives a message from the leader of its own term becomes a follower (§5.2). The
+    /// former candidate must not vote again in the same term, because it has voted for itself.
     pub(crate) keeps_vote_on_step_down: bool,
-    /// Whether a log that ends at `candidate` is at least as up-to-date as a log that ends at `voter` (§5.4.1).
+    /// Whether a log that ends at `candidate` is at least as up-to-date as a log that ends at `voter`
+    /// (§5.4.1).
     ///
-    /// Every majority contains a voter that has all committed entries and therefore refuses candidates that lack one.
-    /// If voters did not compare their logs with the candidate's log, a new leader could overwrite committed entries.
+    /// Every majority contains a voter that has all committed entries and therefore refuses candidates that
+    /// lack one. If voters did not compare their logs with the candidate's log, a new leader could overwrite
+    /// committed entries.
     pub(crate) is_up_to_date: fn(candidate: LogEnd, voter: LogEnd) -> bool,
-    /// Whether a vote counts only in the term in which it was granted (§5.1: messages of old terms are rejected).
+    /// Whether a vote counts only in the term in which it was granted (§5.1: messages of old terms are
+    /// rejected).
     ///
     /// If delayed votes of an earlier term counted, a term could have two leaders.
     pub(crate) checks_term_of_votes: bool,
@@ -57,7 +64,8 @@ pub struct Rules {
     pub(crate) checks_term_of_acknowledgements: bool,
     /// Whether a voter is counted once, even if its reply arrives several times.
     ///
-    /// If duplicate replies counted, a candidate in a cluster of five could win with the vote of one other node.
+    /// If duplicate replies counted, a candidate in a cluster of five could win with the vote of one other
+    /// node.
     pub(crate) counts_voter_once: bool,
     /// Whether a follower keeps its term when it receives an `Append` of an earlier term (§5.1).
     pub(crate) term_never_decreases: bool,
@@ -69,25 +77,29 @@ pub struct Rules {
     // PreVote and CheckQuorum.
     /// Whether a node that receives a `PreVote` request keeps its own term (thesis §9.6).
     ///
-    /// Otherwise, a node that was cut off for some time could depose a working leader with its `PreVote` request.
+    /// Otherwise, a node that was cut off for some time could depose a working leader with its `PreVote`
+    /// request.
     pub(crate) pre_vote_keeps_term: bool,
     /// Whether a node refuses a `PreVote` request while it receives messages from a leader (thesis §9.6).
     ///
-    /// Otherwise, a node that cannot receive the leader's messages but can reach the other nodes would depose one
-    /// working leader after another.
+    /// Otherwise, a node that cannot receive the leader's messages but can reach the other nodes would depose
+    /// one working leader after another.
     pub(crate) refuses_pre_vote_despite_leader: bool,
     /// Whether a `PreVote` request of an old term is answered with the newer term.
     ///
-    /// Thesis §9.6 does not specify a reply to such an old request, and some systems did not send a reply. Without the
-    /// reply, a node with a longer log and an older term never learns the newer term. If the other nodes cannot win
-    /// without the vote of the node with the longer log, the cluster never elects a leader.
+    /// Thesis §9.6 does not specify a reply to such an old request, and some systems did not send a reply.
+    /// Without the reply, a node with a longer log and an older term never learns the newer term. If the
+    /// other nodes cannot win without the vote of the node with the longer log, the cluster never elects a
+    /// leader.
     pub(crate) answers_stale_pre_vote: bool,
-    /// Whether a leader steps down if it receives no replies from a majority for one election timeout (thesis §6.2).
+    /// Whether a leader steps down if it receives no replies from a majority for one election timeout (thesis
+    /// §6.2).
     ///
-    /// Otherwise, a leader that can send but not receive prevents its followers from electing a working leader.
+    /// Otherwise, a leader that can send but not receive prevents its followers from electing a working
+    /// leader.
     pub(crate) leader_checks_quorum: bool,
-    /// Whether a node with this role sends `PreVote` requests when its election timeout expires, if PreVote is on
-    /// (thesis §9.6).
+    /// Whether a node with this role sends `PreVote` requests when its election timeout expires, if PreVote
+    /// is on (thesis §9.6).
     pub(crate) asks_for_pre_votes: fn(role: Role) -> bool,
     /// Whether a node leaves its election timer running when it grants a PreVote (thesis §9.6).
     pub(crate) pre_vote_keeps_timer: bool,
@@ -101,13 +113,13 @@ pub struct Rules {
     pub(crate) discards_old_pre_votes: bool,
     /// Whether a leader ignores a PreVote that arrives after its election (thesis §9.6).
     pub(crate) ignores_late_pre_votes: bool,
-    /// Whether a node ignores `Vote` requests while it receives messages from a leader, if CheckQuorum is on (thesis
-    /// §4.2.3).
+    /// Whether a node ignores `Vote` requests while it receives messages from a leader, if CheckQuorum is on
+    /// (thesis §4.2.3).
     pub(crate) sticks_to_leader: bool,
     /// Whether an `Append` of an earlier term is answered with the newer term (§5.1).
     ///
-    /// Otherwise, a node whose campaign has failed stays ahead of the leader forever: the other nodes ignore its requests
-    /// while they have a leader, so only this reply can tell them of its term.
+    /// Otherwise, a node whose campaign has failed stays ahead of the leader forever: the other nodes ignore
+    /// its requests while they have a leader, so only this reply can tell them of its term.
     pub(crate) answers_old_leader: bool,
     /// Whether the election timer keeps running when a pre-candidate hears its leader again (thesis §9.6).
     pub(crate) times_out_after_pre_vote: bool,
@@ -115,24 +127,26 @@ pub struct Rules {
     // Replication.
     /// Whether an `Append` from the leader of an earlier term is rejected (Figure 2, AppendEntries step 1).
     ///
-    /// Otherwise, the old leader's entries could overwrite entries that the follower has received from a newer leader.
+    /// Otherwise, the old leader's entries could overwrite entries that the follower has received from a
+    /// newer leader.
     pub(crate) rejects_old_leader: bool,
-    /// Whether a follower may append the entries of an `Append` (Figure 2, AppendEntries step 2). `prev` is the term of
-    /// the entry that precedes the new entries in the leader's log. `own` is the term of the follower's entry at the
-    /// same index, or `None` if there is no such entry.
+    /// Whether a follower may append the entries of an `Append` (Figure 2, AppendEntries step 2). `prev` is
+    /// the term of the entry that precedes the new entries in the leader's log. `own` is the term of the
+    /// follower's entry at the same index, or `None` if there is no such entry.
     ///
-    /// This check is the induction step of log matching (§5.3). Two logs that have an entry with the same index and
-    /// term are identical up to this entry.
+    /// This check is the induction step of log matching (§5.3). Two logs that have an entry with the same
+    /// index and term are identical up to this entry.
     pub(crate) prev_log_matches: fn(own: Option<Term>, prev: Term) -> bool,
-    /// Whether a follower removes entries only if one of its entries conflicts with an entry of the leader. The
-    /// follower then removes the first conflicting entry and all entries after it (Figure 2, AppendEntries step 3).
+    /// Whether a follower removes entries only if one of its entries conflicts with an entry of the leader.
+    /// The follower then removes the first conflicting entry and all entries after it (Figure 2,
+    /// AppendEntries step 3).
     ///
-    /// A delayed `Append` contains no information about the entries that follow its last entry. If the follower removed
-    /// all entries after a delayed `Append`, it could lose entries that it has acknowledged.
+    /// A delayed `Append` contains no information about the entries that follow its last entry. If the
+    /// follower removed all entries after a delayed `Append`, it could lose entries that it has acknowledged.
     pub(crate) truncates_only_at_conflict: bool,
-    /// Returns the index up to which a follower reports its log as identical to the leader's log. `checked` is the last
-    /// index that the `Append` covered (previous index plus number of entries). `last` is the last index of the
-    /// follower's log.
+    /// Returns the index up to which a follower reports its log as identical to the leader's log. `checked`
+    /// is the last index that the `Append` covered (previous index plus number of entries). `last` is the
+    /// last index of the follower's log.
     ///
     /// The follower's entries after `checked` may come from a former leader.
     pub(crate) match_index: fn(checked: Index, last: Index) -> Index,
@@ -142,8 +156,8 @@ pub struct Rules {
     pub(crate) syncs_before_ack: bool,
     /// Whether the log is synced to disk at all (Figure 2, persistent state).
     ///
-    /// Data that is written but not synced exists only in the kernel's page cache. A crash of the node does not destroy
-    /// this data, but a power loss does.
+    /// Data that is written but not synced exists only in the kernel's page cache. A crash of the node does
+    /// not destroy this data, but a power loss does.
     pub syncs_writes: bool,
     /// Whether only a successful reply changes the match index of a follower (Figure 2, leaders).
     pub(crate) rejection_keeps_match_index: bool,
@@ -153,25 +167,27 @@ pub struct Rules {
     pub(crate) backs_up_after_rejection: bool,
 
     // Commit.
-    /// Returns the highest index whose entry a quorum has. `matched` contains the match index of each member (Figure 2,
-    /// leaders).
+    /// Returns the highest index whose entry a quorum has. `matched` contains the match index of each member
+    /// (Figure 2, leaders).
     pub(crate) quorum_index: fn(rules: &Self, matched: &[Index]) -> Index,
-    /// Whether a leader counts replicas only to commit entries of its own term (§5.4.2). Entries of earlier terms are
-    /// committed together with an entry of the leader's own term.
+    /// Whether a leader counts replicas only to commit entries of its own term (§5.4.2). Entries of earlier
+    /// terms are committed together with an entry of the leader's own term.
     ///
-    /// An entry of an earlier term is not safe even if a majority has it. A new leader whose last entry has a later
-    /// term can overwrite this old entry (Figure 8).
+    /// An entry of an earlier term is not safe even if a majority has it. A new leader whose last entry has a
+    /// later term can overwrite this old entry (Figure 8).
     pub(crate) commits_only_current_term: bool,
-    /// Returns the commit index of a follower after an `Append` that covered the log up to `checked`. `leader` is the
-    /// leader's commit index, and `last` is the last index of the follower's log (Figure 2, AppendEntries step 5).
+    /// Returns the commit index of a follower after an `Append` that covered the log up to `checked`.
+    /// `leader` is the leader's commit index, and `last` is the last index of the follower's log (Figure 2,
+    /// AppendEntries step 5).
     ///
-    /// The follower's entries after `checked` may differ from the leader's entries, so the follower must not commit
-    /// them yet.
+    /// The follower's entries after `checked` may differ from the leader's entries, so the follower must not
+    /// commit them yet.
     pub(crate) follower_commit: fn(leader: Index, checked: Index, last: Index) -> Index,
     /// Whether a new leader starts its term with an empty entry (§8).
     ///
-    /// Without the empty entry, a new leader cannot commit the entries of former leaders until a client writes. Until
-    /// the leader has committed an entry in its own term, it does not know which entries are committed.
+    /// Without the empty entry, a new leader cannot commit the entries of former leaders until a client
+    /// writes. Until the leader has committed an entry in its own term, it does not know which entries are
+    /// committed.
     pub(crate) appends_noop: bool,
     /// Whether a client receives the reply only after its command is committed and applied (§5.3, §8).
     ///
@@ -181,9 +197,9 @@ pub struct Rules {
     // Membership.
     /// Whether a membership change waits until the leader has committed an entry in its term.
     ///
-    /// The original thesis (§4.1) allowed a new leader to change the membership at once. Two successive leaders could
-    /// therefore each append a change to the same configuration. The majorities of the two new configurations need not
-    /// overlap (found by Ongaro in 2015).
+    /// The original thesis (§4.1) allowed a new leader to change the membership at once. Two successive
+    /// leaders could therefore each append a change to the same configuration. The majorities of the two new
+    /// configurations need not overlap (found by Ongaro in 2015).
     pub(crate) changes_wait_for_commit_of_term: bool,
     /// Whether a membership change waits until the previous membership change is committed (thesis §4.1).
     ///
@@ -193,14 +209,15 @@ pub struct Rules {
     ///
     /// Otherwise, the node would count votes and replicas of members that no other node knows.
     pub(crate) truncation_restores_members: bool,
-    /// Whether a leader that is not a voter in its latest configuration counts its own replica and stays leader.
-    /// According to thesis §4.2.2, a removed leader does not count itself, and steps down when its removal is
-    /// committed.
+    /// Whether a leader that is not a voter in its latest configuration counts its own replica and stays
+    /// leader. According to thesis §4.2.2, a removed leader does not count itself, and steps down when its
+    /// removal is committed.
     pub(crate) counts_itself_when_removed: bool,
-    /// Whether replicas on learners count towards a commit. According to thesis §4.2.1, only replicas on voters count.
+    /// Whether replicas on learners count towards a commit. According to thesis §4.2.1, only replicas on
+    /// voters count.
     pub(crate) counts_learners: bool,
-    /// Whether the target of a leadership transfer has the leader's complete log before it receives `TimeoutNow`
-    /// (thesis §3.10).
+    /// Whether the target of a leadership transfer has the leader's complete log before it receives
+    /// `TimeoutNow` (thesis §3.10).
     ///
     /// A target that lacks entries loses the election, and the cluster has no leader in the meantime.
     pub(crate) transfer_waits_for_catch_up: bool,
@@ -212,58 +229,63 @@ pub struct Rules {
     // Leases (thesis §6.4.1).
     /// Whether a lease starts when the leader sends the heartbeat, not when the replies of a majority arrive.
     ///
-    /// A follower grants no vote for a fixed time after it has received a heartbeat. When the follower's reply reaches
-    /// the leader, most of this time may already have passed.
+    /// A follower grants no vote for a fixed time after it has received a heartbeat. When the follower's
+    /// reply reaches the leader, most of this time may already have passed.
     pub(crate) lease_begins_at_send: bool,
-    /// Whether a leadership transfer ends the leader's lease. During a transfer, the target can win an election before
-    /// the lease of the old leader has expired.
+    /// Whether a leadership transfer ends the leader's lease. During a transfer, the target can win an
+    /// election before the lease of the old leader has expired.
     pub(crate) transfer_ends_lease: bool,
-    /// Returns the duration of a lease in ms. `granted_ms` is the configured duration, which is less than the minimum
-    /// election timeout.
+    /// Returns the duration of a lease in ms. `granted_ms` is the configured duration, which is less than the
+    /// minimum election timeout.
     pub(crate) lease_ms: fn(granted_ms: u64) -> u64,
     /// The clock with which leases are measured.
     pub(crate) lease_clock: LeaseClock,
 
     // Reads.
-    /// Whether a leader confirms with a majority, after the read has arrived, that it is still the leader (§8, thesis
-    /// §6.4 step 3).
+    /// Whether a leader confirms with a majority, after the read has arrived, that it is still the leader
+    /// (§8, thesis §6.4 step 3).
     ///
     /// Without this confirmation, a leader that does not know that it was replaced would return old values.
     pub(crate) confirms_leadership_for_reads: bool,
     /// Whether reads wait until the leader has committed an entry in its term (§8, thesis §6.4 step 1).
     ///
-    /// Until a new leader has committed an entry in its term, its commit index can be lower than the former leader's.
+    /// Until a new leader has committed an entry in its term, its commit index can be lower than the former
+    /// leader's.
     pub(crate) reads_wait_for_commit_of_term: bool,
-    /// Whether each confirmation round serves only the reads that arrived before the round started (thesis §6.4).
+    /// Whether each confirmation round serves only the reads that arrived before the round started (thesis
+    /// §6.4).
     ///
-    /// A reply that a follower sent before a read arrived does not prove that the node was still the leader when the
-    /// read arrived.
+    /// A reply that a follower sent before a read arrived does not prove that the node was still the leader
+    /// when the read arrived.
     pub(crate) reads_begin_new_round: bool,
-    /// Whether a node serves a read only after its state machine has applied all entries up to the read index (thesis
-    /// §6.4 step 4).
+    /// Whether a node serves a read only after its state machine has applied all entries up to the read index
+    /// (thesis §6.4 step 4).
     pub(crate) reads_wait_for_apply: bool,
-    /// Whether a restarted node asks the leader for a read index, even before it has applied its log again (§8).
+    /// Whether a restarted node asks the leader for a read index, even before it has applied its log again
+    /// (§8).
     pub(crate) reads_wait_for_replay: bool,
 
     // Snapshots and the state machine.
-    /// Whether a follower keeps its state when it receives a snapshot that ends at or before its commit index.
+    /// Whether a follower keeps its state when it receives a snapshot that ends at or before its commit
+    /// index.
     ///
     /// A delayed or duplicated snapshot (§7) would otherwise revert the state and the log.
     pub(crate) keeps_newer_state: bool,
     /// Returns the value that the store saves with each key. The default is 0, because state machines must be
-    /// deterministic (§2): the state must not depend on the node, its clock or its memory. With a planted bug, the
-    /// value depends on the node.
+    /// deterministic (§2): the state must not depend on the node, its clock or its memory. With a planted
+    /// bug, the value depends on the node.
     pub(crate) state_salt: fn(node: NodeId) -> u64,
     /// Returns the last index of a snapshot whose state includes the entries up to `applied` (§7).
     pub(crate) snapshot_index: fn(applied: Index) -> Index,
-    /// Whether a follower keeps the entries after a received snapshot that matches its log (Figure 13, step 6).
+    /// Whether a follower keeps the entries after a received snapshot that matches its log (Figure 13, step
+    /// 6).
     pub(crate) snapshot_keeps_later_entries: bool,
     /// Whether a snapshot contains the session table (thesis §6.3).
     pub(crate) snapshots_contain_sessions: bool,
     /// Whether a leader sends its snapshot to a follower that needs compacted entries (§7).
     pub(crate) sends_snapshots: bool,
-    /// Returns the index whose membership configuration a snapshot up to `index` contains. `last` is the last index of
-    /// the log (§7).
+    /// Returns the index whose membership configuration a snapshot up to `index` contains. `last` is the last
+    /// index of the log (§7).
     pub(crate) snapshot_members_index: fn(index: Index, last: Index) -> Index,
     /// Whether followers execute committed commands (Figure 2, rules for all servers).
     pub(crate) followers_apply: bool,
@@ -289,7 +311,8 @@ pub struct Rules {
     pub(crate) timeouts_are_indefinite: bool,
     /// Whether a node that shuts down tells its clients that their waiting requests had no effect.
     pub(crate) rejects_waiting_requests_at_stop: bool,
-    /// Whether a leader concludes from refused connections that no other node runs, and serves reads without a majority.
+    /// Whether a leader concludes from refused connections that no other node runs, and serves reads without
+    /// a majority.
     pub(crate) refusal_proves_death: bool,
     /// Whether a node answers a client only when the applied entry contains the request of this client (§8).
     pub(crate) answers_by_request_id: bool,

@@ -1,13 +1,13 @@
 //! Snapshots: compacting the log, and sending the state to followers that need compacted entries (§7).
 //!
-//! From time to time, a node encodes the state of its state machine as a snapshot. The node then compacts its log up to
-//! the last entry of the snapshot, but keeps some entries for slow followers. A follower that needs a compacted entry
-//! receives the snapshot in chunks (Figure 13), one at a time. The follower replies with the offset of the next chunk
-//! that it expects, so that the leader repeats only lost chunks. If the leader takes a newer snapshot, or another
-//! leader is elected, the transfer restarts at offset 0.
+//! From time to time, a node encodes the state of its state machine as a snapshot. The node then compacts its
+//! log up to the last entry of the snapshot, but keeps some entries for slow followers. A follower that needs
+//! a compacted entry receives the snapshot in chunks (Figure 13), one at a time. The follower replies with
+//! the offset of the next chunk that it expects, so that the leader repeats only lost chunks. If the leader
+//! takes a newer snapshot, or another leader is elected, the transfer restarts at offset 0.
 //!
-//! A snapshot never reverts the state of a node, because a node installs only snapshots that end after its commit
-//! index.
+//! A snapshot never reverts the state of a node, because a node installs only snapshots that end after its
+//! commit index.
 
 use super::durability::AfterSync;
 use super::events::{SnapshotOrigin, TraceEvent, member_ids, traced};
@@ -57,8 +57,9 @@ impl Raft {
         self.snapshot = Some(snapshot);
     }
 
-    /// Whether the next snapshot should wait, because a follower still receives the last one or the entries after it. Each
-    /// new snapshot restarts the transfer, so on a slow link the follower would otherwise never catch up.
+    /// Whether the next snapshot should wait, because a follower still receives the last one or the entries
+    /// after it. Each new snapshot restarts the transfer, so on a slow link the follower would otherwise
+    /// never catch up.
     pub(crate) fn delays_snapshot(&self) -> bool {
         let RoleState::Leader(leader) = &self.state else { return false };
         let catches_up = |progress: &FollowerProgress| {
@@ -71,8 +72,8 @@ impl Raft {
         self.applied < self.snapshot_index() + DELAYED_ENTRIES_MAX && leader.progress.values().any(catches_up)
     }
 
-    /// Creates a snapshot from `data`, the encoded state after the entry at `index` was applied. Returns `None` if the
-    /// log no longer contains the term of the entry at `index`.
+    /// Creates a snapshot from `data`, the encoded state after the entry at `index` was applied. Returns
+    /// `None` if the log no longer contains the term of the entry at `index`.
     pub(crate) fn snapshot_of(&self, index: Index, data: EncodedState) -> Option<Snapshot> {
         let term = self.log.term(index)?;
         let members =

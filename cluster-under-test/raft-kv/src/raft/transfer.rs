@@ -1,13 +1,14 @@
 //! Leadership transfer (thesis §3.10).
 //!
-//! During a transfer, the leader accepts no new entries and waits until the target has the leader's complete log. The
-//! leader then sends `TimeoutNow` to the target, which campaigns without a PreVote. Other nodes consider the target's
-//! `Vote` request even if they receive messages from a leader, because the leader itself has requested the campaign. If
-//! the target is not elected within one election timeout, the leader accepts new entries again.
+//! During a transfer, the leader accepts no new entries and waits until the target has the leader's complete
+//! log. The leader then sends `TimeoutNow` to the target, which campaigns without a PreVote. Other nodes
+//! consider the target's `Vote` request even if they receive messages from a leader, because the leader
+//! itself has requested the campaign. If the target is not elected within one election timeout, the leader
+//! accepts new entries again.
 //!
-//! Leases depend on followers that grant no vote while they receive heartbeats (see [`super::lease`]). During a
-//! transfer, these followers do vote, so the leader's lease ends when a client requests the transfer. The leader gets
-//! no new lease in this term, because `TimeoutNow` may arrive late.
+//! Leases depend on followers that grant no vote while they receive heartbeats (see [`super::lease`]). During
+//! a transfer, these followers do vote, so the leader's lease ends when a client requests the transfer. The
+//! leader gets no new lease in this term, because `TimeoutNow` may arrive late.
 
 use super::events::{TraceEvent, TransferProgress, traced};
 use super::{Message, NodeId, Output, Raft, RejectReason, RequestId, RoleState, Term};
@@ -24,8 +25,8 @@ pub(super) struct Transfer {
 }
 
 impl Raft {
-    /// Handles a client's request to transfer the leadership to `to`. Rejects the request if this node is not the
-    /// leader.
+    /// Handles a client's request to transfer the leadership to `to`. Rejects the request if this node is not
+    /// the leader.
     pub(super) fn on_client_transfer(&mut self, request: RequestId, to: NodeId) {
         let RoleState::Leader(leader) = &mut self.state else {
             self.reject(request, RejectReason::NotLeader);
@@ -81,7 +82,8 @@ impl Raft {
         }
     }
 
-    /// Ends the transfer when the new leader is known. The new leader may be a different node than the target.
+    /// Ends the transfer when the new leader is known. The new leader may be a different node than the
+    /// target.
     pub(super) fn end_transfer(&mut self, leader: NodeId) {
         let Some(Transfer { request, to, term, .. }) = self.transfer.take() else { return };
         if leader == to {

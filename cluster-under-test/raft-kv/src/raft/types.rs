@@ -46,8 +46,8 @@ pub struct Entry {
 /// The content of a log entry.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Payload {
-    /// An empty entry. A new leader appends an empty entry first, so that it can commit the entries of former leaders
-    /// (§5.4.2, §8).
+    /// An empty entry. A new leader appends an empty entry first, so that it can commit the entries of former
+    /// leaders (§5.4.2, §8).
     Noop,
     /// A client's command, which the protocol does not interpret.
     Command {
@@ -56,8 +56,8 @@ pub enum Payload {
         /// The encoded command.
         command: Vec<u8>,
     },
-    /// A membership configuration. A node uses the configuration as soon as the entry is in its log. The state machine
-    /// ignores the entry.
+    /// A membership configuration. A node uses the configuration as soon as the entry is in its log. The
+    /// state machine ignores the entry.
     Members {
         /// The request to answer when the entry is applied.
         request: RequestId,
@@ -66,8 +66,8 @@ pub enum Payload {
     },
 }
 
-/// The term and vote of a node, which must be durable before the node sends a message that depends on them (Raft paper,
-/// Figure 2).
+/// The term and vote of a node, which must be durable before the node sends a message that depends on them
+/// (Raft paper, Figure 2).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HardState {
     /// The latest term that the node knows.
@@ -76,9 +76,9 @@ pub struct HardState {
     pub vote: Option<NodeId>,
 }
 
-/// An encoded state of the state machine, which the protocol does not interpret. Copies of this value share the bytes
-/// and their digest. Copying the bytes or calculating the digest again would take too long in the loop that sends
-/// heartbeats.
+/// An encoded state of the state machine, which the protocol does not interpret. Copies of this value share
+/// the bytes and their digest. Copying the bytes or calculating the digest again would take too long in the
+/// loop that sends heartbeats.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct EncodedState {
     bytes: Arc<[u8]>,
@@ -130,17 +130,19 @@ pub struct Recovered {
     pub entries: Vec<Entry>,
 }
 
-/// One atomic write to the disk. The whole write must be durable before [`Input::Persisted`] reports its `seq`.
+/// One atomic write to the disk. The whole write must be durable before [`Input::Persisted`] reports its
+/// `seq`.
 ///
 /// The parts of a write are applied in this order: snapshot, truncation, entries, term and vote.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Write {
     /// The sequence number of this write, counted from 1 after each start of the node.
     pub seq: u64,
-    /// The snapshot to store. When the snapshot is durable, the entries up to its index may be deleted from the log.
+    /// The snapshot to store. When the snapshot is durable, the entries up to its index may be deleted from
+    /// the log.
     pub snapshot: Option<Snapshot>,
-    /// Whether to delete the whole log. The snapshot replaces the log if the log does not contain the snapshot's last
-    /// entry.
+    /// Whether to delete the whole log. The snapshot replaces the log if the log does not contain the
+    /// snapshot's last entry.
     pub reset_log: bool,
     /// The index of the first entry to remove. All entries after this entry are also removed.
     pub truncate_from: Option<Index>,
@@ -197,26 +199,30 @@ pub enum Input {
     },
 }
 
-/// The outputs of a node. The code that calls [`Raft::step`](super::Raft::step) carries out the outputs in order.
+/// The outputs of a node. The code that calls [`Raft::step`](super::Raft::step) carries out the outputs in
+/// order.
 #[derive(Clone, Debug)]
 pub enum Output {
-    /// Send this message now. All state on which the message depends is durable, unless a planted bug is active.
+    /// Send this message now. All state on which the message depends is durable, unless a planted bug is
+    /// active.
     Send(Envelope),
     /// Make this write durable, then report [`Input::Persisted`]. Carry out writes in the order of `seq`.
     Write(Write),
-    /// Apply these committed entries in order. If an entry was requested by a client of this node, answer the client.
+    /// Apply these committed entries in order. If an entry was requested by a client of this node, answer the
+    /// client.
     Apply(Vec<Entry>),
     /// Write this line to the log for operators, if [`Config::logs`] is set.
     Log(String),
     /// Replace the state machine's state with this snapshot.
     Restore(Snapshot),
-    /// The state machine has applied all entries up to the read index. Serve the read from the local state now.
+    /// The state machine has applied all entries up to the read index. Serve the read from the local state
+    /// now.
     ReadReady {
         /// The request of the [`Input::Read`].
         request: RequestId,
     },
-    /// A request from a client of this node was rejected. The rejected request had no effect and never will, unless the
-    /// reason is [`RejectReason::TransferTimedOut`].
+    /// A request from a client of this node was rejected. The rejected request had no effect and never will,
+    /// unless the reason is [`RejectReason::TransferTimedOut`].
     Rejected {
         /// The request.
         request: RequestId,
@@ -260,8 +266,8 @@ pub enum RejectReason {
     NotLearner,
     /// The learner to be promoted has not caught up.
     NotInSync,
-    /// Too few voters of the new configuration have recently replied to the leader, so no entry could be committed
-    /// after the change.
+    /// Too few voters of the new configuration have recently replied to the leader, so no entry could be
+    /// committed after the change.
     TooFewActive,
     /// The target of a leadership transfer is not a voter.
     BadTransferee,
@@ -278,8 +284,8 @@ pub struct Envelope {
     pub from: NodeId,
     /// The receiver.
     pub to: NodeId,
-    /// The sender's term. In a `PreVote` request and a granted `PreVoteReply`, this field contains the term in which
-    /// the sender of the request would campaign.
+    /// The sender's term. In a `PreVote` request and a granted `PreVoteReply`, this field contains the term
+    /// in which the sender of the request would campaign.
     pub term: Term,
     /// The content.
     pub message: Message,
@@ -288,7 +294,8 @@ pub struct Envelope {
 /// The messages between nodes (Raft paper, Figures 2 and 13; thesis, §6.4 and §9.6).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Message {
-    /// Asks whether the receiver would vote for the sender, without changing the receiver's state (thesis, §9.6).
+    /// Asks whether the receiver would vote for the sender, without changing the receiver's state (thesis,
+    /// §9.6).
     PreVote {
         /// Index of the sender's last entry.
         last_index: Index,
@@ -306,8 +313,8 @@ pub enum Message {
         last_index: Index,
         /// Term of the candidate's last entry.
         last_term: Term,
-        /// Whether a leadership transfer started this campaign (thesis §3.10). If `transfer` is true, the receiver
-        /// considers the request even if it receives messages from a leader.
+        /// Whether a leadership transfer started this campaign (thesis §3.10). If `transfer` is true, the
+        /// receiver considers the request even if it receives messages from a leader.
         transfer: bool,
     },
     /// The leader requests that the receiver campaigns at once (thesis §3.10).
@@ -327,8 +334,8 @@ pub enum Message {
         entries: Vec<Entry>,
         /// The leader's commit index.
         commit: Index,
-        /// The number of the leader's current read round. A reply with the number of a round confirms the leadership
-        /// for all reads of this round (thesis, §6.4).
+        /// The number of the leader's current read round. A reply with the number of a round confirms the
+        /// leadership for all reads of this round (thesis, §6.4).
         round: u64,
     },
     /// The reply to an `Append`.
@@ -385,7 +392,8 @@ pub enum Message {
         /// The request that the follower will answer.
         request: RequestId,
     },
-    /// The reply to a `ReadIndex`. The follower serves the read when it has applied all entries up to the read index.
+    /// The reply to a `ReadIndex`. The follower serves the read when it has applied all entries up to the
+    /// read index.
     ReadIndexReply {
         /// The request.
         request: RequestId,
@@ -411,10 +419,11 @@ pub enum AppendOutcome {
     },
     /// The follower's log has no entry with the index `prev_index` and the term `prev_term`.
     Conflict {
-        /// The term of the follower's entry at `prev_index`, if there is such an entry (§5.3, "can be optimized").
+        /// The term of the follower's entry at `prev_index`, if there is such an entry (§5.3, "can be
+        /// optimized").
         term: Option<Term>,
-        /// The index of the follower's first entry with the term `term`. If `term` is `None`, the index after the
-        /// follower's last entry.
+        /// The index of the follower's first entry with the term `term`. If `term` is `None`, the index after
+        /// the follower's last entry.
         first_index: Index,
         /// The `prev_index` that did not match, which distinguishes this reply from older replies.
         rejected_index: Index,
@@ -426,16 +435,17 @@ pub enum AppendOutcome {
 pub struct Config {
     /// The id of this node.
     pub id: NodeId,
-    /// The initial voters of the cluster. A node that is not an initial voter waits until it is added to the cluster.
+    /// The initial voters of the cluster. A node that is not an initial voter waits until it is added to the
+    /// cluster.
     pub voters: Vec<NodeId>,
-    /// Whether the disk of this node was lost. A node that has lost its disk campaigns only after it has received log
-    /// entries, even if it is an initial voter.
+    /// Whether the disk of this node was lost. A node that has lost its disk campaigns only after it has
+    /// received log entries, even if it is an initial voter.
     pub joins: bool,
     /// Whether the node reports what etcd logs at its default level, in the same words.
     pub logs: bool,
-    /// The duration of a read lease in ms, or `None` to confirm each read with a majority (thesis, §6.4.1). Leases need
-    /// `check_quorum`, and the duration must be shorter than the minimum election timeout. Use the same lease duration
-    /// on all nodes.
+    /// The duration of a read lease in ms, or `None` to confirm each read with a majority (thesis, §6.4.1).
+    /// Leases need `check_quorum`, and the duration must be shorter than the minimum election timeout. Use
+    /// the same lease duration on all nodes.
     pub lease_ms: Option<u64>,
     /// Ticks between heartbeats, at least 1.
     pub heartbeat_ticks: u32,
@@ -443,9 +453,9 @@ pub struct Config {
     pub election_ticks: u32,
     /// Whether to send `PreVote` requests before a campaign (thesis, §9.6).
     pub pre_vote: bool,
-    /// Whether CheckQuorum is on. With CheckQuorum, a leader steps down if it receives no replies from a quorum for one
-    /// election timeout. A follower ignores `Vote` requests for the minimum election timeout after each message from
-    /// its leader (thesis, §6.2 and §4.2.3).
+    /// Whether CheckQuorum is on. With CheckQuorum, a leader steps down if it receives no replies from a
+    /// quorum for one election timeout. A follower ignores `Vote` requests for the minimum election timeout
+    /// after each message from its leader (thesis, §6.2 and §4.2.3).
     pub check_quorum: bool,
     /// Maximum number of entries in one `Append`, at least 1.
     pub append_entries_max: usize,
@@ -453,7 +463,8 @@ pub struct Config {
     pub pipeline_max: usize,
     /// Maximum number of bytes in one chunk of a snapshot, at least 1.
     pub snapshot_chunk_bytes: usize,
-    /// Number of entries that stay in the log after a snapshot, so that slow followers do not need the snapshot.
+    /// Number of entries that stay in the log after a snapshot, so that slow followers do not need the
+    /// snapshot.
     pub entries_kept: u64,
     /// The seed of the election timeouts.
     pub seed: u64,

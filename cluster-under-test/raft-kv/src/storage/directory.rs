@@ -1,5 +1,5 @@
-//! The file operations of the storage. A node uses a directory of the operating system ([`OsDirectory`]), and the
-//! simulation uses a directory in memory.
+//! The file operations of the storage. A node uses a directory of the operating system ([`OsDirectory`]), and
+//! the simulation uses a directory in memory.
 
 use std::fs::{self, File, OpenOptions};
 use std::io;

@@ -3,8 +3,8 @@
 use std::io;
 use std::path::PathBuf;
 
-/// An error while reading or writing the data directory. Do not retry the failed operation. After a failed sync, a
-/// second sync may report success although the kernel has already discarded the unwritten data.
+/// An error while reading or writing the data directory. Do not retry the failed operation. After a failed
+/// sync, a second sync may report success although the kernel has already discarded the unwritten data.
 #[derive(Debug, thiserror::Error)]
 pub enum StorageError {
     /// An I/O error from the kernel.

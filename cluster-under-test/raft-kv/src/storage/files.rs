@@ -9,7 +9,8 @@ use super::error::StorageError;
 use crate::failpoint::ArmedFailpoints;
 use crate::raft::rules::Rules;
 
-/// The files of a node. The thread that writes the log and the thread that writes snapshots each have a clone.
+/// The files of a node. The thread that writes the log and the thread that writes snapshots each have a
+/// clone.
 #[derive(Clone)]
 pub struct Files {
     pub(super) dir: Arc<dyn Directory>,

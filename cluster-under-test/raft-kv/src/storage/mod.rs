@@ -1,8 +1,8 @@
 //! The data on a node's disk: a segmented write-ahead log, and snapshots that replace old parts of the log.
 //!
-//! When [`Storage::write`] returns, the data that it received is durable. When the node starts, [`Storage::open`]
-//! returns exactly the data that was written, or an error. This module uses only the indexes and terms of entries and
-//! does not interpret their content.
+//! When [`Storage::write`] returns, the data that it received is durable. When the node starts,
+//! [`Storage::open`] returns exactly the data that was written, or an error. This module uses only the
+//! indexes and terms of entries and does not interpret their content.
 //!
 //! # Files
 //!
@@ -26,23 +26,25 @@
 //!                                             48  members (postcard), data
 //! ```
 //!
-//! The last segment may end with zeros after its last record. The node writes these zeros in advance, so that a later
-//! sync writes only the new records and not a new file size. Earlier segments contain no zeros after their last record.
+//! The last segment may end with zeros after its last record. The node writes these zeros in advance, so that
+//! a later sync writes only the new records and not a new file size. Earlier segments contain no zeros after
+//! their last record.
 //!
-//! A record contains one [`Write`], so a write is stored completely or not at all. The changes in a record are applied
-//! in this order: use a new snapshot, reset the log, truncate the log, append entries, set term and vote. The first
-//! record of a segment contains the state at the start of the segment (term and vote, the position of the snapshot, the
-//! last index). A node therefore does not need older segments to recover this state.
+//! A record contains one [`Write`], so a write is stored completely or not at all. The changes in a record
+//! are applied in this order: use a new snapshot, reset the log, truncate the log, append entries, set term
+//! and vote. The first record of a segment contains the state at the start of the segment (term and vote, the
+//! position of the snapshot, the last index). A node therefore does not need older segments to recover this
+//! state.
 //!
 //! # Incomplete writes and damage
 //!
-//! A crash can leave an incomplete record at the end of the log. An incomplete record was never acknowledged, so the
-//! node removes and reports it. A damaged record in the middle of the log was acknowledged. The node must not remove
-//! acknowledged writes, so it refuses to start. To distinguish incomplete from damaged records, each record contains
-//! its *batch start*: the offset in the segment at which its batch begins. A batch consists of the records that the
-//! node wrote and synced together. Everything before the batch start was synced earlier. In any segment but the last, a
-//! bad byte is therefore always damage. In the last segment, a bad byte is damage only if a later valid record has a
-//! batch start after the bad byte:
+//! A crash can leave an incomplete record at the end of the log. An incomplete record was never acknowledged,
+//! so the node removes and reports it. A damaged record in the middle of the log was acknowledged. The node
+//! must not remove acknowledged writes, so it refuses to start. To distinguish incomplete from damaged
+//! records, each record contains its *batch start*: the offset in the segment at which its batch begins. A
+//! batch consists of the records that the node wrote and synced together. Everything before the batch start
+//! was synced earlier. In any segment but the last, a bad byte is therefore always damage. In the last
+//! segment, a bad byte is damage only if a later valid record has a batch start after the bad byte:
 //!
 //! ```text
 //! | record, batch 24 | record, batch 90 | ▒▒▒▒▒▒▒▒▒▒ | record, batch 90 |      torn: one batch, never synced
@@ -77,13 +79,13 @@ pub use self::writer::Writer;
 
 /// The version of the segment format.
 const FORMAT: u32 = 1;
-/// The default size in bytes at which a new segment is started. With this size, new files are rare, and the node can read a
-/// whole segment into memory when it starts.
+/// The default size in bytes at which a new segment is started. With this size, new files are rare, and the
+/// node can read a whole segment into memory when it starts.
 pub const SEGMENT_BYTES: u64 = 8 << 20;
 /// The number of zero bytes that are written in advance when records have replaced all previous zeros.
 const ZEROS_BYTES: u64 = 256 << 10;
-/// One block of the zeros that are written in advance. The kernel caches a file in blocks of the size in which the file
-/// was written, and small changes are cheaper in small blocks.
+/// One block of the zeros that are written in advance. The kernel caches a file in blocks of the size in
+/// which the file was written, and small changes are cheaper in small blocks.
 const BLOCK: [u8; 4096] = [0; 4096];
 
 /// An open data directory.
@@ -125,9 +127,9 @@ impl Storage {
         let hard_state = plan.recovered.hard_state;
         let snapshot = plan.recovered.snapshot.as_ref().map(|snapshot| (snapshot.index, snapshot.term));
         if !plan.superfluous.is_empty() {
-            // Sync the directory first. The previous process may have crashed after it renamed a snapshot, which made
-            // these files superfluous, and before it synced the directory. Remove the superfluous files before anything
-            // is written, because the disk may be full.
+            // Sync the directory first. The previous process may have crashed after it renamed a snapshot,
+            // which made these files superfluous, and before it synced the directory. Remove the superfluous
+            // files before anything is written, because the disk may be full.
             files.sync_dir()?;
             for name in &plan.superfluous {
                 files.remove(name)?;
@@ -183,7 +185,8 @@ impl Storage {
         let mut batch = Vec::with_capacity(256);
         for mut write in writes {
             if let Some(snapshot) = &mut write.snapshot {
-                // Write the earlier records first, then the snapshot, then the record that refers to the snapshot.
+                // Write the earlier records first, then the snapshot, then the record that refers to the
+                // snapshot.
                 self.append(&mut batch)?;
                 snapshot::write(&self.files, snapshot)?;
                 // The snapshot file contains the data, and the record only refers to this file.
@@ -246,8 +249,8 @@ impl Storage {
         // A segment that is smaller than a block gets no zeros.
         let length = ZEROS_BYTES.min(self.segment_bytes) / block * block;
         for offset in (first..first + length).step_by(BLOCK.len()) {
-            // Ignore the error: on a full disk, there may still be space for the records. Otherwise, writing the
-            // records also fails and reports the error.
+            // Ignore the error: on a full disk, there may still be space for the records. Otherwise, writing
+            // the records also fails and reports the error.
             if self.file.write(&BLOCK, offset).is_err() {
                 return;
             }
@@ -314,9 +317,9 @@ impl Storage {
         self.files.sync_dir()
     }
 
-    /// Writes a record that resets the log, if there is a snapshot. The snapshot may have replaced a log that did not
-    /// match the snapshot, and the segments may still contain entries of this old log. After the reset, the next entry
-    /// can follow the snapshot.
+    /// Writes a record that resets the log, if there is a snapshot. The snapshot may have replaced a log that
+    /// did not match the snapshot, and the segments may still contain entries of this old log. After the
+    /// reset, the next entry can follow the snapshot.
     fn note_empty_log(&mut self) -> Result<(), StorageError> {
         let Some((index, term)) = self.snapshot else { return Ok(()) };
         let changes = [
@@ -347,9 +350,10 @@ fn resume(
     if torn_bytes > 0 {
         file.truncate(good_bytes)?;
     }
-    // The last batch may exist only in the page cache, because the previous process was killed before its sync or ended
-    // after a sync error. The node now treats the last batch as durable, so write the batch again. Another sync is not
-    // enough: after a failed sync, the kernel may consider these pages clean and would not write them.
+    // The last batch may exist only in the page cache, because the previous process was killed before its
+    // sync or ended after a sync error. The node now treats the last batch as durable, so write the batch
+    // again. Another sync is not enough: after a failed sync, the kernel may consider these pages clean and
+    // would not write them.
     file.write(&bytes[last_batch.min(good_bytes) as usize..good_bytes as usize], last_batch)?;
     file.sync()?;
     Ok(file)

@@ -1,7 +1,7 @@
 //! Records of the write-ahead log: encoding a [`Write`] as bytes and decoding it.
 //!
-//! A record contains a complete write, so a write is stored completely or not at all. For example, the entries of a
-//! new term are never stored without the term itself.
+//! A record contains a complete write, so a write is stored completely or not at all. For example, the
+//! entries of a new term are never stored without the term itself.
 
 use serde::{Deserialize, Serialize};
 
@@ -15,8 +15,8 @@ const BATCH_START_BYTES: usize = 8;
 /// One change of the durable state. The changes of a record are applied in order.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum StoredChange {
-    /// The state at the start of a segment. The first record of each segment contains this state, so that older
-    /// segments can be deleted.
+    /// The state at the start of a segment. The first record of each segment contains this state, so that
+    /// older segments can be deleted.
     Carry { hard_state: HardState, snapshot: Option<(Index, Term)>, last_index: Index },
     /// The snapshot with this index and term is durable.
     Snapshot { index: Index, term: Term },
@@ -51,8 +51,8 @@ pub(super) fn changes(write: Write) -> Vec<StoredChange> {
     changes
 }
 
-/// Appends a record to `buffer`. Everything before the offset `batch_start` in the segment was synced before this
-/// record was written.
+/// Appends a record to `buffer`. Everything before the offset `batch_start` in the segment was synced before
+/// this record was written.
 pub(super) fn encode(batch_start: u64, changes: &[StoredChange], buffer: &mut Vec<u8>) {
     let frame = buffer.len();
     buffer.extend_from_slice(&[0; FRAME_BYTES]);
@@ -102,9 +102,9 @@ pub(super) fn decode(bytes: &[u8], offset: usize) -> Result<DecodedRecord, Damag
 
 /// Whether a record after `bad` proves that the byte at `bad` was durable.
 ///
-/// After a power loss, a later record of a batch can be on disk although an earlier record of the same batch is not.
-/// Only a record of a *later* batch proves that a byte was durable, because a batch is written only after all earlier
-/// batches were synced.
+/// After a power loss, a later record of a batch can be on disk although an earlier record of the same batch
+/// is not. Only a record of a *later* batch proves that a byte was durable, because a batch is written only
+/// after all earlier batches were synced.
 pub(super) fn damage_is_proven(bytes: &[u8], bad: usize) -> bool {
     // The plausibility check is cheap and excludes almost all offsets, so checksums are rarely calculated.
     (bad + 1..bytes.len().saturating_sub(FRAME_BYTES + BATCH_START_BYTES)).any(|offset| {
@@ -122,8 +122,8 @@ fn frame(bytes: &[u8], offset: usize) -> Result<(&[u8], usize), Damage> {
     }
     let length = u32_at(rest, 0) as usize;
     let checksum = u32_at(rest, 4);
-    // Reject short payloads. The checksum of an empty payload is 0, so a series of zeros would otherwise be a series of
-    // valid records.
+    // Reject short payloads. The checksum of an empty payload is 0, so a series of zeros would otherwise be a
+    // series of valid records.
     if length < BATCH_START_BYTES {
         return Err(Damage::Length(length));
     }

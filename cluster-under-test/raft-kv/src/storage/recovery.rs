@@ -1,8 +1,8 @@
 //! Recovery: applies the write-ahead log to the latest snapshot and returns the [`Recovered`] state.
 //!
-//! This module does not change the disk. The [`RecoveryPlan`] lists the superfluous files (older snapshots, temporary files,
-//! segments before a gap) and an incomplete record at the end of the log. The caller must remove everything that the
-//! plan lists.
+//! This module does not change the disk. The [`RecoveryPlan`] lists the superfluous files (older snapshots,
+//! temporary files, segments before a gap) and an incomplete record at the end of the log. The caller must
+//! remove everything that the plan lists.
 
 use super::error::StorageError;
 use super::files::Files;
@@ -15,8 +15,8 @@ use crate::raft::{Entry, HardState, Index, Recovered, Snapshot, Term};
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct WalSegment {
     pub(super) sequence: u64,
-    /// The highest index of an entry in the segment. When a snapshot includes this index, the segment is no longer
-    /// needed.
+    /// The highest index of an entry in the segment. When a snapshot includes this index, the segment is no
+    /// longer needed.
     pub(super) max_index: Index,
 }
 
@@ -58,9 +58,10 @@ pub(super) fn read(files: &Files) -> Result<RecoveryPlan, StorageError> {
     superfluous.extend(snapshots.iter().map(|&(index, term)| snapshot::name(index, term)));
     let latest = latest.map(|(index, term)| snapshot::read(files, index, term)).transpose()?;
 
-    // A node deletes the oldest segments first. But after a power loss, a later deletion may be durable although an
-    // earlier deletion is not, which leaves a gap between the segments. The segments before the gap were therefore
-    // about to be deleted. The code below checks that the segments before the gap are really not needed.
+    // A node deletes the oldest segments first. But after a power loss, a later deletion may be durable
+    // although an earlier deletion is not, which leaves a gap between the segments. The segments before the
+    // gap were therefore about to be deleted. The code below checks that the segments before the gap are
+    // really not needed.
     let begin = (1..sequences.len()).rev().find(|&i| sequences[i - 1] + 1 != sequences[i]).unwrap_or(0);
     superfluous.extend(sequences.drain(..begin).map(segment::name));
 
@@ -99,8 +100,9 @@ pub(super) fn read(files: &Files) -> Result<RecoveryPlan, StorageError> {
         // Only a planted bug lets the log end in an earlier segment.
         if position == SegmentPosition::Last || scan.torn_bytes > 0 {
             torn_bytes = scan.torn_bytes as u64;
-            // Create the last segment again if its first record is incomplete. The first record must contain the state
-            // at the start of the segment, because the older segments with this state will be deleted later.
+            // Create the last segment again if its first record is incomplete. The first record must contain
+            // the state at the start of the segment, because the older segments with this state will be
+            // deleted later.
             let begun = scan.good_bytes > segment::HEADER_BYTES;
             good_bytes = begun.then_some(scan.good_bytes as u64);
             if !begun && i == 0 && sequence > 1 {
@@ -135,8 +137,8 @@ impl Replay {
 
     fn apply(&mut self, change: StoredChange) -> Result<(), String> {
         match change {
-            // The first record of the oldest remaining segment replaces the deleted segments. The first records of
-            // later segments contain nothing new.
+            // The first record of the oldest remaining segment replaces the deleted segments. The first
+            // records of later segments contain nothing new.
             StoredChange::Carry { hard_state, snapshot, last_index } if !self.started => {
                 self.hard_state = hard_state;
                 self.snapshot = snapshot;
@@ -181,9 +183,10 @@ impl Replay {
         if self.first_index > index + 1 {
             return Err(format!("the log begins at {}, the snapshot ends at {index}", self.first_index));
         }
-        // A node may crash after it has written a snapshot and before it has recorded the snapshot in the log. The log
-        // may then end before the snapshot or conflict with the snapshot. The snapshot then replaces the log, as if the
-        // leader had just sent the snapshot (Raft paper, Figure 13, steps 6 and 7).
+        // A node may crash after it has written a snapshot and before it has recorded the snapshot in the
+        // log. The log may then end before the snapshot or conflict with the snapshot. The snapshot then
+        // replaces the log, as if the leader had just sent the snapshot (Raft paper, Figure 13, steps 6 and
+        // 7).
         let included = usize::try_from(index + 1 - self.first_index).expect("a log fits into memory");
         let matches = included == 0 || self.entries.get(included - 1).is_some_and(|entry| entry.term == term);
         if matches {
@@ -191,8 +194,8 @@ impl Replay {
         } else {
             self.entries.clear();
         }
-        // A snapshot becomes durable just before the log record with the node's new term. After a crash between these
-        // two writes, the term in the log can be too old.
+        // A snapshot becomes durable just before the log record with the node's new term. After a crash
+        // between these two writes, the term in the log can be too old.
         let newest_term = self.entries.last().map_or(term, |entry| entry.term);
         if newest_term > self.hard_state.term {
             self.hard_state = HardState { term: newest_term, vote: None };

@@ -1,5 +1,5 @@
-//! A segment is one file of the write-ahead log. This module defines the names and headers of segments, creates
-//! segments, and reads them when the node starts.
+//! A segment is one file of the write-ahead log. This module defines the names and headers of segments,
+//! creates segments, and reads them when the node starts.
 
 use super::FORMAT;
 use super::error::StorageError;
@@ -95,7 +95,8 @@ pub(super) fn scan(files: &Files, sequence: u64, position: SegmentPosition) -> R
     if was_synced && files.rules.refuses_damaged_log {
         return Err(StorageError::Damaged { path: files.path(&name(sequence)), offset: good as u64, what });
     }
-    // If the header is incomplete, no zeros were written after it, so all bytes belong to the incomplete write.
+    // If the header is incomplete, no zeros were written after it, so all bytes belong to the incomplete
+    // write.
     let end = if good == 0 { bytes.len() } else { written };
     Ok(Scan { records, good_bytes: good, torn_bytes: end - good })
 }

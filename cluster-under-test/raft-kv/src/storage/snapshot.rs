@@ -1,7 +1,8 @@
-//! Snapshot files. A snapshot is written under a temporary name, synced and renamed, and then the directory is synced.
+//! Snapshot files. A snapshot is written under a temporary name, synced and renamed, and then the directory
+//! is synced.
 //!
-//! A file whose name ends in `.snap` is therefore always complete. A crash can leave a `.tmp` file, which the node
-//! removes at its next start.
+//! A file whose name ends in `.snap` is therefore always complete. A crash can leave a `.tmp` file, which the
+//! node removes at its next start.
 //!
 //! A node writes a snapshot of its own state while it continues to write to the log; see [`write_taken`].
 
@@ -30,12 +31,12 @@ pub(super) fn index_and_term(file_name: &str) -> Option<(Index, Term)> {
     Some((number(index)?, number(term)?))
 }
 
-/// Writes a snapshot of the node's own state to disk and syncs it, while another thread writes to the log. The snapshot
-/// is not used until a [`Write`](crate::raft::Write) refers to it. If the node crashes before the log refers to the
-/// snapshot, recovery still uses the snapshot.
+/// Writes a snapshot of the node's own state to disk and syncs it, while another thread writes to the log.
+/// The snapshot is not used until a [`Write`](crate::raft::Write) refers to it. If the node crashes before
+/// the log refers to the snapshot, recovery still uses the snapshot.
 pub fn write_taken(files: &Files, snapshot: &Snapshot) -> Result<(), StorageError> {
-    // Use a separate temporary name, because another thread may write the leader's snapshot of the same index at the
-    // same time.
+    // Use a separate temporary name, because another thread may write the leader's snapshot of the same index
+    // at the same time.
     write_beside(files, snapshot, "taken.tmp")
 }
 

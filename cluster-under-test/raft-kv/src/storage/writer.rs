@@ -1,8 +1,8 @@
 //! Group commit: one thread writes all waiting data and syncs it with one call.
 //!
-//! Syncing a hundred records takes as long as syncing one. During a sync, the node continues and submits more writes,
-//! which share the next sync. The first error ends the thread, because after a failed sync the content of the disk is
-//! unknown.
+//! Syncing a hundred records takes as long as syncing one. During a sync, the node continues and submits more
+//! writes, which share the next sync. The first error ends the thread, because after a failed sync the
+//! content of the disk is unknown.
 
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::thread::JoinHandle;
@@ -10,15 +10,15 @@ use std::thread::JoinHandle;
 use super::{Storage, StorageError};
 use crate::raft::Write;
 
-/// Maximum number of writes that share a sync. This maximum limits the size of the buffer and the delay of the first
-/// write.
+/// Maximum number of writes that share a sync. This maximum limits the size of the buffer and the delay of
+/// the first write.
 const BATCH_WRITES_MAX: usize = 512;
 
 /// The thread that owns the [`Storage`], and the queue of writes to it.
 ///
-/// The queue of writes needs no limit of its own. Almost all writes result from entries that a leader sends and from
-/// requests of clients. Leaders and clients soon stop sending if they receive no replies, and the replies wait for the
-/// writes.
+/// The queue of writes needs no limit of its own. Almost all writes result from entries that a leader sends
+/// and from requests of clients. Leaders and clients soon stop sending if they receive no replies, and the
+/// replies wait for the writes.
 #[derive(Debug)]
 pub struct Writer {
     queue: Sender<Write>,
@@ -26,8 +26,8 @@ pub struct Writer {
 }
 
 impl Writer {
-    /// Starts the thread that writes to the disk. This thread reports the `seq` of the last durable write, or the error
-    /// that ended the thread.
+    /// Starts the thread that writes to the disk. This thread reports the `seq` of the last durable write, or
+    /// the error that ended the thread.
     pub fn start(
         storage: Storage,
         report: impl Fn(Result<u64, StorageError>) + Send + 'static,

@@ -1,16 +1,18 @@
 //! The bytes of a connection between two nodes. This module does no I/O, so the simulation also uses it.
 //!
-//! A connection starts with a hello message. The receiver rejects the connection if this message contains another
-//! cluster id, another format version or the id of another receiver. All later frames are [`Envelope`]s.
+//! A connection starts with a hello message. The receiver rejects the connection if this message contains
+//! another cluster id, another format version or the id of another receiver. All later frames are
+//! [`Envelope`]s.
 //!
 //! ```text
 //! frame   0  u32 length of the body, little-endian      4  u32 CRC-32 of the body      8  u32 CRC-32 of bytes 0 to 7
 //!        12  the body: postcard of a Hello (the first) or an Envelope
 //! ```
 //!
-//! TCP's checksum is weak, and some network devices forward damaged packets with a recalculated checksum. If a frame
-//! has an incorrect CRC, the receiver closes the connection, and the message in the frame is lost. The header of a
-//! frame has its own CRC, because a damaged length could make the receiver wait for bytes that never arrive.
+//! TCP's checksum is weak, and some network devices forward damaged packets with a recalculated checksum. If
+//! a frame has an incorrect CRC, the receiver closes the connection, and the message in the frame is lost.
+//! The header of a frame has its own CRC, because a damaged length could make the receiver wait for bytes
+//! that never arrive.
 
 use std::collections::VecDeque;
 use std::io;
@@ -23,12 +25,13 @@ use crate::raft::{Envelope, NodeId};
 
 /// The version of the format of frames and messages.
 const FORMAT: u32 = 2;
-/// The maximum size of a valid frame in bytes. The largest `Append` is far smaller, because the number and the size of
-/// the entries in a message are limited.
+/// The maximum size of a valid frame in bytes. The largest `Append` is far smaller, because the number and
+/// the size of the entries in a message are limited.
 const FRAME_BYTES_MAX: usize = 256 << 20;
 /// The size of a frame's header, which contains the length of the body and two checksums.
 const HEADER_BYTES: usize = 12;
-/// The maximum size of the first frame, so that an unknown client cannot make this node allocate a large buffer.
+/// The maximum size of the first frame, so that an unknown client cannot make this node allocate a large
+/// buffer.
 const HELLO_BYTES_MAX: usize = 64;
 
 /// The first frame of a connection.
@@ -120,8 +123,8 @@ impl Decoder {
         if cluster != self.cluster {
             return Err(invalid(format!("n{from} was started with different --founders")));
         }
-        // Do not check here whether the sender is a member, because this node's configuration may be out of date. The
-        // protocol checks the sender's membership where necessary.
+        // Do not check here whether the sender is a member, because this node's configuration may be out of
+        // date. The protocol checks the sender's membership where necessary.
         if to != self.to || from == to {
             return Err(invalid(format!("n{from} tried to reach n{to}, but this is n{}", self.to)));
         }

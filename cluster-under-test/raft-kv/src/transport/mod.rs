@@ -1,15 +1,16 @@
 //! Messages between nodes over TCP.
 //!
-//! A node never waits when it sends a message. Raft tolerates the loss of any message, so a message that cannot be sent
-//! now is dropped and counted. Messages that were kept until the end of a partition would only delay newer messages.
+//! A node never waits when it sends a message. Raft tolerates the loss of any message, so a message that
+//! cannot be sent now is dropped and counted. Messages that were kept until the end of a partition would only
+//! delay newer messages.
 //!
-//! Each node opens one connection to each peer and uses this connection only to send. The node receives messages over
-//! the connections that its peers open. The module [`frame`] defines the bytes of a connection.
+//! Each node opens one connection to each peer and uses this connection only to send. The node receives
+//! messages over the connections that its peers open. The module [`frame`] defines the bytes of a connection.
 //!
-//! When a link is cut, its TCP connections stay open at first. The kernel closes a connection when sent data stays
-//! unacknowledged for [`unacknowledged_max`]. After a connection was closed, the node tries to connect again about once
-//! a second. Nodes therefore reconnect soon after the link is restored, without waiting for a TCP retransmission whose
-//! timeout has grown to minutes.
+//! When a link is cut, its TCP connections stay open at first. The kernel closes a connection when sent data
+//! stays unacknowledged for [`unacknowledged_max`]. After a connection was closed, the node tries to connect
+//! again about once a second. Nodes therefore reconnect soon after the link is restored, without waiting for
+//! a TCP retransmission whose timeout has grown to minutes.
 
 pub mod frame;
 
@@ -33,25 +34,27 @@ use crate::raft::rules::Rules;
 use crate::raft::{Envelope, Members, NodeId};
 use crate::storage::describe;
 
-/// The maximum number of messages that wait to be sent to one peer. If the queue is full, new messages are dropped,
-/// because the peer needs the older messages first.
+/// The maximum number of messages that wait to be sent to one peer. If the queue is full, new messages are
+/// dropped, because the peer needs the older messages first.
 const QUEUE_MESSAGES_MAX: usize = 1024;
-/// The maximum number of received messages that wait for the node's main loop. If the queue is full, the node stops
-/// reading from its connections, and TCP slows down the peers.
+/// The maximum number of received messages that wait for the node's main loop. If the queue is full, the node
+/// stops reading from its connections, and TCP slows down the peers.
 const RECEIVED_MESSAGES_MAX: usize = 1024;
 /// The number of bytes that are written at once when many messages wait.
 const WRITE_BYTES: usize = 256 << 10;
 /// The size of the read buffer of a connection.
 const READ_BYTES: usize = 64 << 10;
-/// The timeout for opening a connection. A longer timeout has no advantage, because the kernel repeats a lost SYN only
-/// after 1 s.
+/// The timeout for opening a connection. A longer timeout has no advantage, because the kernel repeats a lost
+/// SYN only after 1 s.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 /// The timeout for the hello message of a new connection.
 const HELLO_TIMEOUT: Duration = Duration::from_secs(5);
-/// Maximum number of new connections that have not sent their hello message. The node closes further connections at once,
-/// because it also needs file descriptors for the log. Peers whose connections were closed try again.
+/// Maximum number of new connections that have not sent their hello message. The node closes further
+/// connections at once, because it also needs file descriptors for the log. Peers whose connections were
+/// closed try again.
 const PENDING_HELLOS_MAX: usize = 64;
-/// The minimum and maximum delay after a failed connection attempt. The delay doubles with each failed attempt.
+/// The minimum and maximum delay after a failed connection attempt. The delay doubles with each failed
+/// attempt.
 const BACKOFF: (Duration, Duration) = (Duration::from_millis(50), Duration::from_millis(500));
 
 /// The identity of a node and the addresses of all nodes.
@@ -59,7 +62,8 @@ const BACKOFF: (Duration, Duration) = (Duration::from_millis(50), Duration::from
 pub struct PeerAddresses {
     /// The id of this node.
     pub id: NodeId,
-    /// The addresses at which nodes listen for their peers, including this node and nodes that are not members.
+    /// The addresses at which nodes listen for their peers, including this node and nodes that are not
+    /// members.
     pub peers: BTreeMap<NodeId, SocketAddr>,
     /// The initial members of the cluster.
     pub founders: BTreeSet<NodeId>,
@@ -69,7 +73,8 @@ pub struct PeerAddresses {
 
 /// The connections of one node, which are closed when this value is dropped.
 pub struct Transport {
-    /// The address at which the node listens. Its connections come from there too, so that firewalls can identify the node.
+    /// The address at which the node listens. Its connections come from there too, so that firewalls can
+    /// identify the node.
     source: Option<IpAddr>,
     rules: &'static Rules,
     membership: PeerAddresses,
@@ -87,20 +92,21 @@ struct Peer {
     refuses: Arc<AtomicBool>,
 }
 
-/// Returns the time after which a connection with unacknowledged data is closed: two election timeouts, but at least 2
-/// s. On a slow link, a delay of this length causes an election anyway.
+/// Returns the time after which a connection with unacknowledged data is closed: two election timeouts, but
+/// at least 2 s. On a slow link, a delay of this length causes an election anyway.
 pub fn unacknowledged_max(election_timeout: Duration) -> Duration {
     (2 * election_timeout).max(Duration::from_secs(2))
 }
 
-/// Returns the delay before the next connection attempt, if the peer has refused this number of attempts before.
+/// Returns the delay before the next connection attempt, if the peer has refused this number of attempts
+/// before.
 pub fn backoff(refusals: u32) -> Duration {
     BACKOFF.1.min(BACKOFF.0 * 2_u32.saturating_pow(refusals))
 }
 
 impl Transport {
-    /// Starts to accept connections from other nodes and opens connections to them. Received messages arrive in the
-    /// returned queue.
+    /// Starts to accept connections from other nodes and opens connections to them. Received messages arrive
+    /// in the returned queue.
     pub fn start(
         membership: &PeerAddresses,
         listener: TcpListener,
@@ -118,16 +124,16 @@ impl Transport {
             peers: BTreeMap::new(),
             tasks: vec![tokio::spawn(accept(listener, membership.clone(), rules, received))],
         };
-        // A node that is not an initial member does not know which node will be its leader, so it connects to all
-        // nodes.
+        // A node that is not an initial member does not know which node will be its leader, so it connects to
+        // all nodes.
         let joins = !membership.founders.contains(&membership.id);
         let early = membership.peers.keys().filter(|id| joins || membership.founders.contains(id));
         early.for_each(|&to| transport.connect(to));
         (transport, receiver)
     }
 
-    /// Stores the addresses of the members and connects to all members. If a member has no address in `members`, its
-    /// address from the command line still applies.
+    /// Stores the addresses of the members and connects to all members. If a member has no address in
+    /// `members`, its address from the command line still applies.
     pub(crate) fn learn(&mut self, members: &Members) {
         for (&id, member) in &members.0 {
             if !member.address.is_empty() {
@@ -142,8 +148,8 @@ impl Transport {
         }
     }
 
-    /// Opens a connection to a node whose address is known. Connections to removed nodes stay open: a removed node may
-    /// still need messages, and it may be added again.
+    /// Opens a connection to a node whose address is known. Connections to removed nodes stay open: a removed
+    /// node may still need messages, and it may be added again.
     fn connect(&mut self, to: NodeId) {
         let Some(&address) = self.membership.peers.get(&to) else { return };
         if to == self.membership.id || self.peers.contains_key(&to) {
@@ -160,8 +166,8 @@ impl Transport {
             address,
             unacknowledged_max: self.unacknowledged_max,
             waiting,
-            // With different backoff times, nodes that lost a connection at the same time do not reconnect at the same
-            // time.
+            // With different backoff times, nodes that lost a connection at the same time do not reconnect at
+            // the same time.
             backoff_scale: self.rng.random_range(0.8..1.2),
         };
         self.tasks.push(tokio::spawn(sender.run()));
@@ -237,8 +243,9 @@ impl Sender {
                     (unreachable, dropped) = (false, 0);
                     let connected = Instant::now();
                     let Err(error) = self.send_waiting(stream).await else { return };
-                    // Reset the delay between connection attempts only if the connection lasted for a while. A peer
-                    // that closes a connection at once has rejected this node and will reject it again.
+                    // Reset the delay between connection attempts only if the connection lasted for a while.
+                    // A peer that closes a connection at once has rejected this node and will reject it
+                    // again.
                     if connected.elapsed() > BACKOFF.1 {
                         refusals = 0;
                     }
@@ -261,7 +268,8 @@ impl Sender {
         }
     }
 
-    /// Sends the waiting messages to the peer until the connection fails. Returns without an error if the node stops.
+    /// Sends the waiting messages to the peer until the connection fails. Returns without an error if the
+    /// node stops.
     async fn send_waiting(&mut self, mut stream: TcpStream) -> io::Result<()> {
         let (mut reader, mut writer) = stream.split();
         let mut buffer = Vec::new();
@@ -270,8 +278,8 @@ impl Sender {
         loop {
             let mut rest = buffer.as_slice();
             while !rest.is_empty() {
-                // A paused peer does not read, so its receive buffer fills up and this write blocks. The kernel reports
-                // no error in this case, so a timeout is necessary.
+                // A paused peer does not read, so its receive buffer fills up and this write blocks. The
+                // kernel reports no error in this case, so a timeout is necessary.
                 let written = timeout(self.unacknowledged_max, writer.write(rest))
                     .await
                     .map_err(|_| io::Error::new(io::ErrorKind::TimedOut, "the peer does not read"))??;
@@ -283,8 +291,8 @@ impl Sender {
                     Some(envelope) => self.encoder.message(&envelope, &mut buffer),
                     None => return Ok(()),
                 },
-                // The peer never sends data over this connection, so this read returns only when the connection is
-                // closed. The node therefore detects at once that a peer was killed.
+                // The peer never sends data over this connection, so this read returns only when the
+                // connection is closed. The node therefore detects at once that a peer was killed.
                 _ = reader.read(&mut end) => {
                     return Err(io::Error::new(io::ErrorKind::ConnectionReset, "closed by the peer"));
                 }
@@ -317,8 +325,8 @@ async fn connect(
     Ok(stream)
 }
 
-/// Waits for the future `until` and drops all messages that arrive in the meantime. When the peer is reachable again,
-/// the protocol repeats the messages that are still needed.
+/// Waits for the future `until` and drops all messages that arrive in the meantime. When the peer is
+/// reachable again, the protocol repeats the messages that are still needed.
 async fn drop_messages_until<T>(
     waiting: &mut mpsc::Receiver<Envelope>,
     dropped: &mut u64,
@@ -339,8 +347,8 @@ async fn accept(
     rules: &'static Rules,
     received: mpsc::Sender<Envelope>,
 ) {
-    // The current connection from each peer. A new connection replaces the peer's old connection, because all messages
-    // that are still in the old connection are out of date.
+    // The current connection from each peer. A new connection replaces the peer's old connection, because all
+    // messages that are still in the old connection are out of date.
     let mut connections: BTreeMap<NodeId, JoinHandle<()>> = BTreeMap::new();
     let (hello_sender, mut hellos) = mpsc::channel::<(NodeId, Incoming)>(16);
     let places = Arc::new(Semaphore::new(PENDING_HELLOS_MAX));
@@ -358,8 +366,8 @@ async fn accept(
                     });
                 }
                 Err(error) => {
-                    // `accept` fails if no file descriptors are left. Without a delay, this loop would retry at once
-                    // and use all CPU time.
+                    // `accept` fails if no file descriptors are left. Without a delay, this loop would retry
+                    // at once and use all CPU time.
                     tracing::warn!("accept a peer's connection: {error}");
                     sleep(BACKOFF.0).await;
                 }

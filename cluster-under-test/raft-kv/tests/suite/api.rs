@@ -3,8 +3,8 @@
 use crate::support::{Cluster, Node, encode, until};
 use serde_json::{Value, json};
 
-/// Sends a request that must succeed. Returns the revision from the header of the reply, and the reply without this
-/// header.
+/// Sends a request that must succeed. Returns the revision from the header of the reply, and the reply
+/// without this header.
 fn ok(node: &Node, path: &str, body: &Value) -> (i64, Value) {
     let (code, mut answer) = node.post(path, body).unwrap();
     assert_eq!(code, 200, "{answer}");

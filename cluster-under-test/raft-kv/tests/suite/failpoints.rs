@@ -30,7 +30,8 @@ fn victim(point: &Failpoint) -> Victim {
     }
 }
 
-/// Makes a node crash at the failpoint, checks its exit, restarts it, and checks that no acknowledged write is lost.
+/// Makes a node crash at the failpoint, checks its exit, restarts it, and checks that no acknowledged write
+/// is lost.
 fn crashes_at(point: &Failpoint) {
     let name = format!("at-{}", point.name);
     let mut cluster = Cluster::boot(&name, 3, &["--snapshot-entries", "20"]);
@@ -44,15 +45,16 @@ fn crashes_at(point: &Failpoint) {
     let member = json!({ "ID": first.to_string(), "peerURLs": [format!("http://{}", cluster.peer(first))] });
     let died = match victim(point) {
         Victim::Leader => {
-            // Arm the failpoint on all nodes, because leadership may be transferred before the old leader reads its
-            // failpoint file.
+            // Arm the failpoint on all nodes, because leadership may be transferred before the old leader
+            // reads its failpoint file.
             for id in 1..=3 {
                 cluster.node(id).arm(&armed);
             }
             let put = json!({ "key": encode("other"), "value": encode("1") });
             until("the point", || {
                 for node in &cluster.nodes {
-                    // Ignore the replies: the requests are only necessary to make the leader reach the failpoint.
+                    // Ignore the replies: the requests are only necessary to make the leader reach the
+                    // failpoint.
                     node.post("/v3/kv/put", &put);
                     if point.name == "before-timeout-now" {
                         let target = json!({ "targetID": (node.id % 3 + 1).to_string() });
@@ -112,15 +114,16 @@ fn crashes_at(point: &Failpoint) {
     }
     cluster.node(died).start();
     until("what was acknowledged", || {
-        // Restart all crashed nodes. Other nodes may also crash at this failpoint before they read that it is disarmed.
+        // Restart all crashed nodes. Other nodes may also crash at this failpoint before they read that it is
+        // disarmed.
         for id in 1..=3 {
             if !cluster.node(id).is_running() {
                 cluster.node(id).end();
                 cluster.node(id).start();
             }
         }
-        // Add the first node again, because the crash may have happened while this node was removed. Only members
-        // answer reads.
+        // Add the first node again, because the crash may have happened while this node was removed. Only
+        // members answer reads.
         if exchanges_members {
             for node in &cluster.nodes {
                 node.post("/v3/cluster/member/add", &member);

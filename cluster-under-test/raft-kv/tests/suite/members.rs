@@ -24,8 +24,8 @@ fn members(node: &Node) -> String {
     answer["members"].as_array().unwrap().iter().map(show).collect::<Vec<_>>().join(" ")
 }
 
-/// Repeats the request until the node reports the members in `done`. The first requests may be refused, because the
-/// leader must first commit an entry or a learner must first catch up.
+/// Repeats the request until the node reports the members in `done`. The first requests may be refused,
+/// because the leader must first commit an entry or a learner must first catch up.
 fn change(node: &Node, path: &str, body: &Value, done: &str) {
     until(done, || {
         let answer = node.post(path, body);
@@ -43,7 +43,8 @@ fn refused(node: &Node, path: &str, body: &Value) -> String {
     answer["message"].as_str().unwrap().to_owned()
 }
 
-/// Returns a request to add a node as a learner. The request contains the node's address in `--peers`, but not its id.
+/// Returns a request to add a node as a learner. The request contains the node's address in `--peers`, but
+/// not its id.
 fn url(cluster: &Cluster, id: u64) -> Value {
     json!({ "peerURLs": [format!("http://{}", cluster.peer(id))], "isLearner": true })
 }

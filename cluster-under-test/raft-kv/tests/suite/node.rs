@@ -13,8 +13,8 @@ fn boots(trace: &[TraceLine]) -> Vec<&TraceEvent> {
     trace.iter().map(|line| &line.event).filter(|event| matches!(event, TraceEvent::Boot { .. })).collect()
 }
 
-/// Checks the traces of all nodes. For example, all nodes must have applied the same entries with the same result, and
-/// no term may have two leaders.
+/// Checks the traces of all nodes. For example, all nodes must have applied the same entries with the same
+/// result, and no term may have two leaders.
 fn check_traces(cluster: &Cluster) {
     let mut applied = BTreeMap::new();
     let mut leaders = BTreeMap::new();
@@ -157,8 +157,8 @@ fn a_node_removes_an_incomplete_record_and_reports_it() {
     assert_eq!(cluster.node(1).get("k"), Some("v".into()));
     let trace = cluster.node(1).trace();
     let Some(TraceEvent::Boot { torn_bytes, .. }) = boots(&trace).pop() else { unreachable!() };
-    // The node wrote zeros to the log in advance, before the test appended five bytes. The removed part therefore also
-    // contains zeros.
+    // The node wrote zeros to the log in advance, before the test appended five bytes. The removed part
+    // therefore also contains zeros.
     assert!(*torn_bytes > 5, "{torn_bytes}");
 }
 

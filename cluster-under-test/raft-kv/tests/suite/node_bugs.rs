@@ -6,8 +6,8 @@ use crate::support::{Cluster, encode, until};
 use evidence::history::trace::TraceEvent;
 use serde_json::{Value, json};
 
-/// Returns the status code with which a leader answers a request after both followers have crashed. CheckQuorum is off,
-/// so the leader does not step down.
+/// Returns the status code with which a leader answers a request after both followers have crashed.
+/// CheckQuorum is off, so the leader does not step down.
 fn status_of_leader_without_followers(name: &str, bug: Option<&str>, path: &str, body: &Value) -> u16 {
     let mut more = vec!["--check-quorum", "off", "--request-timeout-ms", "700"];
     more.extend(bug.into_iter().flat_map(|bug| ["--bug", bug]));

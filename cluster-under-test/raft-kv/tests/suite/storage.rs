@@ -38,8 +38,8 @@ impl Dir {
         self.files(".log").pop().unwrap()
     }
 
-    /// Returns the content of the last segment without the zeros after its records. No record in these tests ends with
-    /// a zero.
+    /// Returns the content of the last segment without the zeros after its records. No record in these tests
+    /// ends with a zero.
     fn written(&self) -> Vec<u8> {
         let mut bytes = std::fs::read(self.log()).unwrap();
         bytes.truncate(bytes.iter().rposition(|byte| *byte != 0).map_or(0, |last| last + 1));
@@ -302,7 +302,8 @@ fn a_missing_segment_is_refused() {
         storage.write(vec![entries(index..=index, 1)]).unwrap();
     }
     drop(storage);
-    // Do not remove the first segment, which contains no entries, or the last segment, whose loss cannot be detected.
+    // Do not remove the first segment, which contains no entries, or the last segment, whose loss cannot be
+    // detected.
     let files = dir.files(".log");
     for file in &files[1..files.len() - 1] {
         let bytes = std::fs::read(file).unwrap();

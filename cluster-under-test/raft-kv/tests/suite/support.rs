@@ -29,9 +29,9 @@ pub(crate) fn until<T>(what: &str, mut probe: impl FnMut() -> Option<T>) -> T {
     }
 }
 
-/// Returns an address that no other test uses. Each test process uses its own IP address in the loopback network and
-/// assigns ports in ascending order. Other programs do not use this IP address, and the kernel does not choose it for
-/// outgoing connections.
+/// Returns an address that no other test uses. Each test process uses its own IP address in the loopback
+/// network and assigns ports in ascending order. Other programs do not use this IP address, and the kernel
+/// does not choose it for outgoing connections.
 fn free_address() -> SocketAddr {
     static NEXT_PORT: AtomicU16 = AtomicU16::new(20_000);
     let [_, high, middle, low] = std::process::id().to_be_bytes();
@@ -189,7 +189,8 @@ impl Node {
 
     /// Waits until the process ends and returns its exit status.
     pub(crate) fn end(&mut self) -> ExitStatus {
-        // Clear `self.process` only after the process has ended, so that a process is also killed if its test fails.
+        // Clear `self.process` only after the process has ended, so that a process is also killed if its test
+        // fails.
         let process = self.process.as_mut().unwrap();
         let status = until("the end of the node", || process.try_wait().unwrap());
         self.process = None;

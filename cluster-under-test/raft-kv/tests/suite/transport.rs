@@ -110,8 +110,8 @@ async fn a_node_of_another_cluster_is_rejected() {
     }
 }
 
-/// A connection that sends nothing takes a file descriptor for a few seconds. Thousands of such connections would use
-/// all file descriptors.
+/// A connection that sends nothing takes a file descriptor for a few seconds. Thousands of such connections
+/// would use all file descriptors.
 #[tokio::test]
 async fn idle_connections_are_closed_when_there_are_too_many() {
     let (mut listeners, members) = cluster(1).await;
@@ -123,7 +123,8 @@ async fn idle_connections_are_closed_when_there_are_too_many() {
     }
     let mut end = [0];
     let last = strangers.last_mut().unwrap().read(&mut end);
-    // Without the limit on the number of connections, this connection would have 5 s to send its hello message.
+    // Without the limit on the number of connections, this connection would have 5 s to send its hello
+    // message.
     let closed = timeout(Duration::from_secs(4), last).await.expect("the last connection is closed");
     assert!(matches!(closed, Ok(0) | Err(_)), "{closed:?}");
 }

@@ -1,4 +1,5 @@
-//! The error of a startup command or an action. Placeholders can cause it too, so both they and the commands import it from here.
+//! The error of a startup command or an action. Placeholders can cause it too, so both they and the commands
+//! import it from here.
 
 use evidence::text::log_lines::printable;
 

@@ -1,7 +1,7 @@
 //! What an operator does to a running cluster: the table `[actions]` of a description.
 //!
-//! An action is a sequence of [commands or requests](super::command_spec) for one node, which are tried once. All functions block.
-//! Even after an error, the cluster may have made the change.
+//! An action is a sequence of [commands or requests](super::command_spec) for one node, which are tried once.
+//! All functions block. Even after an error, the cluster may have made the change.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -137,8 +137,8 @@ impl DescriptionFile {
             .any(|name| name == placeholder)
     }
 
-    /// Returns the output of the last command, and `own` with the values that all commands have saved. An action that the description lacks
-    /// has no commands.
+    /// Returns the output of the last command, and `own` with the values that all commands have saved. An
+    /// action that the description lacks has no commands.
     pub(super) fn perform(
         &self,
         action: Action,
@@ -231,7 +231,8 @@ impl DescriptionFile {
         })
     }
 
-    /// Performs an action that has no result: a defragmentation, a backup to `file`, or what precedes a change of version.
+    /// Performs an action that has no result: a defragmentation, a backup to `file`, or what precedes a
+    /// change of version.
     pub fn maintain(&self, action: Action, node: &NodeSpec, file: Option<&Path>) -> Result<(), ActionError> {
         self.perform(action, node, Vec::from_iter(file.map(|file| ("backup".to_owned(), absolute(file)))))
             .map(drop)

@@ -1,7 +1,7 @@
 //! The descriptions in `bundled/` that are part of the harness program, so that `--system NAME` selects them.
 //!
-//! The path of a bundled description is relative to `bundled/`, and is the same on every machine. Before a run, the
-//! harness writes their files into its cache, where nodes and client programs read them.
+//! The path of a bundled description is relative to `bundled/`, and is the same on every machine. Before a
+//! run, the harness writes their files into its cache, where nodes and client programs read them.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -12,7 +12,8 @@ use crate::error::{Error, Result};
 use crate::file;
 use crate::node::program::sha256_of;
 
-// The paths of the bundled descriptions as `BUNDLED`, and the path and the contents of each file beside them as `FILES`.
+// The paths of the bundled descriptions as `BUNDLED`, and the path and the contents of each file beside them
+// as `FILES`.
 include!(concat!(env!("OUT_DIR"), "/bundled.rs"));
 
 /// Returns the bundled descriptions.
@@ -38,8 +39,8 @@ pub(super) fn text(path: &Path) -> Option<&'static str> {
     FILES.iter().find(|(name, _)| Path::new(name) == path).map(|(_, text)| *text)
 }
 
-/// Returns the directory of the files in the cache. Its name depends on their contents, so that different builds of the
-/// harness can share the cache.
+/// Returns the directory of the files in the cache. Its name depends on their contents, so that different
+/// builds of the harness can share the cache.
 pub(crate) fn directory() -> Result<PathBuf> {
     static HASH: LazyLock<String> = LazyLock::new(|| sha256_of(format!("{FILES:?}").as_bytes()));
     Ok(file::cache()?.join(format!("bundled-{}", &HASH[..8])))

@@ -1,4 +1,5 @@
-//! Calculations with whole numbers, such as `nodes / 2 + 1`, and conditions, such as `version >= 3.5 and not joins`.
+//! Calculations with whole numbers, such as `nodes / 2 + 1`, and conditions, such as
+//! `version >= 3.5 and not joins`.
 //!
 //! ```text
 //! condition = all {"or" all}             sum     = product {("+" | "-") product}
@@ -6,8 +7,8 @@
 //! test      = ["not"] sum [COMPARE sum]  operand = "(" sum ")" | "-" operand | NAME | NUMBER | VERSION | 'TEXT'
 //! ```
 //!
-//! A text is evaluated while it is parsed. General expression languages do not fit: they read `3.10` as less than `3.9`, and
-//! reject `3.5.14`.
+//! A text is evaluated while it is parsed. General expression languages do not fit: they read `3.10` as less
+//! than `3.9`, and reject `3.5.14`.
 
 use std::cmp::Ordering;
 use std::sync::LazyLock;
@@ -104,7 +105,8 @@ fn evaluate(text: &str, value: Lookup<'_>) -> Option<bool> {
     separated_foldl1(all, "or ", |left, _, right| left || right).parse(text).ok()
 }
 
-/// A placeholder alone holds unless it is `false`, 0 or empty. Texts other than numbers and versions have no order.
+/// A placeholder alone holds unless it is `false`, 0 or empty. Texts other than numbers and versions have no
+/// order.
 fn test(input: &mut &str, value: Lookup<'_>) -> winnow::Result<bool> {
     let is_negated = opt((space0, "not ")).parse_next(input)?.is_some();
     let left = sum(input, value)?;

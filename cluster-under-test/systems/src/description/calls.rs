@@ -1,4 +1,5 @@
-//! Checks the gRPC calls of a description against its `.proto` files, so that a wrong name is an error before the boot.
+//! Checks the gRPC calls of a description against its `.proto` files, so that a wrong name is an error before
+//! the boot.
 
 use evidence::text::joined;
 

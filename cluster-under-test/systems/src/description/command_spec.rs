@@ -1,7 +1,9 @@
-//! One command or request that the harness performs for a node, from outside the node and within a time limit.
+//! One command or request that the harness performs for a node, from outside the node and within a time
+//! limit.
 //!
-//! A description uses the same table for *startup commands* (`[[steps]]`), which follow the start of a node and are repeated
-//! until they succeed, and for the commands of an action, which are tried once. `steps.log` of the node has their output.
+//! A description uses the same table for *startup commands* (`[[steps]]`), which follow the start of a node
+//! and are repeated until they succeed, and for the commands of an action, which are tried once. `steps.log`
+//! of the node has their output.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -49,7 +51,8 @@ pub struct CommandSpec {
     pub(crate) body: String,
     /// The headers of the request, in addition to those of the clients.
     pub(crate) headers: BTreeMap<String, String>,
-    /// The output of a success. By default, a command must exit with status 0, and a request must have a status 2xx or `OK`.
+    /// The output of a success. By default, a command must exit with status 0, and a request must have a
+    /// status 2xx or `OK`.
     pub(crate) expect: Option<Pattern>,
     /// The values that later commands get as placeholders. The command fails if its output lacks one.
     pub(crate) save: BTreeMap<String, Pattern>,
@@ -61,7 +64,8 @@ pub struct CommandSpec {
     pub(crate) nodes: Option<Nodes>,
     /// For a startup command: whether it follows each start of a node, and not only the first one.
     pub(crate) each_start: bool,
-    /// In `actions.members`: the pointer to the list of members. By default, the whole JSON, or else the lines.
+    /// In `actions.members`: the pointer to the list of members. By default, the whole JSON, or else the
+    /// lines.
     pub(crate) list: Option<String>,
     /// In `actions.members`: the ID of a member.
     pub(crate) id: Option<Pattern>,
@@ -134,7 +138,8 @@ impl CommandSpec {
             let send = || self.send(values, request, limit, is_query);
             return std::thread::scope(|scope| scope.spawn(send).join().expect("a request does not panic"));
         }
-        // An idle connection would block a server that takes one at a time, but not at the port where the clients keep theirs.
+        // An idle connection would block a server that takes one at a time, but not at the port where the
+        // clients keep theirs.
         let client = &values.file.description.client;
         let port = request.parts().and_then(|(_, port, _)| port).or(client.port());
         let keeps_connection = is_query && !client.is_program() && port == client.port();
@@ -153,7 +158,8 @@ impl CommandSpec {
             }
             Ok((response.is_success, response.text, String::new()))
         };
-        // The node may have closed an idle connection, or restarted. So only a query, which can be repeated, reuses one.
+        // The node may have closed an idle connection, or restarted. So only a query, which can be repeated,
+        // reuses one.
         match keeps_connection.then(|| QUERY_SESSION.take()).flatten() {
             Some(session) => exchange(session).or_else(|_| exchange(Session::new(limit))),
             None => exchange(Session::new(limit)),
@@ -199,7 +205,8 @@ fn run(values: Placeholders<'_>, field: &str, command: &[CommandArgument], limit
     }
 }
 
-/// Appends an attempt to `steps.log`, unless it repeats the previous one. The trace has the results of status requests.
+/// Appends an attempt to `steps.log`, unless it repeats the previous one. The trace has the results of status
+/// requests.
 fn log(node: &NodeSpec, field: &str, sent: &str, result: &Result<CommandOutput, String>) {
     let text = match result {
         Ok(_) if field.ends_with(".status") => "ok".to_owned(),
@@ -218,8 +225,9 @@ fn log(node: &NodeSpec, field: &str, sent: &str, result: &Result<CommandOutput, 
 }
 
 impl DescriptionFile {
-    /// Performs the startup commands of this node, in order. Each one is repeated until it succeeds. After each
-    /// failure, `goes_on` gets its reason, and decides whether to try again. Returns whether all commands have succeeded.
+    /// Performs the startup commands of this node, in order. Each one is repeated until it succeeds. After
+    /// each failure, `goes_on` gets its reason, and decides whether to try again. Returns whether all
+    /// commands have succeeded.
     pub fn follow_start(&self, node: &NodeSpec, goes_on: &dyn Fn(String) -> bool) -> bool {
         let values = Placeholders::new(self, node);
         for (index, spec) in self.description.steps.iter().enumerate() {

@@ -1,7 +1,8 @@
 //! Compares the states of the nodes with `actions.digest`, while no client writes.
 //!
-//! Different digests at one index prove nothing yet: a node may report an index before it has applied that entry, or a cached
-//! digest. Such a digest soon changes. So a difference is proven only if all nodes then keep their digests.
+//! Different digests at one index prove nothing yet: a node may report an index before it has applied that
+//! entry, or a cached digest. Such a digest soon changes. So a difference is proven only if all nodes then
+//! keep their digests.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -16,7 +17,8 @@ use crate::node::program::sha256_of;
 
 /// The time by which a digest may lag its index.
 const LAG_MAX: Duration = Duration::from_secs(10);
-/// The time within which a difference must be proven or gone. Its proof can begin only when the last lag has passed.
+/// The time within which a difference must be proven or gone. Its proof can begin only when the last lag has
+/// passed.
 const SETTLED_WITHIN: Duration = Duration::from_secs(25);
 const PERIOD_MIN: Duration = Duration::from_millis(100);
 const PERIOD_MAX: Duration = Duration::from_secs(1);
@@ -28,7 +30,8 @@ pub enum StateComparison {
     Equal(Vec<StateDigest>),
     /// The digests differ, and none has changed for ten seconds.
     Different(Vec<StateDigest>),
-    /// The digests differed. Then they kept changing without becoming equal, or a node no longer reported one.
+    /// The digests differed. Then they kept changing without becoming equal, or a node no longer reported
+    /// one.
     Unsettled(Vec<StateDigest>),
     /// The nodes never had the same index and the same other values. The text lists their last ones.
     Incomparable(String),
@@ -69,10 +72,10 @@ impl Sample {
 impl DescriptionFile {
     /// Compares the states of the nodes at the same index.
     ///
-    /// An action that takes `{index}` first gets 0, and then the lowest index of all nodes: a node that has lost a write may
-    /// never reach a higher one. Other actions are repeated until the nodes are at the same index. Digests are comparable only
-    /// if all other saved values are equal.
-    /// `elapsed` says how much of the time since an instant counts towards the limits.
+    /// An action that takes `{index}` first gets 0, and then the lowest index of all nodes: a node that has
+    /// lost a write may never reach a higher one. Other actions are repeated until the nodes are at the same
+    /// index. Digests are comparable only if all other saved values are equal. `elapsed` says how much of the
+    /// time since an instant counts towards the limits.
     ///
     /// # Errors
     ///
@@ -100,7 +103,8 @@ impl DescriptionFile {
         }
     }
 
-    /// Asks again until a difference is proven or gone. The indexes may rise meanwhile, through entries of the system itself.
+    /// Asks again until a difference is proven or gone. The indexes may rise meanwhile, through entries of
+    /// the system itself.
     fn settle(
         &self,
         nodes: &[&NodeSpec],
@@ -138,7 +142,8 @@ impl DescriptionFile {
         }
         let lowest = sample.states.iter().map(|state| state.index).min().unwrap_or(0);
         match self.sample(nodes, lowest) {
-            // The other nodes may have compacted that index. If this lasts, their positions are the better explanation.
+            // The other nodes may have compacted that index. If this lasts, their positions are the better
+            // explanation.
             Err(_) if !sample.is_comparable() => Ok(sample),
             common => common,
         }

@@ -1,7 +1,7 @@
 //! The tables `[groups.NAME]`: extra kinds of nodes. [`Topology`] defines members, voters and servers.
 //!
-//! A group repeats those fields of a description that concern one node. So each group gets a [description of its
-//! own](Description::of_group), and the code that starts and observes a node does not know about groups.
+//! A group repeats those fields of a description that concern one node. So each group gets a [description of
+//! its own](Description::of_group), and the code that starts and observes a node does not know about groups.
 
 use std::collections::BTreeMap;
 
@@ -19,7 +19,8 @@ use super::{Description, DescriptionFile, NodeTable, ProcessTable};
 /// The sandbox has no addresses for more nodes.
 pub const NODES_MAX: u16 = 99;
 
-/// A group of nodes. That with the name `main` has only `votes`, `serves` and `spare`; the rest is at the top of the description.
+/// A group of nodes. That with the name `main` has only `votes`, `serves` and `spare`; the rest is at the top
+/// of the description.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields, expecting = "a table [groups.NAME]")]
 pub struct GroupTable {
@@ -51,7 +52,8 @@ impl Description {
         self.members_vote() && group.votes == Some(true)
     }
 
-    /// Numbers the nodes of a cluster with this many members. The main group gets the members that no other group provides.
+    /// Numbers the nodes of a cluster with this many members. The main group gets the members that no other
+    /// group provides.
     pub fn topology(&self, members: u16) -> Topology {
         let mut further = Vec::from_iter(self.further_groups());
         further.sort_by_key(|(_, table)| !self.is_member(table));

@@ -162,8 +162,9 @@ impl HttpKvOptions {
         let decoded = |text: &str| String::from_utf8(STANDARD.decode(text).ok()?).ok()?.parse().ok();
         let is_absent = self.absent.is_match(response);
         match self.value.extract(response).and_then(|text| text.parse().ok().or_else(|| decoded(&text))) {
-            // A loose pattern, such as `404` for `200 1404`, would make a correct read look like a lost write. The value 0 is no
-            // contradiction, because many encodings send it for a field that is not set.
+            // A loose pattern, such as `404` for `200 1404`, would make a correct read look like a lost
+            // write. The value 0 is no contradiction, because many encodings send it for a field that is not
+            // set.
             Some(1..) if is_absent && *is_success => {
                 let help = "narrow the pattern `absent` or `value`, because both match";
                 fail(FailureReason::invalid_response(&format!("{help} `{}`", shortened(response.text))))
@@ -181,8 +182,9 @@ impl HttpKvOptions {
     }
 }
 
-/// Whether a response reports a success and nothing else. Many stores report a timeout or a wrong leader with the status of a
-/// success, so only a description can say what any other body means. The status 202 promises only an attempt.
+/// Whether a response reports a success and nothing else. Many stores report a timeout or a wrong leader with
+/// the status of a success, so only a description can say what any other body means. The status 202 promises
+/// only an attempt.
 fn is_plain_success(response: &str) -> bool {
     let Some(("200" | "201" | "204" | "OK", body)) = response.split_once(' ') else { return false };
     let is_ok = |text: &str| ["", "ok", "success", "true"].contains(&&*text.trim().to_lowercase());
@@ -223,8 +225,8 @@ pub(crate) struct HttpKv {
     store: &'static HttpKvOptions,
     options: ClientOptions,
     session: Session,
-    /// Whether the node has redirected an update that it may have executed. Each later update begins with a read, which can
-    /// follow the redirect, and goes to the node that has answered it.
+    /// Whether the node has redirected an update that it may have executed. Each later update begins with a
+    /// read, which can follow the redirect, and goes to the node that has answered it.
     reads_first: bool,
 }
 

@@ -1,4 +1,5 @@
-//! The table `[leader]`: patterns for the events in the log of a node. A [preset](PRESETS) has those of one Raft library.
+//! The table `[leader]`: patterns for the events in the log of a node. A [preset](PRESETS) has those of one
+//! Raft library.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -30,7 +31,8 @@ macro_rules! table {
         pub struct LeaderTable {
             /// The output stream with the log. By default, standard error, or both streams with a library.
             pub(crate) log: Option<OutputStream>,
-            /// The command or request whose output the patterns are applied to, instead of a log; see [`Observable::StepDown`].
+            /// The command or request whose output the patterns are applied to, instead of a log; see
+            /// [`Observable::StepDown`].
             pub status: Option<CommandSpecs>,
             /// What the terms of the system promise.
             pub(crate) terms: Option<Terms>,
@@ -59,7 +61,8 @@ table! {
     own_id,
     /// The current term of the node.
     term,
-    /// A term that the node has not entered yet. It becomes the term of the next campaign or leadership that names none.
+    /// A term that the node has not entered yet. It becomes the term of the next campaign or leadership that
+    /// names none.
     next_term,
     /// The node becomes leader.
     leader,
@@ -73,7 +76,8 @@ table! {
     reset,
     /// The node runs a variant of Raft in which a term can have several leaders.
     shared_terms,
-    /// The node handles the request of a `node` for a vote or a PreVote, whose answer does not name that node.
+    /// The node handles the request of a `node` for a vote or a PreVote, whose answer does not name that
+    /// node.
     vote_request,
     /// The node votes for another `node`.
     vote_granted,

@@ -1,8 +1,8 @@
-//! A client that runs a program that the user provides. The client program reads each operation as one line of JSON
-//! from its standard input. It writes the completion of each operation as one line of JSON to its standard output.
-//! Operations and completions have the same format as in a recorded history. Before the first operation, the client
-//! program writes that it is ready. So the start time of an interpreter does not count as latency of the system under
-//! test.
+//! A client that runs a program that the user provides. The client program reads each operation as one line
+//! of JSON from its standard input. It writes the completion of each operation as one line of JSON to its
+//! standard output. Operations and completions have the same format as in a recorded history. Before the
+//! first operation, the client program writes that it is ready. So the start time of an interpreter does not
+//! count as latency of the system under test.
 //!
 //! ```text
 //!                                                            ←  {"type":"ready"}
@@ -10,9 +10,10 @@
 //!                                                            ←  {"type":"ok","reply":"write"}
 //! ```
 //!
-//! A client program has one operation at a time. If it does not answer in time, it keeps running, and another instance takes
-//! the next operations. Its late response is discarded, and it is then used again. So a program that is slow to start is
-//! started only a few times, and a late response is never mistaken for that of another operation.
+//! A client program has one operation at a time. If it does not answer in time, it keeps running, and another
+//! instance takes the next operations. Its late response is discarded, and it is then used again. So a
+//! program that is slow to start is started only a few times, and a late response is never mistaken for that
+//! of another operation.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -47,7 +48,8 @@ const START_LIMIT: Duration = Duration::from_secs(30);
 pub struct LinesOptions {
     /// The program and its arguments.
     pub(crate) command: Vec<CommandArgument>,
-    /// The built-in operations that the client program supports. By default all, or none if there is a table `[workload]`.
+    /// The built-in operations that the client program supports. By default all, or none if there is a table
+    /// `[workload]`.
     pub(crate) operations: Option<Vec<OpKind>>,
     /// The environment variables of the client program, in addition to those of the harness.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
@@ -55,7 +57,8 @@ pub struct LinesOptions {
     /// Whether the client program pads the value of a write to the size in the field `bytes`.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) large_values: bool,
-    /// Whether each update of a list or a counter has a condition, so that the unguarded workloads would show nothing new.
+    /// Whether each update of a list or a counter has a condition, so that the unguarded workloads would show
+    /// nothing new.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) guards_updates: bool,
     /// The client port of each node, to which `harness up` forwards connections.
@@ -94,7 +97,8 @@ struct Running {
 
 impl Drop for Running {
     fn drop(&mut self) {
-        // The children of a script must not send requests later. `killpg` fails only if the whole group has already exited.
+        // The children of a script must not send requests later. `killpg` fails only if the whole group has
+        // already exited.
         let _ = killpg(Pid::from_raw(self.child.id().cast_signed()), Signal::SIGKILL);
         let _ = self.child.wait();
     }
@@ -135,7 +139,8 @@ impl LinesClient {
         }
     }
 
-    /// Starts the client program and waits until it is ready. If the start fails, the error is a message for the user.
+    /// Starts the client program and waits until it is ready. If the start fails, the error is a message for
+    /// the user.
     async fn start_until_ready(&self) -> Result<Running, String> {
         let address = current_address(self.node);
         let mut command = (self.start)().map_err(|error| error.message)?;
@@ -170,7 +175,8 @@ impl LinesClient {
         Ok(Running { child, address, input: Sender::from_owned_fd(input)?, output })
     }
 
-    /// Returns an instance that has meanwhile answered its last operation. The history already has that operation.
+    /// Returns an instance that has meanwhile answered its last operation. The history already has that
+    /// operation.
     async fn take_late(&mut self) -> Option<Running> {
         for at in 0..self.late.len() {
             let response = timeout(Duration::ZERO, self.late[at].response(&mut self.second_responses)).await;
@@ -231,14 +237,14 @@ impl LinesClient {
 }
 
 impl Running {
-    /// Returns `None` if the client program has exited since its last operation. The caller must then start a new
-    /// client program for the next operation.
+    /// Returns `None` if the client program has exited since its last operation. The caller must then start a
+    /// new client program for the next operation.
     fn if_alive(mut self) -> Option<Self> {
         matches!(self.child.try_wait(), Ok(None)).then_some(self)
     }
 
-    /// Sends the operation to the client program and reads the completion. If the outcome of the operation is unknown,
-    /// the error explains why.
+    /// Sends the operation to the client program and reads the completion. If the outcome of the operation is
+    /// unknown, the error explains why.
     async fn ask(
         &mut self,
         ClientOptions { object, padding, .. }: ClientOptions,
@@ -311,8 +317,8 @@ fn failed(error: &io::Error) -> FailureReason {
     FailureReason { invalid_response: error.kind() == io::ErrorKind::InvalidData, ..text.into() }
 }
 
-/// Returns the completion of an operation without a valid response. The completion is `fail` for a read, because a read
-/// never has an effect, and `info` for any other operation.
+/// Returns the completion of an operation without a valid response. The completion is `fail` for a read,
+/// because a read never has an effect, and `info` for any other operation.
 fn uncertain(op: &Op, reason: FailureReason) -> Completion {
     let only_reads = match op {
         Op::Watch { .. } => true,
@@ -458,7 +464,8 @@ mod tests {
 
     #[tokio::test]
     async fn a_program_survives_timeouts_and_its_late_response_is_discarded() {
-        // Each instance answers its first operation only when it gets SIGUSR1, with the value 1. Then it answers with 2.
+        // Each instance answers its first operation only when it gets SIGUSR1, with the value 1. Then it
+        // answers with 2.
         let script = format!(
             r#"trap 'late=1' USR1; echo '{READY}'; read -r line; until [ "$late" ]; do sleep 0.01; done
             echo '{{"type":"ok","reply":"read","value":1}}'
@@ -480,8 +487,8 @@ mod tests {
 
     #[tokio::test]
     async fn a_new_program_is_started_after_a_timeout() {
-        // Each client program appends a line to the same file when it starts. If the file then contains only one line,
-        // the client program is the first one, and never responds.
+        // Each client program appends a line to the same file when it starts. If the file then contains only
+        // one line, the client program is the first one, and never responds.
         let scratch = tempfile::tempdir().expect("a temporary directory");
         let starts = scratch.path().join("output");
         let script = format!(

@@ -57,13 +57,13 @@ pub(crate) use text::fill;
 /// The name of the process that `node.command` starts.
 pub const MAIN_PROCESS: &str = "main";
 
-/// The path and the contents of a description file. The plan of a run contains the description, so that the run can be
-/// checked without the file, and a replay can say what has changed.
+/// The path and the contents of a description file. The plan of a run contains the description, so that the
+/// run can be checked without the file, and a replay can say what has changed.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct DescriptionFile {
-    /// The absolute path of the description file. Relative paths in the description are relative to the directory of
-    /// this file. The path of a bundled description is relative to `bundled/`.
+    /// The absolute path of the description file. Relative paths in the description are relative to the
+    /// directory of this file. The path of a bundled description is relative to `bundled/`.
     pub path: PathBuf,
     /// The contents of the file.
     pub description: Description,
@@ -77,7 +77,8 @@ pub struct Description {
     pub name: String,
     /// A description of the system in one line.
     pub about: String,
-    /// The version of the system in reports. The default version consists of the first digits of the program's SHA-256.
+    /// The version of the system in reports. The default version consists of the first digits of the
+    /// program's SHA-256.
     pub(crate) version: Option<String>,
     /// The program under test, if it is not the first word of `node.command`.
     pub(crate) program: Option<String>,
@@ -94,7 +95,8 @@ pub struct Description {
     /// The defaults of options of a run.
     #[serde(default)]
     pub defaults: RunDefaults,
-    /// The settings that the user sets with `--param`. The name of each parameter is a placeholder in `[node]`.
+    /// The settings that the user sets with `--param`. The name of each parameter is a placeholder in
+    /// `[node]`.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub parameters: Parameters,
     /// Extra placeholders.
@@ -123,19 +125,21 @@ pub struct Description {
     /// The default settings of the nodes, which command-line options override.
     #[serde(default)]
     pub settings: NodeSettings,
-    /// Where the leader can be observed. Without the table `[leader]`, faults cannot target the leader, and the
-    /// checkers that need data about leaders are skipped.
+    /// Where the leader can be observed. Without the table `[leader]`, faults cannot target the leader, and
+    /// the checkers that need data about leaders are skipped.
     pub leader: Option<LeaderTable>,
     /// Extra elections in the same log, by name. Only their leaders and terms are followed.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub elections: BTreeMap<String, LeaderTable>,
-    /// Prints one line per operation in the system's own log: `{"index":5,"op":{"f":"add","key":"c1","value":14}}`.
+    /// Prints one line per operation in the system's own log:
+    /// `{"index":5,"op":{"f":"add","key":"c1","value":14}}`.
     pub(crate) log: Option<CommandSpec>,
-    /// The faults that the system is known not to tolerate, each with the reason. They are injected only by name.
+    /// The faults that the system is known not to tolerate, each with the reason. They are injected only by
+    /// name.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub opt_in_faults: BTreeMap<String, String>,
-    /// The faults that the harness never injects, because the system cannot recover from them without an operator. Each
-    /// key is the name of a fault, and its value is the reason for the exclusion.
+    /// The faults that the harness never injects, because the system cannot recover from them without an
+    /// operator. Each key is the name of a fault, and its value is the reason for the exclusion.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub excluded_faults: BTreeMap<String, String>,
     /// The exceptions that the checkers make only for this system.
@@ -153,8 +157,8 @@ pub struct Description {
     pub workload: Option<WorkloadTable>,
 }
 
-/// The failpoints of a node. While the file `{failpoints}` contains the line `NAME=crash@NTH`, the node exits when it reaches
-/// the point `NAME` for the `NTH` time.
+/// The failpoints of a node. While the file `{failpoints}` contains the line `NAME=crash@NTH`, the node exits
+/// when it reaches the point `NAME` for the `NTH` time.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, expecting = "the table [failpoints]")]
 pub struct FailpointTable {
@@ -178,10 +182,12 @@ impl FailpointTable {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, expecting = "the table [node]")]
 pub struct NodeTable {
-    /// The program and its arguments. With `image`, the arguments of its entry point; by default, those of the image.
+    /// The program and its arguments. With `image`, the arguments of its entry point; by default, those of
+    /// the image.
     #[serde(default)]
     pub(crate) command: Vec<CommandArgument>,
-    /// The path of an OCI layout, or of an archive of `docker save` or `podman save`. All commands of the node then run in this image.
+    /// The path of an OCI layout, or of an archive of `docker save` or `podman save`. All commands of the
+    /// node then run in this image.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub image: Option<String>,
     /// What replaces the entry point of the image.
@@ -197,13 +203,14 @@ pub struct NodeTable {
     pub(crate) directory: Option<String>,
     /// The name of the user as which the node sees itself, for programs that refuse to run as root.
     pub user: Option<String>,
-    /// The files to which the node logs. The name of a file may contain `*`. Their lines are added to the standard error.
+    /// The files to which the node logs. The name of a file may contain `*`. Their lines are added to the
+    /// standard error.
     pub(crate) logs: Option<Texts>,
     /// The capacity of the faulty disk. Pages of zeros do not count.
     #[serde(default = "default_disk_mib")]
     pub disk_mib: u32,
-    /// Files that the harness writes before each start of the node. Each key is the path of a file, and its value is
-    /// the contents of the file.
+    /// Files that the harness writes before each start of the node. Each key is the path of a file, and its
+    /// value is the contents of the file.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) files: BTreeMap<String, String>,
     /// Like `files`, but a file that exists is kept, because the node stores its state in it.
@@ -221,29 +228,36 @@ pub struct NodeTable {
     /// Whether the harness, like a service manager, restarts a node that exits by itself.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub restart: bool,
-    /// A pattern for the last line of a node that exits because it cannot join yet. It is started again, a limited number of times.
+    /// A pattern for the last line of a node that exits because it cannot join yet. It is started again, a
+    /// limited number of times.
     pub retry: Option<String>,
     /// The exit status after a panic. By default, that of Rust: 101.
     #[serde(default = "default_panic_status")]
     pub panic_status: i32,
-    /// Whether a panic or an abort is a crash even after an error of the disk, because the node handles such errors.
+    /// Whether a panic or an abort is a crash even after an error of the disk, because the node handles such
+    /// errors.
     #[serde(default)]
     pub handles_disk_errors: bool,
-    /// Whether the harness syncs the disks once the cluster serves, so that no power loss takes what the first start has written.
+    /// Whether the harness syncs the disks once the cluster serves, so that no power loss takes what the
+    /// first start has written.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub sync_after_boot: bool,
     /// The events that the node writes to `{trace}`; by default, all.
     pub(crate) trace: Option<Observables>,
-    /// The ports that the node opens at `{listen_address}`. With them, the relay needs no seccomp notifications.
+    /// The ports that the node opens at `{listen_address}`. With them, the relay needs no seccomp
+    /// notifications.
     #[serde(default)]
     pub ports: Vec<u16>,
-    /// Whether a removed node may exit, and can return only with an empty disk. This is implied without `actions.add`.
+    /// Whether a removed node may exit, and can return only with an empty disk. This is implied without
+    /// `actions.add`.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub rejoins_empty: bool,
-    /// Which of `/tmp` and `/dev/shm` the nodes share with each other and with the host, or which entries in them.
+    /// Which of `/tmp` and `/dev/shm` the nodes share with each other and with the host, or which entries in
+    /// them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub shares: Vec<PathBuf>,
-    /// The time limit for the boot, in seconds. The boot fails if a node does not serve clients within this time.
+    /// The time limit for the boot, in seconds. The boot fails if a node does not serve clients within this
+    /// time.
     #[serde(default = "default_boot_limit_s")]
     pub boot_limit_s: u64,
 }
@@ -282,7 +296,8 @@ pub struct RunDefaults {
     /// The opt-in faults that the system promises to tolerate, so that drawn scenarios use them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub tolerates: Vec<String>,
-    /// Options under which the system keeps its promises, such as `reads=lease`. A search sets each in some runs.
+    /// Options under which the system keeps its promises, such as `reads=lease`. A search sets each in some
+    /// runs.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub vary: Vec<String>,
     /// The text of a scenario file. A search runs these scenarios too, and checks their assertions.
@@ -304,8 +319,8 @@ pub enum CommandArgument {
     Group(Vec<String>),
 }
 
-/// The default settings of the nodes. The command line can change a setting only if `[node]` contains the placeholder
-/// of this setting.
+/// The default settings of the nodes. The command line can change a setting only if `[node]` contains the
+/// placeholder of this setting.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, expecting = "the table [settings]")]
 pub struct NodeSettings {
@@ -313,8 +328,8 @@ pub struct NodeSettings {
     pub(crate) heartbeat_ms: Option<u64>,
     /// The default of `--election-timeout`. The durations of faults are multiples of the election timeout.
     pub election_ms: Option<u64>,
-    /// The time within which a connected majority serves clients again after a fault begins, in election timeouts. The
-    /// default is 12; 0 if the system promises no limit.
+    /// The time within which a connected majority serves clients again after a fault begins, in election
+    /// timeouts. The default is 12; 0 if the system promises no limit.
     pub failover_timeouts: Option<u64>,
     /// The default of `--snapshot-entries`.
     pub(crate) snapshot_entries: Option<u64>,
@@ -322,16 +337,18 @@ pub struct NodeSettings {
     pub(crate) pre_vote: Option<bool>,
     /// The default of `--check-quorum`.
     pub(crate) check_quorum: Option<bool>,
-    /// The time within which a leader without a majority steps down, if that can be longer than two election timeouts.
+    /// The time within which a leader without a majority steps down, if that can be longer than two election
+    /// timeouts.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub step_down_ms: Option<u64>,
-    /// Whether the nodes keep exactly to the timers of the Raft paper, and trace every PreVote. Stricter rules then apply.
+    /// Whether the nodes keep exactly to the timers of the Raft paper, and trace every PreVote. Stricter
+    /// rules then apply.
     #[serde(default)]
     pub exact_timers: bool,
 }
 
-/// The protocol of the clients. To add a protocol, add a variant to `Protocol`. The compiler then reports each `match`
-/// that needs a new arm.
+/// The protocol of the clients. To add a protocol, add a variant to `Protocol`. The compiler then reports
+/// each `match` that needs a new arm.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case", deny_unknown_fields)]
 pub enum Protocol {
@@ -339,7 +356,8 @@ pub enum Protocol {
     EtcdV3 {
         /// The client port of each node.
         port: u16,
-        /// Whether the server has only requests for single keys: no leases, no watches, and no conditions on ranges.
+        /// Whether the server has only requests for single keys: no leases, no watches, and no conditions on
+        /// ranges.
         #[serde(default)]
         keys_only: bool,
     },
@@ -349,8 +367,8 @@ pub enum Protocol {
     Grpc(Box<HttpKvOptions>),
     /// Redis's protocol.
     Redis(RedisOptions),
-    /// A client program that the user provides. For each operation, the client program reads one line of JSON and
-    /// writes one line of JSON.
+    /// A client program that the user provides. For each operation, the client program reads one line of JSON
+    /// and writes one line of JSON.
     Lines(LinesOptions),
 }
 
@@ -439,8 +457,8 @@ impl DescriptionFile {
     ///
     /// # Errors
     ///
-    /// Fails if the file cannot be read or its contents are invalid. The error message names the file and the invalid
-    /// field.
+    /// Fails if the file cannot be read or its contents are invalid. The error message names the file and the
+    /// invalid field.
     pub(crate) fn read(path: &Path) -> Result<Self> {
         let text = crate::file::read(path)?;
         // The path of the description file must be absolute, because nodes are started in other directories.
@@ -471,7 +489,8 @@ impl DescriptionFile {
         if self.path.is_relative() { self.description.name.clone() } else { shell::quoted(&self.path) }
     }
 
-    /// Returns the directory of the description file. Relative paths in the description are relative to this directory.
+    /// Returns the directory of the description file. Relative paths in the description are relative to this
+    /// directory.
     pub(crate) fn directory(&self) -> Result<PathBuf> {
         let parent = self.path.parent().unwrap_or(&self.path);
         Ok(if parent.is_relative() { bundled::directory()?.join(parent) } else { parent.to_owned() })
@@ -486,8 +505,8 @@ impl DescriptionFile {
         }
     }
 
-    /// Lists the programs that a run executes and the files that the run writes, as text for the user. `program` is the
-    /// program of the nodes.
+    /// Lists the programs that a run executes and the files that the run writes, as text for the user.
+    /// `program` is the program of the nodes.
     pub fn commands(&self, program: &Path) -> Vec<String> {
         let NodeTable { command, env, files, initial_files, .. } = &self.description.node;
         let arguments = |command: &[CommandArgument]| {
@@ -545,7 +564,8 @@ impl DescriptionFile {
 }
 
 impl Description {
-    /// Returns all commands and requests, each with the name of its field, and the action to which it belongs.
+    /// Returns all commands and requests, each with the name of its field, and the action to which it
+    /// belongs.
     fn all_specs(&self) -> impl Iterator<Item = (String, Option<Action>, &CommandSpec)> {
         let startup =
             self.steps.iter().enumerate().map(|(index, spec)| (format!("steps.{}", index + 1), None, spec));
@@ -559,7 +579,8 @@ impl Description {
         startup.chain(actions).chain(status).chain(self.log.iter().map(|spec| ("log".to_owned(), None, spec)))
     }
 
-    /// Returns the commands other than those of the main process and the clients, with the names of their fields.
+    /// Returns the commands other than those of the main process and the clients, with the names of their
+    /// fields.
     pub(crate) fn tools(&self) -> impl Iterator<Item = (String, &[CommandArgument])> {
         let prepare = self.node.prepare.iter().map(|prepare| ("node.prepare".to_owned(), &prepare.command));
         let processes =
@@ -602,7 +623,8 @@ impl Description {
         all
     }
 
-    /// Returns whether a node can start only when the nodes before it serve: it joins them, or needs a value that their startup commands save.
+    /// Returns whether a node can start only when the nodes before it serve: it joins them, or needs a value
+    /// that their startup commands save.
     pub fn starts_in_order(&self) -> bool {
         self.node_templates()
             .iter()
@@ -621,8 +643,8 @@ impl Description {
             || directory.as_ref().is_some_and(is_below_data)
     }
 
-    /// Returns the default settings of the nodes, which command-line options override. PreVote and CheckQuorum are
-    /// unknown unless the description states them or passes them to the nodes.
+    /// Returns the default settings of the nodes, which command-line options override. PreVote and
+    /// CheckQuorum are unknown unless the description states them or passes them to the nodes.
     pub(crate) fn default_settings(&self) -> Settings {
         let defaults = Settings::default();
         let set = &self.settings;

@@ -43,13 +43,15 @@ struct Alternative {
     condition: Option<Condition>,
     /// The condition `where`, on the named groups and on `own_id`.
     filter: Option<Condition>,
-    /// A pointer whose field must have a value other than `null`, `false` and `""`, if the text contains JSON.
+    /// A pointer whose field must have a value other than `null`, `false` and `""`, if the text contains
+    /// JSON.
     pointer: Option<String>,
     /// Expressions that must all match, each with the pointer to its field; `None` for the whole text.
     parts: Vec<(Option<String>, Regex)>,
 }
 
-/// A line or a response. Its JSON, which may follow a prefix such as a status, is parsed only if a pattern needs it.
+/// A line or a response. Its JSON, which may follow a prefix such as a status, is parsed only if a pattern
+/// needs it.
 pub(crate) struct Subject<'a> {
     pub(crate) text: &'a str,
     /// The ID of the node that has logged the line, if it is known.
@@ -76,7 +78,8 @@ impl<'a> Subject<'a> {
     }
 }
 
-/// Returns the first object or array in a text. A prefix may contain brackets, and even JSON, as in `kv[123]:`.
+/// Returns the first object or array in a text. A prefix may contain brackets, and even JSON, as in
+/// `kv[123]:`.
 fn first_json(text: &str) -> Option<Json> {
     /// Limits the time for a long text with damaged JSON.
     const ATTEMPTS_MAX: usize = 16;
@@ -89,7 +92,8 @@ fn first_json(text: &str) -> Option<Json> {
             continue;
         };
         rest = &rest[start + values.byte_offset()..];
-        // Before further brackets, a single number is a pid or a time, and an empty value is a context of the logger.
+        // Before further brackets, a single number is a pid or a time, and an empty value is a context of the
+        // logger.
         let is_one_number = value.as_array().is_some_and(|items| matches!(items[..], [Json::Number(_)]));
         let is_empty = value.as_array().is_some_and(Vec::is_empty)
             || value.as_object().is_some_and(serde_json::Map::is_empty);
@@ -137,8 +141,8 @@ impl Pattern {
         Some(self.find(subject)?.first().unwrap_or_default().to_owned())
     }
 
-    /// Returns the line that comes closest to a match, and an expression that it lacks. A line is close if it has most of the
-    /// words of the first expression of an alternative, in any order and case.
+    /// Returns the line that comes closest to a match, and an expression that it lacks. A line is close if it
+    /// has most of the words of the first expression of an alternative, in any order and case.
     pub(crate) fn nearest<'a>(&self, log: &'a str) -> Option<(&'a str, String)> {
         let syntax = Regex::new(r"\\\w|\?<\w+>|\[[^\]]*\]|[^A-Za-z]").expect("the expression is valid");
         let mut nearest = None;

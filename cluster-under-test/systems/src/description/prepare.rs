@@ -1,7 +1,8 @@
 //! Commands that create the data of a node before the node starts.
 //!
-//! A shell runs these commands and then replaces itself by the program of the node. So they are processes of the node:
-//! they use its network and its logs, faults affect them, and if one of them fails, the node has exited.
+//! A shell runs these commands and then replaces itself by the program of the node. So they are processes of
+//! the node: they use its network and its logs, faults affect them, and if one of them fails, the node has
+//! exited.
 
 use std::io;
 use std::process::Command;

@@ -23,8 +23,8 @@ const PROGRAM_DIRECTORIES: [&str; 4] = ["usr/bin", "usr/sbin", "bin", "sbin"];
 const STEPPED_PATH_BYTES: usize = 2048;
 
 impl DescriptionFile {
-    /// Returns a program that is not downloaded, with its current SHA-256. If `given` is `None`, the description
-    /// specifies the path of the program. Otherwise, `given` is this path.
+    /// Returns a program that is not downloaded, with its current SHA-256. If `given` is `None`, the
+    /// description specifies the path of the program. Otherwise, `given` is this path.
     ///
     /// # Errors
     ///
@@ -36,7 +36,8 @@ impl DescriptionFile {
             None => self.program_path()?,
         };
         let path = if description.node.image.is_some() { image::file_of(path) } else { path };
-        // Do not resolve symbolic links: the behavior of some programs depends on the name under which they are called.
+        // Do not resolve symbolic links: the behavior of some programs depends on the name under which they
+        // are called.
         let hash = sha256(&path).map_err(|error| Error::usage(error.message))?;
         let mut program = Program { sha256: hash, path, ..Program::default() };
 
@@ -155,8 +156,8 @@ impl DescriptionFile {
             .unwrap_or_default()
     }
 
-    /// Returns the files beside the description that it names, such as the scripts of nodes and clients, and those that the
-    /// command of a node names by an absolute path.
+    /// Returns the files beside the description that it names, such as the scripts of nodes and clients, and
+    /// those that the command of a node names by an absolute path.
     pub fn own_files(&self) -> Vec<PathBuf> {
         let text = serde_json::to_string(&self.description).expect("a description has only string keys");
         let Ok(directory) = self.directory() else { return Vec::new() };
@@ -186,8 +187,8 @@ impl DescriptionFile {
         self.description.download.iter().filter_map(|package| package.root_of(&program.path)).min()
     }
 
-    /// Returns the `PATH` of a node: the downloaded programs, the `PATH` of the harness, and the directory of the harness
-    /// program, so that a script can run `harness raft-kv`.
+    /// Returns the `PATH` of a node: the downloaded programs, the `PATH` of the harness, and the directory of
+    /// the harness program, so that a script can run `harness raft-kv`.
     pub(crate) fn search_path(&self, program: Option<&Program>) -> OsString {
         let mut directories: Vec<PathBuf> = Vec::new();
         if let Some(program) = program {
@@ -205,8 +206,8 @@ impl DescriptionFile {
             directories.extend(harness.parent().map(Path::to_owned));
         }
         let mut path = std::env::join_paths(directories).unwrap_or(inherited);
-        // The size of the environment moves the stack and the heap of a program, so an exact replay needs the same.
-        // The padding only adds the root directory.
+        // The size of the environment moves the stack and the heap of a program, so an exact replay needs the
+        // same. The padding only adds the root directory.
         if nemesis::clock::stepped::is_on() {
             path.push(":/");
             path.push("/".repeat(path.len().next_multiple_of(STEPPED_PATH_BYTES) - path.len()));
@@ -214,8 +215,9 @@ impl DescriptionFile {
         path
     }
 
-    /// Finds the program of a command. A program name without a slash is searched for on the `PATH` of the nodes. A path
-    /// with a slash is relative to the directory of the description file. `program` is the program of the nodes.
+    /// Finds the program of a command. A program name without a slash is searched for on the `PATH` of the
+    /// nodes. A path with a slash is relative to the directory of the description file. `program` is the
+    /// program of the nodes.
     ///
     /// # Errors
     ///
@@ -321,7 +323,8 @@ impl Placeholders<'_> {
         self.command("node.command", &command)
     }
 
-    /// Creates a command with the working directory and the environment of the node, and in its image if it has one.
+    /// Creates a command with the working directory and the environment of the node, and in its image if it
+    /// has one.
     pub(crate) fn command(&self, field: &str, arguments: &[CommandArgument]) -> io::Result<Command> {
         if self.file.description.node.image.is_some() {
             // Like `docker exec`, it bypasses the entry point.
@@ -364,10 +367,11 @@ impl Placeholders<'_> {
         let program = self.node.program.as_ref();
         let mut command = Command::new(path);
         command.current_dir(self.existing_directory());
-        // The nodes get only `PATH` and the environment variables in the description file. Other variables could be
-        // missing when the run is replayed on another machine.
+        // The nodes get only `PATH` and the environment variables in the description file. Other variables
+        // could be missing when the run is replayed on another machine.
         command.env_clear().env("PATH", self.file.search_path(program));
-        // The backtrace distinguishes the panics of a Rust program. Those of ordinary errors would only slow it down.
+        // The backtrace distinguishes the panics of a Rust program. Those of ordinary errors would only slow
+        // it down.
         command.env("RUST_BACKTRACE", "1").env("RUST_LIB_BACKTRACE", "0");
         command.envs(self.file.description.node.env.iter().map(|(name, text)| (name, self.fill(text))));
         command

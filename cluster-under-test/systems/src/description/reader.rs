@@ -1,8 +1,8 @@
 //! Translates the log of a node into trace events, with the [patterns](super::leader) of a description.
 //!
-//! A line seldom has all that an event needs: "became leader" has no term, and "vote granted" no candidate. So the reader
-//! remembers the last term, role and requester of its node, and completes each event from them. Checkers then read the same
-//! events as from a trace, only fewer kinds of them.
+//! A line seldom has all that an event needs: "became leader" has no term, and "vote granted" no candidate.
+//! So the reader remembers the last term, role and requester of its node, and completes each event from them.
+//! Checkers then read the same events as from a trace, only fewer kinds of them.
 
 use std::collections::HashMap;
 use std::fs::File;
@@ -116,7 +116,8 @@ impl DescriptionFile {
         Some(true)
     }
 
-    /// For each of the required patterns that matches no line, returns its field, the closest line, and what that lacks.
+    /// For each of the required patterns that matches no line, returns its field, the closest line, and what
+    /// that lacks.
     pub fn near_misses(&self, log: &str) -> Vec<(String, String, String)> {
         let log = &without_colours(log);
         let table = self.description.leader_table().unwrap_or_default();
@@ -170,7 +171,8 @@ impl LeaderTable {
     }
 }
 
-/// Returns the library whose preset finds a leader in one of these logs, and has the most patterns that match.
+/// Returns the library whose preset finds a leader in one of these logs, and has the most patterns that
+/// match.
 pub fn recognize_library(logs: &[String]) -> Option<&'static str> {
     let scores = PRESETS.iter().flat_map(|&(name, _)| logs.iter().map(move |log| (name, log))).filter_map(
         |(name, log)| {
@@ -228,9 +230,10 @@ struct GroupState {
 impl GroupState {
     /// Follows a line with a term, a role, or both.
     ///
-    /// A term that decreases is a violation, but a pattern may also match an old term in a message. So a lower term counts
-    /// only if its line shows a role, or if the node campaigns or leads before it logs another term. A node that has lost its
-    /// state never gets beyond its PreVotes, so these count too if the term is its first one after a restart.
+    /// A term that decreases is a violation, but a pattern may also match an old term in a message. So a
+    /// lower term counts only if its line shows a role, or if the node campaigns or leads before it logs
+    /// another term. A node that has lost its state never gets beyond its PreVotes, so these count too if the
+    /// term is its first one after a restart.
     fn follow(&mut self, logged: Option<Term>, role: Option<Role>) -> Vec<TraceEvent> {
         let is_acting = matches!(role, Some(Role::Candidate | Role::Leader))
             || (role == Some(Role::PreCandidate) && self.term.is_none());
@@ -317,7 +320,8 @@ impl LogReader {
             events.push(TraceEvent::StillLeads);
         }
         if role == Some(Role::PreCandidate) {
-            // Libraries differ in whether a PreVote names the current term or the next one, so only `next_term` shows it.
+            // Libraries differ in whether a PreVote names the current term or the next one, so only
+            // `next_term` shows it.
             events.push(TraceEvent::PreVote { term: announced.unwrap_or(0) });
         }
         if matches!(events.last(), Some(TraceEvent::Role { role: Role::Candidate, .. })) {
@@ -336,7 +340,8 @@ impl LogReader {
         Some((events, further))
     }
 
-    /// Returns the events about votes and PreVotes in a line of the main group. `term` is the term of the node.
+    /// Returns the events about votes and PreVotes in a line of the main group. `term` is the term of the
+    /// node.
     fn votes(&mut self, line: &Subject<'_>, term: Term) -> Vec<TraceEvent> {
         let table = &self.tables[0].1;
         if let Some(pattern) = &table.vote_request
@@ -418,7 +423,8 @@ impl LogReader {
     }
 
     fn pre_vote_answer(&self, groups: &Groups, answer: PreVoteAnswer) -> TraceEvent {
-        // The term of this node says nothing about that of the candidate, so it is unknown unless the line has it.
+        // The term of this node says nothing about that of the candidate, so it is unknown unless the line
+        // has it.
         let term = term_in(groups, false).unwrap_or(0);
         TraceEvent::PreVoteAnswer { term, candidate: self.candidate_in(groups), answer }
     }
@@ -475,7 +481,8 @@ impl Translator for LogReader {
         for state in self.groups.values_mut() {
             *state = GroupState { last: state.last, led: state.led, ..GroupState::default() }
         }
-        // The log does not show the state that the node has loaded from disk, so the `Boot` event contains zeros.
+        // The log does not show the state that the node has loaded from disk, so the `Boot` event contains
+        // zeros.
         let boot = TraceEvent::Boot {
             term: 0,
             vote: None,

@@ -21,7 +21,8 @@ use crate::protocol::http::Connection;
 /// The maximum number of redirects of one request. Two nodes may name each other as the leader.
 const REDIRECTS_MAX: usize = 3;
 
-/// A method, an optional port and a path: `PUT /{key}` or `GET :8080/status`. A call of gRPC has no method: `KV/Put` or `:9000/KV/Put`.
+/// A method, an optional port and a path: `PUT /{key}` or `GET :8080/status`. A call of gRPC has no method:
+/// `KV/Put` or `:9000/KV/Put`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(try_from = "String")]
 pub(crate) struct RequestLine(pub(crate) String);
@@ -159,8 +160,9 @@ impl Session {
         }
     }
 
-    /// Sends a request to `first`, or else to the node of `values`. If it is not the leader and names none, tries the other nodes.
-    /// The next request begins at the same node again, so an old leader is asked for as long as it answers.
+    /// Sends a request to `first`, or else to the node of `values`. If it is not the leader and names none,
+    /// tries the other nodes. The next request begins at the same node again, so an old leader is asked for
+    /// as long as it answers.
     pub(super) async fn send(
         &mut self,
         values: Placeholders<'_>,
@@ -195,8 +197,8 @@ impl Session {
 
     /// Sends a request, and follows redirects to other nodes.
     ///
-    /// A node may redirect a request that it has already forwarded. So a request that must not take effect twice follows
-    /// only a redirect that the description calls `refused` or `not_leader`.
+    /// A node may redirect a request that it has already forwarded. So a request that must not take effect
+    /// twice follows only a redirect that the description calls `refused` or `not_leader`.
     async fn follow(
         &mut self,
         values: Placeholders<'_>,

@@ -258,7 +258,8 @@ fn leaders_without_terms_are_numbered_and_a_restart_is_no_election() {
     assert_eq!(roles(patterns, log), expected);
 }
 
-/// The logs were recorded from three nodes, with elections, partitions, snapshots, changes of members and a transfer.
+/// The logs were recorded from three nodes, with elections, partitions, snapshots, changes of members and a
+/// transfer.
 #[test]
 fn each_preset_recognizes_its_library_and_reads_its_log() {
     let all = "term role pre_vote vote vote_received vote_refused pre_vote_answer truncate snapshot transfer voters";
@@ -309,7 +310,8 @@ fn the_preset_plain_reads_the_lines_that_the_book_lists() {
     }
 }
 
-/// These logs show fewer kinds of events. Those of dragonboat have a second shard, whose leaders do not count.
+/// These logs show fewer kinds of events. Those of dragonboat have a second shard, whose leaders do not
+/// count.
 #[test]
 fn presets_with_groups_find_the_leaders_of_the_first_group() {
     for (library, log, leaders, shown) in [

@@ -1,6 +1,6 @@
-//! Placeholders in the strings of a description file. For example, `{address}` is replaced by the node's address,
-//! `{= nodes / 2 + 1}` by the result of the [calculation](super::calculation), and `{{address}}` by the literal text
-//! `{address}`. Other braces are not changed, because JSON contains many braces.
+//! Placeholders in the strings of a description file. For example, `{address}` is replaced by the node's
+//! address, `{= nodes / 2 + 1}` by the result of the [calculation](super::calculation), and `{{address}}` by
+//! the literal text `{address}`. Other braces are not changed, because JSON contains many braces.
 
 use std::sync::LazyLock;
 
@@ -49,7 +49,8 @@ pub(crate) fn names(text: &str) -> impl Iterator<Item = &str> {
     inner.flat_map(|inner| calculation::names(inner.as_str()))
 }
 
-/// Returns an error message for the first placeholder in the text that is not in `known`, or for an invalid calculation.
+/// Returns an error message for the first placeholder in the text that is not in `known`, or for an invalid
+/// calculation.
 pub(crate) fn unknown(text: &str, known: &[&str]) -> Option<String> {
     let Some(unknown) = names(text).find(|name| !known.contains(name)) else {
         let mut calculations = PLACEHOLDER.captures_iter(text).filter_map(|found| found.get(3));

@@ -193,7 +193,8 @@ impl Description {
         all
     }
 
-    /// Returns the placeholders that only this command has: those of its action, and the values that earlier commands save.
+    /// Returns the placeholders that only this command has: those of its action, and the values that earlier
+    /// commands save.
     fn placeholders_in_action(&self, action: Action, spec: &CommandSpec) -> Vec<&str> {
         let mut own: Vec<&str> = action.placeholders().to_vec();
         let mut sources = vec![action];
@@ -477,7 +478,8 @@ impl Description {
     }
 
     fn check_cycles(&self, templates: &[Template<'_>]) -> Checked {
-        // Each round removes the values that depend on no remaining one. The lists of nodes depend on `node.member`.
+        // Each round removes the values that depend on no remaining one. The lists of nodes depend on
+        // `node.member`.
         let lists = NODE_LISTS.map(|list| (list, "node.member".to_owned()));
         let mut open = Vec::from_iter(
             self.values.keys().map(|name| (name.as_str(), format!("values.{name}"))).chain(lists),

@@ -70,7 +70,8 @@ pub(crate) enum Defined {
     First(Vec<Defined>),
 }
 
-/// The lists of its [peers](evidence::Topology::peers) that a node can get. The name of a group is a list too.
+/// The lists of its [peers](evidence::Topology::peers) that a node can get. The name of a group is a list
+/// too.
 pub(super) const NODE_LISTS: [&str; 4] = ["members", "others", "earlier", "first"];
 
 impl Defined {
@@ -99,7 +100,8 @@ impl Defined {
     }
 }
 
-/// Returns the absolute form of a path. Nodes and client programs run in a different working directory than the harness.
+/// Returns the absolute form of a path. Nodes and client programs run in a different working directory than
+/// the harness.
 pub(super) fn absolute(path: &Path) -> String {
     std::path::absolute(path).expect("the path is not empty").display().to_string()
 }

@@ -6,8 +6,8 @@
 //!     root/          their contents
 //!     fetched.json   their source, and the SHA-256 of each package and of the program
 //! ```
-//! `fetched.json` is written last, so an interrupted download is never mistaken for a complete one. Beside it, `SHA256SUMS` has
-//! the lines that pin the packages.
+//! `fetched.json` is written last, so an interrupted download is never mistaken for a complete one. Beside
+//! it, `SHA256SUMS` has the lines that pin the packages.
 
 use std::fs::{self, File};
 use std::io::Write;

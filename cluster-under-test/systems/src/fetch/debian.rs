@@ -1,8 +1,8 @@
 //! Downloads packages from one suite of Debian, without root privileges.
 //!
-//! `apt-get` runs with its own sources, lists and preferences, and with an empty list of installed packages. So the
-//! result depends only on the suite. It keeps the machine's settings for downloads, such as a proxy. `apt-get` verifies
-//! the signature of the suite and the checksum of each package.
+//! `apt-get` runs with its own sources, lists and preferences, and with an empty list of installed packages.
+//! So the result depends only on the suite. It keeps the machine's settings for downloads, such as a proxy.
+//! `apt-get` verifies the signature of the suite and the checksum of each package.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -18,8 +18,8 @@ const MIRROR_VARIABLE: &str = "HARNESS_DEBIAN_MIRROR";
 const KEYRING_VARIABLE: &str = "HARNESS_DEBIAN_KEYRING";
 const KEYRING: &str = "/usr/share/keyrings/debian-archive-keyring.gpg";
 
-/// Dependencies whose names begin like this are not downloaded. They work only when they are installed, and would hide
-/// the machine's own programs on the `PATH` of a node.
+/// Dependencies whose names begin like this are not downloaded. They work only when they are installed, and
+/// would hide the machine's own programs on the `PATH` of a node.
 const FROM_HOST: &[&str] = &[
     "systemd",
     "libsystemd-shared",
@@ -118,8 +118,8 @@ impl Apt {
     }
 }
 
-/// Returns the settings that override those of the machine. `#clear APT::Update` removes the machine's hooks. The user
-/// `_apt`, as which root would download, cannot enter the cache directory.
+/// Returns the settings that override those of the machine. `#clear APT::Update` removes the machine's hooks.
+/// The user `_apt`, as which root would download, cannot enter the cache directory.
 fn configuration(state: &Path) -> String {
     let state = state.display();
     format!(
@@ -145,7 +145,8 @@ APT::Sandbox::User "root";
     )
 }
 
-/// Returns the URLs to try. Of the machine's sources, only a mirror of Debian passes the check of the signature.
+/// Returns the URLs to try. Of the machine's sources, only a mirror of Debian passes the check of the
+/// signature.
 fn mirrors() -> Result<Vec<String>> {
     if let Some(mirror) = variable(MIRROR_VARIABLE) {
         return Ok(vec![mirror.to_string_lossy().into_owned()]);

@@ -30,8 +30,9 @@ pub(super) struct Download<'a> {
     /// The working directory of the clients, which is removed afterwards.
     pub state: PathBuf,
     pub pins: &'a Checksums,
-    /// A shell that waits until the download or the harness has ended, in whatever way. It then ends its process group, to which
-    /// the clients belong, and removes the directory unless it is complete. It holds the lock until then.
+    /// A shell that waits until the download or the harness has ended, in whatever way. It then ends its
+    /// process group, to which the clients belong, and removes the directory unless it is complete. It holds
+    /// the lock until then.
     janitor: Child,
 }
 
@@ -102,7 +103,8 @@ impl Drop for Download<'_> {
     }
 }
 
-/// If any file has a pin, all need one. Debian replaces its files, so the signature of a suite suffices for them.
+/// If any file has a pin, all need one. Debian replaces its files, so the signature of a suite suffices for
+/// them.
 pub(super) fn compare(found: &Checksums, pins: &Checksums) -> Result<()> {
     found.iter().try_for_each(|(name, hash)| {
         let message = match pins.get(name) {

@@ -1,4 +1,5 @@
-//! Selects the program of a system, and downloads it into a cache with the ordinary package clients. Nothing is installed.
+//! Selects the program of a system, and downloads it into a cache with the ordinary package clients. Nothing
+//! is installed.
 
 use std::path::Path;
 
@@ -19,13 +20,13 @@ mod relocate;
 mod sources;
 mod tool;
 
-/// Returns the program of this version of a system, or of the default version if `version` is `None`. Downloads the
-/// program if it is not in the cache. Returns `None` if the system is part of the harness.
+/// Returns the program of this version of a system, or of the default version if `version` is `None`.
+/// Downloads the program if it is not in the cache. Returns `None` if the system is part of the harness.
 ///
 /// # Errors
 ///
-/// Fails if the version is unknown, if the download fails, or if the program in the cache has changed since its
-/// download.
+/// Fails if the version is unknown, if the download fails, or if the program in the cache has changed since
+/// its download.
 pub fn program(system: &System, version: Option<&str>) -> Result<Option<Program>> {
     match choose(system, version)? {
         Some(package) => cache::obtain(system, &package).map(Some),
@@ -33,7 +34,8 @@ pub fn program(system: &System, version: Option<&str>) -> Result<Option<Program>
     }
 }
 
-/// Like [`program`], but downloads nothing: returns a [placeholder](Program::is_placeholder), with which options can be checked.
+/// Like [`program`], but downloads nothing: returns a [placeholder](Program::is_placeholder), with which
+/// options can be checked.
 ///
 /// # Errors
 ///
@@ -47,9 +49,9 @@ pub fn placeholder(system: &System, version: Option<&str>) -> Result<Option<Prog
     }))
 }
 
-/// Returns this machine's download of the program of a plan, which may come from another machine. Returns `None` if the
-/// user provided the program. The Debian revision in [`Program::package`] can differ from that of the plan, because a
-/// mirror has only the latest revision.
+/// Returns this machine's download of the program of a plan, which may come from another machine. Returns
+/// `None` if the user provided the program. The Debian revision in [`Program::package`] can differ from that
+/// of the plan, because a mirror has only the latest revision.
 ///
 /// # Errors
 ///

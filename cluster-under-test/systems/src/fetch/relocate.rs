@@ -1,9 +1,10 @@
 //! Makes unpacked Debian packages run in their directory, with the C library of their suite.
 //!
-//! A C library works only with its own dynamic loader, whose path is stored in each program. `LD_LIBRARY_PATH` cannot
-//! change this path, and would break the machine's programs that a node starts, such as `sh`. A command that starts the
-//! loader explicitly does not cover the programs that the node starts. So `patchelf` writes the paths of the loader and
-//! of the libraries into each program. It does not change the code.
+//! A C library works only with its own dynamic loader, whose path is stored in each program.
+//! `LD_LIBRARY_PATH` cannot change this path, and would break the machine's programs that a node starts, such
+//! as `sh`. A command that starts the loader explicitly does not cover the programs that the node starts. So
+//! `patchelf` writes the paths of the loader and of the libraries into each program. It does not change the
+//! code.
 
 use std::fs::{self, File};
 use std::io::Read;
@@ -14,7 +15,8 @@ use std::process::Command;
 use super::tool::{files, run};
 use crate::error::{Error, Result};
 
-/// Makes all programs, libraries and symbolic links in `root` refer to the files in `root`, which contains `patchelf`.
+/// Makes all programs, libraries and symbolic links in `root` refer to the files in `root`, which contains
+/// `patchelf`.
 pub(super) fn relocate(root: &Path) -> Result<()> {
     let (links, files): (Vec<_>, Vec<_>) = files(root)?.into_iter().partition(|path| path.is_symlink());
     for link in &links {
@@ -32,7 +34,8 @@ pub(super) fn relocate(root: &Path) -> Result<()> {
         // The query fails for a statically linked program, which needs no change.
         let Ok(old) = patchelf(&["--print-rpath"], file) else { continue };
         let is_program = !name(file).contains(".so") && patchelf(&["--print-interpreter"], file).is_ok();
-        // Unlike `DT_RUNPATH`, the `DT_RPATH` of a program also applies to the libraries that have no path of their own.
+        // Unlike `DT_RUNPATH`, the `DT_RPATH` of a program also applies to the libraries that have no path of
+        // their own.
         if is_program || !old.trim().is_empty() {
             patchelf(&["--force-rpath", "--set-rpath", &search_path(root, old.trim(), &libraries)], file)?;
         }

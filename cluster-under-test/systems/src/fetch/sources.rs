@@ -67,8 +67,9 @@ impl Download<'_> {
         self.run(Command::new("cp").arg("-l").args(self.ending_with(".jar")?).arg(self.root.join("lib")))
     }
 
-    /// Builds a package as `root/bin/NAME`, in a module that depends on it; `go install` refuses modules with `replace`. A build
-    /// runs no downloaded code. Its result depends on the compiler, so the pinned file is the list of its modules and their hashes.
+    /// Builds a package as `root/bin/NAME`, in a module that depends on it; `go install` refuses modules with
+    /// `replace`. A build runs no downloaded code. Its result depends on the compiler, so the pinned file is
+    /// the list of its modules and their hashes.
     pub(super) fn go(&self, name: &str, package: &str) -> Result<()> {
         let (module, program) = (self.state.join(name), self.root.join("bin").join(name));
         let go = || {
@@ -92,7 +93,8 @@ impl Download<'_> {
 
     /// Installs packages of Python in `root`. With pins, their dependencies have the pinned versions.
     pub(super) fn pypi(&self, packages: &[String]) -> Result<()> {
-        // Compiled packages fit one version of Python, so they can be pinned only if the download brings its own.
+        // Compiled packages fit one version of Python, so they can be pinned only if the download brings its
+        // own.
         let python =
             Some(self.root.join("bin/python3")).filter(|own| own.exists()).unwrap_or("python3".into());
         let release = Regex::new(r"^(.+?)-(\d[^-]*)(?:-.*\.whl|\.tar\.gz)$").expect("the pattern is valid");

@@ -1,7 +1,8 @@
 //! The hidden subcommand that starts one command of a node inside its [`Container`](super::Container).
 //!
-//! It begins in the namespaces of the node, changes its root directory and its user, and replaces itself by the program. So the
-//! program has the pid that the harness waits for, and the tracer of the clocks follows it.
+//! It begins in the namespaces of the node, changes its root directory and its user, and replaces itself by
+//! the program. So the program has the pid that the harness waits for, and the tracer of the clocks follows
+//! it.
 
 use std::ffi::OsString;
 use std::fs;
@@ -53,7 +54,8 @@ pub fn main(mut arguments: impl Iterator<Item = OsString>) -> ExitCode {
     ExitCode::from(NOT_STARTED)
 }
 
-/// Whether this process can become other users. The user namespace of an ordinary user has only one: see user_namespaces(7).
+/// Whether this process can become other users. The user namespace of an ordinary user has only one: see
+/// user_namespaces(7).
 pub(super) fn has_other_users() -> bool {
     fs::read_to_string("/proc/self/uid_map").is_ok_and(|map| map.split_whitespace().skip(2).ne(["1"]))
 }
@@ -80,7 +82,8 @@ impl Entry {
         let program = words.next().ok_or_else(|| io::Error::other("it has no command; add node.command"))?;
         let mut command = Command::new(&program);
 
-        // Later variables replace earlier ones. The inherited ones are those of the description, and the `PATH` of the machine.
+        // Later variables replace earlier ones. The inherited ones are those of the description, and the
+        // `PATH` of the machine.
         command.env("PATH", PATH).env("HOME", home).env("HOSTNAME", nix::unistd::gethostname()?);
         command.envs(config.env.iter().flatten().filter_map(|variable| variable.split_once('=')));
         command.envs(std::env::vars_os().filter(|(name, _)| name != "PATH"));
@@ -100,7 +103,8 @@ impl Entry {
 
     /// Makes the container the root directory.
     ///
-    /// All mount points are created before the first mount. Otherwise a link of the image could lead one into a directory of the machine.
+    /// All mount points are created before the first mount. Otherwise a link of the image could lead one into
+    /// a directory of the machine.
     fn change_root(&self, volume: Option<&PathBuf>) -> io::Result<()> {
         let same = OF_THE_MACHINE.iter().map(Path::new).chain(self.visible.iter().map(PathBuf::as_path));
         let root = root_of(&self.container);
@@ -137,12 +141,13 @@ impl Entry {
 
     /// Becomes the user of the image, and returns their home directory.
     ///
-    /// That user is the caller under another number, in a new user namespace, and so owns all files. This needs no privileges.
+    /// That user is the caller under another number, in a new user namespace, and so owns all files. This
+    /// needs no privileges.
     fn change_user(&self, image: &Image, volume: Option<&PathBuf>) -> io::Result<String> {
         let named = self.user.as_deref().or(image.config.user.as_deref()).filter(|name| !name.is_empty());
         let mut user = User::find(named.unwrap_or("0"))?;
-        // Many entry points begin as root, and switch to the owner of the volume unless they already are another user. Where nobody
-        // can switch, they begin as that owner.
+        // Many entry points begin as root, and switch to the owner of the volume unless they already are
+        // another user. Where nobody can switch, they begin as that owner.
         if let Some((id, group)) = volume.and_then(|volume| image.owners.get(&PathBuf::from_iter(volume)))
             && user.id == 0
             && self.user.is_none()
@@ -159,7 +164,8 @@ impl Entry {
                 fs::write(format!("/proc/self/{file}"), format!("{inside} {outside} 1"))?;
             }
         } else if has_other_users() {
-            // Root can become any user, who then needs their own directories. A later layer may have deleted some of them.
+            // Root can become any user, who then needs their own directories. A later layer may have deleted
+            // some of them.
             for (path, &(id, group)) in &image.owners {
                 if is_in_image(path) {
                     let _ = std::os::unix::fs::lchown(path, Some(id), Some(group));
@@ -199,7 +205,8 @@ struct User {
 }
 
 impl User {
-    /// Resolves `USER[:GROUP]`, with names or numbers. The C library must not do this, because it would load modules of the image.
+    /// Resolves `USER[:GROUP]`, with names or numbers. The C library must not do this, because it would load
+    /// modules of the image.
     fn find(text: &str) -> io::Result<Self> {
         let (user, group) = text.split_once(':').map_or((text, None), |(user, group)| (user, Some(group)));
         // Both files begin a line with the name, the password and the number: see passwd(5) and group(5).

@@ -1,7 +1,8 @@
 //! Applies the layers of an image to a directory.
 //!
-//! A layer is a tar file of what has changed. An entry `.wh.NAME` deletes `NAME` of the lower layers, and `.wh..wh..opq` all of its
-//! directory. Layers come from strangers, so no entry may lead outside: not by `..`, and not through a link that an earlier one has made.
+//! A layer is a tar file of what has changed. An entry `.wh.NAME` deletes `NAME` of the lower layers, and
+//! `.wh..wh..opq` all of its directory. Layers come from strangers, so no entry may lead outside: not by
+//! `..`, and not through a link that an earlier one has made.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File, Permissions};
@@ -109,8 +110,8 @@ fn decompress(path: &Path) -> io::Result<Stream> {
     })
 }
 
-/// Decodes all frames of a Zstandard file (RFC 8878, 3.1); the library stops after the first. The format `zstd:chunked` of Podman has
-/// frames for each file, and its index in skippable frames.
+/// Decodes all frames of a Zstandard file (RFC 8878, 3.1); the library stops after the first. The format
+/// `zstd:chunked` of Podman has frames for each file, and its index in skippable frames.
 struct ZstdFrames {
     file: BufReader<File>,
     frame: FrameDecoder,
@@ -210,8 +211,8 @@ fn inside(root: &Path, name: &Path) -> io::Result<PathBuf> {
     Ok(resolve(root, name.parent().ok_or_else(outside)?)?.join(name.file_name().ok_or_else(outside)?))
 }
 
-/// Returns the place of a path of the image, without any link. Links are followed as a process in the image would follow them, so
-/// an absolute one begins at `root`. Fails if `..` leads above `root`.
+/// Returns the place of a path of the image, without any link. Links are followed as a process in the image
+/// would follow them, so an absolute one begins at `root`. Fails if `..` leads above `root`.
 pub(super) fn resolve(root: &Path, path: &Path) -> io::Result<PathBuf> {
     let (mut resolved, mut links) = (PathBuf::new(), 0);
     // The parts that are still to be resolved, with the next one last.
@@ -248,8 +249,8 @@ mod tests {
     use super::*;
     use crate::node::program::sha256_of;
 
-    /// Applies layers to `root/` in a new directory, beside the file `secret`. An entry is `FILE`, `DIRECTORY/`, `LINK->TARGET`, or
-    /// `HARD=>TARGET`.
+    /// Applies layers to `root/` in a new directory, beside the file `secret`. An entry is `FILE`,
+    /// `DIRECTORY/`, `LINK->TARGET`, or `HARD=>TARGET`.
     fn apply_all(layers: &[&[&str]]) -> (tempfile::TempDir, Result<()>) {
         let scratch = tempfile::tempdir().expect("a temporary directory");
         let (root, path) = (scratch.path().join("root"), scratch.path().join("layer"));

@@ -1,7 +1,7 @@
 //! Finds the configuration and the layers of an image in a directory, and verifies their digests.
 //!
-//! `docker save` and `podman save` list them in `manifest.json`. An OCI layout has `index.json`, which leads to a manifest, perhaps
-//! through extra indexes with one entry per platform.
+//! `docker save` and `podman save` list them in `manifest.json`. An OCI layout has `index.json`, which leads
+//! to a manifest, perhaps through extra indexes with one entry per platform.
 
 use std::path::{Path, PathBuf};
 
@@ -126,7 +126,8 @@ fn only<T>(images: Vec<T>) -> Result<T> {
     only.ok_or_else(|| format!("it has {count} images for this machine, but must have exactly one"))
 }
 
-/// Returns a file that the image names. It must be inside the directory, and if its name is a digest, it must have this digest.
+/// Returns a file that the image names. It must be inside the directory, and if its name is a digest, it must
+/// have this digest.
 fn file(directory: &Path, name: &str) -> Result<PathBuf> {
     let is_inside = |path: &PathBuf| directory.canonicalize().is_ok_and(|real| path.starts_with(real));
     let path = directory.join(name).canonicalize().ok().filter(is_inside).filter(|path| path.is_file());

@@ -1,15 +1,17 @@
 //! Runs a node from a container image, without a daemon.
 //!
-//! An image is a stack of tar files with a configuration ([OCI Image Format](https://github.com/opencontainers/image-spec), 1.1). A
-//! container runtime also isolates the network, the processes and the clocks, but the harness does that itself, and must stay the
-//! parent of every process to inject its faults. So only the file system is left to do:
+//! An image is a stack of tar files with a configuration ([OCI Image
+//! Format](https://github.com/opencontainers/image-spec), 1.1). A container runtime also isolates the
+//! network, the processes and the clocks, but the harness does that itself, and must stay the parent of every
+//! process to inject its faults. So only the file system is left to do:
 //!
 //! ```text
 //! archive or layout ──manifest, layers──▶ cache ──Container::mount──▶ an overlay per node ──enter──▶ the program
 //!                      once per image             once per run                              for each command
 //! ```
 //!
-//! The cache is never written after it is complete. All its files belong to the user of the harness, and none is setuid.
+//! The cache is never written after it is complete. All its files belong to the user of the harness, and none
+//! is setuid.
 
 pub mod enter;
 mod layers;
@@ -28,7 +30,8 @@ use crate::error::{Error, Result};
 use crate::file;
 use crate::node::program::{Program, sha256};
 
-/// The file of an OCI layout on which all others depend by their digests. It stands for the directory in a plan.
+/// The file of an OCI layout on which all others depend by their digests. It stands for the directory in a
+/// plan.
 const INDEX: &str = "index.json";
 /// The [`Image`], beside the directory [`ROOT`] with its files. A container has both too.
 const RECORD: &str = "image.json";
@@ -85,16 +88,18 @@ pub fn renew(program: &mut Program) -> Result<bool> {
 }
 
 impl Image {
-    /// Unpacks the image of this [file](file_of), unless the cache has it. Returns it with its directory in the cache.
+    /// Unpacks the image of this [file](file_of), unless the cache has it. Returns it with its directory in
+    /// the cache.
     ///
     /// # Errors
     ///
-    /// Fails if it is not an image for this machine, if it is damaged or too large, or if a layer tries to write outside its directory.
+    /// Fails if it is not an image for this machine, if it is damaged or too large, or if a layer tries to
+    /// write outside its directory.
     pub(crate) fn unpack(path: &Path) -> Result<(Self, PathBuf)> {
         let refuse = |reason| Error::usage(format!("node.image: {}: {reason}", path.display())).help(HELP);
         let layout = path.parent().filter(|_| path.ends_with(INDEX));
-        // The key must determine the content. The ID does, by the digests of the layers. The hash of an index does not, because a
-        // `manifest.json` beside it takes precedence.
+        // The key must determine the content. The ID does, by the digests of the layers. The hash of an index
+        // does not, because a `manifest.json` beside it takes precedence.
         let key = match layout {
             Some(layout) => manifest::read(layout).map_err(refuse)?.id.replace(':', "-"),
             None => sha256(path)?,
@@ -141,8 +146,8 @@ impl Image {
     }
 }
 
-/// The files of an image as one node sees them. What it writes outside its volume stays in memory until the end of the run, and no
-/// fault touches it, not even a power loss.
+/// The files of an image as one node sees them. What it writes outside its volume stays in memory until the
+/// end of the run, and no fault touches it, not even a power loss.
 #[derive(Debug)]
 pub struct Container(PathBuf);
 

@@ -28,10 +28,11 @@ pub struct NodeSpec {
     pub id: NodeId,
     /// The first IP address of the node in the sandbox; see [`nemesis::net::current_address`].
     pub address: Ipv4Addr,
-    /// The address at which a system with `node.ports` in its description listens, and from which it connects.
+    /// The address at which a system with `node.ports` in its description listens, and from which it
+    /// connects.
     pub listen_address: Ipv4Addr,
-    /// All nodes with their addresses, including this node. If this node joins an existing cluster, `members` omits the
-    /// nodes that are not members of the cluster at that time.
+    /// All nodes with their addresses, including this node. If this node joins an existing cluster, `members`
+    /// omits the nodes that are not members of the cluster at that time.
     pub members: Vec<(NodeId, Ipv4Addr)>,
     /// The jobs of all nodes.
     pub topology: Topology,
@@ -100,8 +101,8 @@ impl NodeSpec {
         self.members.iter().filter(|(id, _)| members.contains(id)).count()
     }
 
-    /// Returns the member that a text identifies: by the first address in it, by a name such as `n2`, by an ID that a node
-    /// has logged as its own, or by its number.
+    /// Returns the member that a text identifies: by the first address in it, by a name such as `n2`, by an
+    /// ID that a node has logged as its own, or by its number.
     pub(crate) fn member_in(&self, text: &str) -> Option<(NodeId, Ipv4Addr)> {
         for word in text.split(|c: char| !c.is_ascii_digit() && c != '.') {
             let Ok(named) = word.parse::<Ipv4Addr>() else { continue };
@@ -131,7 +132,8 @@ impl NodeSpec {
         node.with_file_name("shared")
     }
 
-    /// Returns the mount point of the node's [`Container`](crate::image::Container), if its program is an image.
+    /// Returns the mount point of the node's [`Container`](crate::image::Container), if its program is an
+    /// image.
     pub fn container(&self) -> Option<PathBuf> {
         let program = self.program.as_ref().filter(|program| program.image.is_some())?;
         std::path::absolute(self.trace.with_file_name(format!("image-{:.12}", program.sha256))).ok()
@@ -157,7 +159,8 @@ impl NodeSpec {
         self.trace.with_file_name("stderr.log")
     }
 
-    /// Returns the path of the file with the standard error of the client programs that are connected to this node.
+    /// Returns the path of the file with the standard error of the client programs that are connected to this
+    /// node.
     pub fn client_log(&self) -> PathBuf {
         self.trace.with_file_name("client.log")
     }
@@ -168,11 +171,11 @@ impl NodeSpec {
     }
 }
 
-/// Writes a file for a node, and creates the parent directories of the file. If the file cannot be written, the error
-/// names the file.
+/// Writes a file for a node, and creates the parent directories of the file. If the file cannot be written,
+/// the error names the file.
 ///
-/// The file is synced, so that a power loss does not damage it. That also saves the node's own names in its directory, so a
-/// file is not written again while it has this text.
+/// The file is synced, so that a power loss does not damage it. That also saves the node's own names in its
+/// directory, so a file is not written again while it has this text.
 pub(crate) fn write_file(path: &Path, text: &str) -> io::Result<()> {
     if fs::read(path).is_ok_and(|old| old == text.as_bytes()) {
         return Ok(());
@@ -186,7 +189,8 @@ pub(crate) fn write_file(path: &Path, text: &str) -> io::Result<()> {
     write().map_err(|error| io::Error::new(error.kind(), format!("write {}: {error}", path.display())))
 }
 
-/// Creates a directory and its missing parents durably. A node is not to blame if a power loss takes what the harness has made.
+/// Creates a directory and its missing parents durably. A node is not to blame if a power loss takes what the
+/// harness has made.
 pub(crate) fn create_directory(path: &Path) -> io::Result<()> {
     let Some(parent) = path.parent().filter(|_| !path.exists()) else { return Ok(()) };
     create_directory(parent)?;

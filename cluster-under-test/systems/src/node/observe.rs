@@ -20,8 +20,8 @@ pub struct StateDigest {
 pub enum Observe {
     /// A trace file that the node writes in the format of this project.
     Trace(PathBuf),
-    /// A log in the format of the system under test. While the node writes its log, the harness translates each line
-    /// and stores the resulting events as the trace of the node.
+    /// A log in the format of the system under test. While the node writes its log, the harness translates
+    /// each line and stores the resulting events as the trace of the node.
     Log {
         /// The paths of the logs, which cover all restarts of the node.
         logs: Vec<PathBuf>,
@@ -35,19 +35,20 @@ pub trait Translator: Send {
     /// Returns the events of a start of the node. With `is_empty`, its data was deleted.
     fn start(&mut self, is_empty: bool) -> Vec<TraceEvent>;
 
-    /// Returns whether a line without a newline can be translated. A fault may have stopped the node in the middle of it.
+    /// Returns whether a line without a newline can be translated. A fault may have stopped the node in the
+    /// middle of it.
     fn is_whole(&self, line: &str) -> bool;
 
-    /// Translates the next line of the log. The result contains no events if the line reports no event or cannot be
-    /// parsed.
+    /// Translates the next line of the log. The result contains no events if the line reports no event or
+    /// cannot be parsed.
     fn read(&mut self, line: &str) -> LogLine;
 }
 
 /// The data in one line of a log.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct LogLine {
-    /// The timestamp of the line, in nanoseconds since 1970. The timestamp comes from the node's clock, which a fault
-    /// may have skewed.
+    /// The timestamp of the line, in nanoseconds since 1970. The timestamp comes from the node's clock, which
+    /// a fault may have skewed.
     pub stamp_ns: Option<u64>,
     /// The events that the line reports, in order.
     pub events: Vec<TraceEvent>,

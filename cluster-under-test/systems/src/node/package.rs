@@ -8,8 +8,8 @@ use serde::{Deserialize, Serialize};
 use crate::error::{Error, Result};
 use crate::names::is_plain_name;
 
-/// A version of a system, and the packages that contain it. All packages are unpacked into one directory, the *root*.
-/// In `program` and in the names of packages, `{version}` stands for the version.
+/// A version of a system, and the packages that contain it. All packages are unpacked into one directory, the
+/// *root*. In `program` and in the names of packages, `{version}` stands for the version.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, expecting = "a table [[download]]")]
 pub struct Package {
@@ -59,7 +59,8 @@ impl Archive {
 pub(crate) struct Debian {
     /// The code name of the suite, such as `trixie` or `sid`.
     pub suite: String,
-    /// The names of the packages, whose dependencies are downloaded too. The first package must have the version of the system.
+    /// The names of the packages, whose dependencies are downloaded too. The first package must have the
+    /// version of the system.
     pub packages: Vec<String>,
 }
 
@@ -112,8 +113,8 @@ impl Package {
         self.sources().map(|(_, tool, _)| tool)
     }
 
-    /// Checks the fields, which become paths and arguments of the package clients. An error message begins with the
-    /// name of the invalid field.
+    /// Checks the fields, which become paths and arguments of the package clients. An error message begins
+    /// with the name of the invalid field.
     pub(crate) fn check(&self) -> Result<()> {
         let Self { version, program, debian, archive, .. } = self;
         if !is_plain_name(version) {

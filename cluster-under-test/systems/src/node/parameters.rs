@@ -1,8 +1,8 @@
 //! Parameters: settings that only one system has, such as its mode of replication or the size of a quorum.
 //!
-//! A system declares its parameters in its description file. The user sets them with
-//! `--param`, and the plan records the values of all of them. A value is a number or a declared word, so a plan cannot
-//! pass arbitrary text to the nodes.
+//! A system declares its parameters in its description file. The user sets them with `--param`, and the plan
+//! records the values of all of them. A value is a number or a declared word, so a plan cannot pass arbitrary
+//! text to the nodes.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -23,8 +23,9 @@ pub struct Parameter {
     pub values: Domain,
     /// The value if the user sets none.
     pub default: Value,
-    /// Other values under which the system keeps its promises, usually tiny ones for a size limit. A search draws them, so
-    /// that a short run reaches what would otherwise take a million requests. Shrinking restores the default if it can.
+    /// Other values under which the system keeps its promises, usually tiny ones for a size limit. A search
+    /// draws them, so that a short run reaches what would otherwise take a million requests. Shrinking
+    /// restores the default if it can.
     #[serde(default, rename = "try", skip_serializing_if = "Vec::is_empty")]
     pub tries: Vec<Value>,
 }

@@ -12,7 +12,8 @@ use sha2::{Digest, Sha256};
 
 use crate::error::{Error, Result};
 
-/// The cache keeps the hashes of files from this size on. Every run checks its programs, and a large server takes seconds.
+/// The cache keeps the hashes of files from this size on. Every run checks its programs, and a large server
+/// takes seconds.
 const CACHED_BYTES_MIN: u64 = 1 << 20;
 /// Two changes of a file within this time may get the same timestamp.
 const TIMESTAMP_RESOLUTION: Duration = Duration::from_secs(2);
@@ -20,19 +21,20 @@ const TIMESTAMP_RESOLUTION: Duration = Duration::from_secs(2);
 /// The program that the nodes run, as the plan of the run specifies it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Program {
-    /// The version of the program. If the version is unknown, this field contains the first digits of the program's
-    /// SHA-256.
+    /// The version of the program. If the version is unknown, this field contains the first digits of the
+    /// program's SHA-256.
     pub version: String,
-    /// The path of the executable. The program is not copied from this path, because it needs other files of its
-    /// package, such as libraries.
+    /// The path of the executable. The program is not copied from this path, because it needs other files of
+    /// its package, such as libraries.
     pub path: PathBuf,
     /// The SHA-256 of the executable.
     pub sha256: String,
-    /// The source of a download; for Debian, the exact package, such as `etcd-server 3.4.23-4`. `None` if the user
-    /// provided the program.
+    /// The source of a download; for Debian, the exact package, such as `etcd-server 3.4.23-4`. `None` if the
+    /// user provided the program.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub package: Option<String>,
-    /// If `path` is a container image, its ID: the digest of its configuration, which has those of all layers.
+    /// If `path` is a container image, its ID: the digest of its configuration, which has those of all
+    /// layers.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub image: Option<String>,
     /// The SHA-256 of the extra programs and scripts that a user's description starts, by their paths.
@@ -96,8 +98,8 @@ pub fn sha256(path: &Path) -> Result<String> {
     cached_sha256(path, hashes.as_deref()).map_err(|error| Error::file("read", path, &error))
 }
 
-/// Like the index of Git, the directory `hashes` vouches for a file as long as it has the same inode and ctime. Unlike the time
-/// of modification, no program can set these.
+/// Like the index of Git, the directory `hashes` vouches for a file as long as it has the same inode and
+/// ctime. Unlike the time of modification, no program can set these.
 fn cached_sha256(path: &Path, hashes: Option<&Path>) -> io::Result<String> {
     let mut file = File::open(path)?;
     let status = file.metadata()?;

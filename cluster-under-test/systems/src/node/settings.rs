@@ -7,18 +7,19 @@ use crate::node::parameters::Assignments;
 
 /// The maximum value of a timeout setting: ten minutes. A larger value is probably a typing error.
 pub const TIMEOUT_MAX_MS: u64 = 600_000;
-/// The maximum value of `snapshot_entries`. With this maximum, a node takes no snapshots in practice, because no run
-/// applies so many entries, not even in a day.
+/// The maximum value of `snapshot_entries`. With this maximum, a node takes no snapshots in practice, because
+/// no run applies so many entries, not even in a day.
 const SNAPSHOT_ENTRIES_MAX: u64 = 1_000_000_000_000;
 
 /// The settings of the nodes. A system rejects those that it does not support.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Settings {
-    /// PreVote: a node requests pre-votes before it increments its term (Raft thesis, §9.6). `None` if the description of the
-    /// system does not state whether it has PreVote.
+    /// PreVote: a node requests pre-votes before it increments its term (Raft thesis, §9.6). `None` if the
+    /// description of the system does not state whether it has PreVote.
     pub pre_vote: Option<bool>,
-    /// CheckQuorum: a leader that loses contact with a quorum steps down (Raft thesis, §6.2). `None` as for `pre_vote`.
+    /// CheckQuorum: a leader that loses contact with a quorum steps down (Raft thesis, §6.2). `None` as for
+    /// `pre_vote`.
     pub check_quorum: Option<bool>,
     /// The time between two heartbeats, in milliseconds.
     pub heartbeat_ms: u64,
@@ -29,8 +30,8 @@ pub struct Settings {
     /// How reads are served.
     #[serde(default)]
     pub reads: Reads,
-    /// Whether the nodes never call `fsync`, so that a power failure can lose acknowledged writes. Some systems do not
-    /// support this setting.
+    /// Whether the nodes never call `fsync`, so that a power failure can lose acknowledged writes. Some
+    /// systems do not support this setting.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub unsafe_no_fsync: bool,
     /// The values of the parameters that the system declares.
@@ -47,7 +48,8 @@ pub enum Reads {
     /// The leader confirms with a majority, for each read, that it still leads (Raft thesis, §6.4).
     #[default]
     ReadIndex,
-    /// The leader serves reads locally while its lease is valid, measured by its own clock (Raft thesis, §6.4.1).
+    /// The leader serves reads locally while its lease is valid, measured by its own clock (Raft thesis,
+    /// §6.4.1).
     Lease,
     /// Each node serves reads from its local state, which may be stale. Updates are still linearizable.
     Serializable,

@@ -5,13 +5,15 @@ use serde::{Deserialize, Serialize};
 /// The major, minor and patch number of a version.
 type Release = [u64; 3];
 
-/// Parses a version such as `3.5.16`, `3.6.0-rc.1` or `4.0`. Returns `None` for other texts, such as a checksum.
+/// Parses a version such as `3.5.16`, `3.6.0-rc.1` or `4.0`. Returns `None` for other texts, such as a
+/// checksum.
 fn release(version: &str) -> Option<Release> {
     let mut numbers = version.split(['.', '-', '+']).map(|number| number.parse().ok());
     Some([numbers.next()??, numbers.next()??, numbers.next().flatten().unwrap_or(0)])
 }
 
-/// The changes of version that a running cluster supports. Changes within a minor version are always supported.
+/// The changes of version that a running cluster supports. Changes within a minor version are always
+/// supported.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum VersionChanges {
@@ -25,8 +27,8 @@ pub enum VersionChanges {
 }
 
 impl VersionChanges {
-    /// Returns why a node cannot change between these versions, or `None` if it can. Programs without a version number
-    /// are builds of the user, who knows whether they are compatible.
+    /// Returns why a node cannot change between these versions, or `None` if it can. Programs without a
+    /// version number are builds of the user, who knows whether they are compatible.
     pub fn refusal(self, from: &str, to: &str) -> Option<&'static str> {
         let minor = |version| release(version).map(|[major, minor, _]| (major, minor));
         let (from, to) = (minor(from)?, minor(to)?);

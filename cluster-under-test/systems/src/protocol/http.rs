@@ -14,8 +14,8 @@ use tokio::time::{Instant, timeout_at};
 
 use crate::protocol::RequestError;
 
-/// The HTTP statuses of requests that the server rejected without executing them. The list omits other 4xx statuses,
-/// because a gateway may return 408 or 499 for a request that it has already forwarded.
+/// The HTTP statuses of requests that the server rejected without executing them. The list omits other 4xx
+/// statuses, because a gateway may return 408 or 499 for a request that it has already forwarded.
 pub(crate) const REFUSED: [u16; 4] = [400, 404, 405, 413];
 
 /// An HTTP connection that is opened on demand.
@@ -69,8 +69,8 @@ impl Connection {
         self.address.to_string()
     }
 
-    /// Sends the request on a separate connection, and returns the body of the response as a stream. Dropping the body
-    /// closes this connection.
+    /// Sends the request on a separate connection, and returns the body of the response as a stream. Dropping
+    /// the body closes this connection.
     pub(crate) async fn stream(
         &self,
         request: Request<Full<Bytes>>,
@@ -83,15 +83,15 @@ impl Connection {
         timeout_at(deadline, exchange).await.map_err(|_| "timeout")?
     }
 
-    /// Sends the request and returns the head and the body of the response, even if the status reports an error. Trailers
-    /// are added to the headers.
+    /// Sends the request and returns the head and the body of the response, even if the status reports an
+    /// error. Trailers are added to the headers.
     pub(crate) async fn ask(
         &mut self,
         request: Request<Full<Bytes>>,
         deadline: Instant,
     ) -> Result<(Parts, Bytes), RequestError> {
-        // Reuse the connection only after a complete response. On a reused connection, a response that arrives after
-        // its deadline would be mistaken for the response to the next request.
+        // Reuse the connection only after a complete response. On a reused connection, a response that
+        // arrives after its deadline would be mistaken for the response to the next request.
         let mut connection = match self.open.take().filter(|open| open.can_send(request.version())) {
             Some(connection) => connection,
             None => timeout_at(deadline, connect(self.address, request.version()))
@@ -118,7 +118,8 @@ async fn connect(mut address: SocketAddr, version: Version) -> Result<Sender, St
     let stream = crate::protocol::connect(address).await.map_err(|error| error.to_string())?;
     stream.set_nodelay(true).map_err(|error| error.to_string())?;
     let stream = TokioIo::new(stream);
-    // The results of the tasks are ignored, because hyper also returns connection errors to the pending request.
+    // The results of the tasks are ignored, because hyper also returns connection errors to the pending
+    // request.
     if version == Version::HTTP_2 {
         let (sender, connection) =
             http2::handshake(TokioExecutor::new(), stream).await.map_err(|error| error.to_string())?;

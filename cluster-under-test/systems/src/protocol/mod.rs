@@ -21,33 +21,33 @@ pub(crate) mod http;
 pub(crate) mod http_stub;
 pub(crate) mod redis;
 
-/// A logical client that performs one operation at a time. The client reports a failed operation as a completion, never
-/// as a Rust error.
+/// A logical client that performs one operation at a time. The client reports a failed operation as a
+/// completion, never as a Rust error.
 ///
-/// The completion `fail` guarantees that the operation had no effect and never will. If the outcome of an operation is
-/// unknown, the client must return `info`. A client must not retry an operation, because the operation could then take
-/// effect twice.
+/// The completion `fail` guarantees that the operation had no effect and never will. If the outcome of an
+/// operation is unknown, the client must return `info`. A client must not retry an operation, because the
+/// operation could then take effect twice.
 pub trait Client: Send {
     /// Creates the data that the workload needs, before the first operation.
     fn prepare(&mut self) -> BoxFuture<'_, crate::error::Result<()>> {
         Box::pin(async { Ok(()) })
     }
 
-    /// Waits until the client can send an operation at once, so that its own start does not count as latency of the system.
-    /// If the start fails, the next operation reports the reason.
+    /// Waits until the client can send an operation at once, so that its own start does not count as latency
+    /// of the system. If the start fails, the next operation reports the reason.
     fn ready(&mut self) -> BoxFuture<'_, ()> {
         Box::pin(async {})
     }
 
-    /// Does the work of the client between two operations, such as keeping a lease alive. The caller drops the future
-    /// of `idle` when the next operation is due. This future completes only if the process must react immediately, for
-    /// example because the client has lost its lease.
+    /// Does the work of the client between two operations, such as keeping a lease alive. The caller drops
+    /// the future of `idle` when the next operation is due. This future completes only if the process must
+    /// react immediately, for example because the client has lost its lease.
     fn idle(&mut self) -> BoxFuture<'_, ()> {
         Box::pin(std::future::pending())
     }
 
-    /// Returns the second responses to earlier requests that the client has received since the last call. Most protocols
-    /// cannot deliver a second response.
+    /// Returns the second responses to earlier requests that the client has received since the last call.
+    /// Most protocols cannot deliver a second response.
     fn take_second_responses(&mut self) -> Vec<SecondResponse> {
         Vec::new()
     }
@@ -63,8 +63,8 @@ pub struct ClientOptions {
     pub timeout: Duration,
     /// The consistency of the client's reads.
     pub reads: Reads,
-    /// The type of the objects that the client accesses. For example, an `add` to a set needs a different request than
-    /// an `add` to a counter.
+    /// The type of the objects that the client accesses. For example, an `add` to a set needs a different
+    /// request than an `add` to a counter.
     pub object: Object,
     /// The condition of updates. Only the client for etcd's gateway uses this option.
     pub guard: Guard,
@@ -74,7 +74,8 @@ pub struct ClientOptions {
     pub padding: Padding,
 }
 
-/// Makes some values of registers large. The size depends only on the value, so a compare-and-set can repeat the text.
+/// Makes some values of registers large. The size depends only on the value, so a compare-and-set can repeat
+/// the text.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Padding {
     /// The size of a large value; 0 if there are none.
@@ -96,11 +97,13 @@ impl Padding {
 /// The condition under which an update takes effect.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Guard {
-    /// An update of a list or a counter requires that the key still has the revision that the client has read.
+    /// An update of a list or a counter requires that the key still has the revision that the client has
+    /// read.
     Revision,
     /// Each write of a register is a transaction whose condition applies to a range of keys.
     Range,
-    /// An update of a list or a counter has no condition. If the system applies it twice, it takes effect twice.
+    /// An update of a list or a counter has no condition. If the system applies it twice, it takes effect
+    /// twice.
     Unguarded,
 }
 
@@ -109,8 +112,8 @@ pub enum Guard {
 pub enum Lease {
     /// The client holds a lock that expires with the lease. Writes do not check the lock.
     Bare,
-    /// The client holds a lock as with `Bare`, and each write contains the fencing token of the lock. So a write takes
-    /// effect only while the client still holds the lock.
+    /// The client holds a lock as with `Bare`, and each write contains the fencing token of the lock. So a
+    /// write takes effect only while the client still holds the lock.
     Fenced,
 }
 

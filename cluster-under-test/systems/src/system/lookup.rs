@@ -46,7 +46,8 @@ fn described(file: &DescriptionFile) -> Result<&'static System> {
     if is_built_in && !file.is_bundled() {
         return Err(invalid(format!("name: `{name}` is the name of a built-in system; choose another name")));
     }
-    // The leak is harmless: a command reads a handful of descriptions of a few kilobytes each, and then exits.
+    // The leak is harmless: a command reads a handful of descriptions of a few kilobytes each, and then
+    // exits.
     let system = Box::leak(Box::new(System::new(file.clone(), is_built_in)));
     KNOWN.lock().push(system);
     Ok(system)
@@ -56,8 +57,8 @@ fn described(file: &DescriptionFile) -> Result<&'static System> {
 ///
 /// # Errors
 ///
-/// Fails if the system does not exist or its description file is invalid. Also fails if the text specifies a version of
-/// a system that cannot be downloaded.
+/// Fails if the system does not exist or its description file is invalid. Also fails if the text specifies a
+/// version of a system that cannot be downloaded.
 pub fn find_version(text: &str) -> Result<(&'static System, Option<&str>)> {
     let is_file = |text: &str| Path::new(text).extension().is_some_and(|extension| extension == "toml");
     let (name, version) = match text.rsplit_once('@') {

@@ -12,7 +12,8 @@ use std::ops::Deref;
 
 pub use lookup::{all, find, find_version, of};
 
-/// The default time for a failover, in election timeouts: six for the election, and six for the nodes to reconnect.
+/// The default time for a failover, in election timeouts: six for the election, and six for the nodes to
+/// reconnect.
 const FAILOVER_TIMEOUTS: u64 = 12;
 
 /// A system under test. It dereferences to its description.
@@ -20,7 +21,8 @@ const FAILOVER_TIMEOUTS: u64 = 12;
 pub struct System {
     /// The description with its path.
     pub file: DescriptionFile,
-    /// Whether the nodes are part of this build of the harness. A plan then contains neither description nor program.
+    /// Whether the nodes are part of this build of the harness. A plan then contains neither description nor
+    /// program.
     pub is_built_in: bool,
     /// The kinds of events that the traces, the logs and the responses of the nodes can show.
     pub shown: Observables,
@@ -99,7 +101,8 @@ impl System {
         self.settings.election_ms.is_some() || self.passes("election_ms")
     }
 
-    /// Returns the time within which a connected majority serves again; `None` if the description promises none.
+    /// Returns the time within which a connected majority serves again; `None` if the description promises
+    /// none.
     pub fn failover_ms(&self, election_ms: u64) -> Option<u64> {
         let timeouts = self.settings.failover_timeouts.unwrap_or(FAILOVER_TIMEOUTS);
         (self.knows_election_timeout() && timeouts > 0).then_some(election_ms.saturating_mul(timeouts))

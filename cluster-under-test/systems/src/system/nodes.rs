@@ -19,7 +19,8 @@ use std::path::PathBuf;
 use std::process::Command;
 
 impl System {
-    /// Returns the program of a node, if `main` is that of the main group. Another group has its own image, or none.
+    /// Returns the program of a node, if `main` is that of the main group. Another group has its own image,
+    /// or none.
     ///
     /// # Errors
     ///
@@ -33,8 +34,9 @@ impl System {
         }
     }
 
-    /// Writes the files that the node reads when it starts, and returns the name and the command of each of its processes,
-    /// beginning with the main process. The caller sets up the network, and redirects the output of the processes.
+    /// Writes the files that the node reads when it starts, and returns the name and the command of each of
+    /// its processes, beginning with the main process. The caller sets up the network, and redirects the
+    /// output of the processes.
     ///
     /// # Errors
     ///
@@ -127,8 +129,8 @@ impl System {
         }
     }
 
-    /// Returns shell commands with which a user can try out the node at this address. `program` is the program of the
-    /// nodes, because client tools may be installed in the same directory.
+    /// Returns shell commands with which a user can try out the node at this address. `program` is the
+    /// program of the nodes, because client tools may be installed in the same directory.
     pub fn examples(&self, address: SocketAddr, program: Option<&Program>) -> Vec<String> {
         let value = |name: &str| match name {
             "address" => Some(address.ip().to_string()),

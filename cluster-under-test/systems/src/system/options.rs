@@ -114,7 +114,8 @@ impl System {
                 ..NodeSpec::new(NodeId(1), Vec::new(), Path::new("."))
             };
             let found = Placeholders::new(&self.file, &node).program(&field, command);
-            // Not every version of a downloaded system has all tools. An action that lacks one fails when it is needed.
+            // Not every version of a downloaded system has all tools. An action that lacks one fails when it
+            // is needed.
             if description.download.is_empty() || !description.is_action(command) {
                 found?;
             }

@@ -35,8 +35,8 @@ impl EventQueue {
         self.events.push(Reverse((at, due)));
     }
 
-    /// Ensures that `due` occurs at `at` or earlier. `alarm` is the time for which it is already scheduled. Timers are
-    /// mostly postponed, so waking early now and then is cheaper than removing events.
+    /// Ensures that `due` occurs at `at` or earlier. `alarm` is the time for which it is already scheduled.
+    /// Timers are mostly postponed, so waking early now and then is cheaper than removing events.
     pub(super) fn wake(&mut self, alarm: &mut Time, at: Time, due: Due) {
         if at < *alarm {
             *alarm = at;
@@ -44,7 +44,8 @@ impl EventQueue {
         }
     }
 
-    /// Advances to the next event, but not beyond `limit`. Returns the event and the time for which it was scheduled.
+    /// Advances to the next event, but not beyond `limit`. Returns the event and the time for which it was
+    /// scheduled.
     pub(super) fn next(&mut self, limit: Time) -> Option<(Time, Due)> {
         let is_due = self.events.peek().is_some_and(|Reverse((at, _))| *at <= limit);
         let event = is_due.then(|| self.events.pop()).flatten().map(|Reverse(event)| event);

@@ -1,5 +1,6 @@
-//! The clients of a simulation. They use the client code of real runs and the API code of the node, and they keep the
-//! pace of the clients in [`harness::run`]. Only HTTP is left out: requests and responses are JSON values.
+//! The clients of a simulation. They use the client code of real runs and the API code of the node, and they
+//! keep the pace of the clients in [`harness::run`]. Only HTTP is left out: requests and responses are JSON
+//! values.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -89,7 +90,8 @@ pub(super) struct SimClient {
 /// A request that waits for its response.
 struct OpenRequest {
     respond: oneshot::Sender<HttpResult>,
-    /// The call at the node, and the time at which the node gives up. `None` if a partition has dropped the request.
+    /// The call at the node, and the time at which the node gives up. `None` if a partition has dropped the
+    /// request.
     call: Option<(PendingReply, Time)>,
 }
 

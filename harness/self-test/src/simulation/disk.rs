@@ -1,7 +1,8 @@
-//! A simulated data directory. It has the rules of the faulty disk of real runs ([`nemesis::disk`]), and a power loss
-//! discards the data and the names that were not synced.
+//! A simulated data directory. It has the rules of the faulty disk of real runs ([`nemesis::disk`]), and a
+//! power loss discards the data and the names that were not synced.
 //!
-//! Simulated files are small, so pages and sectors are small too. Otherwise, a torn write would rarely split a record.
+//! Simulated files are small, so pages and sectors are small too. Otherwise, a torn write would rarely split
+//! a record.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -100,8 +101,8 @@ impl SimDiskState {
         self.operations_left == Some(0)
     }
 
-    /// Discards unsynced data and names. In a torn write, each part survives independently of the others, so a later
-    /// write can survive an earlier one. Returns whether anything was lost.
+    /// Discards unsynced data and names. In a torn write, each part survives independently of the others, so
+    /// a later write can survive an earlier one. Returns whether anything was lost.
     pub(super) fn lose_power(&mut self, mode: Mode, unsynced: Unsynced, rng: &mut Pcg64Mcg) -> bool {
         let (unit, survive_percent) = match unsynced {
             Unsynced::Lost => (PAGE_BYTES, 0),
@@ -136,8 +137,8 @@ impl SimDiskState {
         (self.names, self.durable_names, self.renames, self.journaled) = Default::default();
     }
 
-    /// Flips a random bit of a matching file, except in the zeros at its end and the `spared` bytes before them. Returns `None`
-    /// if there is no such bit.
+    /// Flips a random bit of a matching file, except in the zeros at its end and the `spared` bytes before
+    /// them. Returns `None` if there is no such bit.
     pub(super) fn flip(
         &mut self,
         pattern: &Pattern,
@@ -166,7 +167,8 @@ impl SimDiskState {
         bytes.filter(|byte| **byte == old).for_each(|byte| *byte = new);
     }
 
-    /// Applies the rules to an operation on a file, or on the directory. Returns the action that affects a sync.
+    /// Applies the rules to an operation on a file, or on the directory. Returns the action that affects a
+    /// sync.
     fn admit(&mut self, operation: DiskOperation, file: Option<usize>) -> io::Result<Option<DiskAction>> {
         if let Some(left) = &mut self.operations_left {
             *left = left.checked_sub(1).ok_or(Errno::EIO)?;
@@ -305,7 +307,8 @@ impl OpenFile for Handle {
 mod tests {
     use super::*;
 
-    /// Returns what a power loss leaves of a file with 4 synced and 64 unsynced bytes, whose directory was not synced.
+    /// Returns what a power loss leaves of a file with 4 synced and 64 unsynced bytes, whose directory was
+    /// not synced.
     fn after_power_loss(mode: Mode, unsynced: Unsynced, seed: u128) -> io::Result<Vec<u8>> {
         let disk = SimDisk::default();
         let file = disk.create("log")?;

@@ -1,7 +1,7 @@
 //! Applies the [`FaultModel`] of a fault to the simulated cluster, and heals it.
 //!
-//! Faults may overlap. So after each injection and heal, the state of links, CPUs and clients is computed again
-//! from all faults in force.
+//! Faults may overlap. So after each injection and heal, the state of links, CPUs and clients is computed
+//! again from all faults in force.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -199,7 +199,8 @@ impl World {
                 return InjectionState::Waiting;
             }
             FaultModel::CutInTurn(_, _, then) => {
-                // The effect lists only the links of the second cut. The first cut has delayed messages, so all nodes are impaired.
+                // The effect lists only the links of the second cut. The first cut has delayed messages, so
+                // all nodes are impaired.
                 effect.impaired.extend(self.nodes());
                 active.model = FaultModel::Links(then.clone(), Rule::BLOCK);
             }
@@ -253,7 +254,8 @@ impl World {
         APPLIED
     }
 
-    /// Returns whether a target has crashed since `began`. If so, disarms the failpoints, and keeps the crashed nodes down.
+    /// Returns whether a target has crashed since `began`. If so, disarms the failpoints, and keeps the
+    /// crashed nodes down.
     fn keep_crashed_down(&mut self, targets: &[NodeId], began: Time, effect: &mut FaultEffect) -> bool {
         for &node in targets {
             if self.machines[index(node)].crashed_at >= Some(began) {
@@ -301,7 +303,8 @@ impl World {
         true
     }
 
-    /// Continues a transfer or a removal that is meant to be abandoned. Returns whether it has taken effect all the same.
+    /// Continues a transfer or a removal that is meant to be abandoned. Returns whether it has taken effect
+    /// all the same.
     fn continue_request(&mut self, request: &FaultModel, targets: &[NodeId], waited: Time) -> bool {
         let FaultModel::Transfer { from, to } = request else {
             return targets.iter().any(|&node| self.remove(node));

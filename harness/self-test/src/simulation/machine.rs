@@ -1,7 +1,8 @@
 //! A simulated machine: the [`Host`] of a raft-kv node, and the supervisor of its process.
 //!
-//! The machine replaces the main loop and the threads of [`raft_kv::node::process`]. A batch of writes is executed at the
-//! time at which its sync ends. If the node is killed before that, a random part of the batch is executed.
+//! The machine replaces the main loop and the threads of [`raft_kv::node::process`]. A batch of writes is
+//! executed at the time at which its sync ends. If the node is killed before that, a random part of the batch
+//! is executed.
 
 use std::cell::Cell;
 use std::collections::VecDeque;
@@ -164,7 +165,8 @@ impl SimMachine {
         self.failpoints.arm(String::new());
         let (mut writes, job) = (std::mem::take(&mut self.devices.writes), self.devices.snapshot.1.take());
         if let Some(mut process) = self.process.take().filter(|_| !self.disk.lock().is_frozen()) {
-            // Both threads stop after some of their disk operations. No node is left that could see the errors.
+            // Both threads stop after some of their disk operations. No node is left that could see the
+            // errors.
             writes.truncate(self.devices.batch.1);
             self.disk.lock().operations_left = Some(shared.rng.random_range(0..6));
             let _ = job.map(|job| job.run(process.storage.files()));
@@ -178,7 +180,8 @@ impl SimMachine {
         shared.network.set_running(self.index(), false, shared.agenda.now);
     }
 
-    /// Runs code of the node. Records its unexpected exit if the code fails or panics, as the harness does for a real process.
+    /// Runs code of the node. Records its unexpected exit if the code fails or panics, as the harness does
+    /// for a real process.
     fn supervise(
         &mut self,
         shared: &mut SimContext,
@@ -229,7 +232,8 @@ impl SimMachine {
         self.run(shared);
     }
 
-    /// Lets the node handle a request at once, or never. A request that waited could take effect after its fault has ended.
+    /// Lets the node handle a request at once, or never. A request that waited could take effect after its
+    /// fault has ended.
     pub(super) fn administer(&mut self, request: ApiRequest, shared: &mut SimContext) {
         if let Some(process) = self.process.as_mut().filter(|_| self.cpu_percent > 0) {
             process.requests.push_front(request);
@@ -296,7 +300,8 @@ impl SimMachine {
         Ok(())
     }
 
-    /// Changes the CPU, a clock or the disk. Like a real node, the node does not get the ticks that it has missed.
+    /// Changes the CPU, a clock or the disk. Like a real node, the node does not get the ticks that it has
+    /// missed.
     fn adjust(&mut self, shared: &mut SimContext, change: impl FnOnce(&mut Self, Time)) {
         self.run(shared);
         let (now, was_paused) = (shared.agenda.now, self.is_paused());
@@ -410,7 +415,8 @@ impl Host for StepHost<'_> {
     }
 }
 
-/// Catches a panic of a node without printing it, because it becomes a finding. Other panics are still printed.
+/// Catches a panic of a node without printing it, because it becomes a finding. Other panics are still
+/// printed.
 fn catch_silently<T>(code: impl FnOnce() -> T) -> std::thread::Result<T> {
     thread_local!(static IN_NODE: Cell<bool> = const { Cell::new(false) });
     static HOOK: Once = Once::new();

@@ -62,7 +62,8 @@ impl Default for Environment {
 pub struct SimulatedRun {
     /// The input of the checkers.
     pub evidence: Evidence,
-    /// The history and the traces, each with its path in a run directory. Only [`Simulation::run_with_files`] returns them.
+    /// The history and the traces, each with its path in a run directory. Only [`Simulation::run_with_files`]
+    /// returns them.
     pub files: Vec<(String, String)>,
     /// The number of messages between nodes.
     pub(crate) messages: u64,
@@ -85,7 +86,8 @@ impl Simulation {
         world::run(self, false)
     }
 
-    /// Like [`run`](Self::run), but also returns the text of the files of the run, which takes several times as long.
+    /// Like [`run`](Self::run), but also returns the text of the files of the run, which takes several times
+    /// as long.
     ///
     /// # Errors
     ///
@@ -94,7 +96,8 @@ impl Simulation {
         world::run(self, true)
     }
 
-    /// Writes the run into a new run directory in `parent`, and judges it. `harness explain` and `harness check` can read it.
+    /// Writes the run into a new run directory in `parent`, and judges it. `harness explain` and
+    /// `harness check` can read it.
     ///
     /// # Errors
     ///

@@ -1,9 +1,10 @@
-//! A simulated network that carries the frames of raft-kv's transport. The links apply the rules of the real switch
-//! ([`nemesis::net::link`]) to frames instead of packets.
+//! A simulated network that carries the frames of raft-kv's transport. The links apply the rules of the real
+//! switch ([`nemesis::net::link`]) to frames instead of packets.
 //!
-//! By default, a link behaves like TCP: frames stay in order, a lost frame arrives later, and a cut link holds its frames
-//! until the heal or until the sender gives up the connection. With [`Environment::datagrams`], faults really lose,
-//! duplicate and reorder frames, which Raft must also tolerate.
+//! By default, a link behaves like TCP: frames stay in order, a lost frame arrives later, and a cut link
+//! holds its frames until the heal or until the sender gives up the connection. With
+//! [`Environment::datagrams`], faults really lose, duplicate and reorder frames, which Raft must also
+//! tolerate.
 
 use std::time::Duration;
 
@@ -30,7 +31,8 @@ pub(super) const CLUSTER: u64 = 1;
 const RETRANSMISSION: Time = 200 * MILLISECOND;
 /// The number of datagrams that a cut link delivers at its heal, however old they are.
 const STRAGGLERS: usize = 3;
-/// The number of messages on one link within a second at which the run ends. It is then incomplete, and never valid.
+/// The number of messages on one link within a second at which the run ends. It is then incomplete, and never
+/// valid.
 const FLOOD_MESSAGES: u32 = 20_000;
 
 pub(super) struct SimNetwork {
@@ -117,7 +119,8 @@ impl SimNetwork {
         }
     }
 
-    /// Replaces the rules of all links. Each item contains the indexes of sender and receiver, and one of their rules.
+    /// Replaces the rules of all links. Each item contains the indexes of sender and receiver, and one of
+    /// their rules.
     pub(super) fn set_rules(
         &mut self,
         rules: impl Iterator<Item = (usize, usize, Rule)>,
@@ -279,7 +282,8 @@ impl SimNetwork {
         if is_kept { &mut link.held } else { &mut self.unused }.push(number);
     }
 
-    /// Sends the held frames if the link works again, or closes the connection if they have waited for too long.
+    /// Sends the held frames if the link works again, or closes the connection if they have waited for too
+    /// long.
     fn release(&mut self, index: usize, agenda: &mut EventQueue) {
         let link = &mut self.links[index];
         if link.held.is_empty() {

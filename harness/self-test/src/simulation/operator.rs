@@ -1,7 +1,8 @@
-//! Changes the members and the leader of the simulated cluster through the API of its nodes, as an operator would.
+//! Changes the members and the leader of the simulated cluster through the API of its nodes, as an operator
+//! would.
 //!
-//! Each function returns whether the change is complete, and otherwise sends one more request. As in real runs, the
-//! state of the nodes counts, and the responses are ignored.
+//! Each function returns whether the change is complete, and otherwise sends one more request. As in real
+//! runs, the state of the nodes counts, and the responses are ignored.
 
 use checkers::history::NodeId;
 use raft_kv::raft::{Raft, Suffrage};

@@ -14,7 +14,8 @@ mod system;
 
 #[derive(clap::Args)]
 pub(super) struct DoctorArgs {
-    /// Download these systems into the cache (`$HARNESS_CACHE`, or `harness` in the user's cache directory) instead
+    /// Download these systems into the cache (`$HARNESS_CACHE`, or `harness` in the user's cache directory)
+    /// instead
     #[arg(long, num_args = 1.., value_name = "NAME[@VERSION]", value_parser = clap::builder::NonEmptyStringValueParser::new())]
     pub(super) fetch: Vec<String>,
     /// Boot this system, kill its leader once, and show what the harness can observe and test

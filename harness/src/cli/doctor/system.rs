@@ -172,7 +172,8 @@ fn faults(system: &System) -> Result<()> {
     availability("faults", items.into_iter())
 }
 
-/// Returns the missing part of a description that would add most. `library` is one that the log shows, but the description lacks.
+/// Returns the missing part of a description that would add most. `library` is one that the log shows, but
+/// the description lacks.
 fn next_step(plan: &Plan, library: Option<&str>) -> String {
     if let Some(library) = library {
         return format!(
@@ -219,7 +220,8 @@ fn read(logs: &[std::path::PathBuf]) -> String {
         .collect()
 }
 
-/// Runs three nodes, and kills the leader until a successor has acknowledged a write. If no leader is visible, kills any node.
+/// Runs three nodes, and kills the leader until a successor has acknowledged a write. If no leader is
+/// visible, kills any node.
 fn trial(base: &Plan, spec: &RunSpec, runner: &Runner) -> Result<(Admitted<Plan>, RunResult)> {
     let shows_leader = base.system().shows_leader;
     let target = if shows_leader { "leader" } else { "one" };
@@ -238,8 +240,8 @@ fn trial(base: &Plan, spec: &RunSpec, runner: &Runner) -> Result<(Admitted<Plan>
     Ok((plan, ran))
 }
 
-/// Repeats all trials of the calibration, and shows their results. Returns their worst verdict, and whether the
-/// system can be stepped here.
+/// Repeats all trials of the calibration, and shows their results. Returns their worst verdict, and whether
+/// the system can be stepped here.
 fn calibrate(programs: &Admitted<Plan>, spec: &RunSpec, locations: &Locations) -> Result<(Verdict, bool)> {
     let planner = Planner::with_programs(programs, spec, FaultSource::Supplied)?;
     let calibrator = Calibrator { results: &locations.results, is_anew: true, is_over: &|| false };
@@ -263,8 +265,8 @@ fn calibrate(programs: &Admitted<Plan>, spec: &RunSpec, locations: &Locations) -
     Ok((verdict, can_step))
 }
 
-/// Runs a plan twice in stepped time, and says whether the runs are identical. A difference is not a bug in the
-/// system, so the verdict is only that of the runs.
+/// Runs a plan twice in stepped time, and says whether the runs are identical. A difference is not a bug in
+/// the system, so the verdict is only that of the runs.
 fn exactness(plan: &Admitted<Plan>, runner: &Runner) -> Result<Verdict> {
     let plan = plan.admit(Plan::clone(plan).in_mode(Mode::Stepped))?;
     let runs = [runner.run(&plan)?, runner.run(&plan)?];

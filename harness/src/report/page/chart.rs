@@ -1,7 +1,7 @@
 //! The data from which `timeline.js` paints a run.
 //!
-//! Times are in milliseconds since the start of the history. A page must stay small, so a long run lists only the operations
-//! and events near its failure, and otherwise counts them.
+//! Times are in milliseconds since the start of the history. A page must stay small, so a long run lists only
+//! the operations and events near its failure, and otherwise counts them.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -21,13 +21,13 @@ use serde::Serialize;
 
 /// The maximum number of characters of a text. Values from a history can be megabytes long.
 const TEXT_MAX: usize = 300;
-/// The maximum number of trace events per node, and the approximate maximum number of changes of the node's commit
-/// index.
+/// The maximum number of trace events per node, and the approximate maximum number of changes of the node's
+/// commit index.
 const EVENTS_MAX: usize = 400;
 /// The maximum number of faults with their evidence: those that are nearest to the initially visible period.
 const EVIDENCE_MAX: usize = 100;
-/// The length of the periods before and after the initially visible period in which all trace events are listed, up to
-/// [`EVENTS_MAX`] events.
+/// The length of the periods before and after the initially visible period in which all trace events are
+/// listed, up to [`EVENTS_MAX`] events.
 const CONTEXT_NS: Time = 500_000_000;
 /// The number of periods in which operations are counted.
 const BINS: u64 = 200;
@@ -61,8 +61,8 @@ pub(crate) struct Chart {
     /// The lines of the operations of the counterexample, and of the one that completes the violation.
     proof: Vec<usize>,
     culprit: Option<usize>,
-    /// For each period of the length `step`: its operations by [`outcome`], and the median and the 99th percentile of the
-    /// latency of the successful ones.
+    /// For each period of the length `step`: its operations by [`outcome`], and the median and the 99th
+    /// percentile of the latency of the successful ones.
     bins: Vec<([u32; 3], Option<f64>, Option<f64>)>,
     step: f64,
 }
@@ -87,8 +87,8 @@ struct Mark {
     tint: &'static str,
 }
 
-/// A fault from the start of its injection to the start of its heal. Its text is its evidence, which distant faults of a run with
-/// many faults lack.
+/// A fault from the start of its injection to the start of its heal. Its text is its evidence, which distant
+/// faults of a run with many faults lack.
 #[derive(Serialize)]
 pub(super) struct ShownFault {
     #[serde(flatten)]
@@ -245,7 +245,8 @@ impl Chart {
     }
 }
 
-/// Widens the period of a failure to the start of the last fault before it, and of those that still hit its nodes.
+/// Widens the period of a failure to the start of the last fault before it, and of those that still hit its
+/// nodes.
 fn focus((from, until): (Time, Time), nodes: &[NodeId], all: &[Disturbance], last: Time) -> (Time, Time) {
     let before = all.iter().filter(|fault| fault.began < until && !fault.is_unexpected_exit());
     let own = before
@@ -380,8 +381,8 @@ fn commits(evidence: &Evidence, trace: &Trace) -> Vec<(f64, u64)> {
     steps.into_iter().map(|(at, index)| (ms(at), index)).collect()
 }
 
-/// Returns the trace events near the violation. At all other times, returns only events about elections, restarts and log
-/// truncations.
+/// Returns the trace events near the violation. At all other times, returns only events about elections,
+/// restarts and log truncations.
 fn trace_events(evidence: &Evidence, trace: &Trace, (from, until): (Time, Time)) -> Vec<Span> {
     let mut events = Vec::new();
     for (at, event) in evidence.timed(trace) {

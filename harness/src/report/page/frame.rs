@@ -1,5 +1,5 @@
-//! What the web pages have in common: the head, with a content security policy that allows only their own styles and script;
-//! commands to copy; and the timeline.
+//! What the web pages have in common: the head, with a content security policy that allows only their own
+//! styles and script; commands to copy; and the timeline.
 
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
@@ -53,7 +53,8 @@ pub(crate) fn timeline(charts: &[Chart]) -> Markup {
     }
 }
 
-/// Commands, each given with the word that the terminal puts before it. The script adds the buttons that copy them.
+/// Commands, each given with the word that the terminal puts before it. The script adds the buttons that copy
+/// them.
 pub(crate) fn commands(commands: &[(&str, String)]) -> Markup {
     let purpose = |word| match word {
         "explain" => "Explain it",

@@ -2,8 +2,9 @@
 //!
 //! The first screen of a laptop has the verdict, the story and the timeline; everything else follows below.
 //!
-//! The summary, the counterexample and the tables are static HTML. The timeline needs the script. All text from the run is escaped by
-//! maud, or is data that the script shows as text; a content security policy blocks every other script.
+//! The summary, the counterexample and the tables are static HTML. The timeline needs the script. All text
+//! from the run is escaped by maud, or is data that the script shows as text; a content security policy
+//! blocks every other script.
 
 pub(crate) mod chart;
 pub(crate) mod frame;
@@ -33,7 +34,8 @@ const BYTES_MAX: usize = 1_000_000;
 /// The number of listed operations. The first one for which the report is small enough is used.
 const OPERATIONS_MAX: [usize; 4] = [10_000, 5_000, 2_000, 500];
 
-/// A judged record. The page has no sections for the parts that the record lacks, such as its plan or its logs.
+/// A judged record. The page has no sections for the parts that the record lacks, such as its plan or its
+/// logs.
 pub(crate) struct RunPage<'a> {
     record: &'a Record,
     evidence: &'a Evidence,
@@ -295,8 +297,8 @@ fn finding_row(finding: &Finding, place: Option<(usize, &Span)>) -> Markup {
     }
 }
 
-/// Whether the table contains the fault. It omits faults without evidence, of which a long run has many. A violation ends the
-/// run, so an invalid run also omits the injections that never selected their nodes.
+/// Whether the table contains the fault. It omits faults without evidence, of which a long run has many. A
+/// violation ends the run, so an invalid run also omits the injections that never selected their nodes.
 fn is_listed(fault: &ShownFault, verdict: Verdict) -> bool {
     !fault.span.text.is_empty() && (verdict != Verdict::Invalid || !fault.span.nodes.is_empty())
 }

@@ -1,5 +1,5 @@
-//! What the page shows of each node: its log where the failure began and at the end, the line that it repeated most during an outage,
-//! its stacks, and links to its files.
+//! What the page shows of each node: its log where the failure began and at the end, the line that it
+//! repeated most during an outage, its stacks, and links to its files.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;

@@ -1,6 +1,8 @@
-//! Groups the equal stacks in a dump of Go, of the JVM, or of a tool that begins each with `Thread`, such as Python and gdb.
+//! Groups the equal stacks in a dump of Go, of the JVM, or of a tool that begins each with `Thread`, such as
+//! Python and gdb.
 //!
-//! Whose code a frame is follows only from its name and path. This decides the order on the page, and nothing else.
+//! Whose code a frame is follows only from its name and path. This decides the order on the page, and nothing
+//! else.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -15,7 +17,8 @@ fn pattern(text: &str) -> Regex {
     Regex::new(text).expect("a test compiles the patterns")
 }
 
-/// The first line of a stack, after the status of a response. The group is the state of a goroutine, without its minutes.
+/// The first line of a stack, after the status of a response. The group is the state of a goroutine, without
+/// its minutes.
 static HEAD: LazyLock<Regex> = LazyLock::new(|| {
     pattern(
         r#"^(?:200 )?(?:goroutine \d+ .*\[([^\],]+).*\]:$|".*" .*\btid=|(?:Thread|Current thread|TID) \d)"#,
@@ -82,8 +85,8 @@ impl StackGroup {
     }
 }
 
-/// Returns the groups of a dump. Those in the user's code come first, and among them the suspect and the rare ones: the many
-/// threads that wait at one lock are the victims of a single other one.
+/// Returns the groups of a dump. Those in the user's code come first, and among them the suspect and the rare
+/// ones: the many threads that wait at one lock are the victims of a single other one.
 pub(super) fn group(dump: &str) -> Vec<StackGroup> {
     let mut threads = BTreeMap::<_, usize>::new();
     let mut lines = dump.lines().peekable();

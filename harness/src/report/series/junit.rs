@@ -9,7 +9,8 @@ use super::{SeriesReport, TestCase};
 use crate::failures::SeriesVerdict::{Invalid, Known, Unknown, Valid};
 
 impl SeriesReport<'_> {
-    /// The XML has a failure or an error if and only if the exit status is not 0. A case with only accepted failures is skipped.
+    /// The XML has a failure or an error if and only if the exit status is not 0. A case with only accepted
+    /// failures is skipped.
     pub(crate) fn to_junit(&self) -> String {
         let mut tests = Vec::from_iter(&self.tests);
         tests.sort_by_key(|test| Reverse(test.verdict));

@@ -1,8 +1,9 @@
 //! The report of a series, as terminal text, Markdown, JUnit and a page.
 //!
-//! The series says what has happened, as a [`SeriesReport`], and this module lays that out. All forms have the order of its
-//! fields: the verdict, the failures, how much was tested, and last the details. Its texts may come from nodes and files, so
-//! every form passes them through `one_line`, which keeps line breaks and control characters out.
+//! The series says what has happened, as a [`SeriesReport`], and this module lays that out. All forms have
+//! the order of its fields: the verdict, the failures, how much was tested, and last the details. Its texts
+//! may come from nodes and files, so every form passes them through `one_line`, which keeps line breaks and
+//! control characters out.
 
 mod junit;
 mod page;

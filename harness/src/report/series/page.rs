@@ -1,4 +1,5 @@
-//! The page of a series: the failures, the timelines of a comparison, the grid of each search, and folded details.
+//! The page of a series: the failures, the timelines of a comparison, the grid of each search, and folded
+//! details.
 
 use checkers::plain::{lines, one_line};
 use maud::{Markup, html};

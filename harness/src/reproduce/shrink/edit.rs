@@ -1,7 +1,8 @@
 //! The edits with which the shrinker makes a scenario smaller.
 //!
-//! Nothing here starts a run. The invariant: an edit changes only the faults, the waits, the size of the cluster and what a
-//! search draws, never what the system promises, so a violation in a smaller candidate is still a bug.
+//! Nothing here starts a run. The invariant: an edit changes only the faults, the waits, the size of the
+//! cluster and what a search draws, never what the system promises, so a violation in a smaller candidate is
+//! still a bug.
 
 use checkers::text::joined;
 use nemesis::faults::FAULTS;
@@ -13,11 +14,11 @@ use systems::System;
 use crate::plan::is_small_limit;
 use crate::reproduce::scenario::Candidate;
 
-/// The minimum for a halved wait, and for the length of a scenario that waits for no event. A shorter run would test too little
-/// after the fix.
+/// The minimum for a halved wait, and for the length of a scenario that waits for no event. A shorter run
+/// would test too little after the fix.
 const WAIT_MIN_MS: u64 = 1000;
-/// A script ends with a heal. A wait of this length before it lets the last requests be answered under the fault. No edit
-/// removes it, because that would save nothing, and make a failure in those requests rarer.
+/// A script ends with a heal. A wait of this length before it lets the last requests be answered under the
+/// fault. No edit removes it, because that would save nothing, and make a failure in those requests rarer.
 const LAST_WAIT_MS: u64 = 200;
 
 /// A smaller candidate.
@@ -31,10 +32,11 @@ pub(super) struct Edit {
 }
 
 impl Candidate {
-    /// Returns all edits: first those that make later runs much cheaper, then those that find the cause, and last those that
-    /// only make the result easier to read.
+    /// Returns all edits: first those that make later runs much cheaper, then those that find the cause, and
+    /// last those that only make the result easier to read.
     pub(super) fn edits(&self, system: &System) -> Vec<Edit> {
-        // An `assert` holds only for the exact lines of its scenario. After an edit, a correct system may break it too.
+        // An `assert` holds only for the exact lines of its scenario. After an edit, a correct system may
+        // break it too.
         if !self.assertions.is_empty() {
             return Vec::new();
         }
@@ -96,8 +98,8 @@ impl EditList<'_> {
     fn halve_schedule(&mut self) {
         let original = self.original;
         let scripts = &original.schedule.0;
-        // Remove half of the scripts first (Zeller and Hildebrandt, "Simplifying and Isolating Failure-Inducing Input", 2002).
-        // The last script stays, because it is the one that failed.
+        // Remove half of the scripts first (Zeller and Hildebrandt, "Simplifying and Isolating
+        // Failure-Inducing Input", 2002). The last script stays, because it is the one that failed.
         for part in [0..scripts.len() / 2, scripts.len() / 2..scripts.len().saturating_sub(1)] {
             let about =
                 format!("without the scenarios {} to {} of {}", part.start + 1, part.end, scripts.len());
@@ -110,8 +112,8 @@ impl EditList<'_> {
         if original.faults().len() <= 2 {
             return;
         }
-        // Most failures need only one kind of fault, probably a late one. Duplicates are harmless, because the shrinker
-        // identifies edits by `about` and does not retry a refused one.
+        // Most failures need only one kind of fault, probably a late one. Duplicates are harmless, because
+        // the shrinker identifies edits by `about` and does not retry a refused one.
         let injections = Vec::from_iter(original.schedule.injections());
         for name in injections.iter().rev().map(|injection| injection.fault.name) {
             self.add(format!("with only {name}"), None, &|own| {
@@ -147,7 +149,8 @@ impl EditList<'_> {
                 own.options.retain(|option| !limits.contains(&option));
             });
         }
-        // A cluster of 4 nodes tolerates no more crashes than one of 3. Parameters, such as quorums, may be meant for the size.
+        // A cluster of 4 nodes tolerates no more crashes than one of 3. Parameters, such as quorums, may be
+        // meant for the size.
         if !original.options.iter().any(|option| option.starts_with("param") && !limits.contains(&option)) {
             self.add("on 3 nodes".to_owned(), None, &|own| own.nodes = own.nodes.min(3));
         }
@@ -229,8 +232,8 @@ pub(crate) fn includes(fault: &str, other: &str) -> bool {
 /// Replaces a fault everywhere by a simpler one that it includes, such as `power-loss` by `kill`.
 fn replace_fault(schedule: &mut Schedule, old: &str, new: &str) {
     for step in schedule.0.iter_mut().flat_map(|script| &mut script.steps) {
-        // Without `hold`, no command can choose the winner of an election. Cut off the leader and wait for any successor
-        // instead.
+        // Without `hold`, no command can choose the winner of an election. Cut off the leader and wait for
+        // any successor instead.
         if old == "hold" && matches!(step.unmarked(), Instruction::StepCommand(StepCommand::Elect { .. })) {
             *step = "optional until successor within 6s".parse().expect("it is a step");
         }
@@ -253,7 +256,8 @@ fn replace_fault(schedule: &mut Schedule, old: &str, new: &str) {
     remove_faults(schedule, &|name| name == old);
 }
 
-/// Removes the faults for whose names `is_meant` holds, with their heals, and with the step commands that need them.
+/// Removes the faults for whose names `is_meant` holds, with their heals, and with the step commands that
+/// need them.
 fn remove_faults(schedule: &mut Schedule, is_meant: &dyn Fn(&str) -> bool) {
     let is_meant =
         |step: &Instruction| matches!(step, Instruction::Inject(injection) if is_meant(injection.fault.name));
@@ -267,7 +271,8 @@ fn remove_faults(schedule: &mut Schedule, is_meant: &dyn Fn(&str) -> bool) {
     }
 }
 
-/// Returns the end of a script, from its last fault on. If that waits for an event, only a short fixed wait is left.
+/// Returns the end of a script, from its last fault on. If that waits for an event, only a short fixed wait
+/// is left.
 pub(super) fn only_last_fault(script: &Script) -> Option<Script> {
     let last = script.steps.iter().rposition(|step| matches!(step, Instruction::Inject(_)))?;
     let mut end = without(script, 0..last);

@@ -1,18 +1,20 @@
-//! Finds the smallest scenario that still reproduces a failure, and with it the faults that the failure needs.
+//! Finds the smallest scenario that still reproduces a failure, and with it the faults that the failure
+//! needs.
 //!
-//! This is delta debugging for a test that is slow and fails only in some runs. A *candidate* is a scenario, and an *edit*
-//! makes one smaller. There are three stages:
+//! This is delta debugging for a test that is slow and fails only in some runs. A *candidate* is a scenario,
+//! and an *edit* makes one smaller. There are three stages:
 //!
-//! 1. `begin` finds a first candidate that reproduces the failure, if possible in stepped time. Its rate determines how many
-//!    runs each edit needs.
-//! 2. `search` tries the edits, and keeps those with which the failure recurs. Each begins with the seed that has failed last,
-//!    so a stepped run is the same up to the edited line, and one run usually decides. Only the claim that a fault is needed
-//!    takes many passes.
-//! 3. [`reliable`] runs the result with new seeds. If it fails too rarely to test a fix, it is repeated, or edits are undone.
+//! 1. `begin` finds a first candidate that reproduces the failure, if possible in stepped time. Its rate
+//!    determines how many runs each edit needs.
+//! 2. `search` tries the edits, and keeps those with which the failure recurs. Each begins with the seed that
+//!    has failed last, so a stepped run is the same up to the edited line, and one run usually decides. Only
+//!    the claim that a fault is needed takes many passes.
+//! 3. [`reliable`] runs the result with new seeds. If it fails too rarely to test a fix, it is repeated, or
+//!    edits are undone.
 //!
-//! [`start`] has the first candidates, [`edit`] the edits, and [`trial`] performs the runs. The invariant: the result is a
-//! scenario that has failed in a run, however shrinking ends. The state is written to `shrink.json` after each round of runs,
-//! so that the same command continues.
+//! [`start`] has the first candidates, [`edit`] the edits, and [`trial`] performs the runs. The invariant:
+//! the result is a scenario that has failed in a run, however shrinking ends. The state is written to
+//! `shrink.json` after each round of runs, so that the same command continues.
 
 mod edit;
 mod reliable;
@@ -41,9 +43,11 @@ use crate::run::child::{RunResult, is_interrupted};
 
 /// A rate counts as measured once the failure has recurred this many times.
 const HITS_FOR_RATE: u32 = 4;
-/// The accepted probability of calling a fault necessary only because all runs without it have passed by chance.
+/// The accepted probability of calling a fault necessary only because all runs without it have passed by
+/// chance.
 const WRONG_CAUSE: f64 = 0.05;
-/// The share of the CPUs that parallel runs may use. The rest is for their boots and checks, which come in bursts.
+/// The share of the CPUs that parallel runs may use. The rest is for their boots and checks, which come in
+/// bursts.
 const CPU_SHARE: f64 = 0.8;
 /// However little CPU time the runs need, at most this many share a CPU.
 const JOBS_PER_CPU_MAX: usize = 3;
@@ -55,7 +59,8 @@ pub(crate) struct ShrinkOptions<'a> {
     pub plan: &'a Admitted<Plan>,
     /// The directory for `shrink.json` and the runs.
     pub directory: &'a Path,
-    /// The number of runs at the same time. By default, it follows from the CPU time that the failed runs have needed.
+    /// The number of runs at the same time. By default, it follows from the CPU time that the failed runs
+    /// have needed.
     pub jobs: Option<u32>,
     pub budget: Duration,
     /// Called for each run that has a failure, whether this one or another.
@@ -198,7 +203,8 @@ impl Shrinker<'_> {
 
     /// Runs one round, and prints its results.
     fn run(&self, question: Question, trials: Vec<Trial>) -> Result<Vec<Trial>> {
-        // An edit may leave the cluster stuck until all timeouts have expired. It must not use up the budget of the others.
+        // An edit may leave the cluster stuck until all timeouts have expired. It must not use up the budget
+        // of the others.
         let is_edit = question == Question::First && self.state.has_begun;
         let longest = self.state.accepted.iter().filter_map(Trial::hit_time).max().filter(|_| is_edit);
         let like = trials[0].last_hit.as_ref().or_else(|| self.state.accepted.last()?.last_hit.as_ref());
@@ -235,8 +241,8 @@ impl Shrinker<'_> {
         }
     }
 
-    /// Selects the first candidate: the smallest one that fails in at least half of its runs, or else the one that failed most
-    /// often.
+    /// Selects the first candidate: the smallest one that fails in at least half of its runs, or else the one
+    /// that failed most often.
     fn begin(&mut self) -> Result<()> {
         let starts = self.task.starts()?;
         let last = starts.len() - 1;
@@ -244,7 +250,8 @@ impl Shrinker<'_> {
             if self.state.has_begun || self.is_over() {
                 return Ok(());
             }
-            // Give up on a guess after two passes. If nothing has failed so far, the whole plan is the last chance.
+            // Give up on a guess after two passes. If nothing has failed so far, the whole plan is the last
+            // chance.
             let tries = if position == last && self.state.accepted.is_empty() { REPLAYS } else { 2 };
             let goal = Goal { hits: 1, tries, variation: 0 };
             let mut trials = vec![self.trial(edit, goal)];
@@ -255,7 +262,8 @@ impl Shrinker<'_> {
                 let mut trial = trials.remove(0);
                 self.keep_best_start(&trial);
                 self.save()?;
-                // These can be the most expensive runs, so a second hit is enough. More run only if there are idle CPUs.
+                // These can be the most expensive runs, so a second hit is enough. More run only if there are
+                // idle CPUs.
                 trial.goal = Goal { hits: 2, tries: trial.attempts + HITS_FOR_RATE, ..goal };
                 trials = self.run(Question::Rate, vec![trial])?;
                 self.keep_best_start(&trials[0]);
@@ -294,7 +302,8 @@ impl Shrinker<'_> {
         self.state.accepted[0].rate.passes_needed(WRONG_CAUSE).unwrap_or(REPLAYS)
     }
 
-    /// The faults that are shown to be necessary: without each of them, enough runs have passed and none has failed.
+    /// The faults that are shown to be necessary: without each of them, enough runs have passed and none has
+    /// failed.
     fn needed(&self) -> FaultNames {
         let mut needed = FaultNames::new();
         for Trial { edit, rate, .. } in &self.state.refused {
@@ -305,7 +314,8 @@ impl Shrinker<'_> {
         needed
     }
 
-    /// Applies edits greedily. Returns `true` if no edit is left, and `false` if it stops at the deadline or after a signal.
+    /// Applies edits greedily. Returns `true` if no edit is left, and `false` if it stops at the deadline or
+    /// after a signal.
     fn search(&mut self) -> Result<bool> {
         while !self.is_over() {
             let faults = self.smallest().edit.candidate.faults();
@@ -342,13 +352,13 @@ impl Shrinker<'_> {
                 break;
             }
             let left = edit.candidate.faults();
-            // Without its fault, a wait such as `until successor` lasts until its timeout. Cap it at the time that the failure
-            // has needed so far.
+            // Without its fault, a wait such as `until successor` lasts until its timeout. Cap it at the time
+            // that the failure has needed so far.
             if let Some(shown_ms) = smallest.shown_ms.filter(|_| left != faults) {
                 edit.candidate.limit_waits(shown_ms);
             }
-            // Runs are expensive, so an edit that was refused for a larger candidate is not retried, unless none of its runs had
-            // a result and it now leaves other faults.
+            // Runs are expensive, so an edit that was refused for a larger candidate is not retried, unless
+            // none of its runs had a result and it now leaves other faults.
             let is_refused = self.state.refused.iter().any(|earlier| {
                 earlier.edit.about == edit.about
                     && (earlier.rate.runs > 0 || earlier.edit.candidate.faults() == left)
@@ -373,8 +383,8 @@ impl Shrinker<'_> {
         trials
     }
 
-    /// One hit accepts an edit. Refusing one that tests a cause is a claim, and takes many passes. Any other edit gets
-    /// as many tries as a hit has taken at first.
+    /// One hit accepts an edit. Refusing one that tests a cause is a claim, and takes many passes. Any other
+    /// edit gets as many tries as a hit has taken at first.
     fn goal(&self, edit: &Edit) -> Goal {
         let first = self.state.accepted[0].rate;
         let runs_per_hit = first.runs.div_ceil(first.hits.max(1));
@@ -382,16 +392,18 @@ impl Shrinker<'_> {
         Goal { hits: 1, tries, variation: self.smallest().last_hit.as_ref().map_or(0, |hit| hit.variation) }
     }
 
-    /// Builds the shrunk failure from the measured scenario, or else from the smallest candidate that has failed.
+    /// Builds the shrunk failure from the measured scenario, or else from the smallest candidate that has
+    /// failed.
     fn finish(self, measured: Trial, is_minimal: bool) -> Result<ShrinkResult> {
-        // An interrupted edit may have failed once. That is too little to build on, but it is the smallest that has failed.
+        // An interrupted edit may have failed once. That is too little to build on, but it is the smallest
+        // that has failed.
         let interrupted =
             self.state.undecided.iter().find(|trial| self.state.has_begun && trial.last_hit.is_some());
         let result = if measured.rate.hits > 0 {
             measured
         } else {
-            // Usually the time has run out. The first hit of the runs that selected a candidate counts as a pass: every
-            // selected candidate has one, so it says nothing about the rate.
+            // Usually the time has run out. The first hit of the runs that selected a candidate counts as a
+            // pass: every selected candidate has one, so it says nothing about the rate.
             let selected = interrupted.unwrap_or(self.smallest()).clone();
             Trial { rate: Rate { hits: selected.rate.hits.saturating_sub(1), ..selected.rate }, ..selected }
         };
@@ -400,8 +412,8 @@ impl Shrinker<'_> {
         let Hit { run, is_stepped, .. } = self.stepped_hit(&result)?.unwrap_or_else(|| hit.clone());
         let Hit { seed, faults, .. } = hit;
 
-        // In a replay, only the faults that preceded the failure must take effect. Later ones are left over from incomplete
-        // shrinking.
+        // In a replay, only the faults that preceded the failure must take effect. Later ones are left over
+        // from incomplete shrinking.
         let rate = (rate.hits > 0).then_some(rate);
         let reproduction = Reproduction { seed, rate, ..candidate.reproduction(self.task.plan, &faults) };
         let end = if !candidate.assertions.is_empty() {

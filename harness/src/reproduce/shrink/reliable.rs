@@ -1,8 +1,8 @@
 //! Turns the smallest candidate into a scenario that can test a fix.
 //!
-//! The search keeps an edit after a single hit, with a seed that is known to fail. That is quick, but it may cut a
-//! failure that occurred in every run down to one that needs this very seed. Another build is another run, so
-//! such a scenario would pass without a fix.
+//! The search keeps an edit after a single hit, with a seed that is known to fail. That is quick, but it may
+//! cut a failure that occurred in every run down to one that needs this very seed. Another build is another
+//! run, so such a scenario would pass without a fix.
 
 use nemesis::script::{Schedule, Script};
 
@@ -15,16 +15,16 @@ use crate::reproduce::replay::REPLAYS;
 use crate::reproduce::scenario::Candidate;
 use crate::spec::Mode;
 
-/// A scenario is *reliable* if it reaches this goal. One that fails in 9 of 10 runs does so with a probability of
-/// 98 %, and one that fails in 1 of 4 with 4 %. The runs that select a candidate have lower variations, so the two
-/// share no randomness.
+/// A scenario is *reliable* if it reaches this goal. One that fails in 9 of 10 runs does so with a
+/// probability of 98 %, and one that fails in 1 of 4 with 4 %. The runs that select a candidate have lower
+/// variations, so the two share no randomness.
 const RELIABLE: Goal = Goal { hits: HITS_FOR_RATE, tries: 6, variation: 1000 };
 /// How often a scenario is repeated within a run, if once is not reliable.
 const REPETITIONS: [usize; 2] = [4, 16];
 
 impl Shrinker<'_> {
-    /// Returns the smallest scenario that is reliable, with the results of its runs. If none is, returns the one that
-    /// has failed most often.
+    /// Returns the smallest scenario that is reliable, with the results of its runs. If none is, returns the
+    /// one that has failed most often.
     pub(super) fn most_reliable(&self) -> Result<Trial> {
         let mut best = None::<Trial>;
         for edit in self.fallbacks() {
@@ -78,8 +78,8 @@ impl Shrinker<'_> {
         edits
     }
 
-    /// Tests again which faults a scenario needs. Passes without a fault have proven little if the failure was rare
-    /// with it too.
+    /// Tests again which faults a scenario needs. Passes without a fault have proven little if the failure
+    /// was rare with it too.
     pub(super) fn test_causes_again(&mut self, result: &Trial) -> Result<()> {
         self.state.refused.retain(|trial| trial.edit.removes.is_none());
         for edit in result.edit.candidate.edits(self.task.plan.system()) {
@@ -93,8 +93,8 @@ impl Shrinker<'_> {
         Ok(())
     }
 
-    /// Returns a stepped run that has the failure, so that it can be repeated exactly. A scenario in real time is
-    /// tried in stepped time for that.
+    /// Returns a stepped run that has the failure, so that it can be repeated exactly. A scenario in real
+    /// time is tried in stepped time for that.
     pub(super) fn stepped_hit(&self, result: &Trial) -> Result<Option<Hit>> {
         let plan = self.task.plan_of(&result.edit.candidate)?;
         if plan.stepped {

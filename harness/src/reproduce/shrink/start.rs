@@ -11,9 +11,9 @@ use crate::reproduce::scenario::{self, Candidate};
 use crate::spec::Mode;
 
 impl ShrinkOptions<'_> {
-    /// Returns the possible first candidates, each in the modes that this machine can run. The largest cut comes first, because
-    /// it is cheap and saves the most edits, and the whole plan last. Stepped time comes before real time, because a stepped
-    /// run repeats exactly.
+    /// Returns the possible first candidates, each in the modes that this machine can run. The largest cut
+    /// comes first, because it is cheap and saves the most edits, and the whole plan last. Stepped time comes
+    /// before real time, because a stepped run repeats exactly.
     pub(super) fn starts(&self) -> Result<Vec<Edit>> {
         let whole = self.candidate(self.plan)?;
         let mut modes = vec![(if self.plan.stepped { "stepped" } else { "in real time" }, whole.clone())];
@@ -55,13 +55,15 @@ impl ShrinkOptions<'_> {
             if let Some(last) = only_last_fault(&script) {
                 cuts.push(("only the last fault", with(vec![last])));
             }
-            // The clients wrote data during the earlier scripts. A wait gives them time to do so without those.
+            // The clients wrote data during the earlier scripts. A wait gives them time to do so without
+            // those.
             if failed > 0 {
                 script.steps.insert(0, Instruction::Wait(2 * self.plan.settings.election_ms));
             }
             cuts.push(("the scenario that failed", with(vec![script.clone()])));
             if failed > 0 {
-                // The script may hit its timing window only occasionally, or need a state that the previous script has left.
+                // The script may hit its timing window only occasionally, or need a state that the previous
+                // script has left.
                 let repeated = [vec![scripts[failed - 1].clone()], vec![script; 3]].concat();
                 cuts.push(("that scenario, repeated after the one before it", with(repeated)));
             }
@@ -71,7 +73,8 @@ impl ShrinkOptions<'_> {
         cuts
     }
 
-    /// Returns a plan as a candidate. Fails if a scenario file cannot give a run on this machine the same options.
+    /// Returns a plan as a candidate. Fails if a scenario file cannot give a run on this machine the same
+    /// options.
     fn candidate(&self, plan: &Plan) -> Result<Candidate> {
         let candidate = Candidate::of(plan, self.failure.symptom.is_assertion());
         let idle = Script { name: "no-faults".to_owned(), ..Script::default() };

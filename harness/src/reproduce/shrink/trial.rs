@@ -1,7 +1,8 @@
 //! Runs candidates, several at a time, and ends each run as soon as its result no longer matters.
 //!
-//! A *trial* is a candidate with the results of its runs so far. A *hit* is a run that has the violation. A run in real time
-//! mostly waits for timeouts, so the time for shrinking depends on the number of rounds, and hardly on the runs in each.
+//! A *trial* is a candidate with the results of its runs so far. A *hit* is a run that has the violation. A
+//! run in real time mostly waits for timeouts, so the time for shrinking depends on the number of rounds, and
+//! hardly on the runs in each.
 
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
@@ -39,7 +40,8 @@ pub(super) struct Trial {
 pub(super) struct Goal {
     pub hits: u32,
     pub tries: u32,
-    /// The number of the [variation](varied) of its first run; further runs have the next ones. 0 is the recorded randomness.
+    /// The number of the [variation](varied) of its first run; further runs have the next ones. 0 is the
+    /// recorded randomness.
     pub variation: u32,
 }
 
@@ -62,7 +64,8 @@ pub(super) struct Hit {
 pub(super) enum Question {
     /// Which is the first trial in the list that is accepted? Later ones run only to use idle CPUs.
     First,
-    /// How often does the only trial fail? Runs in progress finish, because stopping them would bias the rate.
+    /// How often does the only trial fail? Runs in progress finish, because stopping them would bias the
+    /// rate.
     Rate,
 }
 
@@ -204,8 +207,8 @@ impl Round<'_> {
             trial.last_hit = Some(Hit { run, seed, variation, is_stepped, faults, time, cpu_s: ran.cpu_s });
             return Ok(());
         }
-        // If the edit tests a cause, a run counts as a pass only if it could have shown the failure. Another violation of the
-        // same promise may be the same damage, under other concurrent operations.
+        // If the edit tests a cause, a run counts as a pass only if it could have shown the failure. Another
+        // violation of the same promise may be the same damage, under other concurrent operations.
         let is_similar = symptoms(&ran.found.findings)
             .iter()
             .any(|(other, _)| other.is_of_system() && other.checker == sought.symptom.checker);

@@ -1,5 +1,5 @@
-//! Adds evidence to the traces at the end of a run: further responses that clients received to requests which were already
-//! answered, and the operations in the system's own log.
+//! Adds evidence to the traces at the end of a run: further responses that clients received to requests which
+//! were already answered, and the operations in the system's own log.
 
 use std::fs::File;
 use std::io::Write;
@@ -18,8 +18,8 @@ impl RunningCluster {
         self.states().second_responses.extend(responses.into_iter().map(|response| (node, response)));
     }
 
-    /// Writes the second responses and the logged operations to the traces. A log that cannot be read causes only a
-    /// warning, because faults can damage it.
+    /// Writes the second responses and the logged operations to the traces. A log that cannot be read causes
+    /// only a warning, because faults can damage it.
     pub(crate) fn record_requests(&self) -> Result<()> {
         let responses = std::mem::take(&mut self.states().second_responses);
         for (node, response) in responses {

@@ -1,8 +1,8 @@
 //! Pauses clients. This simulates a long garbage collection in a client.
 //!
-//! All clients are tasks of the harness process, so a signal cannot stop only the clients of one node. Instead, the
-//! future of a client is not polled while the clients of its node are paused. Responses that arrive during the pause
-//! wait in the kernel's socket buffer.
+//! All clients are tasks of the harness process, so a signal cannot stop only the clients of one node.
+//! Instead, the future of a client is not polled while the clients of its node are paused. Responses that
+//! arrive during the pause wait in the kernel's socket buffer.
 
 use std::collections::BTreeSet;
 use std::future::Future;
@@ -44,7 +44,8 @@ impl Clients for RunningCluster {
 }
 
 impl RunningCluster {
-    /// Runs `work` as a client of this node. While the clients of this node are paused, `work` makes no progress.
+    /// Runs `work` as a client of this node. While the clients of this node are paused, `work` makes no
+    /// progress.
     pub(crate) async fn as_client<T>(&self, node: NodeId, work: impl Future<Output = T>) -> T {
         self.shared.paused_clients.run(node, work).await
     }

@@ -1,22 +1,23 @@
 //! Recognizes the report of a crash in a log, and extracts its message and place.
 //!
-//! As in the triage of fuzzers, the place is the first frame of the stack that belongs to the program, and not to its
-//! runtime or its logger. [`checkers::text::identity`] later removes the numbers. When a report counts is decided in
-//! [`super::errors`].
+//! As in the triage of fuzzers, the place is the first frame of the stack that belongs to the program, and
+//! not to its runtime or its logger. [`checkers::text::identity`] later removes the numbers. When a report
+//! counts is decided in [`super::errors`].
 
 use std::sync::{LazyLock, OnceLock};
 
 use checkers::log_lines::{is_error, printable};
 use regex::{Regex, RegexSet};
 
-/// The limit of a message. It is so high that only dumps reach it: where a message is truncated depends on the widths of the
-/// numbers in it, so truncation would give one crash several identities.
+/// The limit of a message. It is so high that only dumps reach it: where a message is truncated depends on
+/// the widths of the numbers in it, so truncation would give one crash several identities.
 const MESSAGE_CHARS: usize = 2000;
 
 /// What a report says about the process that wrote it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Severity {
-    /// A violation that may end the process. After an error of its disk, a node may stop like this on purpose.
+    /// A violation that may end the process. After an error of its disk, a node may stop like this on
+    /// purpose.
     Panic,
     /// A violation that may end the process, and is never deliberate.
     MemoryError,
@@ -52,8 +53,8 @@ enum StackKind {
     Race,
     /// The last cause of an exception is the original one.
     Java,
-    /// The report names a file. If the message comes from the standard library, as for `unwrap`, many bugs in that file
-    /// have it, so the function from the backtrace is added.
+    /// The report names a file. If the message comes from the standard library, as for `unwrap`, many bugs in
+    /// that file have it, so the function from the backtrace is added.
     Rust,
 }
 
@@ -235,7 +236,8 @@ const FOREIGN_FRAME: &str = concat!(
     r"|^<?(core|std|alloc)::|^<.* as core::|^(rust_begin_unwind|<unknown>)",
 );
 
-/// The patterns for the message and the frames of a form. Compiling them is costly, and a run needs few forms.
+/// The patterns for the message and the frames of a form. Compiling them is costly, and a run needs few
+/// forms.
 fn parts(form: usize) -> &'static [Regex; 2] {
     static PARTS: [OnceLock<[Regex; 2]>; FORMS.len()] = [const { OnceLock::new() }; FORMS.len()];
     PARTS[form].get_or_init(|| [FORMS[form].message, FORMS[form].frame].map(pattern))
@@ -294,7 +296,8 @@ impl CrashReport {
     }
 
     pub(super) fn add(&mut self, line: &str) {
-        // Python first prints the exception that was being handled, which is not the one that ended the thread.
+        // Python first prints the exception that was being handled, which is not the one that ended the
+        // thread.
         if line.starts_with("During handling of the above exception") {
             return self.lines.truncate(self.lines.find('\n').map_or(0, |end| end + 1));
         }
@@ -336,11 +339,13 @@ impl CrashReport {
         let first = |lines: &str| own_frames(lines, frame).into_iter().next();
         match stack {
             StackKind::Python => {
-                // A later traceback replaces a plain one, but the exception of a thread is reported only once.
+                // A later traceback replaces a plain one, but the exception of a thread is reported only
+                // once.
                 let has_ended =
                     self.severity() == Severity::Traceback || AFTER_EXCEPTION.is_match(&self.lines);
                 let mut place = own_frames(&self.lines, frame).pop();
-                // Line numbers change with the build, so only its condition tells an `assert` without a message from the next one.
+                // Line numbers change with the build, so only its condition tells an `assert` without a
+                // message from the next one.
                 let condition = self
                     .lines
                     .lines()
@@ -397,8 +402,8 @@ fn message_of(line: &str) -> String {
     printable(if fields.is_empty() { TIME.replace(line, "") } else { fields.into() }.trim(), MESSAGE_CHARS)
 }
 
-/// Returns the message of a program that ended without a crash report: its last line that is not routine logging, a stack
-/// frame, or a notice such as "shutting down".
+/// Returns the message of a program that ended without a crash report: its last line that is not routine
+/// logging, a stack frame, or a notice such as "shutting down".
 pub(super) fn last_message<'a>(lines: impl Iterator<Item = &'a str>) -> Option<String> {
     // A level comes before the first word of the message.
     static ROUTINE: LazyLock<Regex> = LazyLock::new(|| {

@@ -27,9 +27,11 @@ use crate::spec::left_out::{LeftOut, Omitted};
 use nemesis::cluster::machine::{PrivateDirectory, TEMPORARY, update_names};
 use std::path::PathBuf;
 
-/// Maximum time until the hook that skews clocks is active in a newly executed program, even on a busy machine.
+/// Maximum time until the hook that skews clocks is active in a newly executed program, even on a busy
+/// machine.
 const HOOK_TIMEOUT: Duration = Duration::from_millis(500);
-/// The mean times of a sync from which the seed draws, in microseconds: from a local SSD to a volume in a cloud.
+/// The mean times of a sync from which the seed draws, in microseconds: from a local SSD to a volume in a
+/// cloud.
 const SYNC_US: [u64; 4] = [500, 1000, 2000, 4000];
 const HOOK_POLL: Duration = Duration::from_millis(5);
 
@@ -141,8 +143,9 @@ impl RunningCluster {
         is_unhooked.map_err(|source| os("examine the memory of", node, source))
     }
 
-    /// Syncs all data that the nodes have written so far, if the plan contains disk faults. This would hide the bug of a node
-    /// that never syncs its ID or a key, so it happens only if the description asks for it (`node.sync_after_boot`).
+    /// Syncs all data that the nodes have written so far, if the plan contains disk faults. This would hide
+    /// the bug of a node that never syncs its ID or a key, so it happens only if the description asks for it
+    /// (`node.sync_after_boot`).
     pub(crate) fn sync_disks(&self) -> Result<()> {
         self.shared
             .disks
@@ -173,8 +176,8 @@ impl RunningCluster {
         all
     }
 
-    /// Copies the files and journals of all disks with fault injection into the run directory, because the disks are
-    /// deleted when the cluster is dropped.
+    /// Copies the files and journals of all disks with fault injection into the run directory, because the
+    /// disks are deleted when the cluster is dropped.
     pub(crate) fn copy_disks_to_run_dir(&self) -> Result<()> {
         for (&node, disk) in &self.shared.disks {
             let (data, journal) = (self.shared.run.data(node), self.shared.run.disk_journal(node));
@@ -191,15 +194,16 @@ impl RunningCluster {
     }
 }
 
-/// Creates one clock per node if the plan contains clock faults or is stepped. Otherwise returns an empty map, so that
-/// the run has no overhead from the hooks that skew clocks.
+/// Creates one clock per node if the plan contains clock faults or is stepped. Otherwise returns an empty
+/// map, so that the run has no overhead from the hooks that skew clocks.
 pub(super) fn clocks(plan: &Plan, nodes: &[NodeId]) -> Result<BTreeMap<NodeId, NodeClock>> {
     let Some(mut level) = plan.schedule.clock_level().max(plan.stepped.then_some(ClockLevel::Waits)) else {
         return Ok(BTreeMap::new());
     };
     if !plan.stepped && plan.described.is_some() && nemesis::clock::test(ClockLevel::Waits).is_ok() {
-        // The command of a system description may be a script, which executes other programs. A newly executed program
-        // gets the clock hook only if the harness traces its process, as it does with `Level::Waits`.
+        // The command of a system description may be a script, which executes other programs. A newly
+        // executed program gets the clock hook only if the harness traces its process, as it does with
+        // `Level::Waits`.
         level = ClockLevel::Waits;
     }
     if !plan.stepped {
@@ -211,8 +215,8 @@ pub(super) fn clocks(plan: &Plan, nodes: &[NodeId]) -> Result<BTreeMap<NodeId, N
     })
 }
 
-/// Mounts a disk with fault injection for each node if the plan contains disk faults. Otherwise, the nodes keep their
-/// data in the run directory.
+/// Mounts a disk with fault injection for each node if the plan contains disk faults. Otherwise, the nodes
+/// keep their data in the run directory.
 pub(super) fn disks(plan: &Plan, run: &RunDir) -> Result<BTreeMap<NodeId, Arc<Disk>>> {
     if !plan.has_faulty_disks() {
         return Ok(BTreeMap::new());
@@ -239,8 +243,8 @@ pub(super) fn disks(plan: &Plan, run: &RunDir) -> Result<BTreeMap<NodeId, Arc<Di
     plan.node_ids().into_iter().map(mount).collect()
 }
 
-/// Mounts the container image for each node, and that of the other version too. The mount namespace of a node has only what was
-/// mounted before it was created.
+/// Mounts the container image for each node, and that of the other version too. The mount namespace of a node
+/// has only what was mounted before it was created.
 pub(super) fn containers(plan: &Plan, specs: &BTreeMap<NodeId, NodeSpec>) -> Result<Vec<Container>> {
     let mut containers = Vec::new();
     for spec in specs.values() {
@@ -254,7 +258,8 @@ pub(super) fn containers(plan: &Plan, specs: &BTreeMap<NodeId, NodeSpec>) -> Res
     Ok(containers)
 }
 
-/// Lets a faulty disk copy the log files on it to the standard error of its node. Returns the other log files.
+/// Lets a faulty disk copy the log files on it to the standard error of its node. Returns the other log
+/// files.
 pub(super) fn log_files(system: &System, spec: &NodeSpec, disk: Option<&Arc<Disk>>) -> Result<LogFiles> {
     let mut elsewhere = Vec::new();
     for path in system.log_files(spec) {
@@ -274,8 +279,8 @@ pub(super) fn os(action: &'static str, node: NodeId, source: std::io::Error) -> 
     ClusterError::Os { action, node, source }
 }
 
-/// Returns the temporary directories that the nodes do not share. An entry stays visible if the run, a program or the
-/// description is in it, or if the description names it.
+/// Returns the temporary directories that the nodes do not share. An entry stays visible if the run, a
+/// program or the description is in it, or if the description names it.
 pub(super) fn private_directories(plan: &Plan, run: &RunDir) -> Vec<PrivateDirectory> {
     let file = plan.described.as_ref();
     let here = file.and_then(|file| file.path.parent());

@@ -1,8 +1,8 @@
 //! Finds panics and errors in the logs of the nodes, while the nodes run.
 //!
-//! A thread can panic without ending its process, so the exit status does not show every panic. And the stacks that
-//! follow a panic can be so long that the end of the log does not show why a node died. Errors do not affect the
-//! verdict; reports quote them.
+//! A thread can panic without ending its process, so the exit status does not show every panic. And the
+//! stacks that follow a panic can be so long that the end of the log does not show why a node died. Errors do
+//! not affect the verdict; reports quote them.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::{Duration, Instant};
@@ -19,18 +19,21 @@ use crate::run::observer::Tail;
 use crate::run::overload::elapsed;
 
 const STOP_LIMIT: Duration = Duration::from_nanos(checkers::STOP_LIMIT);
-/// The minimum time between two reported errors of a node. Of the errors in between, the last one is reported.
+/// The minimum time between two reported errors of a node. Of the errors in between, the last one is
+/// reported.
 const ERROR_PERIOD: Duration = Duration::from_secs(1);
 /// How often the same panic of a node is reported.
 const REPETITIONS_MAX: usize = 3;
-/// A report of a crash that is still incomplete after this time is taken as it is. Symbols for a backtrace load slowly.
+/// A report of a crash that is still incomplete after this time is taken as it is. Symbols for a backtrace
+/// load slowly.
 const REPORT_LIMIT: Duration = Duration::from_secs(3);
 /// The position of the standard error in [`Errors::streams`].
 const STANDARD_ERROR: usize = 1;
 const LINE_CHARS: usize = 400;
 /// The number of lines that are searched for the place of a crash, or for the last message of a node.
 const LINES_MAX: usize = 100;
-/// The number of log lines that are recorded with an unexpected exit. The reason often precedes a stack trace.
+/// The number of log lines that are recorded with an unexpected exit. The reason often precedes a stack
+/// trace.
 const LOG_LINES: usize = 30;
 
 /// A line of a log, and whether it reports a panic.
@@ -53,7 +56,8 @@ pub(super) struct LoggedEnd {
 /// The standard output or the standard error of a node.
 struct OutputStream {
     tail: Tail,
-    /// The report whose message or place is still to come, with the time of its first line and the number of its lines.
+    /// The report whose message or place is still to come, with the time of its first line and the number of
+    /// its lines.
     open: Option<(CrashReport, Instant, usize)>,
     /// The last lines of the current process, each with the time at which it was read.
     recent: VecDeque<(Instant, String)>,
@@ -83,7 +87,8 @@ pub(super) struct Errors {
     panics: BTreeMap<String, usize>,
     /// Panics after a disk error, which count unless the process ends within [`STOP_LIMIT`].
     held_back: Vec<(Instant, String)>,
-    /// The processes that have crashed without a report, by name. They wait for [`ERROR_PERIOD`], in case the node ends with them.
+    /// The processes that have crashed without a report, by name. They wait for [`ERROR_PERIOD`], in case the
+    /// node ends with them.
     crashed_children: Vec<(Instant, String, Signal)>,
     /// Lines that are reported at once.
     unreported: Vec<ErrorLine>,
@@ -113,8 +118,9 @@ impl Errors {
         }
     }
 
-    /// Reads the new lines of the logs. `disk_errors` returns the number of operations that the disk has refused so far.
-    /// If the node or the run `has_ended`, unfinished lines and reports are taken as they are.
+    /// Reads the new lines of the logs. `disk_errors` returns the number of operations that the disk has
+    /// refused so far. If the node or the run `has_ended`, unfinished lines and reports are taken as they
+    /// are.
     pub(super) fn read(&mut self, has_ended: bool, disk_errors: impl FnOnce() -> u64) {
         // Parsing can take long on a busy machine, and the rest of a report may arrive meanwhile. So a report
         // is overdue only if it already was before the logs were read.
@@ -238,7 +244,8 @@ impl Errors {
         }
     }
 
-    /// Notes that a signal has ended a process of the node. If the log has just reported a crash, this is the same one.
+    /// Notes that a signal has ended a process of the node. If the log has just reported a crash, this is the
+    /// same one.
     pub(super) fn add_child(&mut self, program: String, signal: Signal) {
         let is_logged = self.last_report.as_ref().is_some_and(|(at, severity, _)| {
             at.elapsed() < ERROR_PERIOD && !matches!(severity, Severity::Fatal | Severity::Traceback)
@@ -266,9 +273,11 @@ impl Errors {
         self.disk_error_at.is_some_and(|at| elapsed(at) < STOP_LIMIT)
     }
 
-    /// Notes that the node has ended. Nothing that this process logged or received explains the end of the next one.
+    /// Notes that the node has ended. Nothing that this process logged or received explains the end of the
+    /// next one.
     ///
-    /// If the exit status says that it `has_panicked`, its last panic is the cause, however long the exit took.
+    /// If the exit status says that it `has_panicked`, its last panic is the cause, however long the exit
+    /// took.
     pub(super) fn end(&mut self, has_panicked: bool) -> LoggedEnd {
         let after_disk_error = self.had_disk_error();
         self.disk_error_at = None;
@@ -296,11 +305,13 @@ impl Errors {
         {
             report = match message_since(Some(at + ERROR_PERIOD)) {
                 None => Some((severity, text)),
-                // A later message may be the real reason. Append it, so that a known fatal line cannot hide a new crash.
+                // A later message may be the real reason. Append it, so that a known fatal line cannot hide a
+                // new crash.
                 Some(later) if severity == Severity::Fatal => {
                     Some((severity, format!("{text}; then {later}")))
                 }
-                // The node logged further messages long after a panic, so it survived that panic, and exited for another reason.
+                // The node logged further messages long after a panic, so it survived that panic, and exited
+                // for another reason.
                 Some(_) => None,
             };
         }
@@ -315,7 +326,8 @@ impl Errors {
         last.iter().skip(older).map(|(_, line)| printable(line, LINE_CHARS)).collect()
     }
 
-    /// Notes that the harness has killed the node. The node has survived a panic unless it was probably about to stop.
+    /// Notes that the harness has killed the node. The node has survived a panic unless it was probably about
+    /// to stop.
     pub(super) fn kill(&mut self) {
         let survived = self.held_back.drain(..).filter(|(at, _)| elapsed(*at) > ERROR_PERIOD);
         self.unreported.extend(survived.map(|(_, text)| (true, text)));

@@ -1,7 +1,9 @@
-//! Detects unexpected exits of nodes (a [`UnexpectedExit`]), records them, and decides whether each was a crash.
+//! Detects unexpected exits of nodes (a [`UnexpectedExit`]), records them, and decides whether each was a
+//! crash.
 //!
-//! Not every exit is a bug: a node may stop deliberately after a disk error, after its removal from the cluster, or because its
-//! clock is skewed. So this module combines the exit status with the end of the log and with the faults on the node.
+//! Not every exit is a bug: a node may stop deliberately after a disk error, after its removal from the
+//! cluster, or because its clock is skewed. So this module combines the exit status with the end of the log
+//! and with the faults on the node.
 
 use std::collections::BTreeSet;
 use std::os::unix::process::ExitStatusExt;
@@ -29,8 +31,8 @@ use crate::run::recorder::Recorder;
 
 /// Time between two checks for nodes that ended by themselves.
 const SUPERVISION_PERIOD: Duration = Duration::from_millis(50);
-/// Time between the end of a node and its restart. This delay limits the restart rate of a node that ends as soon as it
-/// starts.
+/// Time between the end of a node and its restart. This delay limits the restart rate of a node that ends as
+/// soon as it starts.
 const RESTART_DELAY: Duration = Duration::from_millis(500);
 
 /// The ways in which a node says that it is no longer a member.
@@ -61,8 +63,8 @@ pub(crate) struct UnexpectedExit {
     pub status: String,
     /// Whether the node panicked or crashed.
     pub crash: bool,
-    /// Whether it may only have rejected its configuration: it exited without a signal or a panic, at most with a fatal log
-    /// message.
+    /// Whether it may only have rejected its configuration: it exited without a signal or a panic, at most
+    /// with a fatal log message.
     may_be_refusal: bool,
     /// The message and the place with which the node ended; empty if its log shows none.
     pub cause: String,
@@ -75,8 +77,8 @@ pub(crate) struct UnexpectedExit {
 }
 
 impl RunningCluster {
-    /// Returns the nodes that ended by themselves since the last call. If a system normally runs under a service
-    /// manager, this function also restarts ended nodes after a short delay.
+    /// Returns the nodes that ended by themselves since the last call. If a system normally runs under a
+    /// service manager, this function also restarts ended nodes after a short delay.
     pub(crate) fn unexpected_exits(&self) -> Vec<UnexpectedExit> {
         self.reap();
         let due = self.states().restarts.extract_if(.., |_, at| *at <= Instant::now()).collect::<Vec<_>>();
@@ -92,7 +94,8 @@ impl RunningCluster {
         }
     }
 
-    /// Like [`unexpected_exits`](Self::unexpected_exits), before the history is recorded. The unexpected exits are kept, so that the supervisor records them.
+    /// Like [`unexpected_exits`](Self::unexpected_exits), before the history is recorded. The unexpected
+    /// exits are kept, so that the supervisor records them.
     pub(crate) fn exits_while_booting(&self) -> Vec<UnexpectedExit> {
         let exits = self.unexpected_exits();
         let kept =
@@ -101,8 +104,8 @@ impl RunningCluster {
         exits
     }
 
-    /// Records the exits and errors of the nodes after a failed boot. Nothing has shown that the description is correct, so a
-    /// node that only refuses to start does not count as a crash.
+    /// Records the exits and errors of the nodes after a failed boot. Nothing has shown that the description
+    /// is correct, so a node that only refuses to start does not count as a crash.
     pub(crate) fn record_failed_boot(&self, recorder: Arc<Recorder>) -> Result<()> {
         self.exits_while_booting();
         // Measure while the other nodes still hold their resources.
@@ -142,7 +145,8 @@ impl RunningCluster {
         });
     }
 
-    /// Returns whether a node has ended by itself, and if so, handles its end. The caller must then remove the machine.
+    /// Returns whether a node has ended by itself, and if so, handles its end. The caller must then remove
+    /// the machine.
     pub(super) fn has_ended(&self, node: NodeId, machine: &mut RunningNode) -> std::io::Result<bool> {
         let Some(end) = machine.try_wait()? else { return Ok(false) };
         self.shared.observer.down(node);
@@ -150,8 +154,8 @@ impl RunningCluster {
         Ok(true)
     }
 
-    /// Handles a node that ended although the harness did not kill it. An exit at an armed failpoint belongs to its fault.
-    /// So does an orderly end after SIGTERM. Any other end is recorded as an unexpected exit.
+    /// Handles a node that ended although the harness did not kill it. An exit at an armed failpoint belongs
+    /// to its fault. So does an orderly end after SIGTERM. Any other end is recorded as an unexpected exit.
     pub(super) fn ended_by_itself(&self, node: NodeId, end: NodeEnd) {
         let _span = tracing::info_span!("node", %node).entered();
         let NodeEnd { status, in_background, was_stopped } = end;
@@ -171,7 +175,8 @@ impl RunningCluster {
             }
         });
         let crash = is_reported || is_crash(status, system.node.panic_status, may_abort);
-        // The tracer has seen the same signal end a process of the node. Report it only once, as the exit of the node.
+        // The tracer has seen the same signal end a process of the node. Report it only once, as the exit of
+        // the node.
         if let Some(signal) = signal(status) {
             self.errors(node, true).forget_children(signal);
         }
@@ -225,7 +230,8 @@ impl RunningCluster {
         self.states().unreported.push(exit);
     }
 
-    /// A signal can interrupt a call that waits for the relay, such as `bind`, which never happens on a real machine.
+    /// A signal can interrupt a call that waits for the relay, such as `bind`, which never happens on a real
+    /// machine.
     fn may_be_from_relay(&self, cause: &str) -> bool {
         self.network().kind() == SandboxKind::Loopback && INTERRUPTION.is_match(cause)
     }
@@ -290,8 +296,8 @@ impl RunningCluster {
             if let Some(text) = obstacle {
                 recorder.record_and_stop(|time| Event::NotSteppable { time, text });
             }
-            // Restart nodes that stopped deliberately, once their faults are healed. The heal of a disk fault restarts only
-            // nodes that had stopped by then.
+            // Restart nodes that stopped deliberately, once their faults are healed. The heal of a disk fault
+            // restarts only nodes that had stopped by then.
             let is_healed = |node: &mut NodeId| {
                 !is_last && recorder.in_force().iter().all(|(_, nodes)| !nodes.contains(node))
             };
@@ -331,9 +337,11 @@ impl RunningCluster {
         }
     }
 
-    /// Returns the errors of a node, after reading its logs to their end. See [`Errors::read`] for `has_ended`.
+    /// Returns the errors of a node, after reading its logs to their end. See [`Errors::read`] for
+    /// `has_ended`.
     pub(super) fn errors(&self, node: NodeId, has_ended: bool) -> MutexGuard<'_, Errors> {
-        // A process logs its last message before it exits. So collect the exits first, and read the logs afterwards.
+        // A process logs its last message before it exits. So collect the exits first, and read the logs
+        // afterwards.
         let signalled = self.signalled_processes(node);
         let mut errors = self.shared.errors[&node].lock();
         errors.read(has_ended, || self.shared.disks.get(&node).map_or(0, |disk| disk.counts().failed));
@@ -343,7 +351,8 @@ impl RunningCluster {
         errors
     }
 
-    /// Reads the notices of the node's tracer, if it has one. Returns the names of the processes that a signal has ended.
+    /// Reads the notices of the node's tracer, if it has one. Returns the names of the processes that a
+    /// signal has ended.
     pub(super) fn signalled_processes(&self, node: NodeId) -> Vec<(String, Signal)> {
         let mut signalled = Vec::new();
         for notice in self.shared.clocks.get(&node).into_iter().flat_map(NodeClock::notices) {
@@ -371,14 +380,15 @@ pub(super) fn describe_status(status: ExitStatus) -> String {
     }
 }
 
-/// The signal that ended a process, or the program below a start script: a shell then exits with 128 plus its number.
+/// The signal that ended a process, or the program below a start script: a shell then exits with 128 plus its
+/// number.
 fn signal(status: ExitStatus) -> Option<Signal> {
     let number = status.signal().or(status.code().map(|code| code - 128))?;
     Signal::try_from(number).ok()
 }
 
-/// Returns the message and the place with which a node ended. A signal other than SIGABRT comes without warning, so earlier log
-/// lines do not explain it, unless they report that signal.
+/// Returns the message and the place with which a node ended. A signal other than SIGABRT comes without
+/// warning, so earlier log lines do not explain it, unless they report that signal.
 fn cause(status: ExitStatus, logged: LoggedEnd) -> String {
     let is_announced = signal(status).is_none_or(|signal| signal == Signal::SIGABRT);
     match logged.report {
@@ -389,10 +399,11 @@ fn cause(status: ExitStatus, logged: LoggedEnd) -> String {
     }
 }
 
-/// Returns `true` if the node panicked, or if a signal that indicates a crash ended the node. A node that panics exits
-/// with `panic_status`. SIGKILL does not indicate a crash: if the harness did not send this signal, it usually comes
-/// from the kernel's out-of-memory killer. Any other exit status means that the node itself reported an error, such as
-/// an invalid configuration. With `may_abort`, a panic or an abort is a deliberate stop.
+/// Returns `true` if the node panicked, or if a signal that indicates a crash ended the node. A node that
+/// panics exits with `panic_status`. SIGKILL does not indicate a crash: if the harness did not send this
+/// signal, it usually comes from the kernel's out-of-memory killer. Any other exit status means that the node
+/// itself reported an error, such as an invalid configuration. With `may_abort`, a panic or an abort is a
+/// deliberate stop.
 fn is_crash(status: ExitStatus, panic_status: i32, may_abort: bool) -> bool {
     (status.code() == Some(panic_status) && !may_abort)
         || signal(status).is_some_and(|signal| is_crash_signal(signal, may_abort))

@@ -1,5 +1,5 @@
-//! Failpoints: named places in the code of a node at which the harness can make the node exit. Each node reads its
-//! armed failpoints from a file.
+//! Failpoints: named places in the code of a node at which the harness can make the node exit. Each node
+//! reads its armed failpoints from a file.
 
 use checkers::history::NodeId;
 use nemesis::cluster::{ClusterError, Failpoints};
@@ -19,8 +19,8 @@ impl Failpoints for RunningCluster {
     }
 
     fn disarm(&mut self, node: NodeId) -> Result<(), ClusterError> {
-        // Keep the node in `armed`. The node polls its failpoint file, so it may still exit at the failpoint before it
-        // reads the change.
+        // Keep the node in `armed`. The node polls its failpoint file, so it may still exit at the failpoint
+        // before it reads the change.
         self.write_failpoints(node, "")
     }
 
@@ -34,7 +34,8 @@ impl RunningCluster {
     fn write_failpoints(&self, node: NodeId, text: &str) -> Result<(), ClusterError> {
         // If the node has no failpoint file, it was started without failpoints.
         let Some(path) = &self.shared.specs[&node].failpoints else { return Ok(()) };
-        // The file is replaced atomically. Otherwise, the node could read a partly written line as a complete line.
+        // The file is replaced atomically. Otherwise, the node could read a partly written line as a complete
+        // line.
         systems::file::replace(path, text.as_bytes())
             .map_err(|source| super::environment::os("write the failpoints of", node, source))
     }

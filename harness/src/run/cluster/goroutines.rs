@@ -1,11 +1,13 @@
 //! Reads the stacks of the waiting goroutines from the memory of a Go program, without disturbing it.
 //!
-//! Go prints its stacks only when it exits. In the middle of a run, that would end a deadlock, and hide its consequences. A
-//! debugger cannot help either: releases have no debugging information, and a node may already have a tracer.
+//! Go prints its stacks only when it exits. In the middle of a run, that would end a deadlock, and hide its
+//! consequences. A debugger cannot help either: releases have no debugging information, and a node may
+//! already have a tracer.
 //!
-//! So this module relies on two structures that the runtime itself needs: the first fields of its `g` (`runtime/runtime2.go`),
-//! and the table `pclntab` (`runtime/symtab.go`). It knows their layouts on x86-64 since Go 1.18. A stack counts only if it
-//! unwinds exactly to its base, so another layout gives no stacks instead of wrong ones.
+//! So this module relies on two structures that the runtime itself needs: the first fields of its `g`
+//! (`runtime/runtime2.go`), and the table `pclntab` (`runtime/symtab.go`). It knows their layouts on x86-64
+//! since Go 1.18. A stack counts only if it unwinds exactly to its base, so another layout gives no stacks
+//! instead of wrong ones.
 
 use std::fs::File;
 use std::io::Read;
@@ -18,12 +20,14 @@ use regex::bytes::Regex;
 
 /// The mappings of Go's heap begin and end at multiples of this.
 const CHUNK_BYTES: usize = 2 << 20;
-/// The offsets of `stack.hi`, `sched.sp`, `sched.pc` and `sched.g` in a `g`. The last one points to the `g` itself.
+/// The offsets of `stack.hi`, `sched.sp`, `sched.pc` and `sched.g` in a `g`. The last one points to the `g`
+/// itself.
 const G_STACK_END: usize = 8;
 const G_SP: usize = 56;
 const G_PC: usize = 64;
 const G_SELF: usize = 72;
-/// The distance from the end of a stack to its first return address, which is that of `runtime.goexit` plus one.
+/// The distance from the end of a stack to its first return address, which is that of `runtime.goexit` plus
+/// one.
 const BASE: usize = 40;
 
 /// Returns the stacks in the format of Go's own dump; `None` if there are none.

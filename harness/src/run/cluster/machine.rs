@@ -1,17 +1,18 @@
-//! The processes of a node. All processes of a node are paused, killed and started together, as if the node were a
-//! separate machine.
+//! The processes of a node. All processes of a node are paused, killed and started together, as if the node
+//! were a separate machine.
 //!
-//! The harness starts one main process per node, and for some systems also auxiliary processes. The child processes of
-//! all these processes belong to the node as well ([`NodeProcesses`]). The node is **up** as long as its main process
-//! runs. When the main process ends, its exit status decides whether the node is still up:
+//! The harness starts one main process per node, and for some systems also auxiliary processes. The child
+//! processes of all these processes belong to the node as well ([`NodeProcesses`]). The node is **up** as
+//! long as its main process runs. When the main process ends, its exit status decides whether the node is
+//! still up:
 //!
 //! ```text
 //! status 0, and other processes still run    the node runs in the background and is up until its last process ends
 //! otherwise                                  the node is down, and its remaining processes are killed
 //! ```
 //!
-//! For example, the main process may be a supervisor. If the supervisor restarts a worker process that ended, the node
-//! has not died. If the supervisor itself crashes, the node has died.
+//! For example, the main process may be a supervisor. If the supervisor restarts a worker process that ended,
+//! the node has not died. If the supervisor itself crashes, the node has died.
 
 use std::collections::BTreeSet;
 use std::process::ExitStatus;
@@ -25,8 +26,8 @@ use nemesis::os::{NodeProcesses, proc};
 use nix::unistd::{Pid, getpgid};
 use parking_lot::Mutex;
 
-/// Time between two checks whether a killed process has ended. The harness polls only if the process may be blocked on
-/// a disk with injected faults.
+/// Time between two checks whether a killed process has ended. The harness polls only if the process may be
+/// blocked on a disk with injected faults.
 const REAP_POLL_PERIOD: Duration = Duration::from_millis(1);
 
 /// The time within which a sync ends without a fault, even on a busy machine.
@@ -38,11 +39,12 @@ pub(super) struct RunningNode {
     started: Vec<(String, Child)>,
     /// The names of those that a fault has killed. The node is up without them.
     pub(super) killed: BTreeSet<String>,
-    /// Why the startup commands have not finished yet. The thread that runs them ends when this value is dropped.
+    /// Why the startup commands have not finished yet. The thread that runs them ends when this value is
+    /// dropped.
     pub(super) steps: Arc<Mutex<Option<String>>>,
     pub(super) all: NodeProcesses,
-    /// The disk of the node, if the plan contains disk faults. A killed process that waits for this disk ends only when
-    /// the disk responds.
+    /// The disk of the node, if the plan contains disk faults. A killed process that waits for this disk ends
+    /// only when the disk responds.
     disk: Option<Arc<Disk>>,
     /// Whether the node continued to run after its main process had ended.
     in_background: bool,
@@ -55,8 +57,8 @@ pub(super) struct RunningNode {
 pub(super) struct NodeEnd {
     /// The exit status of the main process, or of the auxiliary process that ended first.
     pub(super) status: ExitStatus,
-    /// Whether the node continued to run after the main process had ended. The exit status of the node's last process
-    /// is then unknown.
+    /// Whether the node continued to run after the main process had ended. The exit status of the node's last
+    /// process is then unknown.
     pub(super) in_background: bool,
     /// Whether the node was asked to end.
     pub(super) was_stopped: bool,
@@ -84,7 +86,8 @@ impl RunningNode {
         }
     }
 
-    /// The processes that the harness has started and no fault has killed. The first one counts as the main process.
+    /// The processes that the harness has started and no fault has killed. The first one counts as the main
+    /// process.
     fn expected(&mut self) -> impl Iterator<Item = &mut Child> {
         self.started.iter_mut().filter(|(name, _)| !self.killed.contains(name)).map(|(_, process)| process)
     }
@@ -105,8 +108,8 @@ impl RunningNode {
         named.try_for_each(|(_, process)| reap(process, self.disk.as_deref()).map(drop))
     }
 
-    /// The pid of the main process. If the node runs in the background after its main process has ended, the pid of its
-    /// first remaining process. `None` if the node has ended.
+    /// The pid of the main process. If the node runs in the background after its main process has ended, the
+    /// pid of its first remaining process. `None` if the node has ended.
     pub(super) fn pid(&mut self) -> io::Result<Option<Pid>> {
         let Some(main) = self.expected().next() else { return Ok(None) };
         match main.try_wait()? {
@@ -129,8 +132,8 @@ impl RunningNode {
         processes.iter().filter_map(|process| Some(proc::stat(process.pid).ok()??.cpu())).sum()
     }
 
-    /// Returns how the node ended, or `None` while the node is up. If the node has ended, this function also kills its
-    /// remaining processes.
+    /// Returns how the node ended, or `None` while the node is up. If the node has ended, this function also
+    /// kills its remaining processes.
     pub(super) fn try_wait(&mut self) -> io::Result<Option<NodeEnd>> {
         if self.is_stopping && !self.all.list()?.is_empty() {
             return Ok(None);
@@ -150,8 +153,8 @@ impl RunningNode {
 
     /// Sends SIGKILL to all processes of the node and waits until these processes have ended.
     pub(super) fn end(&mut self) -> io::Result<NodeEnd> {
-        // `self.all` does not find a process whose main thread has ended. So first kill the processes that the harness
-        // itself started.
+        // `self.all` does not find a process whose main thread has ended. So first kill the processes that
+        // the harness itself started.
         self.started.iter_mut().try_for_each(|(_, process)| process.kill())?;
         self.all.kill(|| {
             if let Some(disk) = &self.disk {
@@ -172,7 +175,8 @@ impl RunningNode {
         })
     }
 
-    /// The first process of the node that still runs after the main process has ended, except auxiliary processes.
+    /// The first process of the node that still runs after the main process has ended, except auxiliary
+    /// processes.
     fn left_behind(&self) -> io::Result<Option<Pid>> {
         let pids = self.all.list()?.into_iter().map(|process| process.pid);
         Ok(pids.into_iter().find(|&pid| self.started.iter().all(|(_, process)| process.pid() != pid)))
@@ -183,8 +187,8 @@ fn reap(process: &mut Child, disk: Option<&Disk>) -> io::Result<ExitStatus> {
     let Some(disk) = disk else { return process.wait() };
     let began = std::time::Instant::now();
     loop {
-        // Abandoning the disk's pending operations releases the process, but also fails ordinary syncs of the node's other
-        // processes. So first give those time to finish.
+        // Abandoning the disk's pending operations releases the process, but also fails ordinary syncs of the
+        // node's other processes. So first give those time to finish.
         if began.elapsed() > USUAL_SYNC_MAX {
             disk.abandon();
         }

@@ -1,5 +1,5 @@
-//! Implements [`Maintenance`] for the nemesis, with the actions of the system's description. Also records the members and
-//! settings that the nodes report after these procedures.
+//! Implements [`Maintenance`] for the nemesis, with the actions of the system's description. Also records the
+//! members and settings that the nodes report after these procedures.
 
 use std::thread;
 use std::time::{Duration, Instant};
@@ -59,12 +59,13 @@ impl Maintenance for RunningCluster {
 }
 
 impl RunningCluster {
-    /// Appends the members and settings that each node reports to its trace. Waits until all nodes agree, but at most for
-    /// the recovery limit.
+    /// Appends the members and settings that each node reports to its trace. Waits until all nodes agree, but
+    /// at most for the recovery limit.
     ///
     /// # Errors
     ///
-    /// Fails if a trace cannot be written. A node that does not respond causes no error, and its trace contains no report.
+    /// Fails if a trace cannot be written. A node that does not respond causes no error, and its trace
+    /// contains no report.
     pub(crate) fn record_configurations(&self) -> crate::error::Result<()> {
         let began = Instant::now();
         let limit = Duration::from_millis(self.shared.plan.recovery_limit_ms);

@@ -1,12 +1,12 @@
-//! Implements [`Membership`] for the nemesis: membership changes and leadership transfers. This module selects the node
-//! that receives a request. The description of the system has the request.
+//! Implements [`Membership`] for the nemesis: membership changes and leadership transfers. This module
+//! selects the node that receives a request. The description of the system has the request.
 //!
-//! A request may take seconds. So each request runs in its own thread, and the nemesis polls for the response. Changes
-//! are sent one after the other: a request waits until the cluster has answered all earlier changes, unless its fault
-//! is meant to overlap them.
+//! A request may take seconds. So each request runs in its own thread, and the nemesis polls for the
+//! response. Changes are sent one after the other: a request waits until the cluster has answered all earlier
+//! changes, unless its fault is meant to overlap them.
 //!
-//! In some systems, a removed node ends by itself. A node counts as removed from the request for its removal until its
-//! start as a new member, and the harness reports no unexpected exit if it ends during this time.
+//! In some systems, a removed node ends by itself. A node counts as removed from the request for its removal
+//! until its start as a new member, and the harness reports no unexpected exit if it ends during this time.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -29,11 +29,13 @@ pub(super) struct MemberChanges {
 struct Pending {
     /// The number of the last request.
     last: u64,
-    /// The numbers of the membership changes without a response, each with the leader to which the request was sent.
+    /// The numbers of the membership changes without a response, each with the leader to which the request
+    /// was sent.
     leaders: BTreeMap<u64, NodeId>,
 }
 
-/// The position of a request in the order of membership changes. A change counts as answered when this value is dropped.
+/// The position of a request in the order of membership changes. A change counts as answered when this value
+/// is dropped.
 struct ChangeOrder {
     changes: Arc<MemberChanges>,
     /// The request waits for all changes with a lower number.
@@ -41,9 +43,9 @@ struct ChangeOrder {
 }
 
 impl ChangeOrder {
-    /// Queues a change that is sent to this leader, or without a leader, a read of the members. A change also removes all
-    /// pending changes that were sent to an earlier leader, so that no request waits for them. They are either in the log
-    /// of the new leader or lost.
+    /// Queues a change that is sent to this leader, or without a leader, a read of the members. A change also
+    /// removes all pending changes that were sent to an earlier leader, so that no request waits for them.
+    /// They are either in the log of the new leader or lost.
     fn new(changes: &Arc<MemberChanges>, leader: Option<NodeId>) -> Self {
         let mut pending = changes.pending.lock();
         pending.last += 1;
@@ -127,7 +129,8 @@ impl Membership for RunningCluster {
     fn remove(&mut self, node: NodeId, overtakes: bool) -> Answer<()> {
         self.states().added.remove(&node);
         if self.api().description.node.rejoins_empty || !self.api().has(Action::Add) {
-            // Insert the node before the request is sent, because the node may end before the response arrives.
+            // Insert the node before the request is sent, because the node may end before the response
+            // arrives.
             self.states().removed.insert(node);
         }
         self.change(Action::Remove, "remove", node, overtakes)

@@ -1,7 +1,7 @@
 //! The running cluster: the OS processes of the nodes, their links, clocks and disks, and the current leader.
 //!
-//! This module implements the traits through which the nemesis controls a cluster. The harness kills and reaps the
-//! nodes on every exit path. If the harness itself is killed, the sandbox ends them.
+//! This module implements the traits through which the nemesis controls a cluster. The harness kills and
+//! reaps the nodes on every exit path. If the harness itself is killed, the sandbox ends them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
@@ -72,17 +72,18 @@ struct ClusterParts {
     run: RunDir,
     specs: BTreeMap<NodeId, NodeSpec>,
     network: Network,
-    /// The clocks that the nemesis can skew, one per node. If the plan contains no clock faults, this map is empty and
-    /// the nodes use the system clock.
+    /// The clocks that the nemesis can skew, one per node. If the plan contains no clock faults, this map is
+    /// empty and the nodes use the system clock.
     clocks: BTreeMap<NodeId, NodeClock>,
-    /// The simulated host of each node, which has its host name and temporary directories, and lasts until a power loss. This
-    /// field is declared before `disks` so that it is dropped first, because a host keeps its disk mounted.
+    /// The simulated host of each node, which has its host name and temporary directories, and lasts until a
+    /// power loss. This field is declared before `disks` so that it is dropped first, because a host keeps
+    /// its disk mounted.
     hosts: Mutex<BTreeMap<NodeId, Machine>>,
     private: Vec<PrivateDirectory>,
     /// The images of the nodes, which stay mounted as long as these values exist.
     _containers: Vec<Container>,
-    /// The disks on which the nemesis can inject faults, one per node. If the plan contains no disk faults, this map is
-    /// empty. The disks are unmounted after the processes of the nodes have ended.
+    /// The disks on which the nemesis can inject faults, one per node. If the plan contains no disk faults,
+    /// this map is empty. The disks are unmounted after the processes of the nodes have ended.
     disks: BTreeMap<NodeId, Arc<Disk>>,
     observer: Arc<Observer>,
     /// Only a stepped run has one.
@@ -109,7 +110,8 @@ struct NodeStates {
     restarts: BTreeMap<NodeId, Instant>,
     /// The nodes that have ended by themselves, and that no service manager restarts.
     exited: BTreeSet<NodeId>,
-    /// In a run in real time, the CPU time that each node has used since it was last seen to sleep or to answer a client.
+    /// In a run in real time, the CPU time that each node has used since it was last seen to sleep or to
+    /// answer a client.
     computed: BTreeMap<NodeId, Duration>,
     processor_time_of_killed: Duration,
     shortages: shortages::Shortages,
@@ -121,7 +123,8 @@ struct NodeStates {
     armed: BTreeSet<NodeId>,
     /// The nodes that exited at a failpoint, each with its exit status.
     at_failpoint: BTreeMap<NodeId, String>,
-    /// The nodes whose disk was wiped, each with the members that it finds in its configuration at its next start.
+    /// The nodes whose disk was wiped, each with the members that it finds in its configuration at its next
+    /// start.
     wiped: BTreeMap<NodeId, BTreeSet<NodeId>>,
     /// The nodes that were removed from the cluster and have not been started as a new member yet.
     removed: BTreeSet<NodeId>,
@@ -309,7 +312,8 @@ impl RunningCluster {
         self.shared.step_controller.as_ref()
     }
 
-    /// Forwards the connections of these listeners on the host to the nodes, if their port is known. Returns the addresses.
+    /// Forwards the connections of these listeners on the host to the nodes, if their port is known. Returns
+    /// the addresses.
     pub(crate) fn publish(&self, listeners: &[std::net::TcpListener]) -> Result<Vec<(NodeId, String)>> {
         let client = &self.system().client;
         let Some(port) = client.port() else { return Ok(Vec::new()) };

@@ -23,9 +23,9 @@ use std::collections::btree_map::Entry;
 
 /// The description of the failed action in error messages, if the processes of a node cannot be listed.
 const LIST_ACTION: &str = "list the processes of";
-/// The time between two starts of nodes in a stepped run. Without it, nodes that seed their election timeouts with their start
-/// time would split every vote. And nodes whose ticks are less than three message latencies (one campaign) apart would split
-/// many.
+/// The time between two starts of nodes in a stepped run. Without it, nodes that seed their election timeouts
+/// with their start time would split every vote. And nodes whose ticks are less than three message latencies
+/// (one campaign) apart would split many.
 const STEPPED_START_GAP: Duration = Duration::from_millis(7);
 
 impl Processes for RunningCluster {
@@ -44,7 +44,8 @@ impl Processes for RunningCluster {
         let own = self.pid(node).ok_or(ClusterError::Down(node))?;
         let all = self.shared.network.processes_of(node);
         let all = all.map_err(|source| ClusterError::Os { action: LIST_ACTION, node, source })?;
-        // The closure does not lock `machines`, because that lock is held for a long time while a node starts or ends.
+        // The closure does not lock `machines`, because that lock is held for a long time while a node starts
+        // or ends.
         Ok(Box::new(move || {
             let others = all.list()?.into_iter().map(|process| process.pid).filter(|&pid| pid != own);
             Ok(std::iter::once(own).chain(others).collect())
@@ -177,13 +178,13 @@ impl RunningCluster {
     }
 
     fn signal(&self, node: NodeId, signal: Signal, action: &'static str) -> Result<(), ClusterError> {
-        // Hold the lock while the signal is sent. Otherwise, the process could be reaped and another process could get
-        // its pid.
+        // Hold the lock while the signal is sent. Otherwise, the process could be reaped and another process
+        // could get its pid.
         let machines = self.shared.machines.lock();
         let machine = machines.get(&node).ok_or(ClusterError::Down(node))?;
         machine.all.signal(signal).map_err(|source| ClusterError::Os { action, node, source })?;
-        // In a stepped run, wait until the signal is delivered: a thread that is stopped for its tracer looks like one that has
-        // got SIGSTOP.
+        // In a stepped run, wait until the signal is delivered: a thread that is stopped for its tracer looks
+        // like one that has got SIGSTOP.
         nemesis::clock::stepped::wait_until_idle();
         Ok(())
     }
@@ -207,8 +208,8 @@ impl RunningCluster {
         Ok((machine, pid))
     }
 
-    /// Starts all processes of a node, or only the named one, and then its startup commands (`[[steps]]` in the description).
-    /// Returns the first pid.
+    /// Starts all processes of a node, or only the named one, and then its startup commands (`[[steps]]` in
+    /// the description). Returns the first pid.
     fn launch(&self, node: NodeId, machine: &mut RunningNode, only: Option<&str>) -> std::io::Result<Pid> {
         let (spec, mut first) = (self.current_spec(node), None);
         let commands = match self.shared.disks.get(&node) {

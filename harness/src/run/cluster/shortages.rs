@@ -212,7 +212,8 @@ impl RunningCluster {
 /// Returns the most that one of the `nodes` could have taken since the boot.
 fn offered(booted: Usage, now: Usage, nodes: u64) -> u64 {
     let growth = now.largest_node.saturating_sub(booted.largest_node);
-    // If other programs have taken most of what is gone, the shortage is theirs, however much a node has grown.
+    // If other programs have taken most of what is gone, the shortage is theirs, however much a node has
+    // grown.
     let is_taken_by_others = growth * nodes < booted.free.saturating_sub(now.free) / 2;
     if is_taken_by_others { now.free } else { now.free.saturating_add(growth) }
 }

@@ -1,14 +1,15 @@
 //! Detects a node that is stuck in a busy loop.
 //!
-//! No observer can tell an endless loop from a long computation, so a limit decides. A node *spins* if it neither sleeps nor
-//! answers a client for the recovery limit, while no fault is in force. The node must also have used that much CPU time. So a
-//! slow machine cannot make a node appear to spin, and the load that a spin causes cannot excuse it.
+//! No observer can tell an endless loop from a long computation, so a limit decides. A node *spins* if it
+//! neither sleeps nor answers a client for the recovery limit, while no fault is in force. The node must also
+//! have used that much CPU time. So a slow machine cannot make a node appear to spin, and the load that a
+//! spin causes cannot excuse it.
 //!
-//! A kill would end a spin before that limit, and hide it. So the nemesis does not take down a node that has been busy for
-//! [`LONG_COMPUTATION`].
+//! A kill would end a spin before that limit, and hide it. So the nemesis does not take down a node that has
+//! been busy for [`LONG_COMPUTATION`].
 //!
-//! Some servers busy-poll by design, and are never idle even after the boot. Their nodes are not watched in real time, and
-//! cannot be stepped.
+//! Some servers busy-poll by design, and are never idle even after the boot. Their nodes are not watched in
+//! real time, and cannot be stepped.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -28,12 +29,13 @@ use crate::run::recorder::Recorder;
 
 /// The time between two samples of the nodes during a run.
 const PERIOD: Duration = Duration::from_millis(250);
-/// The time between two samples before the clients start and after they end, when the run is waiting for the result.
+/// The time between two samples before the clients start and after they end, when the run is waiting for the
+/// result.
 const SHORT_PERIOD: Duration = Duration::from_millis(10);
 /// A node that is busy in this many consecutive samples after the boot is assumed to poll by design.
 const FIRST_SAMPLES: usize = 20;
-/// After this much CPU time without sleeping, a node may be spinning. A lower limit would also delay the kills that are meant
-/// to interrupt a restart or a snapshot.
+/// After this much CPU time without sleeping, a node may be spinning. A lower limit would also delay the
+/// kills that are meant to interrupt a restart or a snapshot.
 pub(super) const LONG_COMPUTATION: Duration = Duration::from_secs(1);
 
 /// Watches the nodes of a run, and ends the run if one spins.
@@ -52,10 +54,11 @@ struct SpinDetector {
 #[derive(Default)]
 struct Watched {
     answers: u64,
-    /// The CPU time at the last sample, if the node was then busy and had answered no client since the sample before.
+    /// The CPU time at the last sample, if the node was then busy and had answered no client since the sample
+    /// before.
     cpu: Option<Duration>,
-    /// The time and the CPU time of the sample since which the node has been busy without answering, while no fault was in
-    /// force.
+    /// The time and the CPU time of the sample since which the node has been busy without answering, while no
+    /// fault was in force.
     busy_since: Option<(Time, Duration)>,
 }
 
@@ -63,7 +66,8 @@ impl SpinWatch {
     /// Call this after the boot and before the clients start, when a usual server has nothing to do.
     pub(in crate::run) fn start(cluster: &RunningCluster, recorder: &Arc<Recorder>) -> Result<Self> {
         let mut nodes = BTreeMap::new();
-        // If any node polls, watch none: the polling may belong to the role of the leader, which any node can get.
+        // If any node polls, watch none: the polling may belong to the role of the leader, which any node can
+        // get.
         if cluster.do_all_sleep() {
             nodes.extend(cluster.node_ids().into_iter().map(|node| (node, Watched::default())));
         }
@@ -81,11 +85,13 @@ impl SpinWatch {
         })
     }
 
-    /// Waits until each node has slept once more, because one thread can spin while others serve. Returns the nodes that spin.
+    /// Waits until each node has slept once more, because one thread can spin while others serve. Returns the
+    /// nodes that spin.
     pub(in crate::run) async fn finish(self, stop: &StopRequest) -> Vec<NodeId> {
         drop(self.thread);
         let mut detector = Arc::into_inner(self.detector).expect("the thread has ended").into_inner();
-        // The wait needs a deadline: a node that keeps starting short-lived processes neither sleeps nor accumulates CPU time.
+        // The wait needs a deadline: a node that keeps starting short-lived processes neither sleeps nor
+        // accumulates CPU time.
         let limit = Duration::from_millis(detector.cluster.shared.plan.recovery_limit_ms).max(FREE_COMPUTING);
         let deadline = Instant::now() + limit * checkers::overload::SLOWDOWN;
         loop {
@@ -101,8 +107,8 @@ impl SpinWatch {
 }
 
 impl SpinDetector {
-    /// Samples all nodes, and records those that spin. With `is_last`, a long computation is recorded even before it reaches
-    /// the limit.
+    /// Samples all nodes, and records those that spin. With `is_last`, a long computation is recorded even
+    /// before it reaches the limit.
     fn sample(&mut self, is_last: bool) {
         let plan = &self.cluster.shared.plan;
         let limit = Duration::from_millis(plan.recovery_limit_ms);
@@ -159,8 +165,8 @@ impl RunningCluster {
         Some(pids.iter().filter_map(|&pid| Some(proc::stat(pid).ok()??.cpu())).sum())
     }
 
-    /// The CPU time that a node has used since it last slept. The stepper sees every sleep. In real time, the samples can miss
-    /// all sleeps of a node under load, so an answer to a client counts as one.
+    /// The CPU time that a node has used since it last slept. The stepper sees every sleep. In real time, the
+    /// samples can miss all sleeps of a node under load, so an answer to a client counts as one.
     pub(super) fn computed_without_pause(&self, node: NodeId) -> Duration {
         if self.shared.plan.stepped {
             return self.clock(node).busy();
@@ -180,7 +186,8 @@ impl RunningCluster {
         false
     }
 
-    /// Whether the boot has shown so far that the system cannot be stepped. The supervisor records the reason.
+    /// Whether the boot has shown so far that the system cannot be stepped. The supervisor records the
+    /// reason.
     pub(in crate::run) fn cannot_be_stepped(&self) -> bool {
         for (&node, clock) in &self.shared.clocks {
             // This also reads the notices of the stepper.

@@ -1,5 +1,5 @@
-//! Asks the nodes of a stuck cluster for the stacks of their threads: during an outage, which a heal may end, and
-//! just before they are stopped.
+//! Asks the nodes of a stuck cluster for the stacks of their threads: during an outage, which a heal may end,
+//! and just before they are stopped.
 //!
 //! All nodes are asked, because a follower that does not catch up often waits for a thread of its leader.
 
@@ -39,17 +39,17 @@ pub(in crate::run) enum Intrusion {
 }
 
 impl RunningCluster {
-    /// Starts a thread that records the stacks when a healthy majority has not written for the limit of the checker
-    /// `availability`. Each dump raises that threshold by half and overwrites the previous one, so the stacks of the longest
-    /// outage remain, and not those of a short one that the checker may ignore.
+    /// Starts a thread that records the stacks when a healthy majority has not written for the limit of the
+    /// checker `availability`. Each dump raises that threshold by half and overwrites the previous one, so
+    /// the stacks of the longest outage remain, and not those of a short one that the checker may ignore.
     pub(in crate::run) fn watch_outages(&self) -> Result<Periodic> {
         let (cluster, plan) = (self.clone(), &self.shared.plan);
         let mut limit = match &plan.expectations.majority_service {
             MajorityService::Required(times) => Duration::from_nanos(times.limit.total()),
             MajorityService::NotJudged(_) => Duration::from_millis(plan.recovery_limit_ms),
         };
-        // A signal could wake a stuck node and end the outage before the checker has enough evidence. So the first dump only
-        // reads.
+        // A signal could wake a stuck node and end the outage before the checker has enough evidence. So the
+        // first dump only reads.
         let mut intrusion = Intrusion::Read;
         let (mut written, mut since) = (0, Instant::now());
         let look = move |is_last: bool| {
@@ -66,8 +66,8 @@ impl RunningCluster {
         Periodic::start("outage watch", Duration::from_millis(plan.settings.election_ms), Box::new(look))
     }
 
-    /// Writes `stacks.txt` for each node that can be asked: the output of `actions.stacks`, and what the node has logged since.
-    /// For a node that is `spinning` and cannot be asked, the file lists the threads.
+    /// Writes `stacks.txt` for each node that can be asked: the output of `actions.stacks`, and what the node
+    /// has logged since. For a node that is `spinning` and cannot be asked, the file lists the threads.
     pub(in crate::run) fn record_stacks(&self, intrusion: Intrusion, spinning: &[NodeId]) -> Result<()> {
         let logs = |node| [self.spec(node).stdout(), self.spec(node).stderr()];
         let lengths = |node| logs(node).map(|log| log.metadata().map_or(0, |log| log.len()));

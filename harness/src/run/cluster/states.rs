@@ -1,7 +1,7 @@
 //! Asks the nodes for digests of their state machines, which the checker `same-states` compares.
 //!
-//! The end of a run is often too late to see a difference. A node that has applied a wrong entry is repaired by its next
-//! restart, or by a snapshot from its leader. So a stepped run, and any run of a search, also
+//! The end of a run is often too late to see a difference. A node that has applied a wrong entry is repaired
+//! by its next restart, or by a snapshot from its leader. So a stepped run, and any run of a search, also
 //! compares the states between its scripts.
 
 use std::time::Duration;
@@ -15,12 +15,14 @@ use super::RunningCluster;
 use crate::error::Result;
 use crate::run::overload;
 
-/// The time within which the nodes must report comparable digests at the end. A node may reject requests for a while after a fault.
+/// The time within which the nodes must report comparable digests at the end. A node may reject requests for
+/// a while after a fault.
 const FINAL_DIGESTS_WITHIN: Duration = Duration::from_secs(10);
 
 impl RunningCluster {
-    /// Appends the state of each node to its trace. Does nothing without `actions.digest` or a second node, or if the
-    /// traces already have different states. Digests without an index are comparable only if the nodes `have_caught_up`.
+    /// Appends the state of each node to its trace. Does nothing without `actions.digest` or a second node,
+    /// or if the traces already have different states. Digests without an index are comparable only if the
+    /// nodes `have_caught_up`.
     ///
     /// # Errors
     ///
@@ -43,8 +45,8 @@ impl RunningCluster {
         Ok(())
     }
 
-    /// Compares the states between two scripts, while the clients begin no operation, and records the first difference. Equal
-    /// states are not recorded, so that they cannot stand in for those at the end.
+    /// Compares the states between two scripts, while the clients begin no operation, and records the first
+    /// difference. Equal states are not recorded, so that they cannot stand in for those at the end.
     pub(super) fn record_different_states(&self) {
         if !self.compares_between_scripts() || self.states().have_diverged {
             return;
@@ -75,7 +77,8 @@ impl RunningCluster {
         // Without an index, a different digest may only mean that a node lags. And across versions, equal
         // indexes need not have equal digests.
         let is_proof = file.saves(Action::Digest, "index") && !plan.schedule.needs(Needs::Versions);
-        // The pause of the clients counts in `write_gap_ms`. It is short in stepped time, and a search measures nothing.
+        // The pause of the clients counts in `write_gap_ms`. It is short in stepped time, and a search
+        // measures nothing.
         let is_harmless = (plan.stepped || !plan.search.is_empty())
             && !plan.expectations.bounds.iter().any(|bound| bound.is_upper);
         let is_traced = plan.expectations.shown.contains(Observable::Entry);

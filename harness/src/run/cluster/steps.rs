@@ -47,9 +47,9 @@ impl StepControl for RunningCluster {
 
     fn advance(&self, node: NodeId, time: Duration) -> bool {
         let clock = self.clock(node);
-        // Advancing one node alone is clock drift. A system that relies on clocks need not tolerate that. And under a clock
-        // fault, it would spoil the receipt, which compares the clock with the effect of the fault alone. So then time passes
-        // for all nodes.
+        // Advancing one node alone is clock drift. A system that relies on clocks need not tolerate that. And
+        // under a clock fault, it would spoil the receipt, which compares the clock with the effect of the
+        // fault alone. So then time passes for all nodes.
         let is_for_all = self.shared.plan.expectations.relies_on_clocks || clock.is_skewed(Clock::Monotonic);
         if is_for_all {
             std::thread::sleep(time);

@@ -21,14 +21,16 @@ use crate::os::stop::StopRequest;
 use crate::plan::RandomStream;
 use crate::workload::{ClientSlot, TimeoutPolicy, has_written};
 
-/// In a stepped run, the clients send about this number of requests in the same instant. They then overlap, which they would hardly
-/// do otherwise, and share the cost of their messages.
+/// In a stepped run, the clients send about this number of requests in the same instant. They then overlap,
+/// which they would hardly do otherwise, and share the cost of their messages.
 const VOLLEY_REQUESTS: u32 = 4;
 /// However low the rate, an election timeout has at least this number of instants for volleys.
 const VOLLEYS_PER_ELECTION_MIN: u64 = 5;
-/// The clients that each extra workload has at a node: two that write, one of them patiently, and one that only reads or watches.
+/// The clients that each extra workload has at a node: two that write, one of them patiently, and one that
+/// only reads or watches.
 const FURTHER_CLIENTS_PER_NODE: u32 = 3;
-/// The time between two requests of such a client. It varies by half, so most leases of 2 s are renewed in time.
+/// The time between two requests of such a client. It varies by half, so most leases of 2 s are renewed in
+/// time.
 const FURTHER_PERIOD: Duration = Duration::from_millis(1300);
 
 /// A logical client that is connected to one node.
@@ -64,7 +66,8 @@ impl Driver {
         }
         for workload in MAIN + 1..self.generators.len() {
             for (number, &node) in (0..self.clients_of(workload)).zip(nodes.iter().cycle()) {
-                // Some of their operations take several requests, or wait for a lock, so the short timeout is not as short.
+                // Some of their operations take several requests, or wait for a lock, so the short timeout is
+                // not as short.
                 let timeout_ms = match plan.short_timeout_ms {
                     Some(short_ms) if TimeoutPolicy::of(number, nodes.len()) != TimeoutPolicy::Waits => {
                         plan.operation_timeout_ms.min(3 * short_ms)
@@ -155,7 +158,8 @@ impl Driver {
         tasks
     }
 
-    /// Postpones a request to the next [volley](VOLLEY_REQUESTS). In a stepped run, all clients `began` at the same time.
+    /// Postpones a request to the next [volley](VOLLEY_REQUESTS). In a stepped run, all clients `began` at
+    /// the same time.
     pub(super) fn in_volley(&self, began: Instant, due: Instant) -> Instant {
         let plan = &self.plan;
         // A client has one request at a time, so larger volleys would lower the rate.
@@ -168,8 +172,8 @@ impl Driver {
         began + Duration::from_millis(((due - began).as_millis() as u64).next_multiple_of(period_ms))
     }
 
-    /// The next operation that the clients of the system support. Only a compare-and-set can be unsupported, because a
-    /// plan with any other unsupported operation is refused.
+    /// The next operation that the clients of the system support. Only a compare-and-set can be unsupported,
+    /// because a plan with any other unsupported operation is refused.
     pub(super) fn next_op(&self, workload: usize, slot: ClientSlot, rng: &mut Pcg64Mcg) -> Op {
         loop {
             let mut generator = self.generators[workload].lock();
@@ -190,11 +194,11 @@ impl ClientProcess {
         // Random start times prevent the processes from sending at the same moments.
         let began = Instant::now();
         let mut due = began + period.mul_f64(rng.random());
-        // The client programs for the nodes that this process has left. They are kept, since restarting one costs more than its
-        // requests.
+        // The client programs for the nodes that this process has left. They are kept, since restarting one
+        // costs more than its requests.
         let mut left = BTreeMap::new();
-        // `wait_until_due` returns at once when the clients must end, because at a low rate, the next operation
-        // may be due much later.
+        // `wait_until_due` returns at once when the clients must end, because at a low rate, the next
+        // operation may be due much later.
         while self.wait_until_due(self.driver.in_volley(began, due), &end).await || self.holds().is_some() {
             if self.driver.cluster.is_comparing_states() && self.holds().is_none() {
                 due += period;
@@ -230,8 +234,8 @@ impl ClientProcess {
         self.driver.generators[self.workload].lock().holds(self.slot)
     }
 
-    /// Waits until the next operation is due, or until the client must send an operation immediately, for example
-    /// because the client lost a lease. Returns `false` if the clients have been asked to end.
+    /// Waits until the next operation is due, or until the client must send an operation immediately, for
+    /// example because the client lost a lease. Returns `false` if the clients have been asked to end.
     pub(super) async fn wait_until_due(&mut self, due: Instant, end: &StopRequest) -> bool {
         let waited = async {
             tokio::select! {

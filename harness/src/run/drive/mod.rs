@@ -1,5 +1,5 @@
-//! Drives a booted cluster. First, clients send requests while the nemesis injects faults. Then the nemesis heals all
-//! faults, the nodes recover, and clients read the final state.
+//! Drives a booted cluster. First, clients send requests while the nemesis injects faults. Then the nemesis
+//! heals all faults, the nodes recover, and clients read the final state.
 //!
 //! ```text
 //!          Drive                      Recovery            FinalReads     End
@@ -39,8 +39,8 @@ use crate::run::kinds::AnsweredKinds;
 use crate::run::recorder::Recorder;
 use crate::workload::Generator;
 
-/// Delay of a client after a failed operation. If a node is down, operations fail at once. Without the delay, the
-/// clients of this node would then retry in a busy loop.
+/// Delay of a client after a failed operation. If a node is down, operations fail at once. Without the delay,
+/// the clients of this node would then retry in a busy loop.
 pub const RETRY_DELAY: Duration = Duration::from_millis(100);
 /// Time between two operations that check whether a node has recovered.
 pub const PROBE_PERIOD: Duration = Duration::from_millis(50);
@@ -78,8 +78,8 @@ pub(super) struct DriveOutcome {
 }
 
 impl Driver {
-    /// Runs the clients and the nemesis through all stages of a run. When this function returns, all faults are healed,
-    /// even after an error.
+    /// Runs the clients and the nemesis through all stages of a run. When this function returns, all faults
+    /// are healed, even after an error.
     pub(super) async fn drive(self: Arc<Self>) -> Result<DriveOutcome> {
         let Self { plan, recorder, stop, .. } = &*self;
         let end_of_clients = StopRequest::default();
@@ -131,8 +131,8 @@ impl Driver {
                 "{node} has not answered a read for {limit_ms} ms; its remaining final reads are skipped"
             ));
         }
-        // Record the `End` stage only if no final read is missing. If the history has no `End` stage, the checkers consider
-        // the run incomplete.
+        // Record the `End` stage only if no final read is missing. If the history has no `End` stage, the
+        // checkers consider the run incomplete.
         if unresponsive.is_empty() && !stop.requested() {
             recorder.stage(RunStage::End);
         }
@@ -140,8 +140,8 @@ impl Driver {
         Ok(DriveOutcome { packets, has_recovered, is_stuck })
     }
 
-    /// The number of packets that the nodes have sent to each other since boot, as counted by the network switch of the
-    /// sandbox.
+    /// The number of packets that the nodes have sent to each other since boot, as counted by the network
+    /// switch of the sandbox.
     fn packets_sent(&self) -> u64 {
         let (nodes, network) = (self.cluster.node_ids(), self.cluster.network());
         let links = nodes.iter().flat_map(|&from| nodes.iter().map(move |&to| (from, to)));
@@ -151,7 +151,8 @@ impl Driver {
             .sum()
     }
 
-    /// Runs the nemesis in its own thread until its schedule has ended, or a request to stop. The nemesis then heals all faults.
+    /// Runs the nemesis in its own thread until its schedule has ended, or a request to stop. The nemesis
+    /// then heals all faults.
     async fn nemesis(self: &Arc<Self>) -> Result<()> {
         let end = self.cluster.observer().nemesis_waker();
         let time_limit = Instant::now() + Duration::from_millis(self.plan.time_limit_ms);

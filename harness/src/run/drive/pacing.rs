@@ -15,9 +15,9 @@ use crate::os::periodic::Periodic;
 const OUTAGE_TIMEOUTS: usize = 4;
 
 impl Driver {
-    /// Limits stepped time to the pace of real time during a long outage. A node may be waiting for a clock that the stepper
-    /// does not control, such as `/proc/uptime` or a TCP timer of the kernel. If stepped time raced ahead, a correct
-    /// node would appear stuck.
+    /// Limits stepped time to the pace of real time during a long outage. A node may be waiting for a clock
+    /// that the stepper does not control, such as `/proc/uptime` or a TCP timer of the kernel. If stepped
+    /// time raced ahead, a correct node would appear stuck.
     pub(super) fn pace_outages(self: &Arc<Self>) -> Result<Periodic> {
         let driver = Arc::clone(self);
         let mut samples = VecDeque::new();
@@ -30,8 +30,8 @@ impl Driver {
             let mut progress = vec![(None, counts.last_write_request)];
             let mut running = driver.cluster.node_ids();
             running.retain(|&node| driver.cluster.pid(node).is_some());
-            // Without a fault, each node that has a client must answer too. Nodes that are down are ignored: no timer can
-            // revive them.
+            // Without a fault, each node that has a client must answer too. Nodes that are down are ignored:
+            // no timer can revive them.
             if driver.recorder.in_force().is_empty() {
                 let asked = servers
                     .iter()
@@ -44,12 +44,14 @@ impl Driver {
             if is_last || !has_majority || driver.cluster.is_comparing_states() {
                 samples.clear();
             }
-            // There is one sample per election timeout. An outage is any counter that has not changed over the whole window.
+            // There is one sample per election timeout. An outage is any counter that has not changed over
+            // the whole window.
             let earlier: Vec<_> =
                 if samples.len() < OUTAGE_TIMEOUTS { None } else { samples.pop_front() }.unwrap_or_default();
             let is_outage = earlier.iter().any(|then| progress.contains(then));
             paced_ms = if is_outage { paced_ms + driver.plan.settings.election_ms } else { 0 };
-            // After the recovery limit, stop waiting: a timer that is longer would also be too late in a run in real time.
+            // After the recovery limit, stop waiting: a timer that is longer would also be too late in a run
+            // in real time.
             stepped::limit_to_real_time(is_outage && paced_ms <= driver.plan.recovery_limit_ms);
             samples.push_back(progress);
         };

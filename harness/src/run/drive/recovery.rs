@@ -35,8 +35,8 @@ const READ_AGAIN_LIMIT: Duration = Duration::from_secs(5);
 impl Driver {
     /// The processes that check whether each node has recovered.
     pub(super) fn probes(self: &Arc<Self>) -> Vec<ClientProcess> {
-        // A request that was lost during the heal must not use up the recovery limit, and a short timeout must not make a
-        // slow node look unavailable.
+        // A request that was lost during the heal must not use up the recovery limit, and a short timeout
+        // must not make a slow node look unavailable.
         let longest_ms = (self.plan.recovery_limit_ms / 4).max(OPERATION_TIMEOUT_MS);
         self.processes(self.plan.operation_timeout_ms.clamp(OPERATION_TIMEOUT_MS, longest_ms))
     }
@@ -51,8 +51,8 @@ impl Driver {
             () = async { while !is_late() && self.stop.sleep(PROBE_PERIOD).await {} } => (),
         }
         let have_all_written = probes.is_empty() && self.cluster.exited().is_empty();
-        // If a probe is aborted here, its last operation has no completion in the history, so the outcome of this operation
-        // is unknown.
+        // If a probe is aborted here, its last operation has no completion in the history, so the outcome of
+        // this operation is unknown.
         probes.shutdown().await;
         have_all_written
     }
@@ -66,15 +66,16 @@ impl Driver {
         })
     }
 
-    /// Returns a function that says whether the recovery limit has passed since this call. An overload extends the limit.
+    /// Returns a function that says whether the recovery limit has passed since this call. An overload
+    /// extends the limit.
     pub(super) fn recovery_timer(&self) -> impl Fn() -> bool {
         let began = Instant::now();
         move || overload::elapsed(began) >= Duration::from_millis(self.plan.recovery_limit_ms)
     }
 
-    /// Waits for a fresh status of every node, from which `wait_for_laggards` takes the index that all must reach. An older
-    /// status may lack the last writes, so a node that cannot get them would pass. Unless the cluster `has_recovered`, some
-    /// nodes may never answer, and any one status is enough.
+    /// Waits for a fresh status of every node, from which `wait_for_laggards` takes the index that all must
+    /// reach. An older status may lack the last writes, so a node that cannot get them would pass. Unless the
+    /// cluster `has_recovered`, some nodes may never answer, and any one status is enough.
     pub(super) async fn wait_for_statuses(&self, has_recovered: bool) {
         if self.cluster.system().action(Action::Status).is_none() {
             return;
@@ -94,8 +95,9 @@ impl Driver {
         while !have_reported() && can_report() && !is_late() && self.stop.sleep(PROBE_PERIOD).await {}
     }
 
-    /// Waits until every node reports the highest index that any node has reported so far, or until the recovery limit has
-    /// passed. The checker `replication` then decides. Returns whether all nodes have done so.
+    /// Waits until every node reports the highest index that any node has reported so far, or until the
+    /// recovery limit has passed. The checker `replication` then decides. Returns whether all nodes have done
+    /// so.
     pub(super) async fn wait_for_laggards(&self) -> bool {
         if self.cluster.system().action(Action::Status).is_none() {
             return true;
@@ -149,8 +151,9 @@ impl Driver {
         BTreeSet::new()
     }
 
-    /// If a violation has ended the run, reads the affected key once more through every node, now without faults. These
-    /// reads show whether the newer value still exists: a stale read is less serious than a lost write.
+    /// If a violation has ended the run, reads the affected key once more through every node, now without
+    /// faults. These reads show whether the newer value still exists: a stale read is less serious than a
+    /// lost write.
     pub(super) async fn read_again(self: &Arc<Self>) {
         let Some(key) = self.recorder.violation() else { return };
         self.recorder.stage(RunStage::FinalReads);
@@ -208,15 +211,17 @@ impl ClientProcess {
         }
     }
 
-    /// Performs the final reads. Returns the node if it stops responding. Its remaining reads are then skipped: a read
-    /// without a response lasts until its timeout, so the remaining reads together could take hours.
+    /// Performs the final reads. Returns the node if it stops responding. Its remaining reads are then
+    /// skipped: a read without a response lasts until its timeout, so the remaining reads together could take
+    /// hours.
     pub(super) async fn read_all(mut self, reads: Vec<Op>) -> Option<NodeId> {
         self.client.ready().await;
         let driver = Arc::clone(&self.driver);
         let mut is_late = driver.recovery_timer();
         let limit = Duration::from_millis(driver.plan.recovery_limit_ms);
         for (number, read) in reads.iter().enumerate() {
-            // The first read shows whether the node answers reads at all, so it gets the whole recovery limit.
+            // The first read shows whether the node answers reads at all, so it gets the whole recovery
+            // limit.
             for _ in 0..if number == 0 { u32::MAX } else { FINAL_READ_ATTEMPTS } {
                 if driver.stop.requested() {
                     return None;

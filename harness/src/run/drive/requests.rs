@@ -19,13 +19,15 @@ use crate::workload::{ClientSlot, has_written};
 type IdleProcesses = Arc<Mutex<BTreeMap<NodeId, ClientProcess>>>;
 
 impl Driver {
-    /// Sends the extra requests that a step command, a fault or an election calls for, until the caller drops this future.
+    /// Sends the extra requests that a step command, a fault or an election calls for, until the caller drops
+    /// this future.
     ///
     /// Two windows for stale reads are too short for the ordinary clients to hit:
     ///
-    /// - A new leader may not yet know the last commit (Raft paper, §8). So it is asked at once for the last acknowledged key.
-    /// - A deposed leader can serve a stale read only until it steps down. So its successor gets a write, and the old leader is
-    ///   then asked for the same key.
+    /// - A new leader may not yet know the last commit (Raft paper, §8). So it is asked at once for the last
+    ///   acknowledged key.
+    /// - A deposed leader can serve a stale read only until it steps down. So its successor gets a write, and
+    ///   the old leader is then asked for the same key.
     ///
     /// A script with step commands sends such requests itself, with `write` and `read`.
     pub(super) async fn send_on_request(self: &Arc<Self>, clients: &mut JoinSet<()>) {
@@ -85,8 +87,8 @@ impl Driver {
         }
     }
 
-    /// Sends one operation, and returns whether it has succeeded. Idle processes are reused, because a new one may have to
-    /// start a client program.
+    /// Sends one operation, and returns whether it has succeeded. Idle processes are reused, because a new
+    /// one may have to start a client program.
     pub(super) async fn send(self: &Arc<Self>, node: NodeId, op: &Op, idle: &IdleProcesses) -> bool {
         // A leader without clients of its own gets the request through a server.
         let servers = self.cluster.server_ids();

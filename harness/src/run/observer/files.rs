@@ -1,6 +1,6 @@
-//! Manages the log files of a node: copies the lines of the files in `node.logs` to its standard error, limits the sizes, and
-//! records when each line appeared and when the node started and exited. With these times, the logs can be [translated
-//! again](crate::run::reread) after the run.
+//! Manages the log files of a node: copies the lines of the files in `node.logs` to its standard error,
+//! limits the sizes, and records when each line appeared and when the node started and exited. With these
+//! times, the logs can be [translated again](crate::run::reread) after the run.
 
 use std::fs::{self, File};
 use std::io::{self, Write};
@@ -50,7 +50,8 @@ pub(crate) struct NodeLogs {
 
 impl NodeLogs {
     pub(crate) fn new(run: &RunDir, node: &NodeSpec, system: &System, further: LogFiles) -> Self {
-        // Watch only the logs that this system has. Otherwise, every step of a stepped run would look for a missing file.
+        // Watch only the logs that this system has. Otherwise, every step of a stepped run would look for a
+        // missing file.
         let [stdout, stderr, client] = run.logs(node.id);
         let client = system.client.is_program().then_some(client);
         let is_polled = system.leader.as_ref().is_some_and(|leader| leader.status.is_some());
@@ -78,7 +79,8 @@ impl NodeLogs {
     }
 }
 
-/// Follows files like `tail -F`: one that is renamed or deleted is read to its end, and one that is truncated from its start.
+/// Follows files like `tail -F`: one that is renamed or deleted is read to its end, and one that is truncated
+/// from its start.
 #[derive(Default)]
 pub(crate) struct LogFiles {
     paths: Vec<PathBuf>,
@@ -92,8 +94,8 @@ struct OpenLog {
     file: File,
     inode: u64,
     position: u64,
-    /// The last bytes before `position`. If they differ at the next read, the file was truncated, even if it has grown again
-    /// since.
+    /// The last bytes before `position`. If they differ at the next read, the file was truncated, even if it
+    /// has grown again since.
     known: Vec<u8>,
 }
 

@@ -1,11 +1,12 @@
-//! Follows the state of the cluster during a run: its leader, the roles of the nodes, and the counters. The progress line,
-//! faults that target the leader, and script lines that wait for an event all use this view.
+//! Follows the state of the cluster during a run: its leader, the roles of the nodes, and the counters. The
+//! progress line, faults that target the leader, and script lines that wait for an event all use this view.
 //!
-//! A thread reads the lines that the nodes append to their traces. It notices a new leader some milliseconds late, so no
-//! checker uses this view. Traces do not contain the responses to clients; the clients report those themselves.
+//! A thread reads the lines that the nodes append to their traces. It notices a new leader some milliseconds
+//! late, so no checker uses this view. Traces do not contain the responses to clients; the clients report
+//! those themselves.
 //!
-//! This module also writes to the traces. If a node has only a log, it translates that log ([`source`]). And it records the
-//! exit of a node, which the node cannot report.
+//! This module also writes to the traces. If a node has only a log, it translates that log ([`source`]). And
+//! it records the exit of a node, which the node cannot report.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -55,7 +56,8 @@ struct Traces {
 }
 
 impl Traces {
-    /// Updates the view with the trace lines that `read` returns. The source stays locked, so that they arrive in order.
+    /// Updates the view with the trace lines that `read` returns. The source stays locked, so that they
+    /// arrive in order.
     fn follow(&self, node: NodeId, read: impl FnOnce(&mut TraceSource) -> io::Result<Vec<u8>>) {
         let mut source = self.sources[&node].lock();
         match read(&mut source) {
@@ -70,9 +72,9 @@ impl Traces {
 
     /// Asks a node for its status, and adds the status to its trace.
     ///
-    /// The checkers assume that a status belongs to the process and the role that precede it in the trace. So it is not
-    /// recorded if the node has logged an event during the request. All logs are read first, so that the status also follows
-    /// every line that any node had logged before it.
+    /// The checkers assume that a status belongs to the process and the role that precede it in the trace. So
+    /// it is not recorded if the node has logged an event during the request. All logs are read first, so
+    /// that the status also follows every line that any node had logged before it.
     fn poll(&self, node: NodeId, ask: &dyn Fn() -> Option<Progress>) -> Option<Progress> {
         let seen = || self.view.lock().nodes.get(&node).map_or((0, None), |seen| (seen.lines, seen.status));
         self.follow(node, TraceSource::read);
@@ -103,10 +105,11 @@ pub(crate) struct ObservedFiles {
     pub node: NodeId,
     /// The file that the observer reads: the trace, or the log with its translator.
     pub observe: Observe,
-    /// The trace file. If the node writes only a log, the observer writes the translated events to the trace file.
+    /// The trace file. If the node writes only a log, the observer writes the translated events to the trace
+    /// file.
     pub trace: PathBuf,
-    /// The node's logs. The observer also limits the size of these logs, because it must read a part of a log before
-    /// that part is deleted.
+    /// The node's logs. The observer also limits the size of these logs, because it must read a part of a log
+    /// before that part is deleted.
     pub logs: NodeLogs,
 }
 
@@ -158,7 +161,8 @@ impl Observer {
                 shared.sources.values().for_each(|source| source.lock().files.finish());
             }
         };
-        // In a stepped run, the log of a node is read after each of its steps, so this thread is only a fallback.
+        // In a stepped run, the log of a node is read after each of its steps, so this thread is only a
+        // fallback.
         let period = if stepped::is_on() { STATUS_REPEAT } else { READ_PERIOD };
         Ok(Self { traces, threads: Mutex::new(vec![Periodic::start("observer", period, Box::new(read))?]) })
     }
@@ -189,8 +193,8 @@ impl Observer {
         Some((status.reached()?, at))
     }
 
-    /// Reads the traces and logs for the last time and stops the observer thread. Call this function after the nodes
-    /// have ended.
+    /// Reads the traces and logs for the last time and stops the observer thread. Call this function after
+    /// the nodes have ended.
     ///
     /// # Errors
     ///
@@ -229,7 +233,8 @@ impl Observer {
         self.traces.poll(node, ask)
     }
 
-    /// The role and the term of a node, such as `follower` and 5. `None` if the node is down or has reported no role.
+    /// The role and the term of a node, such as `follower` and 5. `None` if the node is down or has reported
+    /// no role.
     pub(crate) fn role(&self, node: NodeId) -> Option<(String, u64)> {
         let state = self.traces.view.lock().timeline.state.nodes[&node];
         Some((serde_json::json!(state.role?).as_str()?.to_owned(), state.term))
@@ -264,9 +269,9 @@ impl Observer {
         self.traces.view.lock().nodes.entry(node).or_default().transitions |= 1;
     }
 
-    /// Records that the processes of a node have ended. The node no longer counts as leader, and an exit event is added
-    /// to its trace after all events that the node reported. The caller must not restart the node before this function
-    /// returns.
+    /// Records that the processes of a node have ended. The node no longer counts as leader, and an exit
+    /// event is added to its trace after all events that the node reported. The caller must not restart the
+    /// node before this function returns.
     pub(crate) fn down(&self, node: NodeId) {
         self.traces.follow(node, TraceSource::exit);
         // The exit event is not written if the node has never reported an event, so update the view directly.

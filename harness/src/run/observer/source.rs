@@ -1,17 +1,17 @@
 //! Reads the events of a node in the trace format: from its trace, or by translating its log.
 //!
-//! The harness translates a log while the log grows, so the time at which a line was written is known within a short
-//! interval. The node's own timestamps may be wrong, because faults skew its clock. But a line that is new in the
-//! current read of the log was written after the last read began:
+//! The harness translates a log while the log grows, so the time at which a line was written is known within
+//! a short interval. The node's own timestamps may be wrong, because faults skew its clock. But a line that
+//! is new in the current read of the log was written after the last read began:
 //!
 //! ```text
 //!      last read            line is written             this read
 //!   ──────┼───────────────────────┼─────────────────────────┼─────▶  CLOCK_MONOTONIC
 //!         └───────────── possible time of the line ─────────┘
 //! ```
-//! If the node's timestamp is between the two reads, the event gets this timestamp. Otherwise, the event gets the time
-//! of the later read. If the node's clock is correct, an event may get an earlier time than its cause, but at most by
-//! the resolution of the node's timestamps.
+//! If the node's timestamp is between the two reads, the event gets this timestamp. Otherwise, the event gets
+//! the time of the later read. If the node's clock is correct, an event may get an earlier time than its
+//! cause, but at most by the resolution of the node's timestamps.
 
 use std::fs::File;
 use std::io::{self, Write};
@@ -65,8 +65,8 @@ impl TraceSource {
     ///
     /// # Errors
     ///
-    /// Fails if the log cannot be read, or if its translation cannot be written. A trace that cannot be read causes no
-    /// error here, because the trace is read again when the run is judged.
+    /// Fails if the log cannot be read, or if its translation cannot be written. A trace that cannot be read
+    /// causes no error here, because the trace is read again when the run is judged.
     pub(super) fn read(&mut self) -> io::Result<Vec<u8>> {
         self.read_lines(false)
     }
@@ -93,8 +93,8 @@ impl TraceSource {
         events.map_or(Ok(Vec::new()), |events| self.add(events))
     }
 
-    /// Adds events that the harness has observed to the trace, and returns the trace lines that were added since the last
-    /// read.
+    /// Adds events that the harness has observed to the trace, and returns the trace lines that were added
+    /// since the last read.
     pub(super) fn add(&mut self, events: Vec<TraceEvent>) -> io::Result<Vec<u8>> {
         let at_ns = monotonic_ns();
         let lines = events
@@ -109,8 +109,8 @@ impl TraceSource {
         translation.trace.write_all(&lines).map(|()| lines)
     }
 
-    /// Records the end of the node's processes as an event in the trace. Returns the trace lines that were added since
-    /// the last read. If the node never reported an event, its end is not recorded.
+    /// Records the end of the node's processes as an event in the trace. Returns the trace lines that were
+    /// added since the last read. If the node never reported an event, its end is not recorded.
     pub(super) fn exit(&mut self) -> io::Result<Vec<u8>> {
         let mut lines = self.read_lines(true)?;
         self.files.note(Incarnation::Exit)?;
@@ -175,8 +175,8 @@ impl Translation {
     }
 }
 
-/// Converts nanoseconds since 1970 to `CLOCK_MONOTONIC`. Returns `None` for a time in the future or before the zero of
-/// `CLOCK_MONOTONIC`.
+/// Converts nanoseconds since 1970 to `CLOCK_MONOTONIC`. Returns `None` for a time in the future or before
+/// the zero of `CLOCK_MONOTONIC`.
 fn to_monotonic_ns(stamp_ns: u64) -> Option<u64> {
     let since_1970 = SystemTime::now().duration_since(UNIX_EPOCH).expect("the wall clock is past 1970");
     let age_ns = u64::try_from(since_1970.as_nanos()).ok()?.checked_sub(stamp_ns)?;
@@ -234,8 +234,8 @@ mod tests {
         let stamps = kept.lines().iter().map(|line| line.at_ns).collect::<Vec<_>>();
         assert_eq!(stamps.len(), 3);
         assert!(stamps.is_sorted() && stamps[2] <= after_ns);
-        // The conversion reads the two clocks one after the other, so the converted timestamp is slightly late. But the
-        // timestamp is still before the end of the read.
+        // The conversion reads the two clocks one after the other, so the converted timestamp is slightly
+        // late. But the timestamp is still before the end of the read.
         assert!(stamps[0] >= before_ns && stamps[0] < stamps[1], "{stamps:?} after {before_ns}");
     }
 

@@ -12,7 +12,8 @@ const FINISHED_AFTER: Duration = Duration::from_millis(100);
 /// The sizes of output buffers are multiples of this. A full buffer can end anywhere, even within a number.
 const BUFFER_BYTES: usize = 4096;
 
-/// Reads the lines of a log as a user sees them: without colours, and including a last line without a newline.
+/// Reads the lines of a log as a user sees them: without colours, and including a last line without a
+/// newline.
 pub(crate) struct Tail {
     file: GrowingFile,
     /// The length of the last line when it was returned without its newline; 0 if it was not.
@@ -24,8 +25,8 @@ impl Tail {
         Self { file: GrowingFile::new(path), returned_bytes: 0 }
     }
 
-    /// Returns the lines that were added since the last read, each with a newline. If the node continues a line that
-    /// seemed finished, the whole line is returned again.
+    /// Returns the lines that were added since the last read, each with a newline. If the node continues a
+    /// line that seemed finished, the whole line is returned again.
     ///
     /// If the node `has_ended`, its last line is returned at once, and its next process begins
     /// a new line. A line without a newline is returned only if it `is_whole`.
@@ -60,8 +61,8 @@ impl Tail {
     }
 }
 
-/// Maximum number of bytes that are kept of an incomplete line. Without this limit, a node that writes no newlines
-/// would exhaust the memory.
+/// Maximum number of bytes that are kept of an incomplete line. Without this limit, a node that writes no
+/// newlines would exhaust the memory.
 const LINE_BYTES_MAX: usize = 1 << 20;
 
 /// Reads the lines that are appended to a growing file.
@@ -110,8 +111,8 @@ impl GrowingFile {
         Ok(lines)
     }
 
-    /// Appends a line to the file. An incomplete last line is removed first, because otherwise the middle of the file
-    /// would contain a damaged line. A file without a complete line is not changed.
+    /// Appends a line to the file. An incomplete last line is removed first, because otherwise the middle of
+    /// the file would contain a damaged line. A file without a complete line is not changed.
     pub(super) fn append_line(&mut self, line: &[u8]) -> io::Result<()> {
         let Some(file) = &mut self.file else { return Ok(()) };
         self.partial_line.clear();

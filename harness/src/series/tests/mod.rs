@@ -1,7 +1,8 @@
 //! A generated test of the path from the findings of runs to the exit status and the reports of their series.
 //!
-//! It draws a series that is green (exit status 0), adds one symptom to one of its runs, and requires that the series is no
-//! longer green and that every format names the addition. Only the runs themselves are made up.
+//! It draws a series that is green (exit status 0), adds one symptom to one of its runs, and requires that
+//! the series is no longer green and that every format names the addition. Only the runs themselves are made
+//! up.
 
 mod nights;
 
@@ -118,8 +119,8 @@ fn findings(symptoms: &[(&Symptom, &str)]) -> SavedFindings {
 }
 
 impl GreenSeries {
-    /// Returns the journal lines of one seed in all cases. Seed 0 does not exercise its scenario, and the last case gets the
-    /// addition.
+    /// Returns the journal lines of one seed in all cases. Seed 0 does not exercise its scenario, and the
+    /// last case gets the addition.
     fn work(&self, date: &str, seed: u64, addition: Option<(u64, &Symptom)>) -> Vec<JournalLine> {
         let missed = Symptom {
             checker: "coverage".to_owned(),
@@ -251,7 +252,8 @@ fn no_series_stays_green_after_one_more_violation_or_exit() {
             continue;
         }
         let series = draw(&added, rng);
-        // A failure can explain the other reasons for an unknown verdict, so those are added to seed 0, which has no failure.
+        // A failure can explain the other reasons for an unknown verdict, so those are added to seed 0, which
+        // has no failure.
 
         let seed = if added.is_of_system() || added.always_counts() { rng.random_range(0..RUNS) } else { 0 };
         let context = format!("{added:?} in seed {seed} of {series:?}");

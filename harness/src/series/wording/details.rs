@@ -66,7 +66,8 @@ impl SeriesSummary {
         sections
     }
 
-    /// The table for the first screen: the tested counters of a single comparison, or all counters of a suite that only measures.
+    /// The table for the first screen: the tested counters of a single comparison, or all counters of a suite
+    /// that only measures.
     pub(super) fn medians(&self) -> Option<Table> {
         let entries = &self.header.entries;
         let Some(rows) = self.comparisons.get(&entries[0].name).filter(|_| entries.len() == 1) else {

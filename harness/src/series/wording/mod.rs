@@ -2,9 +2,9 @@
 //!
 //! The [parent module](super) defines the terms, and [`super::summary`] contrasts the kinds of results.
 //!
-//! A fact has one place. The headline has the system, the result, and the count of the rules. Whatever makes the exit status nonzero is a failure or a
-//! notice. The facts below them must be true of the whole series. What only one case has
-//! tested or missed is a detail. Do not add clauses to the headline.
+//! A fact has one place. The headline has the system, the result, and the count of the rules. Whatever makes
+//! the exit status nonzero is a failure or a notice. The facts below them must be true of the whole series.
+//! What only one case has tested or missed is a detail. Do not add clauses to the headline.
 
 mod details;
 mod failure;
@@ -274,7 +274,8 @@ impl SeriesSummary {
         lines
     }
 
-    /// One test per case, under the same name every night, so that CI servers can show a trend; and one per error of the series.
+    /// One test per case, under the same name every night, so that CI servers can show a trend; and one per
+    /// error of the series.
     fn tests(&self) -> Vec<TestCase> {
         let mut tests = Vec::new();
         for case in self.cases.iter().filter(|case| case.has_verdict()) {
@@ -305,7 +306,8 @@ impl SeriesSummary {
 }
 
 impl CaseResult {
-    /// A case has none if it does not apply, is waived, is left to other shards, or has not shown an optional violation.
+    /// A case has none if it does not apply, is waived, is left to other shards, or has not shown an optional
+    /// violation.
     fn has_verdict(&self) -> bool {
         !matches!(self.outcome, CaseOutcome::Undecided | CaseOutcome::DoesNotApply | CaseOutcome::Waived)
     }

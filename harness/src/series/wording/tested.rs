@@ -150,8 +150,8 @@ impl SeriesSummary {
         gaps
     }
 
-    /// The cases that have searched for unknown bugs. A search for an expected violation stops when it finds it, so its
-    /// coverage means nothing.
+    /// The cases that have searched for unknown bugs. A search for an expected violation stops when it finds
+    /// it, so its coverage means nothing.
     fn searches(&self) -> Vec<&CaseResult> {
         self.cases
             .iter()

@@ -14,7 +14,8 @@ use tempfile::TempDir;
 
 use super::{column, copy, harness_path, printed, repository, run_command, wait_for};
 
-/// A temporary copy of `tests/fixtures/`, in which commands run with `harness` on the `PATH`. It is kept if the test fails.
+/// A temporary copy of `tests/fixtures/`, in which commands run with `harness` on the `PATH`. It is kept if
+/// the test fails.
 pub(crate) struct Checkout {
     directory: TempDir,
     environment: Vec<(&'static str, OsString)>,
@@ -115,7 +116,8 @@ impl Checkout {
         self.write(name, &format!("{}\n{lines}\n", self.read(name)));
     }
 
-    /// Replaces a text in a file. A text that the file lacks would leave the test with another input than it claims.
+    /// Replaces a text in a file. A text that the file lacks would leave the test with another input than it
+    /// claims.
     #[track_caller]
     pub(crate) fn edit(&self, name: &str, from: &str, to: &str) {
         self.write(name, &self.edited(name, from, to));
@@ -207,7 +209,8 @@ impl Checkout {
         command.spawn().expect("the harness starts")
     }
 
-    /// Records a simulated run as the latest one, and requires this exit status of `harness check`. It needs nothing from the machine.
+    /// Records a simulated run as the latest one, and requires this exit status of `harness check`. It needs
+    /// nothing from the machine.
     #[track_caller]
     pub(crate) fn simulate(&self, status: i32, options: &str) -> String {
         // Each test has its own process.
@@ -236,7 +239,8 @@ impl Checkout {
         events
     }
 
-    /// Requires that the latest run has proved each injection and each heal, and returns the effects of the injections.
+    /// Requires that the latest run has proved each injection and each heal, and returns the effects of the
+    /// injections.
     #[track_caller]
     pub(crate) fn proven_effects(&self) -> Vec<Json> {
         let mut effects = Vec::new();

@@ -1,4 +1,5 @@
-//! What the tests share: a directory in which they run `harness` as a user would, small systems, and assertions.
+//! What the tests share: a directory in which they run `harness` as a user would, small systems, and
+//! assertions.
 
 mod checkout;
 pub(crate) mod container;
@@ -18,7 +19,8 @@ pub(crate) use self::systems::{
     QUICK, STEPPED_ALONE, with_bundled, with_journal, with_script, with_store, with_toy,
 };
 
-/// The program under test. Cargo's variables are first read at run time, so that the tests also work in a copy.
+/// The program under test. Cargo's variables are first read at run time, so that the tests also work in a
+/// copy.
 pub(crate) fn harness_path() -> String {
     std::env::var("CARGO_BIN_EXE_harness").unwrap_or_else(|_| env!("CARGO_BIN_EXE_harness").to_owned())
 }

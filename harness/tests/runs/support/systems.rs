@@ -6,8 +6,9 @@ use super::{Checkout, copy, repository};
 
 /// A stepped run of `steps.toml`, on raft-kv unless `--system` follows.
 ///
-/// Such a run costs CPU time for each second on its clocks, and a scenario counts in election timeouts, so these are short.
-/// Among few operations on registers, no compare-and-set may succeed, which would make the run unknown. So it uses sets.
+/// Such a run costs CPU time for each second on its clocks, and a scenario counts in election timeouts, so
+/// these are short. Among few operations on registers, no compare-and-set may succeed, which would make the
+/// run unknown. So it uses sets.
 pub(crate) const QUICK: &str = "test --scenario ./steps.toml --mode stepped --seed 1 \
     --election-timeout 300ms --heartbeat 60ms --workload set --rate 20";
 
@@ -15,7 +16,8 @@ pub(crate) const QUICK: &str = "test --scenario ./steps.toml --mode stepped --se
 pub(crate) const STEPPED_ALONE: &str =
     "test --system mine.toml --mode stepped --seed 1 --nodes 1 --faults none --time-limit 2 --rate 20";
 
-/// `mine.toml` has these fields. Its nodes run the Python script, and then serve the registers of `toy.py` in `{shared}`.
+/// `mine.toml` has these fields. Its nodes run the Python script, and then serve the registers of `toy.py` in
+/// `{shared}`.
 pub(crate) fn with_toy(fields: &str, script: &str) -> Checkout {
     let checkout = Checkout::with_python();
     let head = "import os, sys, threading, time, toy\nnode, nodes = map(int, sys.argv[2:])";
@@ -28,7 +30,8 @@ pub(crate) fn with_toy(fields: &str, script: &str) -> Checkout {
     checkout
 }
 
-/// `mine.toml` is a correct store with this Python script as a second process. The boot waits for the end of the script.
+/// `mine.toml` is a correct store with this Python script as a second process. The boot waits for the end of
+/// the script.
 pub(crate) fn with_script(script: &str) -> Checkout {
     let checkout = Checkout::with_python();
     checkout.write(
@@ -53,7 +56,8 @@ pub(crate) fn with_store(start: u32, line: &str) -> Checkout {
     checkout
 }
 
-/// `steps.toml` injects these faults into a stepped run, after a second of writes. `nightly.toml` does that with `journal.toml`.
+/// `steps.toml` injects these faults into a stepped run, after a second of writes. `nightly.toml` does that
+/// with `journal.toml`.
 pub(crate) fn with_journal(steps: &str) -> Checkout {
     require(Needs::Steps);
     let checkout = Checkout::with_python();

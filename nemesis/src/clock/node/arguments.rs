@@ -1,7 +1,7 @@
 //! Decodes the arguments of a traced system call, and reads and encodes the times to which they point.
 //!
-//! A [`SystemCall`] has the arguments in the order of the manual page. So its users name them in a slice pattern, such as
-//! `[clock, flags, ..]`, and need not know the registers.
+//! A [`SystemCall`] has the arguments in the order of the manual page. So its users name them in a slice
+//! pattern, such as `[clock, flags, ..]`, and need not know the registers.
 
 use super::arch::Registers;
 use super::tracee::Tracee;
@@ -11,7 +11,8 @@ pub(crate) const SECOND_NS: i64 = 1_000_000_000;
 /// The first five arguments of a system call. The tracer never needs the sixth.
 pub(crate) type Arguments = [u64; 5];
 
-/// The system call at which a thread is stopped. A call that the kernel restarts is equal to the interrupted one.
+/// The system call at which a thread is stopped. A call that the kernel restarts is equal to the interrupted
+/// one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct SystemCall {
     /// One of `libc::SYS_*`.
@@ -28,8 +29,8 @@ impl SystemCall {
         registers
     }
 
-    /// Returns the address of 128 unused bytes for new arguments. They lie below the red zone of x86-64, which is the 128 bytes
-    /// below the stack pointer that the program may use.
+    /// Returns the address of 128 unused bytes for new arguments. They lie below the red zone of x86-64,
+    /// which is the 128 bytes below the stack pointer that the program may use.
     pub(crate) fn scratch(&self) -> u64 {
         (self.stack_pointer - 256) & !15
     }
@@ -42,7 +43,8 @@ fn read_pair(tracee: Tracee, address: u64) -> Option<[i64; 2]> {
     Some([word(0), word(8)])
 }
 
-/// Reads a `timespec` and returns its value in nanoseconds, or `None` if the kernel would reject the `timespec`.
+/// Reads a `timespec` and returns its value in nanoseconds, or `None` if the kernel would reject the
+/// `timespec`.
 pub(crate) fn read_timespec(tracee: Tracee, address: u64) -> Option<i64> {
     let [seconds, ns] = read_pair(tracee, address)?;
     if ns >= SECOND_NS { None } else { in_ns(seconds, ns) }

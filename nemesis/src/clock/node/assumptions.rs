@@ -1,7 +1,9 @@
-//! What the tracer and the stepper assume about Linux and about the Go runtime, beyond their documented interfaces.
+//! What the tracer and the stepper assume about Linux and about the Go runtime, beyond their documented
+//! interfaces.
 //!
-//! A new release of either can break these assumptions without any error: a stepped run would only become slow, or hang. So
-//! each one is stated here, with the consequence of its failure and with its test. Check them first on a new kernel.
+//! A new release of either can break these assumptions without any error: a stepped run would only become
+//! slow, or hang. So each one is stated here, with the consequence of its failure and with its test. Check
+//! them first on a new kernel.
 //!
 //! Two binary formats are parsed and tested in their own files: the vDSO (`vdso.rs`) and Go's function table
 //! (`stepped/symbols.rs`).
@@ -13,15 +15,16 @@ pub(crate) enum WokenBy {
     OwnMachine,
     /// Any process of the run, for instance by a write to a socket.
     AnyProcess,
-    /// The reply of a FUSE server. We assume that this server is a faulty disk of the harness, which may delay the reply.
+    /// The reply of a FUSE server. We assume that this server is a faulty disk of the harness, which may
+    /// delay the reply.
     FaultyDisk,
 }
 
-/// Parts of the names of the kernel functions in which threads block, as `/proc/PID/wchan` shows them. The full names change
-/// between releases, for instance from `pipe_read` to `anon_pipe_read`.
+/// Parts of the names of the kernel functions in which threads block, as `/proc/PID/wchan` shows them. The
+/// full names change between releases, for instance from `pipe_read` to `anon_pipe_read`.
 ///
-/// For a name that is missing here, the stepper also reads the thread's state, which is slower. It then takes an uninterruptible
-/// sleep for I/O on a real disk, and holds the time for up to a minute.
+/// For a name that is missing here, the stepper also reads the thread's state, which is slower. It then takes
+/// an uninterruptible sleep for I/O on a real disk, and holds the time for up to a minute.
 ///
 /// Tests: `blocked_threads_show_the_expected_kernel_functions` below, and for FUSE
 /// `a_slow_sync_shows_the_names_that_the_stepper_assumes` in `tests/sandbox/disk/mounted.rs`.
@@ -42,40 +45,44 @@ const WAIT_FUNCTIONS: [(&str, WokenBy); 11] = [
     ("request_wait_answer", WokenBy::FaultyDisk),
 ];
 
-/// Classifies the content of `/proc/PID/wchan`. Returns `None` for an unknown function, and for a thread that is not blocked.
+/// Classifies the content of `/proc/PID/wchan`. Returns `None` for an unknown function, and for a thread that
+/// is not blocked.
 pub(crate) fn woken_by(wchan: &str) -> Option<WokenBy> {
     WAIT_FUNCTIONS.iter().find(|(name, _)| wchan.contains(name)).map(|&(_, cause)| cause)
 }
 
-/// The prefixes of the names of the threads that serve a faulty disk. The crate `fuser` chooses the first, and `disk/` the others.
-/// With a wrong name, stepped time could pass while such a thread waits for the host's disk.
+/// The prefixes of the names of the threads that serve a faulty disk. The crate `fuser` chooses the first,
+/// and `disk/` the others. With a wrong name, stepped time could pass while such a thread waits for the
+/// host's disk.
 ///
 /// Test: `a_slow_sync_shows_the_names_that_the_stepper_assumes` in `tests/sandbox/disk/mounted.rs`.
 pub(crate) const DISK_THREADS: [&str; 4] = ["fuser-", "disk-requests", "disk-replies", "disk-delay"];
 
-// The next three values are results of interrupted system calls, from the kernel's internal `include/linux/errno.h`. A tracer sees
-// them in a register, but the kernel replaces them before the program continues. With a wrong value, a wait would keep its old
-// deadline, or fail with an unknown error.
+// The next three values are results of interrupted system calls, from the kernel's internal
+// `include/linux/errno.h`. A tracer sees them in a register, but the kernel replaces them before the program
+// continues. With a wrong value, a wait would keep its old deadline, or fail with an unknown error.
 //
 // Tests: `current_waits_are_adjusted_after_a_change` and `ignored_signals_neither_restart_nor_end_a_wait` in
-// `tests/sandbox/clock/hooked.rs`; for stepped time, `probes_see_the_same_natively_and_stepped_on_any_date` in the harness.
+// `tests/sandbox/clock/hooked.rs`; for stepped time, `probes_see_the_same_natively_and_stepped_on_any_date`
+// in the harness.
 
-/// The highest of the results that make the kernel restart a system call. All errors that programs can see lie above it.
+/// The highest of the results that make the kernel restart a system call. All errors that programs can see
+/// lie above it.
 pub(crate) const ERESTARTSYS: i64 = -512;
 /// The kernel will repeat the call with the arguments in the registers, unless a signal handler runs first.
 pub(crate) const ERESTARTNOHAND: i64 = -514;
 /// The kernel will continue the call with restart_syscall(2), until the deadline that it has saved.
 pub(crate) const ERESTART_RESTARTBLOCK: i64 = -516;
 
-/// The system call and the duration in nanoseconds with which Go's `sysmon` thread sleeps after the runtime has woken it: see
-/// `sysmon` in `runtime/proc.go`. The stepper postpones these sleeps while the runtime is idle. If Go changes them, stepped runs of
-/// Go programs only become slower.
+/// The system call and the duration in nanoseconds with which Go's `sysmon` thread sleeps after the runtime
+/// has woken it: see `sysmon` in `runtime/proc.go`. The stepper postpones these sleeps while the runtime is
+/// idle. If Go changes them, stepped runs of Go programs only become slower.
 ///
 /// Test, in the second tier: `an_idle_go_program_makes_the_expected_calls` below.
 pub(crate) const GO_SYSMON_SLEEP: (i64, i64) = (libc::SYS_nanosleep, 20_000);
 
-/// The system call in which Go's scheduler waits for the network and for its next timer when it has no goroutine to run. It has
-/// the same purpose and the same test as [`GO_SYSMON_SLEEP`].
+/// The system call in which Go's scheduler waits for the network and for its next timer when it has no
+/// goroutine to run. It has the same purpose and the same test as [`GO_SYSMON_SLEEP`].
 pub(crate) const GO_IDLE_CALL: i64 = libc::SYS_epoll_pwait;
 
 #[cfg(test)]
@@ -102,7 +109,8 @@ mod tests {
     /// Long enough even on a busy machine.
     const LIMIT: Duration = Duration::from_secs(30);
 
-    /// Runs `block` in a new thread, and waits until its `wchan` has the expected class. The thread is left blocked.
+    /// Runs `block` in a new thread, and waits until its `wchan` has the expected class. The thread is left
+    /// blocked.
     #[track_caller]
     fn assert_woken_by<T: Send + 'static>(expected: WokenBy, block: impl FnOnce() -> T + Send + 'static) {
         let (sender, receiver) = mpsc::channel();
@@ -142,12 +150,14 @@ mod tests {
         let (socket, _peer) = UnixDatagram::pair().expect("sockets");
         assert_woken_by(WokenBy::AnyProcess, move || socket.recv(&mut [0]));
 
-        // The child of this vfork shares the descriptors of the test, and exits when the test closes the pipe.
+        // The child of this vfork shares the descriptors of the test, and exits when the test closes the
+        // pipe.
         let (reader, _writer) = io::pipe().expect("a pipe");
         assert_woken_by(WokenBy::AnyProcess, move || {
             let mut input = libc::pollfd { fd: reader.as_raw_fd(), events: libc::POLLIN, revents: 0 };
             let flags = (libc::CLONE_VFORK | libc::CLONE_FILES) as u64;
-            // SAFETY: without `CLONE_VM`, the child has its own copy of the memory. It makes only these two system calls.
+            // SAFETY: without `CLONE_VM`, the child has its own copy of the memory. It makes only these two
+            // system calls.
             unsafe {
                 if libc::syscall(libc::SYS_clone, flags, 0_u64, 0_u64, 0_u64, 0_u64) == 0 {
                     libc::poll(&raw mut input, 1, 60_000);
@@ -166,7 +176,8 @@ mod tests {
         let built = Command::new("go").args(["build", "-o"]).arg(&program).arg(source).status();
         assert!(built.expect("the second tier needs Go").success());
 
-        // The program sleeps for an hour. This thread is its tracer, so the kernel kills the program when the test ends.
+        // The program sleeps for an hour. This thread is its tracer, so the kernel kills the program when the
+        // test ends.
         let page = Arc::new(Page::new(0).expect("a memfd can be made"));
         launch::start(Command::new(&program).stdout(Stdio::null()), ClockLevel::Waits, &page)
             .map(drop)

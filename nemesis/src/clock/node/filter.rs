@@ -1,5 +1,5 @@
-//! The seccomp filter of a process whose waits are traced. The filter stops a thread only when the thread begins a wait
-//! with a timeout, sets a timer, or makes a call that a stepped run needs.
+//! The seccomp filter of a process whose waits are traced. The filter stops a thread only when the thread
+//! begins a wait with a timeout, sets a timer, or makes a call that a stepped run needs.
 //!
 //! ```text
 //! call of a 32-bit program         → allow
@@ -7,9 +7,9 @@
 //!                                    or if its signed argument > 0; else allow
 //! futex                            → trace if it is a wait with a timeout, else allow
 //! ```
-//! The filter does not stop waits without a timeout, because these waits do not depend on a clock. The filter is
-//! installed before the program starts and cannot be removed. So the waits of a process are traced either from the
-//! start or never.
+//! The filter does not stop waits without a timeout, because these waits do not depend on a clock. The filter
+//! is installed before the program starts and cannot be removed. So the waits of a process are traced either
+//! from the start or never.
 
 use std::io;
 
@@ -56,8 +56,8 @@ fn op(code: u16, k: u32) -> libc::sock_filter {
     libc::sock_filter { code, jt: 0, jf: 0, k }
 }
 
-/// Returns a jump instruction that skips `then` instructions if the condition holds, and `otherwise` instructions if
-/// not.
+/// Returns a jump instruction that skips `then` instructions if the condition holds, and `otherwise`
+/// instructions if not.
 fn jump(code: u16, k: u32, then: u8, otherwise: u8) -> libc::sock_filter {
     libc::sock_filter { code, jt: then, jf: otherwise, k }
 }
@@ -74,8 +74,8 @@ pub(crate) fn program(further: &[(i64, Timed)]) -> Vec<libc::sock_filter> {
     for &(number, timed) in further.iter().chain(waits::TRACED) {
         // A call that this architecture lacks has a negative number.
         let Ok(number) = u32::try_from(number) else { continue };
-        // If the system call is `number`, the filter program runs this block, which decides whether the system call is
-        // traced. Otherwise the program skips the block and compares the next number.
+        // If the system call is `number`, the filter program runs this block, which decides whether the
+        // system call is traced. Otherwise the program skips the block and compares the next number.
         let block = match timed {
             Timed::Always => vec![op(RETURN, TRACE)],
             Timed::Skipped => vec![op(RETURN, libc::SECCOMP_RET_ERRNO)],
@@ -122,8 +122,8 @@ fn if_pointer(nth: u32) -> Vec<libc::sock_filter> {
     ]
 }
 
-/// Installs the filter for this process and for every program that it executes. This function is called between fork
-/// and exec, so it must not allocate memory.
+/// Installs the filter for this process and for every program that it executes. This function is called
+/// between fork and exec, so it must not allocate memory.
 pub(crate) fn install(program: &mut [libc::sock_filter]) -> io::Result<()> {
     let length = program.len() as libc::c_ushort;
     let program = libc::sock_fprog { len: length, filter: program.as_mut_ptr() };

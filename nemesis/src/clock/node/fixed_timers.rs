@@ -1,4 +1,5 @@
-//! Timers that only their own process can set again: those that send signals, and the receive timeouts of sockets.
+//! Timers that only their own process can set again: those that send signals, and the receive timeouts of
+//! sockets.
 //!
 //! They do not follow a fault, because a timer that was set on a stopped clock would outlast the heal.
 //! Instead, their use is [recorded](super::unhooked).
@@ -67,8 +68,9 @@ fn set_posix_timer(tracee: Tracee, process: Pid, page: &Page, registers: Registe
     tracee.set_registers(call.with_arguments(registers)).ok()
 }
 
-/// Replaces the arguments of `timerfd_settime` on a machine where such a timer cannot be [adjusted](super::timers). The
-/// setting consists of the interval and the time until the first expiration, on the clock of the node.
+/// Replaces the arguments of `timerfd_settime` on a machine where such a timer cannot be
+/// [adjusted](super::timers). The setting consists of the interval and the time until the first expiration,
+/// on the clock of the node.
 pub(super) fn set_timerfd(
     tracee: Tracee,
     process: Pid,

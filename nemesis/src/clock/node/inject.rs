@@ -1,17 +1,18 @@
-//! Installs the clock hook in a process that is stopped at its first instruction, by replacing the address of the vDSO.
+//! Installs the clock hook in a process that is stopped at its first instruction, by replacing the address of
+//! the vDSO.
 //!
 //! ```text
 //! one mapping in the process   [ copy of the vDSO | hook | thunks | thunks | control page ]
 //! initial stack                AT_SYSINFO_EHDR ───▲
 //! ```
-//! The kernel stores the address of the vDSO on the initial stack. The program reads this address and finds the clock
-//! functions through the symbols of the vDSO. In the copied vDSO, the symbols of the clock functions point to the hook.
-//! All other symbols of the copy point to thunks, which jump into the original vDSO. The functions in the copy are
-//! never executed. The copied functions would look for the kernel's clock data next to the copy, but the kernel maps
-//! this data only next to the original vDSO.
+//! The kernel stores the address of the vDSO on the initial stack. The program reads this address and finds
+//! the clock functions through the symbols of the vDSO. In the copied vDSO, the symbols of the clock
+//! functions point to the hook. All other symbols of the copy point to thunks, which jump into the original
+//! vDSO. The functions in the copy are never executed. The copied functions would look for the kernel's clock
+//! data next to the copy, but the kernel maps this data only next to the original vDSO.
 //!
-//! The hook does not patch existing code, so no thread can execute half-patched code. Programs without a C library can
-//! be hooked as well.
+//! The hook does not patch existing code, so no thread can execute half-patched code. Programs without a C
+//! library can be hooked as well.
 
 use std::io;
 use std::os::fd::{AsRawFd, RawFd};
@@ -26,10 +27,11 @@ use crate::os::Pidfd;
 
 /// The unit of the layout, so that each part can have its own protection on every kernel.
 const PAGE: u64 = arch::PAGE_BYTES_MAX;
-/// The number of memory pages after the copied vDSO: one for the hook, two for thunks, and one for the control page.
+/// The number of memory pages after the copied vDSO: one for the hook, two for thunks, and one for the
+/// control page.
 const PAGES_BEHIND_COPY: u64 = 4;
-/// The maximum number of words that are read from the stack. The limit ends the search for the vDSO if the stack is
-/// damaged.
+/// The maximum number of words that are read from the stack. The limit ends the search for the vDSO if the
+/// stack is damaged.
 const WORDS_MAX: u64 = 1 << 20;
 
 /// Hooks a process that is stopped at its first instruction. It has inherited the descriptor of the control
@@ -53,13 +55,14 @@ pub(crate) fn hook(tracee: Tracee, page: &Page, once: bool) -> io::Result<()> {
     Ok(())
 }
 
-/// Finds an entry of the auxiliary vector on the initial stack. Returns the position of its value, and the value.
+/// Finds an entry of the auxiliary vector on the initial stack. Returns the position of its value, and the
+/// value.
 pub(crate) fn find_auxiliary(tracee: Tracee, kind: u64) -> io::Result<(u64, u64)> {
     let mut at = tracee.registers()?.stack_pointer();
     let limit = at + 8 * WORDS_MAX;
     let arguments = tracee.read_u64(at).context("read the stack of the process")?;
-    // The stack contains the number of arguments, the arguments, a null, the environment, a null, and the auxiliary
-    // vector.
+    // The stack contains the number of arguments, the arguments, a null, the environment, a null, and the
+    // auxiliary vector.
     at += 8 * (arguments.min(WORDS_MAX) + 2);
     while at < limit && tracee.read_u64(at)? != 0 {
         at += 8;
@@ -84,7 +87,8 @@ pub(crate) fn read_vdso(tracee: Tracee, address: u64) -> io::Result<Vdso> {
     Vdso::parse(image).map_err(damaged)
 }
 
-/// The memory that the harness maps into a process for the copied vDSO, the hook, the thunks and the control page.
+/// The memory that the harness maps into a process for the copied vDSO, the hook, the thunks and the control
+/// page.
 struct MemoryLayout<'a> {
     tracee: Tracee,
     vdso: &'a Vdso,
@@ -110,8 +114,8 @@ impl<'a> MemoryLayout<'a> {
         Ok(Self { tracee, vdso, vdso_address, instruction, base })
     }
 
-    /// Writes the copied vDSO, the hook and the thunks into the process, and maps the control page. Returns the address
-    /// of the copied vDSO.
+    /// Writes the copied vDSO, the hook and the thunks into the process, and maps the control page. Returns
+    /// the address of the copied vDSO.
     fn build(&self, page: &Page) -> io::Result<u64> {
         let length = (self.vdso.image.len() as u64).next_multiple_of(PAGE);
         let hook_at = self.base + length;
@@ -152,8 +156,9 @@ impl<'a> MemoryLayout<'a> {
         Ok(self.base)
     }
 
-    /// Maps the control page at the writable address `at`. Erlang and Python close inherited descriptors before they
-    /// execute a program. Such a program receives the descriptor through a socket, or else opens it in `/proc` of the tracer.
+    /// Maps the control page at the writable address `at`. Erlang and Python close inherited descriptors
+    /// before they execute a program. Such a program receives the descriptor through a socket, or else opens
+    /// it in `/proc` of the tracer.
     fn map_control_page(&self, at: u64, page: &Page) -> io::Result<()> {
         let descriptor = page.descriptor().as_raw_fd();
         // In a stepped run, the hook counts its readings in the page, so it needs write access.
@@ -171,8 +176,8 @@ impl<'a> MemoryLayout<'a> {
         })
     }
 
-    /// Sends a descriptor to the process through a socket, and returns its number there. A process that has changed its user
-    /// may not open the descriptors of the harness. `at` is the address of unused memory.
+    /// Sends a descriptor to the process through a socket, and returns its number there. A process that has
+    /// changed its user may not open the descriptors of the harness. `at` is the address of unused memory.
     fn pass_descriptor(&self, at: u64, descriptor: RawFd) -> io::Result<u64> {
         self.call(libc::SYS_socketpair, [libc::AF_UNIX as u64, libc::SOCK_DGRAM as u64, 0, at, 0, 0])?;
         let sockets = self.tracee.read_u64(at)?;

@@ -1,12 +1,13 @@
-//! Starts a program with the clock hook. The program is stopped at its first instruction, hooked, and then continued.
+//! Starts a program with the clock hook. The program is stopped at its first instruction, hooked, and then
+//! continued.
 //!
 //! ```text
 //! fork ─ inherit the page's descriptor ─ PTRACE_TRACEME ─ [filter] ─ exec ⏸ hook ┬─ detach                       Reads
 //!                                                                                └─ detach stopped, seize, trace Waits
 //! ```
-//! With PTRACE_TRACEME, the thread that started the process becomes the tracer of the process. So a single thread
-//! starts, hooks and continues the process. The new process must not stop itself before exec. Until exec, the tracer
-//! only waits for exec, so it could not continue a stopped process.
+//! With PTRACE_TRACEME, the thread that started the process becomes the tracer of the process. So a single
+//! thread starts, hooks and continues the process. The new process must not stop itself before exec. Until
+//! exec, the tracer only waits for exec, so it could not continue a stopped process.
 
 use std::io;
 use std::os::fd::AsRawFd;
@@ -36,8 +37,8 @@ pub(super) fn launch(mut command: Command, level: ClockLevel, page: &Arc<Page>) 
     }
 }
 
-/// Starts a program and hooks it at its first instruction. With [`ClockLevel::Reads`], the program then continues without a
-/// tracer.
+/// Starts a program and hooks it at its first instruction. With [`ClockLevel::Reads`], the program then
+/// continues without a tracer.
 pub(super) fn start(
     command: &mut Command,
     level: ClockLevel,
@@ -46,8 +47,8 @@ pub(super) fn start(
     let descriptor = page.descriptor().as_raw_fd();
     let mut filter = (level == ClockLevel::Waits).then(|| filter::program(&[]));
     let prepare = move || {
-        // SAFETY: the call takes only integers. This process has inherited the descriptor of the control page from the
-        // harness.
+        // SAFETY: the call takes only integers. This process has inherited the descriptor of the control page
+        // from the harness.
         let inherited = unsafe { libc::fcntl(descriptor, libc::F_SETFD, 0) };
         if inherited < 0 {
             return Err(io::Error::last_os_error());
@@ -61,7 +62,8 @@ pub(super) fn start(
     let tracee = Tracee(pid_of(&child));
     let hooked = hook(tracee, level, page);
     if let Err(error) = hooked {
-        // Do not leave a traced process behind. `kill` and `wait` may fail, because the process may already have ended.
+        // Do not leave a traced process behind. `kill` and `wait` may fail, because the process may already
+        // have ended.
         let _ = child.kill();
         let _ = tracee.wait();
         return Err(io::Error::new(error.kind(), format!("failed to install the clock hook: {error}")));
@@ -98,8 +100,8 @@ fn traced(mut command: Command, page: &Arc<Page>) -> io::Result<Child> {
                 Ok((WaitRestarter::new(pidfd.try_clone()?), pidfd, child))
             });
             let leader = child.as_ref().ok().map(|(restarter, _, child)| (restarter.clone(), pid_of(child)));
-            // If the program could not be started or the caller has ended, the tracer thread exits. The kernel then
-            // kills any process that this thread traces.
+            // If the program could not be started or the caller has ended, the tracer thread exits. The
+            // kernel then kills any process that this thread traces.
             if let (Ok(()), Some((restarter, leader))) = (sender.send(child), leader) {
                 tracer::trace(leader, page, &exit_status, &restarter);
             }

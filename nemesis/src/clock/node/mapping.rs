@@ -1,16 +1,16 @@
-//! The arithmetic of skewed clocks. *Fake time* is the time that a program reads on a skewed clock. This module
-//! converts real time to fake time, and deadlines in fake time to real time.
+//! The arithmetic of skewed clocks. *Fake time* is the time that a program reads on a skewed clock. This
+//! module converts real time to fake time, and deadlines in fake time to real time.
 //!
 //! Between two changes of a clock, fake time is a linear function of real time:
-//! `fake = base_fake + (real - base_real) * rate`. After a change, fake time continues from its last value, so the
-//! clock jumps only if the change adds a step. All times are in nanoseconds.
+//! `fake = base_fake + (real - base_real) * rate`. After a change, fake time continues from its last value,
+//! so the clock jumps only if the change adds a step. All times are in nanoseconds.
 
-/// The normal rate of a clock. Rates are signed 32.32 fixed-point numbers, so that the hook can convert a time by a
-/// multiplication and a shift.
+/// The normal rate of a clock. Rates are signed 32.32 fixed-point numbers, so that the hook can convert a
+/// time by a multiplication and a shift.
 pub(crate) const RATE_ONE: i64 = 1 << 32;
 
-/// The timeout for waits that never end on a stopped clock: about 30 years. A longer timeout could overflow the
-/// kernel's time values.
+/// The timeout for waits that never end on a stopped clock: about 30 years. A longer timeout could overflow
+/// the kernel's time values.
 pub(crate) const FOREVER_NS: i64 = 1_000_000_000_000_000_000;
 
 /// Converts a rate from percent to fixed point.
@@ -34,16 +34,16 @@ impl TimeMapping {
         Self { base_real_ns: real_ns, base_fake_ns: real_ns, rate: RATE_ONE }
     }
 
-    /// The time that the program reads at this real time, rounded down. The clock hook must compute exactly the same
-    /// value.
+    /// The time that the program reads at this real time, rounded down. The clock hook must compute exactly
+    /// the same value.
     pub(crate) fn fake_ns(self, real_ns: i64) -> i64 {
         let run = i128::from(real_ns - self.base_real_ns) * i128::from(self.rate);
         self.base_fake_ns.wrapping_add((run >> 32) as i64)
     }
 
-    /// The first real time at which the program reads at least `fake_ns`. At this time, a wait with the deadline
-    /// `fake_ns` must end. If the clock is stopped and never reaches `fake_ns`, the result is [`FOREVER_NS`] after the
-    /// last change of the clock.
+    /// The first real time at which the program reads at least `fake_ns`. At this time, a wait with the
+    /// deadline `fake_ns` must end. If the clock is stopped and never reaches `fake_ns`, the result is
+    /// [`FOREVER_NS`] after the last change of the clock.
     pub(crate) fn real_ns(self, fake_ns: i64) -> i64 {
         let ahead = i128::from(fake_ns) - i128::from(self.base_fake_ns);
         if self.rate == 0 {

@@ -1,10 +1,10 @@
-//! The clocks of one node. All processes of the node share a control page, which stores the state of the clocks. After
-//! a restart, the new processes use the same control page.
+//! The clocks of one node. All processes of the node share a control page, which stores the state of the
+//! clocks. After a restart, the new processes use the same control page.
 //!
-//! When REALTIME is restored, the clock jumps back to the real time, like the clock of a real machine that is set.
-//! MONOTONIC must never go backward, because programs rely on this property. When MONOTONIC is restored, its rate
-//! returns to normal, but the running process keeps the accumulated offset. The next process of the node starts without
-//! this offset.
+//! When REALTIME is restored, the clock jumps back to the real time, like the clock of a real machine that is
+//! set. MONOTONIC must never go backward, because programs rely on this property. When MONOTONIC is restored,
+//! its rate returns to normal, but the running process keeps the accumulated offset. The next process of the
+//! node starts without this offset.
 
 pub(super) mod arch;
 pub(super) mod arguments;
@@ -54,8 +54,8 @@ pub struct NodeClock {
 type ActiveChanges = BTreeMap<Clock, Option<Strobe>>;
 
 impl NodeClock {
-    /// Creates clocks that initially show the real time. `level` determines which clocks can be skewed, and whether a
-    /// skew also affects waits.
+    /// Creates clocks that initially show the real time. `level` determines which clocks can be skewed, and
+    /// whether a skew also affects waits.
     ///
     /// # Errors
     ///
@@ -73,15 +73,16 @@ impl NodeClock {
         self.page.machine
     }
 
-    /// Starts the node's program. If a clock is skewed at this time, the process starts with the skewed clock.
+    /// Starts the node's program. If a clock is skewed at this time, the process starts with the skewed
+    /// clock.
     ///
     /// # Errors
     ///
     /// The program cannot be started or hooked.
     pub fn spawn(&self, command: Command) -> io::Result<Child> {
         let active = self.active();
-        // Remove the offset of MONOTONIC. The new process has not read the clock yet, so it cannot observe that the
-        // clock goes backward.
+        // Remove the offset of MONOTONIC. The new process has not read the clock yet, so it cannot observe
+        // that the clock goes backward.
         if !active.contains_key(&Clock::Monotonic) {
             self.page.clear(Clock::Monotonic);
         }
@@ -101,8 +102,8 @@ impl NodeClock {
         Ok(child)
     }
 
-    /// Skews a clock. The previous change of the same clock ends, but the clock keeps its accumulated offset. If the
-    /// waits of the node are traced, the tracer also adjusts the current waits.
+    /// Skews a clock. The previous change of the same clock ends, but the clock keeps its accumulated offset.
+    /// If the waits of the node are traced, the tracer also adjusts the current waits.
     ///
     /// # Errors
     ///
@@ -140,7 +141,8 @@ impl NodeClock {
         self.restart_waits()
     }
 
-    /// In a stepped run, lets this time pass on the MONOTONIC clock of this node only. An active skew still applies.
+    /// In a stepped run, lets this time pass on the MONOTONIC clock of this node only. An active skew still
+    /// applies.
     pub fn advance(&self, time: Duration) {
         stepped::advance(&self.page, time);
     }
@@ -175,14 +177,15 @@ impl NodeClock {
         self.restarters.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Whether [`skew`](Self::skew) changed the clock and [`restore`](Self::restore) was not called since then. To
-    /// check the time that programs really read, use the [probe](super::probe).
+    /// Whether [`skew`](Self::skew) changed the clock and [`restore`](Self::restore) was not called since
+    /// then. To check the time that programs really read, use the [probe](super::probe).
     pub fn is_skewed(&self, clock: Clock) -> bool {
         self.active().contains_key(&clock)
     }
 
-    /// Whether a process has mapped the control page, according to `/proc`. Only a process with a clock hook maps the
-    /// control page. With [`ClockLevel::Reads`], the node's program has a hook, but the programs that it executes have none.
+    /// Whether a process has mapped the control page, according to `/proc`. Only a process with a clock hook
+    /// maps the control page. With [`ClockLevel::Reads`], the node's program has a hook, but the programs
+    /// that it executes have none.
     ///
     /// # Errors
     ///
@@ -197,7 +200,8 @@ impl NodeClock {
         self.page.unhooked.by_faults(processes)
     }
 
-    /// Returns what the tracers of the node have seen since the last call. With [`ClockLevel::Reads`], there is no tracer.
+    /// Returns what the tracers of the node have seen since the last call. With [`ClockLevel::Reads`], there
+    /// is no tracer.
     pub fn notices(&self) -> Vec<Notice> {
         std::iter::from_fn(|| self.page.next_notice()).collect()
     }

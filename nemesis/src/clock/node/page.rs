@@ -1,5 +1,5 @@
-//! The control page: memory that is shared by the harness, the tracer of a node, and the hook in each process of the
-//! node.
+//! The control page: memory that is shared by the harness, the tracer of a node, and the hook in each process
+//! of the node.
 //!
 //! ```text
 //!    0  seq: u64     sequence lock; odd during a write
@@ -11,12 +11,12 @@
 //!   48  runs: u64    in a stepped run, a number that rises whenever the node has run
 //!   64  16 entries of 32 bytes, one per clock id: base_real, base_fake, rate (32.32), origin of the stepped time
 //! ```
-//! The hook reads the real time *between* its two checks of the sequence number. A writer reads the real time after it
-//! has made the sequence number odd. So the hook never converts a real time after a change with the mapping from before
-//! the change. Otherwise a change of the rate could make a clock go backward.
+//! The hook reads the real time *between* its two checks of the sequence number. A writer reads the real time
+//! after it has made the sequence number odd. So the hook never converts a real time after a change with the
+//! mapping from before the change. Otherwise a change of the rate could make a clock go backward.
 //!
-//! The control page belongs to the node, not to a process, because the wrong clock of a real machine stays wrong when a
-//! process restarts.
+//! The control page belongs to the node, not to a process, because the wrong clock of a real machine stays
+//! wrong when a process restarts.
 
 use std::fs::File;
 use std::io;
@@ -45,9 +45,10 @@ const FIRST_DESCRIPTOR: RawFd = 800;
 pub(crate) const PAGE_BYTES: usize = 4096;
 /// Stepped time passes in whole milliseconds.
 pub(crate) const TICK_NS: i64 = 1_000_000;
-/// Within a tick, each reading advances the clocks of its machine, because programs use the time as a unique name, and divide by
-/// durations. The first readings, up to this number, add a microsecond each, which `gettimeofday` can show. Later ones add a
-/// nanosecond, so that no clock gets a whole tick ahead of the others.
+/// Within a tick, each reading advances the clocks of its machine, because programs use the time as a unique
+/// name, and divide by durations. The first readings, up to this number, add a microsecond each, which
+/// `gettimeofday` can show. Later ones add a nanosecond, so that no clock gets a whole tick ahead of the
+/// others.
 pub(crate) const COARSE_READINGS: i64 = 500;
 
 #[repr(C)]
@@ -90,26 +91,30 @@ pub(crate) struct Page {
     /// Its index among the pages of a stepped run, whose unskewed clocks differ slightly. Otherwise 0.
     pub(crate) machine: usize,
     pub(crate) unhooked: UnhookedClocks,
-    /// The sender and the receiver of notices. They are sockets, because the tracer of a stepped run is another process.
+    /// The sender and the receiver of notices. They are sockets, because the tracer of a stepped run is
+    /// another process.
     notices: (UnixDatagram, UnixDatagram),
 }
 
 // SAFETY: the memory is mapped as long as the `Page` exists, and all fields in this memory are atomic.
 unsafe impl Send for Page {}
-// SAFETY: all fields in the shared memory are atomic, and the mutex allows only one thread at a time to write.
+// SAFETY: all fields in the shared memory are atomic, and the mutex allows only one thread at a time to
+// write.
 unsafe impl Sync for Page {}
 
 impl Page {
     /// Creates a page on which no clock is skewed.
     pub(crate) fn new(machine: usize) -> io::Result<Self> {
         let file = File::from(memfd_create("clock", MFdFlags::MFD_CLOEXEC)?);
-        // Programs inherit the descriptor. With a fixed number, those that they open do not depend on the caller.
+        // Programs inherit the descriptor. With a fixed number, those that they open do not depend on the
+        // caller.
         let wanted = FIRST_DESCRIPTOR + machine as RawFd;
         let file = rustix::io::fcntl_dupfd_cloexec(&file, wanted).map_or(file, File::from);
         file.set_len(PAGE_BYTES as u64)?;
         let length = NonZeroUsize::new(PAGE_BYTES).expect("a page is not empty");
         let protection = ProtFlags::PROT_READ | ProtFlags::PROT_WRITE;
-        // SAFETY: the call maps a file of this length into unused memory, at an address that the kernel chooses.
+        // SAFETY: the call maps a file of this length into unused memory, at an address that the kernel
+        // chooses.
         let layout = unsafe { mmap(None, length, protection, MapFlags::MAP_SHARED, &file, 0) }?.cast();
         let notices = UnixDatagram::pair()?;
         notices.0.set_nonblocking(true)?;
@@ -134,7 +139,8 @@ impl Page {
         self.file.metadata().map(|metadata| metadata.ino())
     }
 
-    /// Returns the mapping from real time to fake time of the clock with this id, or `None` if the clock is not skewed.
+    /// Returns the mapping from real time to fake time of the clock with this id, or `None` if the clock is
+    /// not skewed.
     pub(crate) fn mapping(&self, id: i32) -> Option<TimeMapping> {
         let layout = self.layout();
         let entry = layout.entries.get(usize::try_from(id).ok()?)?;
@@ -150,8 +156,8 @@ impl Page {
         }
     }
 
-    /// Reports to the harness what a tracer has seen. A notice is dropped if the queue is full. That takes hundreds of earlier notices, which
-    /// already decide the verdict.
+    /// Reports to the harness what a tracer has seen. A notice is dropped if the queue is full. That takes
+    /// hundreds of earlier notices, which already decide the verdict.
     pub(crate) fn notify(&self, notice: &Notice) {
         let _ = self.notices.0.send(&postcard::to_stdvec(notice).expect("a notice encodes into memory"));
     }
@@ -199,8 +205,8 @@ impl Page {
         (self.layout().steps.load(Ordering::Relaxed) as u32).into()
     }
 
-    /// Like [`stepped_ns`](Self::stepped_ns), plus the time that the readings in this tick have added: see [`COARSE_READINGS`].
-    /// The hook must compute exactly the same value.
+    /// Like [`stepped_ns`](Self::stepped_ns), plus the time that the readings in this tick have added: see
+    /// [`COARSE_READINGS`]. The hook must compute exactly the same value.
     pub(crate) fn reading_ns(&self, id: i32) -> Option<i64> {
         let readings = self.readings();
         Some(self.stepped_ns(id)? + (readings.min(COARSE_READINGS) * 1000 + readings).min(TICK_NS - 1))
@@ -221,19 +227,23 @@ impl Page {
         self.layout().steps.store((ticks as u64) << 32, Ordering::Relaxed);
     }
 
-    /// Returns the stepped time on MONOTONIC, plus the nanoseconds that make it later than all earlier results.
+    /// Returns the stepped time on MONOTONIC, plus the nanoseconds that make it later than all earlier
+    /// results.
     pub(crate) fn stamp_ns(&self) -> i64 {
         let last = &self.layout().last_stamp_ns;
         last.fetch_max(self.stepped_ns(libc::CLOCK_MONOTONIC).unwrap_or(0), Ordering::Relaxed);
         last.fetch_add(1, Ordering::Relaxed)
     }
 
-    /// The mapping with which the tracer converts timeouts for the kernel. In real time, it equals [`mapping`](Self::mapping).
+    /// The mapping with which the tracer converts timeouts for the kernel. In real time, it equals
+    /// [`mapping`](Self::mapping).
     ///
-    /// In a stepped run, it is a stopped clock that has shown the node's current reading for one real second. So a deadline that
-    /// has passed ends its wait at once, and the kernel never ends any other wait: the stepper does that.
+    /// In a stepped run, it is a stopped clock that has shown the node's current reading for one real second.
+    /// So a deadline that has passed ends its wait at once, and the kernel never ends any other wait: the
+    /// stepper does that.
     pub(crate) fn mapping_of_timers(&self, id: i32) -> Option<TimeMapping> {
-        // The harness reads only whole ticks. Its client programs share its page, and their readings must not lengthen its waits.
+        // The harness reads only whole ticks. Its client programs share its page, and their readings must not
+        // lengthen its waits.
         let now = if self.machine == 0 { self.stepped_ns(id) } else { self.reading_ns(id) };
         let Some(stepped_ns) = now else { return self.mapping(id) };
         let base_fake_ns = self.mapping(id).map_or(stepped_ns, |mapping| mapping.fake_ns(stepped_ns));
@@ -252,8 +262,8 @@ impl Page {
         self.write(|layout| {
             let mut mask = layout.mask.load(Ordering::Relaxed);
             for &id in clock.ids() {
-                // Skip the alarm clocks if the machine does not have the device that they need. Programs cannot read
-                // these clocks either.
+                // Skip the alarm clocks if the machine does not have the device that they need. Programs
+                // cannot read these clocks either.
                 let Ok(real_ns) = self.reading_ns(id).map_or_else(|| now_ns(id), Ok) else { continue };
                 let entry = &layout.entries[id as usize];
                 let before =
@@ -279,8 +289,8 @@ impl Page {
     }
 
     fn write(&self, change: impl FnOnce(&Layout)) {
-        // If an earlier writer panicked, the sequence number is still odd. The current write makes the number even
-        // again, so that readers continue.
+        // If an earlier writer panicked, the sequence number is still odd. The current write makes the number
+        // even again, so that readers continue.
         let _writing = self.writing.lock().unwrap_or_else(PoisonError::into_inner);
         let layout = self.layout();
         let seq = layout.seq.load(Ordering::Relaxed) | 1;
@@ -292,8 +302,8 @@ impl Page {
     }
 
     fn layout(&self) -> &Layout {
-        // SAFETY: the mapped memory is at least as large as `Layout` and exists as long as `self`. Memory that contains
-        // only zeros is a valid `Layout`.
+        // SAFETY: the mapped memory is at least as large as `Layout` and exists as long as `self`. Memory
+        // that contains only zeros is a valid `Layout`.
         unsafe { self.layout.as_ref() }
     }
 }

@@ -1,8 +1,9 @@
 //! Makes the timers of a node (timerfd_create(2)) follow the changes of its clocks.
 //!
-//! Unlike a wait, a timer outlives the system call that sets it, so restarting a system call cannot adjust it. Without
-//! an adjustment, a timer that was set while the clock was frozen would never expire. So the tracer stores the deadline
-//! of each timer in fake time. After a change of the clock, it sets the timer again through a copy of its descriptor.
+//! Unlike a wait, a timer outlives the system call that sets it, so restarting a system call cannot adjust
+//! it. Without an adjustment, a timer that was set while the clock was frozen would never expire. So the
+//! tracer stores the deadline of each timer in fake time. After a change of the clock, it sets the timer
+//! again through a copy of its descriptor.
 
 use std::collections::HashMap;
 use std::io;
@@ -60,8 +61,8 @@ impl Timers {
         self.0.iter().map(|(&id, timer)| (id, (timer.clock, timer.deadline_ns)))
     }
 
-    /// Makes a timer of a stepped run expire, by setting its count of expirations with `TFD_IOC_SET_TICKS`: see timerfd_create(2).
-    /// That wakes its readers. The kernel's timer stays set to the far future.
+    /// Makes a timer of a stepped run expire, by setting its count of expirations with `TFD_IOC_SET_TICKS`:
+    /// see timerfd_create(2). That wakes its readers. The kernel's timer stays set to the far future.
     pub(crate) fn expire(&mut self, id: TimerId) -> io::Result<()> {
         nix::ioctl_write_ptr!(set_ticks, b'T', 0, u64);
         let Some(timer) = self.0.remove(&id) else { return Ok(()) };
@@ -100,8 +101,8 @@ impl Timers {
     }
 }
 
-/// Returns a copy of the descriptor of a timer; `None` if the timer is not armed. The copy must not be kept, because a timer
-/// stays in its epoll sets until all its descriptors are closed.
+/// Returns a copy of the descriptor of a timer; `None` if the timer is not armed. The copy must not be kept,
+/// because a timer stays in its epoll sets until all its descriptors are closed.
 fn armed((process, descriptor): TimerId) -> io::Result<Option<TimerFd>> {
     let copy = Pidfd::open(process)?.copy_descriptor(descriptor)?;
     // SAFETY: the ownership of the descriptor moves to the result. If the file is not a timer, `get` fails.

@@ -1,9 +1,10 @@
-//! Accesses a traced process while the process is stopped: reads and writes its memory and registers, and makes it
-//! execute system calls.
+//! Accesses a traced process while the process is stopped: reads and writes its memory and registers, and
+//! makes it execute system calls.
 //!
-//! To make a process execute a system call, the harness sets the instruction pointer of the process to a system call
-//! instruction in the vDSO. The process then executes only this instruction. The code of the process is not modified.
-//! If signals arrive during the system call, the harness sends them again afterwards.
+//! To make a process execute a system call, the harness sets the instruction pointer of the process to a
+//! system call instruction in the vDSO. The process then executes only this instruction. The code of the
+//! process is not modified. If signals arrive during the system call, the harness sends them again
+//! afterwards.
 
 use std::io::{self, IoSlice, IoSliceMut};
 
@@ -57,7 +58,8 @@ impl Tracee {
         Ok(buffer.iov_len == bytes.len())
     }
 
-    /// Makes the process execute a system call. `instruction` is the address of a system call instruction in the process.
+    /// Makes the process execute a system call. `instruction` is the address of a system call instruction in
+    /// the process.
     pub(crate) fn system_call(self, instruction: u64, number: i64, arguments: [u64; 6]) -> io::Result<u64> {
         let before = self.registers()?;
         let mut registers = before;
@@ -80,7 +82,8 @@ impl Tracee {
         let result = self.registers()?.result();
         self.set_registers(before)?;
         for signal in signals {
-            // SAFETY: the call takes only integers. `tkill` fails only if the process was killed in the meantime.
+            // SAFETY: the call takes only integers. `tkill` fails only if the process was killed in the
+            // meantime.
             unsafe { libc::syscall(libc::SYS_tkill, self.0.as_raw(), signal as i32) };
         }
         match i32::try_from(result) {

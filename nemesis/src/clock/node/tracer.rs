@@ -1,9 +1,10 @@
-//! The tracer thread, which traces the waits of a node. The thread starts and hooks the main process of the node, and
-//! runs until this process and all its descendants have ended.
+//! The tracer thread, which traces the waits of a node. The thread starts and hooks the main process of the
+//! node, and runs until this process and all its descendants have ended.
 //!
-//! Only the *thread* that traces a process can control the process through ptrace. So a single thread starts the
-//! process, handles all its events and reaps it. No other thread may call `waitpid` for the process, because that
-//! thread could receive the tracer's events. Other threads get the exit status through [`SharedExitStatus`].
+//! Only the *thread* that traces a process can control the process through ptrace. So a single thread starts
+//! the process, handles all its events and reaps it. No other thread may call `waitpid` for the process,
+//! because that thread could receive the tracer's events. Other threads get the exit status through
+//! [`SharedExitStatus`].
 //!
 //! ```text
 //! spawn ─ exec ─ hook ─ detach stopped ─ seize ─ continue ─┬─ start of a wait → replace its timeout
@@ -12,8 +13,8 @@
 //!                                                          ├─ SIGSTOP         → keep the process stopped until SIGCONT
 //!                                                          └─ clock change    → interrupt and restart all waits
 //! ```
-//! A traced process reacts normally to SIGSTOP and SIGCONT only if it is traced with PTRACE_SEIZE. If the tracer thread
-//! ends, the kernel kills the traced processes.
+//! A traced process reacts normally to SIGSTOP and SIGCONT only if it is traced with PTRACE_SEIZE. If the
+//! tracer thread ends, the kernel kills the traced processes.
 
 use std::collections::{BTreeMap, HashMap};
 use std::os::unix::process::ExitStatusExt;
@@ -35,7 +36,8 @@ use super::waits::Wait;
 use crate::clock::Notice;
 use crate::clock::child::{SharedExitStatus, WaitRestarter};
 
-/// Takes a hooked process that is stopped at its first instruction, traces it with PTRACE_SEIZE, and continues it.
+/// Takes a hooked process that is stopped at its first instruction, traces it with PTRACE_SEIZE, and
+/// continues it.
 pub(crate) fn seize(pid: Pid) -> io::Result<()> {
     ptrace::detach(pid, Signal::SIGSTOP)?;
     seize_stopped(pid)
@@ -43,8 +45,8 @@ pub(crate) fn seize(pid: Pid) -> io::Result<()> {
 
 /// Traces a child that stops itself or has been stopped, and continues it.
 pub(crate) fn seize_stopped(pid: Pid) -> io::Result<()> {
-    // `waitpid` also reports the stop of a process that is not traced, because this thread is the parent of the
-    // process.
+    // `waitpid` also reports the stop of a process that is not traced, because this thread is the parent of
+    // the process.
     match waitpid(pid, Some(WaitPidFlag::WUNTRACED))? {
         WaitStatus::Stopped(..) => {}
         other => return Err(io::Error::other(format!("expected the process to stop, not: {other:?}"))),
@@ -74,10 +76,11 @@ pub(crate) struct TracedThread {
     process: Option<Pid>,
     /// The current wait of the thread, or its last wait.
     pub wait: Option<Wait>,
-    /// Whether the thread is in an exec system call that has already loaded the new program but has not returned yet.
+    /// Whether the thread is in an exec system call that has already loaded the new program but has not
+    /// returned yet.
     in_exec: bool,
-    /// The name of the program, if this is the main thread of a process that has received a signal. It is read in advance, because
-    /// `/proc` may no longer have it when the signal has ended the process.
+    /// The name of the program, if this is the main thread of a process that has received a signal. It is
+    /// read in advance, because `/proc` may no longer have it when the signal has ended the process.
     program: Option<String>,
 }
 
@@ -95,8 +98,8 @@ pub(crate) fn trace(leader: Pid, page: Arc<Page>, exit_status: &SharedExitStatus
     // The newest threads come first, so that a child is known when its parent ends.
     for (pid, status) in iter::from_fn(|| pending_events(true)).flat_map(|events| events.into_iter().rev()) {
         if libc::WIFSTOPPED(status) {
-            // `stopped` fails only if the thread was killed in the meantime. A killed thread does not have to be
-            // continued.
+            // `stopped` fails only if the thread was killed in the meantime. A killed thread does not have to
+            // be continued.
             let _ = tracer.stopped(pid, libc::WSTOPSIG(status), status >> 16);
         } else {
             tracer.ended(pid, status);
@@ -107,8 +110,8 @@ pub(crate) fn trace(leader: Pid, page: Arc<Page>, exit_status: &SharedExitStatus
             }
         }
     }
-    // If the tracer never received the exit status of the main process, report SIGKILL. Otherwise the status is
-    // already set, and this call has no effect.
+    // If the tracer never received the exit status of the main process, report SIGKILL. Otherwise the status
+    // is already set, and this call has no effect.
     exit_status.get_or_init(|| ExitStatus::from_raw(libc::SIGKILL));
 }
 
@@ -117,8 +120,8 @@ impl Tracer {
         Self { page, threads: HashMap::new(), timers: Timers::default() }
     }
 
-    /// Forgets a thread that has ended with this wait status. A fatal signal ends all threads of a process, so only the main thread
-    /// causes a notice.
+    /// Forgets a thread that has ended with this wait status. A fatal signal ends all threads of a process,
+    /// so only the main thread causes a notice.
     pub(crate) fn ended(&mut self, pid: Pid, status: i32) {
         if let Some(TracedThread { program: Some(program), .. }) = self.threads.remove(&pid)
             && let Some(signal) = ExitStatus::from_raw(status).signal()
@@ -128,8 +131,8 @@ impl Tracer {
         }
     }
 
-    /// Handles a stop of a thread, and lets the thread continue. `event` is one of `PTRACE_EVENT_*`, or 0 for the return of a system
-    /// call and for a signal: see "Stopped states" in ptrace(2).
+    /// Handles a stop of a thread, and lets the thread continue. `event` is one of `PTRACE_EVENT_*`, or 0 for
+    /// the return of a system call and for a signal: see "Stopped states" in ptrace(2).
     pub(crate) fn stopped(&mut self, pid: Pid, signal: i32, event: i32) -> io::Result<()> {
         const SYSTEM_CALL_STOP: i32 = libc::SIGTRAP | 0x80;
         let tracee = Tracee(pid);
@@ -146,8 +149,8 @@ impl Tracer {
                     self.timers.remove(id);
                 }
             }
-            // Install the hook only after the exec system call has returned, because the kernel writes the result of
-            // the call to a register.
+            // Install the hook only after the exec system call has returned, because the kernel writes the
+            // result of the call to a register.
             (libc::PTRACE_EVENT_EXEC, _) => {
                 *thread = TracedThread { in_exec: true, ..TracedThread::default() }
             }
@@ -165,7 +168,8 @@ impl Tracer {
                     }
                 }
             }
-            // The process was stopped by a signal, the tracer has interrupted the thread, or the thread is new.
+            // The process was stopped by a signal, the tracer has interrupted the thread, or the thread is
+            // new.
             (libc::PTRACE_EVENT_STOP, _) => {
                 if let Some(wait) = &mut thread.wait {
                     wait.was_stopped |= is_stop(signal);
@@ -210,7 +214,8 @@ impl Tracer {
         if let Some(process) = self.threads.entry(pid).or_default().process {
             return process;
         }
-        // SAFETY: the call takes only integers. With signal 0, it only checks that the process contains the thread.
+        // SAFETY: the call takes only integers. With signal 0, it only checks that the process contains the
+        // thread.
         let contains = |process: &Pid| unsafe {
             libc::syscall(libc::SYS_tgkill, process.as_raw(), pid.as_raw(), 0) == 0
         };
@@ -218,8 +223,8 @@ impl Tracer {
         *self.threads.entry(pid).or_default().process.insert(process)
     }
 
-    /// Interrupts the waits of all threads except `but`. The interrupted waits restart immediately with the current
-    /// state of the clock.
+    /// Interrupts the waits of all threads except `but`. The interrupted waits restart immediately with the
+    /// current state of the clock.
     fn interrupt_all(&self, but: Pid) {
         for &pid in self.threads.keys().filter(|&&pid| pid != but) {
             // `interrupt` fails only if the thread has ended. A thread that has ended has no wait.
@@ -228,16 +233,18 @@ impl Tracer {
     }
 }
 
-/// Collects the pending wait status of each thread; `None` if there is none. If `blocks` is set, waits for the first one, so that
-/// `None` means that no traced process is left.
+/// Collects the pending wait status of each thread; `None` if there is none. If `blocks` is set, waits for
+/// the first one, so that `None` means that no traced process is left.
 ///
-/// `waitpid` always prefers the same threads. If each event were handled at once, busy threads could starve the others.
+/// `waitpid` always prefers the same threads. If each event were handled at once, busy threads could starve
+/// the others.
 pub(crate) fn pending_events(blocks: bool) -> Option<BTreeMap<Pid, i32>> {
     let (mut events, mut status) = (BTreeMap::new(), 0);
     loop {
         let flags =
             libc::__WALL | libc::__WNOTHREAD | if blocks && events.is_empty() { 0 } else { libc::WNOHANG };
-        // SAFETY: the call writes only to `status`. The result type of nix cannot hold both a signal and a ptrace event.
+        // SAFETY: the call writes only to `status`. The result type of nix cannot hold both a signal and a
+        // ptrace event.
         match unsafe { libc::waitpid(-1, &raw mut status, flags) } {
             pid @ 1.. => events.insert(Pid::from_raw(pid), status),
             -1 if io::Error::last_os_error().kind() == io::ErrorKind::Interrupted => continue,

@@ -1,8 +1,9 @@
 //! Records the programs and timers of a node that do not follow its clocks.
 //!
-//! Such a timer expires at the wrong time, which can make a correct node look faulty, or leave a clock fault without effect.
-//! The [probe](crate::clock::probe) cannot show this, because it is another program. So the tracers record what they fail to
-//! adjust, and the harness asks for that before it trusts the clocks of a node.
+//! Such a timer expires at the wrong time, which can make a correct node look faulty, or leave a clock fault
+//! without effect. The [probe](crate::clock::probe) cannot show this, because it is another program. So the
+//! tracers record what they fail to adjust, and the harness asks for that before it trusts the clocks of a
+//! node.
 
 use std::collections::BTreeSet;
 use std::sync::{Mutex, PoisonError};
@@ -21,7 +22,8 @@ const RING_TIMEOUTS: [u8; 2] = [11, 15];
 /// What the tracers of a node have noticed.
 #[derive(Debug, Default)]
 pub(crate) struct UnhookedClocks {
-    /// Descriptions of the programs and timers that have run in real time, including those of processes that have ended.
+    /// Descriptions of the programs and timers that have run in real time, including those of processes that
+    /// have ended.
     real_time: Mutex<BTreeSet<String>>,
     /// The processes that have set a [fixed timer](super::fixed_timers), each with the name of the call.
     fixed_timers: Mutex<BTreeSet<(Pid, &'static str)>>,
@@ -66,8 +68,9 @@ pub(crate) fn name(process: Pid) -> String {
     format!("`{}`", proc::text(process, "comm").ok().flatten().unwrap_or_default().trim())
 }
 
-/// Whether a process has recently submitted a timeout to an io_uring. Requests reach the kernel through shared memory, so no filter
-/// sees them, but the latest ones remain there. If that memory cannot be read, we assume that it contains a timeout.
+/// Whether a process has recently submitted a timeout to an io_uring. Requests reach the kernel through
+/// shared memory, so no filter sees them, but the latest ones remain there. If that memory cannot be read, we
+/// assume that it contains a timeout.
 fn has_ring_timeouts(process: Pid) -> bool {
     let rings = proc::mappings(process, "[io_uring]").unwrap_or_default();
     for ring in rings.iter().filter(|ring| ring.offset == RING_REQUESTS_OFFSET) {

@@ -1,8 +1,8 @@
 //! Parses the vDSO: a small shared library with clock functions, which the kernel maps into every process.
 //!
-//! The parser uses only the program headers and the data that they refer to, because the section headers may be
-//! missing. The parser reads the number of symbols from `DT_HASH`. If the vDSO of a kernel has no `DT_HASH`, the parser
-//! assumes that the symbol table ends where the string table begins.
+//! The parser uses only the program headers and the data that they refer to, because the section headers may
+//! be missing. The parser reads the number of symbols from `DT_HASH`. If the vDSO of a kernel has no
+//! `DT_HASH`, the parser assumes that the symbol table ends where the string table begins.
 
 use std::ops::Range;
 
@@ -16,7 +16,8 @@ const DT_STRTAB: u64 = 5;
 const DT_SYMTAB: u64 = 6;
 const PROGRAM_HEADER_BYTES: usize = 56;
 const SYMBOL_BYTES: usize = 24;
-/// The maximum number of symbols that the parser reads if the image is damaged. Every valid vDSO has fewer symbols.
+/// The maximum number of symbols that the parser reads if the image is damaged. Every valid vDSO has fewer
+/// symbols.
 const SYMBOLS_MAX: usize = 1024;
 
 /// The image of the vDSO and its symbols.
@@ -31,7 +32,8 @@ pub(crate) struct Vdso {
 /// A function of the vDSO.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Symbol {
-    /// The name without [`VDSO_PREFIX`]. A function may have two symbols: one with this prefix and one without.
+    /// The name without [`VDSO_PREFIX`]. A function may have two symbols: one with this prefix and one
+    /// without.
     pub(crate) name: String,
     /// The offset of the function in the image.
     pub(crate) offset: u64,
@@ -164,8 +166,8 @@ mod tests {
         // SAFETY: the call takes and returns only integers.
         let address = unsafe { libc::getauxval(libc::AT_SYSINFO_EHDR) };
         assert_ne!(address, 0, "this kernel provides a vDSO");
-        // SAFETY: the kernel maps the vDSO at this address as readable memory, as long as this process exists. The ELF
-        // headers are in the first page.
+        // SAFETY: the kernel maps the vDSO at this address as readable memory, as long as this process
+        // exists. The ELF headers are in the first page.
         let header = unsafe { std::slice::from_raw_parts(address as *const u8, HEADER_BYTES) };
         let length = length(header).expect("the kernel's own library is well formed");
         // SAFETY: the kernel maps the vDSO at this address, and `length` comes from the headers of the vDSO.

@@ -1,18 +1,20 @@
 //! Replaces the timeouts of a thread's waits, so that the waits end at the right time on the skewed clock.
 //!
-//! A relative wait is shorter on a faster clock: at three times the rate, it lasts a third of the time. An absolute
-//! wait ends when the skewed clock shows the deadline, so the deadline is converted to real time. If the timeout is a
-//! struct in memory, the tracer does not modify this struct. Instead, the tracer writes the new timeout to unused
-//! memory below the stack pointer.
+//! A relative wait is shorter on a faster clock: at three times the rate, it lasts a third of the time. An
+//! absolute wait ends when the skewed clock shows the deadline, so the deadline is converted to real time. If
+//! the timeout is a struct in memory, the tracer does not modify this struct. Instead, the tracer writes the
+//! new timeout to unused memory below the stack pointer.
 //!
-//! The tracer stores the deadline of a relative wait in *fake time*, which is the time that the program reads. So if a
-//! change of the clock interrupts the wait, the wait continues for its remaining time on the changed clock.
+//! The tracer stores the deadline of a relative wait in *fake time*, which is the time that the program
+//! reads. So if a change of the clock interrupts the wait, the wait continues for its remaining time on the
+//! changed clock.
 //!
-//! In a stepped run, the kernel sees a stopped clock, so no wait ends by its timeout. The stepper reads the deadline from
-//! [`Wait::due`] and interrupts the wait at that time, and [`Wait::end`] makes the result look like a timeout.
+//! In a stepped run, the kernel sees a stopped clock, so no wait ends by its timeout. The stepper reads the
+//! deadline from [`Wait::due`] and interrupts the wait at that time, and [`Wait::end`] makes the result look
+//! like a timeout.
 //!
-//! The invariant is that the program cannot notice any of this: after the call, its registers contain its own arguments
-//! again, and the result is one that Linux could have given.
+//! The invariant is that the program cannot notice any of this: after the call, its registers contain its own
+//! arguments again, and the result is one that Linux could have given.
 
 use std::io;
 
@@ -30,8 +32,8 @@ use super::tracee::Tracee;
 use crate::clock::now_ns;
 use crate::os::proc;
 
-/// The traced system calls, each with the condition under which it is traced. `futex` is also traced, but is not in
-/// this list, because only some of its commands wait.
+/// The traced system calls, each with the condition under which it is traced. `futex` is also traced, but is
+/// not in this list, because only some of its commands wait.
 pub(crate) const TRACED: &[(i64, Timed)] = &[
     (legacy::EPOLL_WAIT, Timed::IfPositive(3)),
     (libc::SYS_epoll_pwait, Timed::IfPositive(3)),
@@ -62,7 +64,8 @@ pub(crate) const FUTEX_COMMAND_MASK: u32 = 0x7f;
 pub(crate) const FUTEX_WAITS: [u32; 3] = [0, 9, 11];
 const FUTEX_CLOCK_REALTIME: u64 = 256;
 
-/// Flags of io_uring_enter(2): its fifth argument points to a struct with a timeout; this timeout is a deadline.
+/// Flags of io_uring_enter(2): its fifth argument points to a struct with a timeout; this timeout is a
+/// deadline.
 const RING_EXT_ARG: u64 = 8;
 const RING_ABS_TIMER: u64 = 32;
 /// The offset of the pointer to the timeout, which is the last field of that struct.
@@ -90,20 +93,23 @@ pub(crate) struct Wait {
     is_interrupted: bool,
     /// Whether the wait has failed with EINTR, and only the tracer makes the kernel restart it.
     hides_eintr: bool,
-    /// Whether the process was stopped during the wait. Some waits then fail with EINTR, also without a tracer.
+    /// Whether the process was stopped during the wait. Some waits then fail with EINTR, also without a
+    /// tracer.
     pub(crate) was_stopped: bool,
-    /// Whether [`end`](Self::end) must be called when the system call returns, usually because its arguments were replaced.
+    /// Whether [`end`](Self::end) must be called when the system call returns, usually because its arguments
+    /// were replaced.
     pub(crate) needs_end: bool,
     /// The timer that the system call sets or disarms, until the call has returned.
     pub(crate) timer: Option<(TimerId, Timer)>,
 }
 
 impl Wait {
-    /// Called when a thread begins a wait. Replaces the timeout if the clock is skewed. `last` is the previous wait of
-    /// the same thread, which belongs to `process`.
+    /// Called when a thread begins a wait. Replaces the timeout if the clock is skewed. `last` is the
+    /// previous wait of the same thread, which belongs to `process`.
     pub(crate) fn begin(tracee: Tracee, process: Pid, page: &Page, last: Option<&Self>) -> io::Result<Self> {
         let registers = tracee.registers()?;
-        // The kernel restarts an interrupted call with its full timeout. Such a call must keep the deadline that it had.
+        // The kernel restarts an interrupted call with its full timeout. Such a call must keep the deadline
+        // that it had.
         let resumed = last.filter(|last| last.is_interrupted && last.is_same(registers.call()));
         let original = resumed.map_or(registers.call(), |last| last.original);
         let mut wait = Self {
@@ -154,7 +160,8 @@ impl Wait {
                 }
                 None => false,
             },
-            // `timerfd_settime` does not block. The timer is recorded, so that it can be set again after a change of the clock.
+            // `timerfd_settime` does not block. The timer is recorded, so that it can be set again after a
+            // change of the clock.
             Timeout::Timer { descriptor, interval_ns, value_ns, is_absolute } => {
                 let id = (process, descriptor);
                 // A relative timer ignores steps of REALTIME, even if it was created for this clock.
@@ -180,7 +187,8 @@ impl Wait {
                 mapping.is_some()
             }
         };
-        // These calls sleep for a few real microseconds even if no time is left, and would wake at no fixed point.
+        // These calls sleep for a few real microseconds even if no time is left, and would wake at no fixed
+        // point.
         let result = match original.number {
             libc::SYS_futex => Some(-libc::ETIMEDOUT),
             libc::SYS_nanosleep | libc::SYS_clock_nanosleep => Some(0),
@@ -202,7 +210,8 @@ impl Wait {
     /// Called when the system call returns. Restores the arguments that the program passed.
     pub(crate) fn end(&mut self, tracee: Tracee, page: &Page) -> io::Result<()> {
         let returned = tracee.registers()?;
-        // The program relies on the kernel to preserve these registers, and a restart of the call reads them again.
+        // The program relies on the kernel to preserve these registers, and a restart of the call reads them
+        // again.
         let mut registers = self.original.with_arguments(returned);
         registers.set_result(returned.result());
         self.needs_end = false;
@@ -216,9 +225,9 @@ impl Wait {
         tracee.set_registers(registers)
     }
 
-    /// Called when the thread stops for a reason other than the start or end of a wait. If a wait was interrupted,
-    /// makes the kernel restart the system call. The kernel would otherwise continue the wait until the old deadline in
-    /// real time.
+    /// Called when the thread stops for a reason other than the start or end of a wait. If a wait was
+    /// interrupted, makes the kernel restart the system call. The kernel would otherwise continue the wait
+    /// until the old deadline in real time.
     pub(crate) fn interrupt(&mut self, tracee: Tracee) -> io::Result<()> {
         let mut registers = tracee.registers()?;
         let mut call = registers.call();
@@ -239,8 +248,9 @@ impl Wait {
         tracee.set_registers(registers)
     }
 
-    /// Whether a call is this wait. On aarch64, the result overwrites the first argument, so the kernel restarts a call with a copy of
-    /// its own. We do not rely on whether that is the argument of the program or of the tracer.
+    /// Whether a call is this wait. On aarch64, the result overwrites the first argument, so the kernel
+    /// restarts a call with a copy of its own. We do not rely on whether that is the argument of the program
+    /// or of the tracer.
     fn is_same(&self, mut call: SystemCall) -> bool {
         if call.arguments[0] == self.original.scratch() {
             call.arguments[0] = self.original.arguments[0];
@@ -248,8 +258,9 @@ impl Wait {
         call == self.original
     }
 
-    /// Called when a signal is delivered to the program. After a handler, the kernel does not restart the interrupted
-    /// wait, so the next wait is a new one. Without a handler, as is usual for SIGCHLD, the wait keeps its deadline.
+    /// Called when a signal is delivered to the program. After a handler, the kernel does not restart the
+    /// interrupted wait, so the next wait is a new one. Without a handler, as is usual for SIGCHLD, the wait
+    /// keeps its deadline.
     pub(crate) fn deliver(&mut self, tracee: Tracee, process: Pid, signal: i32) -> io::Result<()> {
         self.interrupt(tracee)?;
         if self.is_interrupted && has_handler(process, signal) {
@@ -278,8 +289,9 @@ impl Wait {
             | legacy::POLL
             | libc::SYS_nanosleep
             | libc::SYS_clock_nanosleep => registers.set_result(0),
-            // Other calls also write to memory at a timeout, or have other results. So the kernel must produce the timeout: the
-            // thread makes the call again, and `begin` then finds that no time is left.
+            // Other calls also write to memory at a timeout, or have other results. So the kernel must
+            // produce the timeout: the thread makes the call again, and `begin` then finds that no time is
+            // left.
             number => {
                 let instruction = self.original.return_address - SYSTEM_CALL.len() as u64;
                 registers.prepare_call(instruction, number, &self.original.arguments);
@@ -288,10 +300,12 @@ impl Wait {
         }
     }
 
-    /// If the call was interrupted, makes the kernel repeat it from its beginning, where the tracer sees it again.
+    /// If the call was interrupted, makes the kernel repeat it from its beginning, where the tracer sees it
+    /// again.
     fn restart(&mut self, registers: &mut Registers) {
-        // Calls such as `epoll_wait` are never restarted, but fail with EINTR: see signal(7). Without a tracer, neither
-        // an interruption by ptrace nor an ignored signal would have woken the thread, so these must not make the call fail.
+        // Calls such as `epoll_wait` are never restarted, but fail with EINTR: see signal(7). Without a
+        // tracer, neither an interruption by ptrace nor an ignored signal would have woken the thread, so
+        // these must not make the call fail.
         let hides_eintr = registers.result() == EINTR && !self.was_stopped;
         if hides_eintr || matches!(registers.result(), ERESTART_RESTARTBLOCK | ERESTARTNOHAND) {
             registers.set_result(ERESTARTNOHAND);
@@ -350,8 +364,8 @@ enum Slot {
 impl Slot {
     /// Replaces the timeout of a call.
     fn put(self, tracee: Tracee, call: &mut SystemCall, ns: i64) -> io::Result<()> {
-        // Round up, because a wait must not end early. Limit the result to the maximum of an `int`, which the kernel
-        // treats as a normal timeout of 24 days.
+        // Round up, because a wait must not end early. Limit the result to the maximum of an `int`, which the
+        // kernel treats as a normal timeout of 24 days.
         let milliseconds = || ns.div_euclid(MILLISECOND_NS) + i64::from(ns.rem_euclid(MILLISECOND_NS) > 0);
         let milliseconds = || milliseconds().min(i64::from(i32::MAX)) as u64;
         let scratch = call.scratch();
@@ -381,8 +395,8 @@ impl Slot {
 }
 
 impl Timeout {
-    /// Reads the timeout of the system call that a thread has begun. Returns `None` if the pointer or the time is
-    /// invalid, because the kernel then reports the error to the program.
+    /// Reads the timeout of the system call that a thread has begun. Returns `None` if the pointer or the
+    /// time is invalid, because the kernel then reports the error to the program.
     fn of(tracee: Tracee, call: &SystemCall) -> Option<Self> {
         let at = |address| read_timespec(tracee, address);
         // Each of these takes the index of the timeout among the arguments, as in `TRACED`.
@@ -439,8 +453,8 @@ impl Timeout {
     }
 }
 
-/// Replaces the interval and the expiration time of a timer. An expiration time of zero disarms the timer, so the
-/// function does not change the value zero.
+/// Replaces the interval and the expiration time of a timer. An expiration time of zero disarms the timer, so
+/// the function does not change the value zero.
 fn put_timer(
     tracee: Tracee,
     call: &mut SystemCall,
@@ -461,7 +475,8 @@ fn put_timer(
     Ok(())
 }
 
-/// Reads the clock of a timer from `/proc`, because the system call that arms the timer does not specify the clock.
+/// Reads the clock of a timer from `/proc`, because the system call that arms the timer does not specify the
+/// clock.
 fn timer_clock((process, descriptor): TimerId) -> i32 {
     let text = proc::text(process, &format!("fdinfo/{descriptor}")).ok().flatten().unwrap_or_default();
     let line = text.lines().find_map(|line| line.strip_prefix("clockid:"));

@@ -1,15 +1,18 @@
 //! Pauses one thread of a node in the middle of its work, while the other threads continue.
 //!
-//! The [parent module](super) defines the terms. *Stepped time* is a virtual time that passes, in *ticks* of 1 ms, only while
-//! all threads of the run are blocked. The *stepper* is the process that traces the run with ptrace and advances that time.
+//! The [parent module](super) defines the terms. *Stepped time* is a virtual time that passes, in *ticks* of
+//! 1 ms, only while all threads of the run are blocked. The *stepper* is the process that traces the run with
+//! ptrace and advances that time.
 //!
-//! In a stepped run, faults act only when all nodes are idle. So no kill ever falls between two actions of one thread, and no
-//! thread is ever overtaken by another. The stepper already traces every thread, so it can do what a debugger does: it replaces
-//! the first byte of a function by `int3`, and does not continue the thread that hits this breakpoint.
+//! In a stepped run, faults act only when all nodes are idle. So no kill ever falls between two actions of
+//! one thread, and no thread is ever overtaken by another. The stepper already traces every thread, so it can
+//! do what a debugger does: it replaces the first byte of a function by `int3`, and does not continue the
+//! thread that hits this breakpoint.
 //!
-//! Most functions of a server never run under a given workload. So a *survey* first sets a breakpoint in every function. Each is
-//! removed at its first hit, which costs one stop per executed function. Afterwards the functions that were hit are the *usual*
-//! code, and those that still have their breakpoint are the *rare* code.
+//! Most functions of a server never run under a given workload. So a *survey* first sets a breakpoint in
+//! every function. Each is removed at its first hit, which costs one stop per executed function. Afterwards
+//! the functions that were hit are the *usual* code, and those that still have their breakpoint are the
+//! *rare* code.
 //!
 //! A program without [symbols](super::symbols) is paused before a system call that writes or sends.
 
@@ -29,7 +32,8 @@ use super::symbols::{BREAKPOINT, Symbols};
 use crate::clock::node::arch::legacy;
 use crate::clock::node::tracee::Tracee;
 
-/// The system calls before which a program without symbols can be paused. In a run that pauses threads, all nodes stop at each.
+/// The system calls before which a program without symbols can be paused. In a run that pauses threads, all
+/// nodes stop at each.
 pub(super) const CALLS: [(i64, &str); 7] = [
     (libc::SYS_write, "write"),
     (libc::SYS_pwrite64, "pwrite64"),
@@ -42,14 +46,15 @@ pub(super) const CALLS: [(i64, &str); 7] = [
 
 /// The thread is paused within this number of [`CALLS`]. A node makes fewer for one request of a client.
 const CALLS_MAX: u64 = 32;
-/// The thread is paused within this number of rare functions. The installation of a snapshot executes a few hundred.
+/// The thread is paused within this number of rare functions. The installation of a snapshot executes a few
+/// hundred.
 const RARE_HITS_MAX: u64 = 256;
 const PAGE_BYTES: u64 = 4096;
 /// The length to which names are cut in reports. Generic functions have names of several kilobytes.
 const NAME_CHARS: usize = 160;
 
-/// What the run asks of the stepper for one node. The numbers are random draws of the plan. The same number chooses the same
-/// function, provided that the node executes the same code.
+/// What the run asks of the stepper for one node. The numbers are random draws of the plan. The same number
+/// chooses the same function, provided that the node executes the same code.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub enum ThreadCommand {
     /// Begins to record which functions run.
@@ -81,8 +86,8 @@ pub enum ThreadReport {
 #[derive(Default)]
 pub(super) struct Breakpoints {
     target: Option<Target>,
-    /// Each program that has ever had breakpoints, with its load offset. A thread may have hit one just before its removal, and a forked
-    /// child keeps its copies of them for its whole life.
+    /// Each program that has ever had breakpoints, with its load offset. A thread may have hit one just
+    /// before its removal, and a forked child keeps its copies of them for its whole life.
     programs: Vec<(Rc<Symbols>, u64)>,
     /// The number of hits until a thread is paused.
     countdown: Option<u64>,
@@ -105,7 +110,8 @@ struct Target {
 pub(super) type SymbolCache = BTreeMap<PathBuf, Rc<Symbols>>;
 
 impl Breakpoints {
-    /// Performs a command for the node that has this main process. Also returns a thread that the caller must continue.
+    /// Performs a command for the node that has this main process. Also returns a thread that the caller must
+    /// continue.
     pub(super) fn perform(
         &mut self,
         command: &ThreadCommand,
@@ -113,7 +119,8 @@ impl Breakpoints {
         cache: &mut SymbolCache,
     ) -> (ThreadReport, Option<Pid>) {
         let released = self.paused.take_if(|_| matches!(command, ThreadCommand::Release));
-        // A thread may have been paused since the last report. It then stays where it is, and the command only reports that.
+        // A thread may have been paused since the last report. It then stays where it is, and the command
+        // only reports that.
         let result = if self.paused.is_none() { self.apply(command, process, cache) } else { Ok(()) };
         let report = match (result, &self.paused) {
             (Err(error), _) => ThreadReport::Refused(error.to_string()),
@@ -157,15 +164,16 @@ impl Breakpoints {
             {
                 self.countdown = Some(1 + hash(draw) % CALLS_MAX);
             }
-            // Choose the function with the least hash of its name. Unlike an index into the list, this choice rarely changes if a
-            // replay executes a few other functions.
+            // Choose the function with the least hash of its name. Unlike an index into the list, this choice
+            // rarely changes if a replay executes a few other functions.
             ThreadCommand::PauseInUsualCode(draw) => {
                 let usual = (0..functions.len()).filter(|&nth| target.has_run[nth]);
                 let chosen = usual.min_by_key(|&nth| hash((draw, &functions[nth].name)));
                 target.set(|nth| chosen.is_none_or(|chosen| chosen == nth))?;
                 self.countdown = Some(1);
             }
-            // A short phase executes few rare functions, so small numbers must be more likely: the bound is 256, 64 or 16.
+            // A short phase executes few rare functions, so small numbers must be more likely: the bound is
+            // 256, 64 or 16.
             ThreadCommand::PauseInRareCode(draw) => {
                 self.countdown = Some(1 + hash(draw) % (RARE_HITS_MAX >> (2 * (draw % 3))));
             }
@@ -183,8 +191,9 @@ impl Breakpoints {
         Ok(())
     }
 
-    /// Handles a SIGTRAP in a thread of this process. If one of these breakpoints has caused it, removes that one, and returns `true`.
-    /// The thread will then execute the original instruction, and must not get the signal.
+    /// Handles a SIGTRAP in a thread of this process. If one of these breakpoints has caused it, removes that
+    /// one, and returns `true`. The thread will then execute the original instruction, and must not get the
+    /// signal.
     pub(super) fn hit(&mut self, tracee: Tracee, process: Pid) -> io::Result<bool> {
         // The SIGTRAP of `int3` comes from the kernel. One that a process has sent is not ours.
         if self.programs.is_empty() || ptrace::getsiginfo(tracee.0)?.si_code != libc::SI_KERNEL {
@@ -265,7 +274,8 @@ impl Target {
             cache.insert(path.clone(), Rc::new(Symbols::parse(&std::fs::read(&program)?)));
         }
         let symbols = Rc::clone(&cache[&path]);
-        // `AT_ENTRY` is the entry point in memory. Its distance from the entry point in the file is the load offset.
+        // `AT_ENTRY` is the entry point in memory. Its distance from the entry point in the file is the load
+        // offset.
         let auxiliary = std::fs::read(format!("/proc/{process}/auxv"))?;
         let words = Vec::from_iter(auxiliary.as_chunks().0.iter().map(|word| u64::from_ne_bytes(*word)));
         let pair = words.as_chunks().0.iter().find(|[kind, _]| *kind == libc::AT_ENTRY);
@@ -281,7 +291,8 @@ impl Target {
         })
     }
 
-    /// Gives exactly the `wanted` functions a breakpoint. A server has about 20,000 functions, so whole pages are written at once.
+    /// Gives exactly the `wanted` functions a breakpoint. A server has about 20,000 functions, so whole pages
+    /// are written at once.
     fn set(&mut self, wanted: impl Fn(usize) -> bool) -> io::Result<()> {
         let address = |nth: &usize| self.symbols.functions[*nth].address.wrapping_add(self.shift);
         let changed = Vec::from_iter((0..self.is_set.len()).filter(|&nth| self.is_set[nth] != wanted(nth)));

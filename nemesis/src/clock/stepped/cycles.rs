@@ -1,11 +1,12 @@
 //! Lets the CPU's cycle counter show the stepped time.
 //!
-//! Programs read that counter with the instructions `rdtsc` and `rdtscp`, and Go, for one, has seeded its random
-//! numbers from it. The kernel can make these instructions raise SIGSEGV: see PR_SET_TSC(2const). The stepper
-//! sees the signal first, performs the instruction, and discards the signal.
+//! Programs read that counter with the instructions `rdtsc` and `rdtscp`, and Go, for one, has seeded its
+//! random numbers from it. The kernel can make these instructions raise SIGSEGV: see PR_SET_TSC(2const). The
+//! stepper sees the signal first, performs the instruction, and discards the signal.
 //!
-//! If the thread has blocked SIGSEGV, the kernel unblocks it and removes the handler of the process before the
-//! stepper sees anything. Runtimes rely on that handler, so the stepper remembers it, and installs it again.
+//! If the thread has blocked SIGSEGV, the kernel unblocks it and removes the handler of the process before
+//! the stepper sees anything. Runtimes rely on that handler, so the stepper remembers it, and installs it
+//! again.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -69,7 +70,8 @@ impl Handlers {
         self.0.remove(&process);
     }
 
-    /// Handles a SIGSEGV. If reading the counter has caused it, gives the thread this value, and returns `true`.
+    /// Handles a SIGSEGV. If reading the counter has caused it, gives the thread this value, and returns
+    /// `true`.
     pub(super) fn emulate(&mut self, tracee: Tracee, process: Pid, cycles: u64) -> io::Result<bool> {
         let is_reading = complete_reading(tracee, cycles)?;
         let Some(&handler) = self.0.get(&process) else { return Ok(is_reading) };

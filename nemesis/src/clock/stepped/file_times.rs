@@ -1,11 +1,13 @@
 //! Shows a node the times of its files on its own clock.
 //!
-//! The [parent module](super) defines the terms. *Stepped time* is a virtual time that passes, in *ticks* of 1 ms, only while
-//! all threads of the run are blocked. The *stepper* is the process that traces the run with ptrace and advances that time.
+//! The [parent module](super) defines the terms. *Stepped time* is a virtual time that passes, in *ticks* of
+//! 1 ms, only while all threads of the run are blocked. The *stepper* is the process that traces the run with
+//! ptrace and advances that time.
 //!
-//! The kernel stamps files with the real time. A node that compares such a stamp with its stepped clock would find a new file
-//! to be old, or to come from the future. So the stepper notes when each tick began in real time, and converts the results of
-//! `stat`. Times before the run, and times that the node has set itself, stay as they are.
+//! The kernel stamps files with the real time. A node that compares such a stamp with its stepped clock would
+//! find a new file to be old, or to come from the future. So the stepper notes when each tick began in real
+//! time, and converts the results of `stat`. Times before the run, and times that the node has set itself,
+//! stay as they are.
 
 use std::collections::BTreeSet;
 use std::fs::File;
@@ -33,16 +35,17 @@ pub(super) const CALLS: [i64; 6] = [
 ];
 
 const STAT_TIMES_AT: u64 = offset_of!(libc::stat, st_atime) as u64;
-/// The offset of `stx_atime`. The times of statx(2) have the layout of a `timespec`, because their padding is zero.
+/// The offset of `stx_atime`. The times of statx(2) have the layout of a `timespec`, because their padding is
+/// zero.
 const STATX_TIMES_AT: u64 = 64;
 const TIMESPEC_BYTES: u64 = 16;
 
 /// The real clock with which the kernel stamps files.
 ///
-/// That clock usually advances only every few milliseconds, in which many ticks can pass. But since Linux 6.13, a
-/// file whose times were just read gets a precise stamp, and no later stamp of any file is earlier ("multigrain
-/// timestamps" in the kernel's documentation). So touching such a file at each tick keeps the ticks apart. On an
-/// older kernel, a node that uses the times of its files may see other ones in a replay.
+/// That clock usually advances only every few milliseconds, in which many ticks can pass. But since Linux
+/// 6.13, a file whose times were just read gets a precise stamp, and no later stamp of any file is earlier
+/// ("multigrain timestamps" in the kernel's documentation). So touching such a file at each tick keeps the
+/// ticks apart. On an older kernel, a node that uses the times of its files may see other ones in a replay.
 pub(super) struct FileClock(File);
 
 impl FileClock {
@@ -94,7 +97,8 @@ impl FileTimes {
         };
         for address in (0..count).map(|nth| first + nth * TIMESPEC_BYTES) {
             let Some(ns) = read_timespec(tracee, address) else { continue };
-            // The stamp belongs to the last tick that had begun by then. If there is none, the file is older than the run.
+            // The stamp belongs to the last tick that had begun by then. If there is none, the file is older
+            // than the run.
             let begun = self.ticks.partition_point(|&(real_ns, _)| real_ns <= ns);
             if call.number == libc::SYS_utimensat {
                 self.set_by_node.insert(ns);

@@ -1,17 +1,17 @@
 //! Decides whether all threads of a run are blocked.
 //!
 //! The [parent module](super) defines the terms. Linux has no call for this question, so the stepper reads in
-//! `/proc` where each *suspect* is blocked: each thread that may have left its last wait. A wrong "busy" costs
-//! only real time. A wrong "blocked" lets stepped time pass while a node still has work.
+//! `/proc` where each *suspect* is blocked: each thread that may have left its last wait. A wrong "busy"
+//! costs only real time. A wrong "blocked" lets stepped time pass while a node still has work.
 //!
-//! In the [fixed order](super::order), the stepper gets the CPU only after every runnable thread has had it. So
-//! the suspects are the few threads that [have run](super::switches). One of them may be waiting for the host's
-//! disk, which needs no stepped time.
+//! In the [fixed order](super::order), the stepper gets the CPU only after every runnable thread has had it.
+//! So the suspects are the few threads that [have run](super::switches). One of them may be waiting for the
+//! host's disk, which needs no stepped time.
 //!
-//! Otherwise a runnable thread may not have run yet, and the stepper must [scan](ThreadTable::scan) them all. A
-//! scan is not atomic: a thread that was seen blocked could be woken by one that is examined later, and that then
-//! blocks too. But the waker must have used the CPU for that. So a scan counts only if the CPU time of every
-//! process is the same before and after it.
+//! Otherwise a runnable thread may not have run yet, and the stepper must [scan](ThreadTable::scan) them all.
+//! A scan is not atomic: a thread that was seen blocked could be woken by one that is examined later, and
+//! that then blocks too. But the waker must have used the CPU for that. So a scan counts only if the CPU time
+//! of every process is the same before and after it.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -25,8 +25,8 @@ use super::HARNESS;
 use super::switches::Switch;
 use crate::clock::node::assumptions::{DISK_THREADS, WokenBy, woken_by};
 
-/// A thread in uninterruptible sleep usually waits for a real disk, so the run is not idle. After this real time, it probably waits
-/// for something in the run that needs stepped time to pass, so it counts as blocked.
+/// A thread in uninterruptible sleep usually waits for a real disk, so the run is not idle. After this real
+/// time, it probably waits for something in the run that needs stepped time to pass, so it counts as blocked.
 const UNINTERRUPTIBLE_MAX: Duration = Duration::from_secs(60);
 
 /// The threads and processes of a run.
@@ -52,13 +52,15 @@ pub(super) struct ThreadTable {
     serial: u64,
 }
 
-/// The CPU time that the programs of a machine have used since it was last idle. The harness itself is not counted.
+/// The CPU time that the programs of a machine have used since it was last idle. The harness itself is not
+/// counted.
 #[derive(Clone, Default)]
 pub(super) struct BusyTime {
     pub since_idle: Duration,
     /// The part of it in the current tick.
     pub since_tick: Duration,
-    /// Whether `since_idle` has exceeded the limit, so that the run counts as idle although these programs run.
+    /// Whether `since_idle` has exceeded the limit, so that the run counts as idle although these programs
+    /// run.
     pub is_over_cpu_limit: bool,
 }
 
@@ -66,7 +68,8 @@ pub(super) struct Thread {
     pub process: Pid,
     /// Numbers the threads in the order of their starts. Pids cannot do that, because they wrap around.
     pub serial: u64,
-    /// Orders its timeout among the simultaneous ones of its machine. For the threads of nodes, the seed draws it.
+    /// Orders its timeout among the simultaneous ones of its machine. For the threads of nodes, the seed
+    /// draws it.
     pub rank: u64,
     /// Its files in `/proc`, which stay open: the kernel function in which it is blocked, and its state.
     wchan: Option<File>,
@@ -80,7 +83,8 @@ pub(super) struct Process {
     pub machine: usize,
     /// Whether it or an ancestor has called exec, so that it no longer runs the code of the harness.
     pub is_program: bool,
-    /// Whether it has called exec itself. A child can do so before the stepper handles the fork of its parent.
+    /// Whether it has called exec itself. A child can do so before the stepper handles the fork of its
+    /// parent.
     pub has_executed: bool,
     /// The clock that counts its CPU time.
     clock: Option<ClockId>,
@@ -108,8 +112,8 @@ impl ThreadTable {
         };
         let process = field("Tgid:");
         if field("TracerPid:") != Pid::this() {
-            // The stepper traces every live thread of the run. So this one has already ended, and the fork event of its parent
-            // is handled only now.
+            // The stepper traces every live thread of the run. So this one has already ended, and the fork
+            // event of its parent is handled only now.
             return;
         }
         let parent = self.processes.get(&field("PPid:"));
@@ -156,8 +160,8 @@ impl ThreadTable {
         process.map_or(HARNESS, |process| process.machine)
     }
 
-    /// Guesses which process of a machine is the server, and not a script around it: the one with the most threads, and among
-    /// equals the one with the highest pid.
+    /// Guesses which process of a machine is the server, and not a script around it: the one with the most
+    /// threads, and among equals the one with the highest pid.
     pub(super) fn server_process(&self, machine: usize) -> Option<Pid> {
         let own =
             self.processes.iter().filter(|(_, process)| process.machine == machine).map(|(&pid, _)| pid);
@@ -187,14 +191,16 @@ impl ThreadTable {
         }
     }
 
-    /// Whether all suspects are blocked, and need something else than real time to continue. Machines that are
-    /// over their CPU limit are ignored.
+    /// Whether all suspects are blocked, and need something else than real time to continue. Machines that
+    /// are over their CPU limit are ignored.
     ///
-    /// `needs_no_look` gets the machine and a thread that has blocked, and says whether the stepper knows why.
+    /// `needs_no_look` gets the machine and a thread that has blocked, and says whether the stepper knows
+    /// why.
     pub(super) fn are_suspects_blocked(&mut self, needs_no_look: impl Fn(usize, Pid) -> bool) -> bool {
         let mut is_running = false;
         let mut waits_for_faulty_disk = false;
-        // Whether some thread is in uninterruptible sleep (state `D`), and has been for less than `UNINTERRUPTIBLE_MAX`.
+        // Whether some thread is in uninterruptible sleep (state `D`), and has been for less than
+        // `UNINTERRUPTIBLE_MAX`.
         let mut waits_for_kernel = false;
         self.suspects.retain(|&id, &mut has_blocked| {
             if is_running {
@@ -211,7 +217,8 @@ impl ThreadTable {
                     return false;
                 }
                 State::Running => is_running = true,
-                // The server of a faulty disk can only be waiting for the host, and a node may be waiting for it.
+                // The server of a faulty disk can only be waiting for the host, and a node may be waiting for
+                // it.
                 State::Uninterruptible if !process.is_program && serves_disk(id) => is_running = true,
                 State::Uninterruptible => {
                     let since = thread.uninterruptible_since.get_or_insert_with(Instant::now);
@@ -223,13 +230,15 @@ impl ThreadTable {
         });
         // The writeback of a mapped page to a frozen disk shows only as an uninterruptible sleep.
         self.waits_for_faulty_disk = waits_for_faulty_disk || (waits_for_kernel && self.withheld_replies > 0);
-        // An uninterruptible sleep normally ends without stepped time. But if a fault delays an `fsync`, its thread
-        // holds kernel locks for which others wait in this way, and it returns only if stepped time passes. So while
-        // any thread waits for a faulty disk, all uninterruptible sleeps are taken to wait for that thread.
+        // An uninterruptible sleep normally ends without stepped time. But if a fault delays an `fsync`, its
+        // thread holds kernel locks for which others wait in this way, and it returns only if stepped time
+        // passes. So while any thread waits for a faulty disk, all uninterruptible sleeps are taken to wait
+        // for that thread.
         !is_running && (!waits_for_kernel || self.waits_for_faulty_disk)
     }
 
-    /// Updates all CPU times. Returns how much the run has used since the last call, without the machines that are over their limit.
+    /// Updates all CPU times. Returns how much the run has used since the last call, without the machines
+    /// that are over their limit.
     pub(super) fn measure(&mut self) -> Duration {
         let mut sum = Duration::ZERO;
         for process in self.processes.values_mut() {
@@ -247,8 +256,8 @@ impl ThreadTable {
         sum
     }
 
-    /// Like [`are_suspects_blocked`](Self::are_suspects_blocked), but suspects every thread that could have been
-    /// woken.
+    /// Like [`are_suspects_blocked`](Self::are_suspects_blocked), but suspects every thread that could have
+    /// been woken.
     pub(super) fn scan(&mut self) -> bool {
         // A thread that was just continued is the most likely to be running.
         if !self.are_suspects_blocked(|_, _| false) {
@@ -260,8 +269,8 @@ impl ThreadTable {
             is_active[process.machine] = true;
             self.has_run[process.machine] = true;
         }
-        // Most threads wait for a futex or sleep, and machines share no futexes. So only a thread of the same machine,
-        // a signal or the stepper can wake them.
+        // Most threads wait for a futex or sleep, and machines share no futexes. So only a thread of the same
+        // machine, a signal or the stepper can wake them.
         for (&id, thread) in &self.threads {
             let machine = self.processes.get(&thread.process).map_or(HARNESS, |process| process.machine);
             if is_active[machine] || !thread.waits_for_own_machine {
@@ -320,8 +329,8 @@ enum State {
 }
 
 impl Thread {
-    /// Reads the state of the thread. `wchan` comes first, because it also shows what can wake the thread. Under
-    /// load it may show nothing for a sleeping thread, so no decision may rely on it alone.
+    /// Reads the state of the thread. `wchan` comes first, because it also shows what can wake the thread.
+    /// Under load it may show nothing for a sleeping thread, so no decision may rely on it alone.
     fn examine(&mut self) -> State {
         let mut buffer = [0; 64];
         let cause = woken_by(str::from_utf8(read(self.wchan.as_ref(), &mut buffer)).unwrap_or_default());

@@ -1,29 +1,30 @@
-//! Stepped time: no clock of a run moves while any of its threads can run. When all are blocked, the clocks jump to the next
-//! timeout.
+//! Stepped time: no clock of a run moves while any of its threads can run. When all are blocked, the clocks
+//! jump to the next timeout.
 //!
-//! In real time, a run spends most of its time waiting, and the load of the host decides which timeout expires first. A
-//! deterministic simulation has neither problem, but needs a system that was written for it. Stepping gives unmodified programs a
-//! virtual time from the outside:
+//! In real time, a run spends most of its time waiting, and the load of the host decides which timeout
+//! expires first. A deterministic simulation has neither problem, but needs a system that was written for it.
+//! Stepping gives unmodified programs a virtual time from the outside:
 //!
 //! ```text
 //! stepper ──traces──▶ the harness: clients, nemesis, switch, disks ──starts──▶ nodes, client programs, commands
 //!    └── waits until all their threads are blocked, and then ends the one wait that is due first
 //! ```
 //!
-//! *The run* means all that the stepper traces. It is *idle* if none of its threads can run. The harness itself lives in stepped
-//! time, like its nodes, so faults, clients and their evidence need no second implementation. A thread that wants to see all effects
-//! of what it has just done calls [`wait_until_idle`].
+//! *The run* means all that the stepper traces. It is *idle* if none of its threads can run. The harness
+//! itself lives in stepped time, like its nodes, so faults, clients and their evidence need no second
+//! implementation. A thread that wants to see all effects of what it has just done calls [`wait_until_idle`].
 //!
-//! A *machine* is a set of processes that share a control page, and so read the same clocks. Machine 0 is the harness with its
-//! client programs and commands. Each node is another machine, whose clocks faults can skew against the stepped time. Time passes
-//! in *ticks* of 1 ms.
+//! A *machine* is a set of processes that share a control page, and so read the same clocks. Machine 0 is the
+//! harness with its client programs and commands. Each node is another machine, whose clocks faults can skew
+//! against the stepped time. Time passes in *ticks* of 1 ms.
 //!
-//! A machine that has used [`FREE_COMPUTING`](crate::clock::FREE_COMPUTING) of CPU time without becoming idle is *over its CPU
-//! limit*. Until it blocks again, the others no longer wait for it, and stepped time passes as fast as it uses the CPU. So a run
-//! always reaches its end. The stepper never ends a run, and judges nothing: it only sends [notices](crate::clock::Notice).
+//! A machine that has used [`FREE_COMPUTING`](crate::clock::FREE_COMPUTING) of CPU time without becoming idle
+//! is *over its CPU limit*. Until it blocks again, the others no longer wait for it, and stepped time passes
+//! as fast as it uses the CPU. So a run always reaches its end. The stepper never ends a run, and judges
+//! nothing: it only sends [notices](crate::clock::Notice).
 //!
-//! A run is *exact* if the same plan and programs give the same run again. For that, everything that a program can
-//! observe must follow from the seed:
+//! A run is *exact* if the same plan and programs give the same run again. For that, everything that a
+//! program can observe must follow from the seed:
 //!
 //! | source of differences | remedy |
 //! |---|---|
@@ -35,11 +36,12 @@
 //! | ports, and the timers of TCP | `sockets.rs`, and the switch |
 //! | what the caller passes on: descriptors, limits, a terminal | [`enter`] and [`alone`] |
 //!
-//! Where the machine refuses one of these, the run is still stepped correctly, and [`end_fixed_order`] says why it is
-//! not exact.
+//! Where the machine refuses one of these, the run is still stepped correctly, and [`end_fixed_order`] says
+//! why it is not exact.
 //!
-//! This file is the interface for the harness, `request.rs` carries its calls to `stepper.rs`, and `idle.rs` detects idleness.
-//! With `RUST_LOG=debug`, the stepper prints its rare decisions to stderr; with `RUST_LOG=trace`, also each timer and each jump.
+//! This file is the interface for the harness, `request.rs` carries its calls to `stepper.rs`, and `idle.rs`
+//! detects idleness. With `RUST_LOG=debug`, the stepper prints its rare decisions to stderr; with
+//! `RUST_LOG=trace`, also each timer and each jump.
 
 mod breakpoints;
 mod cycles;
@@ -87,9 +89,9 @@ const HARNESS: usize = 0;
 /// The memory in which a thread of the run passes a request that needs more room, and gets its answer.
 type ThreadMessage = [u8; 1024];
 
-/// The system calls that the stepper sees in addition to waits: requests, timestamps for traces, random bytes, yields and
-/// signals. A signal matters to the detection of idleness, because it can wake a thread of another machine. Calls that
-/// would take a thread off the run's CPU, or out of its order, are skipped.
+/// The system calls that the stepper sees in addition to waits: requests, timestamps for traces, random
+/// bytes, yields and signals. A signal matters to the detection of idleness, because it can wake a thread of
+/// another machine. Calls that would take a thread off the run's CPU, or out of its order, are skipped.
 const FURTHER_CALLS: &[(i64, Timed)] = &[
     (libc::SYS_getppid, Timed::IfEqual(0, request::MARK)),
     (libc::SYS_clock_gettime, Timed::IfEqual(0, libc::CLOCK_MONOTONIC)),
@@ -115,7 +117,8 @@ static SKIPS_SYNCS: AtomicBool = AtomicBool::new(false);
 /// Whether nodes are started with what the fault `pause-thread` needs.
 static PAUSES_THREADS: AtomicBool = AtomicBool::new(false);
 
-/// Fails unless this is x86-64. The breakpoints, the clock of the harness and the stepped time in the hook exist only in its machine code.
+/// Fails unless this is x86-64. The breakpoints, the clock of the harness and the stepped time in the hook
+/// exist only in its machine code.
 pub(crate) fn check_architecture() -> Result<(), MissingCapability> {
     if cfg!(target_arch = "x86_64") {
         return Ok(());
@@ -123,12 +126,14 @@ pub(crate) fn check_architecture() -> Result<(), MissingCapability> {
     Err(MissingCapability::new(&"stepped runs need x86-64", "use an x86-64 machine"))
 }
 
-/// Forks, and returns in the child, whose time is stepped. The calling process becomes the stepper, and exits with the status of
-/// the child. The stepper logs to the `tracing` subscriber that is current during this call.
+/// Forks, and returns in the child, whose time is stepped. The calling process becomes the stepper, and exits
+/// with the status of the child. The stepper logs to the `tracing` subscriber that is current during this
+/// call.
 ///
-/// The seed determines the order of threads, the random bytes that programs get from the kernel, and the offsets between the clocks of the nodes. The
-/// time of day begins at `date`, in seconds since 1970. Unless the run `has_disks` that can lose data, the syncs of nodes are
-/// skipped, because they would only cost real time.
+/// The seed determines the order of threads, the random bytes that programs get from the kernel, and the
+/// offsets between the clocks of the nodes. The time of day begins at `date`, in seconds since 1970. Unless
+/// the run `has_disks` that can lose data, the syncs of nodes are skipped, because they would only cost real
+/// time.
 ///
 /// # Errors
 ///
@@ -151,14 +156,16 @@ pub fn enter(nodes: usize, seed: u64, date: u64, has_disks: bool) -> io::Result<
     if let ForkResult::Parent { child } = unsafe { fork() }? {
         std::process::exit(stepper.run(child)?);
     }
-    // This process stops until the stepper has attached to it. If the stepper died before that, this process would stay stopped
-    // for ever, with its pipes open. So it dies with its parent, also if the parent has died before the call of `prctl`.
+    // This process stops until the stepper has attached to it. If the stepper died before that, this process
+    // would stay stopped for ever, with its pipes open. So it dies with its parent, also if the parent has
+    // died before the call of `prctl`.
     nix::sys::prctl::set_pdeathsig(Signal::SIGKILL)?;
     raise(if Pid::parent() == parent { Signal::SIGSTOP } else { Signal::SIGKILL })?;
     prepare(pages, has_disks)
 }
 
-/// Puts this process, which is traced and has just been forked, under stepped time. Its descendants inherit the filter.
+/// Puts this process, which is traced and has just been forked, under stepped time. Its descendants inherit
+/// the filter.
 fn prepare(pages: Vec<Arc<Page>>, has_disks: bool) -> io::Result<()> {
     SKIPS_SYNCS.store(!has_disks, Ordering::Relaxed);
     for (resource, limit) in LIMITS {
@@ -173,9 +180,10 @@ fn prepare(pages: Vec<Arc<Page>>, has_disks: bool) -> io::Result<()> {
     for page in PAGES.get_or_init(|| pages) {
         fcntl(page.descriptor(), FcntlArg::F_SETFD(FdFlag::empty()))?;
     }
-    // Other programs get a modified vDSO at their start. Here it is too late for that, because the C library has already looked
-    // up `clock_gettime`. So the function itself is overwritten with `mov rax, own_clock; jmp rax`. No other thread can be
-    // executing it, because the child of a fork has only one.
+    // Other programs get a modified vDSO at their start. Here it is too late for that, because the C library
+    // has already looked up `clock_gettime`. So the function itself is overwritten with
+    // `mov rax, own_clock; jmp rax`. No other thread can be executing it, because the child of a fork has
+    // only one.
     // SAFETY: the call takes only an integer.
     let vdso = unsafe { libc::getauxval(libc::AT_SYSINFO_EHDR) };
     let offset =
@@ -186,8 +194,8 @@ fn prepare(pages: Vec<Arc<Page>>, has_disks: bool) -> io::Result<()> {
     Ok(())
 }
 
-/// Lets the stepper choose the ports of this process and its descendants. Call it before any thread starts, and only
-/// if the run has network namespaces, so that it shares no port with the host.
+/// Lets the stepper choose the ports of this process and its descendants. Call it before any thread starts,
+/// and only if the run has network namespaces, so that it shares no port with the host.
 ///
 /// # Errors
 ///
@@ -196,8 +204,8 @@ pub fn control_sockets() -> io::Result<()> {
     filter::install(&mut filter::program(&sockets::CALLS.map(|number| (number, Timed::Always))))
 }
 
-/// Does some work that depends on the world outside the run, such as printing to a terminal. However long it blocks,
-/// no other thread overtakes it, and no time passes. So it must not wait for either.
+/// Does some work that depends on the world outside the run, such as printing to a terminal. However long it
+/// blocks, no other thread overtakes it, and no time passes. So it must not wait for either.
 pub fn alone(work: impl FnOnce()) {
     StepperRequest::RunAlone(true).send();
     work();
@@ -209,8 +217,8 @@ pub(crate) fn run_last() {
     StepperRequest::RunLast.send();
 }
 
-/// Returns the run to the usual scheduler. Call it when the nodes have ended, because checking them may take long.
-/// Returns why the run has not been exact, if the stepper knows a reason.
+/// Returns the run to the usual scheduler. Call it when the nodes have ended, because checking them may take
+/// long. Returns why the run has not been exact, if the stepper knows a reason.
 pub fn end_fixed_order() -> Option<Inexact> {
     let mut message: ThreadMessage = [0; _];
     StepperRequest::EndFixedOrder { address: message.as_mut_ptr() as u64 }.send();
@@ -242,20 +250,20 @@ pub(crate) fn reading_ns(machine: usize, id: i32) -> Option<i64> {
     PAGES.get()?[machine].reading_ns(id)
 }
 
-/// The time for histories and traces: whole milliseconds, plus nanoseconds that order the events within them. A node gets the
-/// same from a direct system call for MONOTONIC.
+/// The time for histories and traces: whole milliseconds, plus nanoseconds that order the events within them.
+/// A node gets the same from a direct system call for MONOTONIC.
 pub fn stamp_ns() -> Option<u64> {
     Some(PAGES.get()?[HARNESS].stamp_ns().cast_unsigned())
 }
 
-/// Returns when no other thread of the run can run, and no timeout of a node is due. No stepped time passes, unless a machine keeps
-/// computing.
+/// Returns when no other thread of the run can run, and no timeout of a node is due. No stepped time passes,
+/// unless a machine keeps computing.
 pub fn wait_until_idle() {
     StepperRequest::WaitUntilIdle.send();
 }
 
-/// Sets the time until which [`await_alarm`] waits, unless it is already set to an earlier one. Any thread may call this, also
-/// during that wait.
+/// Sets the time until which [`await_alarm`] waits, unless it is already set to an earlier one. Any thread
+/// may call this, also during that wait.
 pub fn set_alarm(due: Instant) {
     let Some(pages) = PAGES.get() else { return };
     let ticks = due.saturating_duration_since(Instant::now()).as_nanos().div_ceil(TICK_NS as u128);
@@ -269,8 +277,9 @@ pub fn clear_alarm() {
     }
 }
 
-/// Returns when the alarm is due and the run is idle. A run has one alarm, for the thread that delivers its messages. That thread
-/// waits at every step, and this costs one ptrace stop, whereas a condition variable and [`wait_until_idle`] would cost three.
+/// Returns when the alarm is due and the run is idle. A run has one alarm, for the thread that delivers its
+/// messages. That thread waits at every step, and this costs one ptrace stop, whereas a condition variable
+/// and [`wait_until_idle`] would cost three.
 pub fn await_alarm() {
     StepperRequest::AwaitAlarm.send();
 }
@@ -280,12 +289,14 @@ pub fn runs(node: usize) -> u64 {
     PAGES.get().map_or(0, |pages| pages[node].runs().load(Ordering::Relaxed))
 }
 
-/// Lets this time pass on the MONOTONIC clock of one node only, from timeout to timeout. Returns when the run is idle again.
+/// Lets this time pass on the MONOTONIC clock of one node only, from timeout to timeout. Returns when the run
+/// is idle again.
 pub(super) fn advance(page: &Page, time: Duration) {
     StepperRequest::Advance { machine: page.machine, ticks: time.as_millis() as i64 }.send();
 }
 
-/// Sets whether stepped time passes at most as fast as real time. That gives timers that the stepper cannot see a chance to expire.
+/// Sets whether stepped time passes at most as fast as real time. That gives timers that the stepper cannot
+/// see a chance to expire.
 pub fn limit_to_real_time(is_limited: bool) {
     StepperRequest::LimitToRealTime(is_limited).send();
 }
@@ -297,8 +308,9 @@ pub fn freeze_time() {
 
 /// Changes the number of FUSE replies that frozen disks withhold.
 ///
-/// A thread that waits for the writeback of a mapped page looks the same on a real disk and on a frozen one. In the first case, the
-/// stepper must wait for the thread. In the second, it must let time pass, or the fault would never end.
+/// A thread that waits for the writeback of a mapped page looks the same on a real disk and on a frozen one.
+/// In the first case, the stepper must wait for the thread. In the second, it must let time pass, or the
+/// fault would never end.
 pub(crate) fn add_withheld_replies(replies: i64) {
     if replies != 0 {
         StepperRequest::AddWithheldReplies(replies).send();
@@ -328,14 +340,16 @@ pub(super) fn next_page() -> Option<Arc<Page>> {
 /// Starts a program whose clocks are those of a node.
 pub(super) fn spawn(command: &mut Command, page: &Page) -> io::Result<Child> {
     let machine = page.machine;
-    // Only nodes get this second filter. The harness examines log files at every step, and would be slowed down by it.
+    // Only nodes get this second filter. The harness examines log files at every step, and would be slowed
+    // down by it.
     let mut calls = Vec::from(file_times::CALLS.map(|number| (number, Timed::Always)));
     if SKIPS_SYNCS.load(Ordering::Relaxed) {
         calls.extend([(libc::SYS_fsync, Timed::Skipped), (libc::SYS_fdatasync, Timed::Skipped)]);
     }
     if PAUSES_THREADS.load(Ordering::Relaxed) {
         calls.extend(breakpoints::CALLS.map(|(number, _)| (number, Timed::Always)));
-        // A stepped run has one CPU, so these runtimes would run all their tasks on the one thread that is paused.
+        // A stepped run has one CPU, so these runtimes would run all their tasks on the one thread that is
+        // paused.
         for variable in ["GOMAXPROCS", "TOKIO_WORKER_THREADS"] {
             if command.get_envs().all(|(name, _)| name != variable) {
                 command.env(variable, "2");
@@ -348,7 +362,8 @@ pub(super) fn spawn(command: &mut Command, page: &Page) -> io::Result<Child> {
         // A node must not notice the umask of the caller, or the signals that `nohup` and `&` have ignored.
         umask(Mode::S_IWGRP | Mode::S_IWOTH);
         for signal in Signal::iterator() {
-            // SAFETY: the default action runs no code of this program. The call fails for SIGKILL and SIGSTOP.
+            // SAFETY: the default action runs no code of this program. The call fails for SIGKILL and
+            // SIGSTOP.
             let _ = unsafe { nix::sys::signal::signal(signal, SigHandler::SigDfl) };
         }
         filter::install(&mut filter)

@@ -1,8 +1,9 @@
 //! Fixes the order in which the threads of a run execute, so that the same plan gives the same run.
 //!
-//! The usual scheduler takes the CPU from a thread when its time slice ends, which depends on real time. Under
-//! `SCHED_FIFO` there are no slices: a thread runs until it blocks, and the threads that it has woken follow in
-//! the order of their wakeups (see sched(7)). The run has one CPU, so that order depends only on the programs.
+//! The usual scheduler takes the CPU from a thread when its time slice ends, which depends on real time.
+//! Under `SCHED_FIFO` there are no slices: a thread runs until it blocks, and the threads that it has woken
+//! follow in the order of their wakeups (see sched(7)). The run has one CPU, so that order depends only on
+//! the programs.
 //!
 //! ```text
 //! priority 3   the watchdog   ends the fixed order if the run does not give up the CPU
@@ -15,9 +16,9 @@
 //! gets its share whenever the stepper has a turn. If a node spins and those turns stop, the watchdog returns
 //! all threads to the usual scheduler. The run then continues correctly, but is no longer exact.
 //!
-//! One thing escapes this order. A thread that waits for the host, usually for its disk, wakes at a real time,
-//! and other threads may or may not have run by then. So the harness compares a replay with its record, and
-//! never assumes that they are the same.
+//! One thing escapes this order. A thread that waits for the host, usually for its disk, wakes at a real
+//! time, and other threads may or may not have run by then. So the harness compares a replay with its record,
+//! and never assumes that they are the same.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -175,8 +176,8 @@ fn traced_threads() -> Vec<Pid> {
     threads
 }
 
-/// Changes what the run will inherit from this process: turns off address randomization, and lifts the limit on the
-/// CPU time of real-time threads. [`FixedOrder::begin`] reports a refusal.
+/// Changes what the run will inherit from this process: turns off address randomization, and lifts the limit
+/// on the CPU time of real-time threads. [`FixedOrder::begin`] reports a refusal.
 pub(super) fn prepare() {
     let _ = personality::set(Persona::ADDR_NO_RANDOMIZE);
     let _ = setrlimit(Resource::RLIMIT_RTTIME, RLIM_INFINITY, RLIM_INFINITY);
@@ -213,8 +214,8 @@ fn set_priority(thread: Pid, sched_priority: i32) -> io::Result<()> {
     Ok(())
 }
 
-/// Sets whether a thread preempts the running one when it wakes. Under `SCHED_BATCH` it does not: see sched(7). Since Linux 6.12,
-/// preemption also needs a shorter time slice than that of the running thread.
+/// Sets whether a thread preempts the running one when it wakes. Under `SCHED_BATCH` it does not: see
+/// sched(7). Since Linux 6.12, preemption also needs a shorter time slice than that of the running thread.
 pub(super) fn set_preemptive(thread: Pid, is_preemptive: bool) {
     const SHORTEST_SLICE_NS: u64 = 100_000;
     let attributes = libc::sched_attr {

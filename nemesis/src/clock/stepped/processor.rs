@@ -1,10 +1,10 @@
-//! Pins the stepper and its run to one CPU. They take turns anyway, and the [fixed order](super::order) of the
-//! threads needs that.
+//! Pins the stepper and its run to one CPU. They take turns anyway, and the [fixed order](super::order) of
+//! the threads needs that.
 //!
-//! Parallel runs should use different CPUs. A run claims its CPU by binding an abstract Unix socket with the CPU's
-//! number in the name, which the kernel releases when the run ends. These names are visible only within one
-//! network namespace. So among the free CPUs, a run prefers the one on which the kernel has started it, which
-//! also spreads the runs of different containers.
+//! Parallel runs should use different CPUs. A run claims its CPU by binding an abstract Unix socket with the
+//! CPU's number in the name, which the kernel releases when the run ends. These names are visible only within
+//! one network namespace. So among the free CPUs, a run prefers the one on which the kernel has started it,
+//! which also spreads the runs of different containers.
 
 use std::io;
 use std::os::linux::net::SocketAddrExt;
@@ -23,8 +23,8 @@ pub(super) struct Processor {
 }
 
 impl Processor {
-    /// Moves the stepper and `root`, the first process of the run, to a CPU with the fewest claims. All that `root`
-    /// starts later inherits its affinity. Returns `None` if the machine refuses that.
+    /// Moves the stepper and `root`, the first process of the run, to a CPU with the fewest claims. All that
+    /// `root` starts later inherits its affinity. Returns `None` if the machine refuses that.
     pub(super) fn choose(root: Pid) -> Option<Self> {
         let mut allowed = cpus::allowed();
         let current = sched_getcpu().ok();
@@ -42,8 +42,8 @@ impl Processor {
         Some(Self { number, claim: Some(claim) })
     }
 
-    /// Gives up the claim, so that another run may take the CPU. The stepper calls this if the run stays limited
-    /// to the pace of real time, in which it mostly sleeps. The run remains pinned.
+    /// Gives up the claim, so that another run may take the CPU. The stepper calls this if the run stays
+    /// limited to the pace of real time, in which it mostly sleeps. The run remains pinned.
     pub(super) fn release(&mut self) {
         self.claim = None;
     }

@@ -1,12 +1,14 @@
 //! The requests that the run sends to the stepper.
 //!
-//! The [parent module](super) defines the terms. *Stepped time* is a virtual time that passes, in *ticks* of 1 ms, only while
-//! all threads of the run are blocked. The *stepper* is the process that traces the run with ptrace and advances that time.
+//! The [parent module](super) defines the terms. *Stepped time* is a virtual time that passes, in *ticks* of
+//! 1 ms, only while all threads of the run are blocked. The *stepper* is the process that traces the run with
+//! ptrace and advances that time.
 //!
-//! The stepper is another process, but it already sees the system calls of the run. So a request is a call of `getppid`, which
-//! ignores its arguments and which every container allows. The first argument is [`MARK`], on which the seccomp filter stops
-//! the thread, and the next three contain the encoded request. The stepper answers by letting the thread continue. So it can
-//! block the caller for as long as it likes, and outside a stepped run every request has no effect.
+//! The stepper is another process, but it already sees the system calls of the run. So a request is a call of
+//! `getppid`, which ignores its arguments and which every container allows. The first argument is [`MARK`],
+//! on which the seccomp filter stops the thread, and the next three contain the encoded request. The stepper
+//! answers by letting the thread continue. So it can block the caller for as long as it likes, and outside a
+//! stepped run every request has no effect.
 
 use serde::{Deserialize, Serialize};
 
@@ -34,8 +36,8 @@ pub(super) enum StepperRequest {
     },
     LimitToRealTime(bool),
     AwaitAlarm,
-    /// A command of the fault `pause-thread`. `address` points to a [`ThreadMessage`](super::ThreadMessage) in the memory of the
-    /// caller, which the stepper overwrites with its report.
+    /// A command of the fault `pause-thread`. `address` points to a [`ThreadMessage`](super::ThreadMessage)
+    /// in the memory of the caller, which the stepper overwrites with its report.
     CommandThread {
         machine: usize,
         address: u64,
@@ -50,11 +52,12 @@ pub(super) enum StepperRequest {
 }
 
 impl StepperRequest {
-    /// Returns when the stepper has handled the request. It does not allocate, so it may be called between fork and exec.
+    /// Returns when the stepper has handled the request. It does not allocate, so it may be called between
+    /// fork and exec.
     pub(super) fn send(self) {
         let [mark, first, second, third, _] = self.encode();
-        // SAFETY: the kernel ignores the arguments. The stepper writes only to the message at the `address` of
-        // a request, which the sender owns during the call.
+        // SAFETY: the kernel ignores the arguments. The stepper writes only to the message at the `address`
+        // of a request, which the sender owns during the call.
         unsafe { libc::syscall(libc::SYS_getppid, mark, first, second, third) };
     }
 

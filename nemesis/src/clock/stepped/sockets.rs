@@ -1,11 +1,11 @@
 //! Keeps the kernel's random numbers and real time out of the sockets of a stepped run.
 //!
 //! The kernel gives an unbound socket a random port. Ports appear in logs, and some programs sort their
-//! connections by them. So the stepper binds such a socket itself, through a copy of its descriptor, to the next
-//! port of a counter.
+//! connections by them. So the stepper binds such a socket itself, through a copy of its descriptor, to the
+//! next port of a counter.
 //!
-//! TCP's keepalives and its user timeout count real time, so they would end a connection at a step that depends
-//! on the load. Setting them has no effect. The [switch](crate::net) resets dead connections instead.
+//! TCP's keepalives and its user timeout count real time, so they would end a connection at a step that
+//! depends on the load. Setting them has no effect. The [switch](crate::net) resets dead connections instead.
 
 use std::io;
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
@@ -37,8 +37,8 @@ impl Sockets {
         Self { next_port: PORTS.start + (machine * 1000 % PORTS.len()) as u16 }
     }
 
-    /// Handles the beginning of one of the [`CALLS`]. Returns whether the call is done, so that the kernel must
-    /// skip it. After any error the kernel performs the call, and so reports the error to the program.
+    /// Handles the beginning of one of the [`CALLS`]. Returns whether the call is done, so that the kernel
+    /// must skip it. After any error the kernel performs the call, and so reports the error to the program.
     pub(super) fn intercept(&mut self, tracee: Tracee, process: Pid, call: &SystemCall) -> bool {
         let [descriptor, second, third, ..] = call.arguments;
         if call.number == libc::SYS_setsockopt {

@@ -1,25 +1,29 @@
 //! The stepper: the process that traces a stepped run with ptrace, and owns its time.
 //!
-//! The [parent module](super) defines the terms. *Stepped time* is a virtual time that passes, in *ticks* of 1 ms, only while
-//! all threads of the run are blocked. *The run* is all that the stepper traces. A *machine* is the processes of one node, or
-//! those of the harness, and not the host.
+//! The [parent module](super) defines the terms. *Stepped time* is a virtual time that passes, in *ticks* of
+//! 1 ms, only while all threads of the run are blocked. *The run* is all that the stepper traces. A *machine*
+//! is the processes of one node, or those of the harness, and not the host.
 //!
-//! Unmodified programs wait for timeouts in the kernel, which knows only real time. So a [`Tracer`] replaces each timeout by one
-//! that practically never expires, and records the deadline. The stepper then runs a discrete-event loop:
+//! Unmodified programs wait for timeouts in the kernel, which knows only real time. So a [`Tracer`] replaces
+//! each timeout by one that practically never expires, and records the deadline. The stepper then runs a
+//! discrete-event loop:
 //!
 //! 1. Whenever all threads are blocked, continue one that has stopped for the stepper, until there is none
 //!    ([`Stepper::wait_until_idle`]).
-//! 2. Move the clocks to the earliest deadline, and wake the one thread that waits for it ([`Stepper::wake_next`]).
+//! 2. Move the clocks to the earliest deadline, and wake the one thread that waits for it
+//!    ([`Stepper::wake_next`]).
 //!
-//! The invariant is that time passes only while the run is idle, so the load of the host cannot make a timeout expire. There are
-//! two exceptions, because a program that never blocks would stop the time for ever. A tick passes after a long burst of
-//! computing or of clock readings, and the run does not wait for a machine that is [over its CPU limit](super).
+//! The invariant is that time passes only while the run is idle, so the load of the host cannot make a
+//! timeout expire. There are two exceptions, because a program that never blocks would stop the time for
+//! ever. A tick passes after a long burst of computing or of clock readings, and the run does not wait for a
+//! machine that is [over its CPU limit](super).
 //!
-//! While the [order](super::order) is fixed, no decision that the run can notice may depend on real time or CPU time. So
-//! the stepper counts readings and yields instead, and ends the fixed order before it lets CPU time force a tick.
+//! While the [order](super::order) is fixed, no decision that the run can notice may depend on real time or
+//! CPU time. So the stepper counts readings and yields instead, and ends the fixed order before it lets CPU
+//! time force a tick.
 //!
-//! Three kinds of time occur here: *real* time, the *stepped* time that all machines share, and the *fake* time that a node reads,
-//! which is the stepped time after the skew of clock faults.
+//! Three kinds of time occur here: *real* time, the *stepped* time that all machines share, and the *fake*
+//! time that a node reads, which is the stepped time after the skew of clock faults.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::io;
@@ -56,14 +60,17 @@ use crate::clock::node::unhooked::name;
 use crate::clock::node::waits::Wait;
 use crate::clock::{Clock, FREE_COMPUTING, Notice};
 
-/// While the clock of a single node is advanced, it moves by at least this number of ticks at once, because a JVM has timers that
-/// are due in every tick. A timer may thus fire a little late, which is harmless: no timer is judged while a script controls the steps.
+/// While the clock of a single node is advanced, it moves by at least this number of ticks at once, because a
+/// JVM has timers that are due in every tick. A timer may thus fire a little late, which is harmless: no
+/// timer is judged while a script controls the steps.
 const SOLO_TICKS_MIN: i64 = 10;
 /// The reading of MONOTONIC at the start of every run: about twelve days after a boot.
 const UPTIME_S: i64 = 1_000_000;
-/// A tick passes when a machine has used this CPU time within one tick, because it may be busy-waiting for its clock.
+/// A tick passes when a machine has used this CPU time within one tick, because it may be busy-waiting for
+/// its clock.
 const CPU_PER_TICK_MAX: Duration = Duration::from_millis(500);
-/// A tick also passes after this number of clock readings by one machine. On real hardware, they take at least as long.
+/// A tick also passes after this number of clock readings by one machine. On real hardware, they take at
+/// least as long.
 const READINGS_PER_TICK: i64 = 50_000;
 /// A tick also passes after this number of yields and readings of the cycle counter by one machine.
 const POLLS_PER_TICK: i64 = 2000;
@@ -71,12 +78,13 @@ const POLLS_PER_TICK: i64 = 2000;
 const MEASUREMENT_PERIOD: Duration = Duration::from_millis(10);
 /// In the fixed order, a machine that has been busy for this CPU time leaves a tenth of the CPU to the host.
 const LONG_BURST: Duration = Duration::from_millis(100);
-/// A thread that sleeps in the kernel for this real time may be waiting for a stopped one, so the stepper continues
-/// those.
+/// A thread that sleeps in the kernel for this real time may be waiting for a stopped one, so the stepper
+/// continues those.
 const KERNEL_WAIT_MAX: Duration = Duration::from_secs(2);
 /// The CPU time that a run may use in addition to [`CPU_PER_SECOND_MAX`], mostly for the start of its nodes.
 const BOOT_CPU_MAX: Duration = Duration::from_secs(90);
-/// The CPU seconds that a run may use per stepped second. A slower run would seem to hang, so it is reported as not steppable.
+/// The CPU seconds that a run may use per stepped second. A slower run would seem to hang, so it is reported
+/// as not steppable.
 const CPU_PER_SECOND_MAX: u32 = 10;
 /// The stepped time between two searches for timers that run in real time.
 const CHECK_PERIOD_NS: i64 = 2 * SECOND_NS;
@@ -95,7 +103,8 @@ pub(super) struct Stepper {
     in_file_call: BTreeSet<Pid>,
     /// The CPU time that a machine may use without becoming idle before the run no longer waits for it.
     cpu_limit: Duration,
-    /// The threads of the harness that stay stopped in their request until the run is idle, in the order of their requests.
+    /// The threads of the harness that stay stopped in their request until the run is idle, in the order of
+    /// their requests.
     idle_waiters: VecDeque<Pid>,
     /// The thread that stays stopped until the [alarm](super::await_alarm).
     alarm_waiter: Option<Pid>,
@@ -119,7 +128,8 @@ pub(super) struct Stepper {
     checked_ns: i64,
     /// Whether the time is frozen until the next signal from the user.
     is_frozen: bool,
-    /// While stepped time must not pass faster than real time: the real time that corresponds to the current stepped time.
+    /// While stepped time must not pass faster than real time: the real time that corresponds to the current
+    /// stepped time.
     real_time_limit: Option<Instant>,
     processor: Option<Processor>,
     /// The child that the stepper has forked, from which all other processes of the run descend.
@@ -143,7 +153,8 @@ struct Machine {
     breakpoints: Breakpoints,
 }
 
-/// A timer that has not fired yet. The least one fires first, so the order of the fields breaks ties, equally in every replay.
+/// A timer that has not fired yet. The least one fires first, so the order of the fields breaks ties, equally
+/// in every replay.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct PendingTimer {
     /// The number of ticks until it is due.
@@ -156,7 +167,8 @@ struct PendingTimer {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum TimerKind {
-    /// The [alarm](super::await_alarm). It is the first, so that the steps of a tick are recorded before clients and faults act.
+    /// The [alarm](super::await_alarm). It is the first, so that the steps of a tick are recorded before
+    /// clients and faults act.
     Alarm,
     /// The timeout of a blocked system call. The seed draws the `rank`, which orders simultaneous timeouts.
     Wait { rank: u64, thread: Pid },
@@ -206,7 +218,8 @@ impl Stepper {
         Ok(stepper)
     }
 
-    /// Traces `child`, which must stop itself with SIGSTOP, until it ends. Then kills all its descendants, and returns its exit status.
+    /// Traces `child`, which must stop itself with SIGSTOP, until it ends. Then kills all its descendants,
+    /// and returns its exit status.
     pub(super) fn run(mut self, child: Pid) -> io::Result<i32> {
         self.root = child;
         let forwarded = SigSet::from_iter([Signal::SIGTERM, Signal::SIGINT, Signal::SIGHUP]);
@@ -219,8 +232,8 @@ impl Stepper {
         // The stepper's shortest sleeps last 20 µs, to which the kernel would otherwise add 50.
         nix::sys::prctl::set_timerslack(1000)?;
         let ended = self.event_loop(&forwarded);
-        // A process that was forked just now is not in the table, but reports its first stop. So kill whatever still stops, until
-        // no traced process is left.
+        // A process that was forked just now is not in the table, but reports its first stop. So kill
+        // whatever still stops, until no traced process is left.
         let mut left: Vec<_> =
             self.table.processes.keys().copied().chain(ended.is_err().then_some(child)).collect();
         loop {
@@ -256,8 +269,8 @@ impl Stepper {
             if is_idle {
                 self.wake_next();
             } else {
-                // A machine keeps computing, perhaps because it waits for its clock or for a sleeping thread. The run may not
-                // become idle between two timers, so all that are due fire together.
+                // A machine keeps computing, perhaps because it waits for its clock or for a sleeping thread.
+                // The run may not become idle between two timers, so all that are due fire together.
                 self.advance(TICK_NS);
                 while let Some(timer) = self.next_timer(None).filter(|timer| timer.ticks == 0) {
                     self.fire_timer(timer);
@@ -267,8 +280,8 @@ impl Stepper {
         }
     }
 
-    /// Continues stopped threads until the run is idle. Returns `false` if the run has ended, or if a busy machine
-    /// needs a tick.
+    /// Continues stopped threads until the run is idle. Returns `false` if the run has ended, or if a busy
+    /// machine needs a tick.
     fn wait_until_idle(&mut self, signals: &SignalFd) -> bool {
         // The number of consecutive naps, and when the first began.
         let mut naps = None::<(u32, Instant)>;
@@ -332,8 +345,8 @@ impl Stepper {
         }
     }
 
-    /// Handles the threads that have ended, or else continues a stopped one. Returns `false` if there was nothing to
-    /// do, except for machines over their CPU limit.
+    /// Handles the threads that have ended, or else continues a stopped one. Returns `false` if there was
+    /// nothing to do, except for machines over their CPU limit.
     fn continue_one(&mut self) -> bool {
         let mut events = Vec::from_iter(pending_events(false).unwrap_or_default());
         for &(thread, status) in &events {
@@ -362,8 +375,8 @@ impl Stepper {
         has_acted
     }
 
-    /// Takes the next stop. Machines take turns in the order of their stops. Among the threads of a node the seed
-    /// decides, so that different seeds meet different races.
+    /// Takes the next stop. Machines take turns in the order of their stops. Among the threads of a node the
+    /// seed decides, so that different seeds meet different races.
     fn draw_stop(&mut self) -> Option<(Pid, i32)> {
         if let Some(alone) = self.alone {
             let position = self.stops.iter().position(|&(thread, _)| thread == alone)?;
@@ -419,25 +432,27 @@ impl Stepper {
     /// Forwards a stop request from the user to the run.
     fn forward_signal(&mut self, signals: &SignalFd) {
         let Ok(Some(signal)) = signals.read_signal() else { return };
-        // The shutdown needs stepped time, which neither a freeze, a blocked terminal nor a busy node may hold up.
+        // The shutdown needs stepped time, which neither a freeze, a blocked terminal nor a busy node may
+        // hold up.
         self.is_frozen = false;
         self.alone = None;
         self.table.is_signalled = true;
         self.cpu_limit = CPU_PER_TICK_MAX;
-        // The signals of a terminal come from the kernel, and reach the run directly. It must not get them twice.
-        // But only the session leader gets the SIGHUP of a closed terminal.
+        // The signals of a terminal come from the kernel, and reach the run directly. It must not get them
+        // twice. But only the session leader gets the SIGHUP of a closed terminal.
         if signal.ssi_code != libc::SI_KERNEL || signal.ssi_signo == Signal::SIGHUP as u32 {
             // This fails only if the process has ended.
             let _ = kill(self.root, Signal::try_from(signal.ssi_signo as i32).ok());
         }
     }
 
-    /// Decides which machines are over their CPU limit. Publishes the busy time of each in its control page, where the harness
-    /// reads it to detect a node that spins.
+    /// Decides which machines are over their CPU limit. Publishes the busy time of each in its control page,
+    /// where the harness reads it to detect a node that spins.
     fn update_busy_machines(&mut self, is_idle: bool) {
         for machine in 0..self.machines.len() {
             let BusyTime { since_idle, is_over_cpu_limit, .. } = self.table.busy[machine];
-            // `is_idle` says nothing about a machine that is over its limit, so such a machine needs its own check.
+            // `is_idle` says nothing about a machine that is over its limit, so such a machine needs its own
+            // check.
             if is_idle
                 && (!is_over_cpu_limit
                     || (self.table.is_machine_idle(machine) && !has_event() && self.stops.is_empty()))
@@ -449,7 +464,8 @@ impl Stepper {
             } else if !is_over_cpu_limit && since_idle >= self.cpu_limit {
                 tracing::debug!(machine, cpu = ?since_idle, "a machine is over its CPU limit");
                 self.table.busy[machine].is_over_cpu_limit = true;
-                // The others must now be able to preempt this machine. Otherwise each wakeup would wait for the end of its time slice.
+                // The others must now be able to preempt this machine. Otherwise each wakeup would wait for
+                // the end of its time slice.
                 for &thread in self.table.threads.keys().chain([&Pid::this()]) {
                     set_preemptive(thread, !self.table.is_over_cpu_limit(thread));
                 }
@@ -460,15 +476,16 @@ impl Stepper {
         }
     }
 
-    /// The number of ticks that may pass now. Stepped time must not outrun the CPU time of a machine that is over its limit. So
-    /// that machine gets as much done per stepped second as on a CPU of its own, whatever the load of the host is.
+    /// The number of ticks that may pass now. Stepped time must not outrun the CPU time of a machine that is
+    /// over its limit. So that machine gets as much done per stepped second as on a CPU of its own, whatever
+    /// the load of the host is.
     fn ticks_allowed(&self) -> i64 {
         let over_limit = self.table.busy.iter().filter(|busy| busy.is_over_cpu_limit);
         over_limit.map(|busy| busy.since_tick.as_nanos() as i64 / TICK_NS).min().unwrap_or(i64::MAX)
     }
 
-    /// Handles a stop of a traced thread: see "Stopped states" in ptrace(2). Whatever is not special to stepped runs is passed
-    /// on to the [`Tracer`] of the thread's machine, which also continues the thread.
+    /// Handles a stop of a traced thread: see "Stopped states" in ptrace(2). Whatever is not special to
+    /// stepped runs is passed on to the [`Tracer`] of the thread's machine, which also continues the thread.
     fn handle(&mut self, thread: Pid, status: i32) -> io::Result<()> {
         self.table.wake(thread);
         let pid = self.table.threads.get(&thread).ok_or(io::ErrorKind::NotFound)?.process;
@@ -490,7 +507,8 @@ impl Stepper {
             0 if signal == libc::SIGSEGV && self.read_cycle_counter(machine, tracee, pid)? => {
                 return self.machines[machine].tracer.resume(thread, 0);
             }
-            // Register the child at once. Otherwise the run could look idle before the child has reported its first stop.
+            // Register the child at once. Otherwise the run could look idle before the child has reported its
+            // first stop.
             libc::PTRACE_EVENT_CLONE | libc::PTRACE_EVENT_FORK | libc::PTRACE_EVENT_VFORK => {
                 let child = Pid::from_raw(ptrace::getevent(thread)? as i32);
                 self.table.register(child);
@@ -502,8 +520,9 @@ impl Stepper {
                 let process = self.table.process_of(thread).ok_or(io::ErrorKind::NotFound)?;
                 (process.is_program, process.has_executed) = (true, true);
                 self.handlers.forget(pid);
-                // The kernel gives each program 16 random bytes, which must come from the seed too: see getauxval(3). If the stack
-                // cannot be read, the installation of the clock hook fails as well, and reports that.
+                // The kernel gives each program 16 random bytes, which must come from the seed too: see
+                // getauxval(3). If the stack cannot be read, the installation of the clock hook fails as
+                // well, and reports that.
                 let _ = find_auxiliary(tracee, libc::AT_RANDOM).and_then(|(_, address)| {
                     write_random(&mut self.machines[machine].rng, tracee, address, 16)
                 });
@@ -516,8 +535,8 @@ impl Stepper {
                     (libc::SYS_getppid, arguments) => {
                         return self.serve(tracee, StepperRequest::decode(arguments));
                     }
-                    // Programs normally read clocks through the vDSO. A direct call for MONOTONIC is how a node gets an
-                    // unskewed timestamp for its trace, so it gets the clock of the history.
+                    // Programs normally read clocks through the vDSO. A direct call for MONOTONIC is how a
+                    // node gets an unskewed timestamp for its trace, so it gets the clock of the history.
                     (libc::SYS_clock_gettime, [_clock, result, ..]) => {
                         let now_ns = self.machines[HARNESS].tracer.page.stamp_ns();
                         let written = tracee.write(result, &timespec(now_ns));
@@ -527,8 +546,8 @@ impl Stepper {
                         let written = write_random(&mut self.machines[machine].rng, tracee, buffer, length);
                         return answer(tracee, registers, written.ok());
                     }
-                    // The harness seeds its hash tables with these. All its threads get the same bytes, so that a
-                    // further thread changes nothing for its client programs.
+                    // The harness seeds its hash tables with these. All its threads get the same bytes, so
+                    // that a further thread changes nothing for its client programs.
                     (libc::SYS_getrandom, [buffer, length, ..]) => {
                         let written =
                             write_random(&mut Rng::new(self.seed, u64::MAX), tracee, buffer, length);
@@ -592,7 +611,8 @@ impl Stepper {
         }
     }
 
-    /// Continues a thread that has stopped at a breakpoint, unless the fault `pause-thread` has chosen this hit.
+    /// Continues a thread that has stopped at a breakpoint, unless the fault `pause-thread` has chosen this
+    /// hit.
     fn resume_unless_paused(&mut self, machine: usize, thread: Pid) -> io::Result<()> {
         let Machine { tracer, breakpoints, .. } = &mut self.machines[machine];
         if !breakpoints.is_paused(thread) {
@@ -603,7 +623,8 @@ impl Stepper {
         Ok(())
     }
 
-    /// Reads a `ThreadCommand` at this address in the memory of the caller, performs it, and overwrites it with the report.
+    /// Reads a `ThreadCommand` at this address in the memory of the caller, performs it, and overwrites it
+    /// with the report.
     fn command_thread(&mut self, machine: usize, caller: Tracee, address: u64) -> io::Result<()> {
         let mut message: ThreadMessage = [0; _];
         caller.read(address, &mut message)?;
@@ -620,8 +641,8 @@ impl Stepper {
         caller.write(address, postcard::to_slice(&report, &mut message).map_err(io::Error::other)?)
     }
 
-    /// Gives a thread the value of the cycle counter, if it has got SIGSEGV for reading that. Each reading is later
-    /// than the one before, and none reaches the next tick.
+    /// Gives a thread the value of the cycle counter, if it has got SIGSEGV for reading that. Each reading is
+    /// later than the one before, and none reaches the next tick.
     fn read_cycle_counter(&mut self, machine: usize, tracee: Tracee, process: Pid) -> io::Result<bool> {
         let Machine { tracer, polls, .. } = &mut self.machines[machine];
         *polls += 1;
@@ -635,7 +656,8 @@ impl Stepper {
         tracing::trace!(thread = %caller.0, ?request, "the run sends a request");
         match request {
             Some(StepperRequest::LimitToRealTime(is_limited)) => {
-                // A run that stays limited to real time sleeps for most of it, so another run may take its CPU.
+                // A run that stays limited to real time sleeps for most of it, so another run may take its
+                // CPU.
                 if self.real_time_limit.is_some()
                     && is_limited
                     && let Some(processor) = &mut self.processor
@@ -678,14 +700,16 @@ impl Stepper {
         Ok(ptrace::cont(caller.0, None)?)
     }
 
-    /// Wakes one thread of an idle run. Waking only one keeps the kernel's scheduler from deciding the order of their effects.
+    /// Wakes one thread of an idle run. Waking only one keeps the kernel's scheduler from deciding the order
+    /// of their effects.
     fn wake_next(&mut self) {
         // The thread waits for something outside, such as the reader of its output.
         if self.alone.is_some() {
             return nap(u32::MAX);
         }
-        // While a single clock is advanced, it moves from timer to timer, so that the node reacts to each in turn. After the last
-        // one, it moves by the rest of the time, and the thread that has sent the request continues below.
+        // While a single clock is advanced, it moves from timer to timer, so that the node reacts to each in
+        // turn. After the last one, it moves by the rest of the time, and the thread that has sent the
+        // request continues below.
         if let Some((machine, left)) = self.solo.take() {
             let next = self.next_timer(Some(machine)).filter(|timer| timer.ticks <= left);
             let ticks = match next {
@@ -707,7 +731,8 @@ impl Stepper {
                     None => std::thread::sleep(Duration::from_millis(10)),
                 }
             }
-            // A node with a due timer still has work in this tick, which those who wait for idleness must see.
+            // A node with a due timer still has work in this tick, which those who wait for idleness must
+            // see.
             (Some(timer), _) if timer.ticks == 0 && !timer.is_of_harness => self.fire_timer(timer),
             // A thread that waits for idleness continues before any time passes.
             (_, Some(&thread)) => {
@@ -716,7 +741,8 @@ impl Stepper {
                 // This fails only if the thread has ended.
                 let _ = ptrace::cont(thread, None);
             }
-            // A machine over its CPU limit must compute more before the next timer is due. The sleep gives it the CPU.
+            // A machine over its CPU limit must compute more before the next timer is due. The sleep gives it
+            // the CPU.
             (Some(timer), None) if timer.ticks > self.ticks_allowed() => {
                 self.advance(self.ticks_allowed() * TICK_NS);
                 std::thread::sleep(Duration::from_millis(1));
@@ -743,14 +769,16 @@ impl Stepper {
         Some(PendingTimer { ticks, is_of_harness: true, machine: HARNESS, kind: TimerKind::Alarm })
     }
 
-    /// Returns the timer that fires next. With `solo`, only the timers on the MONOTONIC clock of that machine count.
+    /// Returns the timer that fires next. With `solo`, only the timers on the MONOTONIC clock of that machine
+    /// count.
     fn next_timer(&self, solo: Option<usize>) -> Option<PendingTimer> {
         let mut pending = Vec::from_iter(self.alarm().filter(|_| solo.is_none()));
         for (machine, Machine { tracer, .. }) in self.machines.iter().enumerate() {
             let page = &tracer.page;
             for (kind, clock, fake_ns) in self.deadlines(tracer) {
-                // Deadlines are in the fake time of the node. They are converted each time, because a fault may have changed its
-                // clock since the wait began. In a stepped run, the "real" side of a mapping is the stepped time.
+                // Deadlines are in the fake time of the node. They are converted each time, because a fault
+                // may have changed its clock since the wait began. In a stepped run, the "real" side of a
+                // mapping is the stepped time.
                 let due_ns = page.mapping(clock).map_or(fake_ns, |mapping| mapping.real_ns(fake_ns));
                 let left_ns =
                     page.stepped_ns(clock).map_or(HORIZON_NS, |now_ns| due_ns.saturating_sub(now_ns).max(0));
@@ -766,16 +794,18 @@ impl Stepper {
         pending.into_iter().min()
     }
 
-    /// Returns the waits and timers of one machine, each with the ID of its clock and its deadline on that clock.
+    /// Returns the waits and timers of one machine, each with the ID of its clock and its deadline on that
+    /// clock.
     fn deadlines(&self, tracer: &Tracer) -> Vec<(TimerKind, i32, i64)> {
         let mut deadlines = Vec::new();
         for (&thread, traced) in &tracer.threads {
             let Some(wait) = traced.wait.as_ref().filter(|wait| !wait.is_expired) else { continue };
             let Some((clock, mut due_ns)) = wait.due else { continue };
             let Some(known) = self.table.threads.get(&thread) else { continue };
-            // Go's `sysmon` thread sleeps for 20 µs after each wakeup of its program, and these sleeps would be a third of all
-            // timers. It is needed when a goroutine blocks in a system call, so that others can run. If the scheduler waits in
-            // epoll, and no faulty disk blocks a call, there is nothing to run, and the sleep can last longer.
+            // Go's `sysmon` thread sleeps for 20 µs after each wakeup of its program, and these sleeps would
+            // be a third of all timers. It is needed when a goroutine blocks in a system call, so that others
+            // can run. If the scheduler waits in epoll, and no faulty disk blocks a call, there is nothing to
+            // run, and the sleep can last longer.
             if wait.is_sysmon_sleep
                 && !self.table.waits_for_faulty_disk
                 && self.is_go_idle(tracer, known.process)
@@ -818,7 +848,8 @@ impl Stepper {
                     ));
                 }
             }
-            // The interruption ends the system call. At its return, `Wait::end` gives it the result of a timeout.
+            // The interruption ends the system call. At its return, `Wait::end` gives it the result of a
+            // timeout.
             TimerKind::Wait { thread, .. } => {
                 if let Some(wait) = tracer.threads.get_mut(&thread).and_then(|traced| traced.wait.as_mut()) {
                     wait.is_expired = true;
@@ -852,8 +883,8 @@ impl Stepper {
         }
     }
 
-    /// Reports a run that is too slow to be stepped, and a node with a timer that runs in real time. Stepped time can pass much
-    /// faster than such a timer, so a correct node could look stuck.
+    /// Reports a run that is too slow to be stepped, and a node with a timer that runs in real time. Stepped
+    /// time can pass much faster than such a timer, so a correct node could look stuck.
     fn check_steppable(&mut self) {
         let stepped = Duration::from_nanos((self.elapsed_ns + self.solo_ticks * TICK_NS) as u64);
         if self.table.used > BOOT_CPU_MAX + stepped * CPU_PER_SECOND_MAX && !self.is_frozen {
@@ -880,15 +911,17 @@ impl Stepper {
         }
     }
 
-    /// Reports to the harness why it should end the run. The reason concerns the whole run, so any node's notices can carry it.
+    /// Reports to the harness why it should end the run. The reason concerns the whole run, so any node's
+    /// notices can carry it.
     fn report_unsteppable(&self, reason: String) {
         tracing::debug!(%reason, "the run cannot be stepped");
         self.machines[HARNESS + 1].tracer.page.notify(&Notice::NotSteppable(reason));
     }
 }
 
-/// Sets the initial readings of all clocks. The nodes are a few milliseconds apart, as under NTP, and differ in both the millisecond
-/// and, at random, the last digits. With equal clocks, nodes that seed their election timeouts from the time would split every vote.
+/// Sets the initial readings of all clocks. The nodes are a few milliseconds apart, as under NTP, and differ
+/// in both the millisecond and, at random, the last digits. With equal clocks, nodes that seed their election
+/// timeouts from the time would split every vote.
 fn set_origins(pages: &[Arc<Page>], seed: u64, date: u64) {
     let mut rng = Rng::new(seed, pages.len() as u64);
     let date_s = date.clamp(1, u32::MAX.into()).cast_signed();
@@ -908,8 +941,9 @@ fn has_event() -> bool {
     waitid(Id::All, flags) != Ok(WaitStatus::StillAlive)
 }
 
-/// Continues a thread that seccomp has stopped. With a `result`, the kernel skips the call, because its number becomes -1: see
-/// `SECCOMP_RET_TRACE` in seccomp(2). Without one, the kernel performs the call, and so reports a bad address to the program.
+/// Continues a thread that seccomp has stopped. With a `result`, the kernel skips the call, because its
+/// number becomes -1: see `SECCOMP_RET_TRACE` in seccomp(2). Without one, the kernel performs the call, and
+/// so reports a bad address to the program.
 fn answer(tracee: Tracee, mut registers: Registers, result: Option<u64>) -> io::Result<()> {
     if let Some(result) = result {
         registers.set_number(-1);
@@ -919,15 +953,16 @@ fn answer(tracee: Tracee, mut registers: Registers, result: Option<u64>) -> io::
     Ok(ptrace::cont(tracee.0, None)?)
 }
 
-/// Fills a buffer of a thread, and returns the number of bytes. Like getrandom(2), it may write fewer than requested.
+/// Fills a buffer of a thread, and returns the number of bytes. Like getrandom(2), it may write fewer than
+/// requested.
 fn write_random(rng: &mut Rng, tracee: Tracee, address: u64, length: u64) -> io::Result<u64> {
     let mut bytes = vec![0_u8; length.min(1 << 25) as usize];
     rng.fill(&mut bytes[..]);
     tracee.write(address, &bytes).map(|()| bytes.len() as u64)
 }
 
-/// Leaves the CPU to the run. SIGCHLD ends the nap at the next stop. But no signal reports that a thread has blocked,
-/// so it also has a timeout, which doubles with each `earlier` nap from 20 µs to 1.28 ms.
+/// Leaves the CPU to the run. SIGCHLD ends the nap at the next stop. But no signal reports that a thread has
+/// blocked, so it also has a timeout, which doubles with each `earlier` nap from 20 µs to 1.28 ms.
 fn nap(earlier: u32) {
     let limit = libc::timespec { tv_sec: 0, tv_nsec: 20_000 << earlier.min(6) };
     // SAFETY: the call only reads the set and the time.

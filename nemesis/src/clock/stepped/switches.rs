@@ -1,8 +1,8 @@
 //! Tells the stepper which threads have used its CPU, without a system call.
 //!
-//! The kernel appends a record to a ring in shared memory whenever a thread of the run gets or leaves the CPU:
-//! see `PERF_RECORD_SWITCH` in perf_event_open(2). That needs no privilege up to `perf_event_paranoid` = 2, but
-//! some distributions and most containers refuse it.
+//! The kernel appends a record to a ring in shared memory whenever a thread of the run gets or leaves the
+//! CPU: see `PERF_RECORD_SWITCH` in perf_event_open(2). That needs no privilege up to `perf_event_paranoid` =
+//! 2, but some distributions and most containers refuse it.
 
 use std::ffi::c_void;
 use std::fs::File;
@@ -17,7 +17,8 @@ use nix::errno::Errno;
 use nix::sys::mman::{MapFlags, ProtFlags, mmap, munmap};
 use nix::unistd::Pid;
 
-/// The mapping begins with `struct perf_event_mmap_page`, which has the positions of the writer and the reader.
+/// The mapping begins with `struct perf_event_mmap_page`, which has the positions of the writer and the
+/// reader.
 const HEADER_BYTES: u64 = 4096;
 const DATA_HEAD_AT: u64 = 1024;
 const DATA_TAIL_AT: u64 = 1032;

@@ -2,9 +2,9 @@
 //!
 //! [`super::breakpoints`] explains why threads are paused there.
 //!
-//! A Go program always has a table of its functions, even if it is stripped, because its runtime needs that for stack traces.
-//! Programs in Rust, C and C++ have their ELF symbols, unless they are stripped. An interpreter has only its own functions,
-//! which say nothing about the program that it runs.
+//! A Go program always has a table of its functions, even if it is stripped, because its runtime needs that
+//! for stack traces. Programs in Rust, C and C++ have their ELF symbols, unless they are stripped. An
+//! interpreter has only its own functions, which say nothing about the program that it runs.
 
 use object::read::elf::ElfFile64;
 use object::{LittleEndian, Object, ObjectSection, ObjectSymbol, SymbolKind};
@@ -22,15 +22,17 @@ const FUNCTIONS_MIN: usize = 10;
 /// Symbols that only an interpreter has.
 const INTERPRETERS: [&str; 4] = ["PyEval_EvalCode", "erl_start", "ruby_run_node", "uv_run"];
 
-/// The prefixes of the functions of runtimes and general libraries, separated by spaces. They are left out, although they are most
-/// of the executed code of a server: a thread that stops there either blocks all others, or only delays one message, which other faults do too.
+/// The prefixes of the functions of runtimes and general libraries, separated by spaces. They are left out,
+/// although they are most of the executed code of a server: a thread that stops there either blocks all
+/// others, or only delays one message, which other faults do too.
 const GO_LIBRARIES: &str = "_ type: type. go: go.shape golang.org/ google.golang.org/ go.uber.org/ go.opentelemetry.io/ \
     github.com/prometheus/ github.com/golang/ github.com/gogo/ github.com/grpc-ecosystem/ github.com/soheilhy/cmux";
 /// The same for Rust and C.
 const LIBRARIES: &str = "core:: alloc:: std:: hashbrown:: tokio futures mio:: hyper h2:: http tonic:: tower axum bytes:: serde prost:: tracing log:: \
     parking_lot rand _ mi_";
 
-/// The top directories of Go's standard library. The name of a module need not have a dot, so nothing else tells them apart.
+/// The top directories of Go's standard library. The name of a module need not have a dot, so nothing else
+/// tells them apart.
 const GO_STANDARD_LIBRARY: &str = "archive bufio bytes cmp compress container context crypto database debug embed encoding errors \
     expvar flag fmt go hash html image index internal io iter log maps math mime net os path plugin reflect regexp runtime simd \
     slices sort strconv strings sync syscall testing text time unicode unique vendor weak";
@@ -48,7 +50,8 @@ pub(super) struct Function {
 pub(super) struct Symbols {
     /// In the order of their addresses. It is empty if the program does not name them.
     pub functions: Vec<Function>,
-    /// The entry point in the file. Its distance to that of a process is how far the loader has moved the program.
+    /// The entry point in the file. Its distance to that of a process is how far the loader has moved the
+    /// program.
     pub entry: u64,
 }
 
@@ -95,7 +98,8 @@ fn of_symbol_table(elf: &Elf<'_>) -> Vec<Function> {
         }
         let name = match rustc_demangle::try_demangle(name) {
             Ok(demangled) => format!("{demangled:#}"),
-            // Names in C++ stay mangled, but must not be mistaken for those of the runtime, which begin with an underscore.
+            // Names in C++ stay mangled, but must not be mistaken for those of the runtime, which begin with
+            // an underscore.
             Err(_) => name.strip_prefix("_Z").unwrap_or(name).to_owned(),
         };
         functions.push(Function { address: symbol.address(), name, first_byte: BREAKPOINT });
@@ -125,9 +129,9 @@ fn of_go(elf: &Elf<'_>, table: &[u8]) -> Option<Vec<Function>> {
 
 /// Returns the address of the first of these functions, whose own addresses are relative to it.
 ///
-/// Newer tables do not contain it, and with cgo, some code in C comes first. A breakpoint at a wrong address would corrupt an
-/// instruction, and so crash a correct node. Therefore each candidate is checked: at the right address, more than three quarters
-/// of the functions directly follow the `int3` padding of the linker.
+/// Newer tables do not contain it, and with cgo, some code in C comes first. A breakpoint at a wrong address
+/// would corrupt an instruction, and so crash a correct node. Therefore each candidate is checked: at the
+/// right address, more than three quarters of the functions directly follow the `int3` padding of the linker.
 fn start_of_go_code(elf: &Elf<'_>, functions: &[Function]) -> Option<u64> {
     let text = elf.section_by_name(".text")?;
     let code = text.data().ok()?;
@@ -142,7 +146,8 @@ fn start_of_go_code(elf: &Elf<'_>, functions: &[Function]) -> Option<u64> {
     Some(text.address() + (0..1 << 16).step_by(16).find(fits)? as u64)
 }
 
-/// Whether a Go function belongs to the standard library. Routines in assembly, such as `gogo`, have no package.
+/// Whether a Go function belongs to the standard library. Routines in assembly, such as `gogo`, have no
+/// package.
 fn is_standard_library(name: &str) -> bool {
     let without_generics = name.split('[').next().unwrap_or(name);
     match without_generics.split_once('/').or(without_generics.split_once('.')) {

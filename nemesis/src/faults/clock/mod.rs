@@ -1,9 +1,10 @@
 //! Skews and restores clocks for all clock faults, and verifies each change with a probe.
 //!
-//! A probe is a process of the harness that reads the same clocks as the node. Reading a clock takes some time, so a
-//! probe measures the offset and the rate of a clock only as intervals that contain the true value. On a busy machine
-//! the intervals are wider, but they still contain the true value. If an interval is too wide for a conclusion, the
-//! measurement is repeated. If all intervals are too wide, there is no evidence that the clock was skewed or restored.
+//! A probe is a process of the harness that reads the same clocks as the node. Reading a clock takes some
+//! time, so a probe measures the offset and the rate of a clock only as intervals that contain the true
+//! value. On a busy machine the intervals are wider, but they still contain the true value. If an interval is
+//! too wide for a conclusion, the measurement is repeated. If all intervals are too wide, there is no
+//! evidence that the clock was skewed or restored.
 //!
 //! ```text
 //! clock of the probe  is off by the offset, or runs at the rate       from two readings
@@ -27,26 +28,26 @@ use crate::cluster::{ActiveFault, Clocks, SkewedClock};
 
 pub(super) mod skews;
 
-/// The time between the two readings from which a rate is computed. On an idle machine, the relative error of the rate
-/// is 0.1 %.
+/// The time between the two readings from which a rate is computed. On an idle machine, the relative error of
+/// the rate is 0.1 %.
 const SPAN: Duration = Duration::from_millis(40);
 
 /// The time limit for repeating a measurement that is not precise enough.
 const MEASURED_MAX: Duration = Duration::from_secs(3);
 
-/// The time limit within which a strobing clock must show both the correct time and the wrong time. Eight periods of
-/// the strobe are added to this limit.
+/// The time limit within which a strobing clock must show both the correct time and the wrong time. Eight
+/// periods of the strobe are added to this limit.
 const BOTH_STATES_WITHIN: Duration = Duration::from_secs(1);
 
 /// The smallest offset that a reading of a restored clock must distinguish from zero.
 const OFFSET_MIN_NS: i64 = 100_000_000;
 
-/// The maximum relative error of a measured rate. The usual rates of the clock faults differ from the correct rate by
-/// much more than this error.
+/// The maximum relative error of a measured rate. The usual rates of the clock faults differ from the correct
+/// rate by much more than this error.
 const RATE_ERROR_MAX: f64 = 0.05;
 
-/// The maximum rounding error of a rate, in percent. The rate is computed from two readings that are [`SPAN`] apart and
-/// rounded to nanoseconds.
+/// The maximum rounding error of a rate, in percent. The rate is computed from two readings that are [`SPAN`]
+/// apart and rounded to nanoseconds.
 const ROUNDING_PERCENT: f64 = 1e-4;
 
 /// The expected real duration of a wait that the probe makes on the skewed clock.
@@ -135,8 +136,8 @@ pub(super) fn restore_all(cx: &mut FaultContext<'_>) -> FaultResult {
     restored
 }
 
-/// Restores a clock and verifies that it is correct. If `skewed` is given, first verifies that the clock is still
-/// skewed.
+/// Restores a clock and verifies that it is correct. If `skewed` is given, first verifies that the clock is
+/// still skewed.
 fn restore_one(
     clocks: &mut dyn Clocks,
     node: NodeId,
@@ -146,8 +147,8 @@ fn restore_one(
 ) -> FaultResult {
     let before = skewed.map(|skewed| require_still_skewed(clocks, node, clock, skewed, proof));
     clocks.restore(node, clock)?;
-    // The error of the verification is returned only now, because the clock must be restored even if the verification
-    // failed.
+    // The error of the verification is returned only now, because the clock must be restored even if the
+    // verification failed.
     before.transpose()?;
     let mut probe = clocks.probe(node)?;
     match clock {
@@ -155,9 +156,9 @@ fn restore_one(
             let change = skewed.map(|skewed| skewed.change);
             let period =
                 if let Some(ClockChange::Strobe { period, .. }) = change { period } else { Duration::ZERO };
-            // A strobing clock shows the correct time for one period and the wrong time for the next period. So the
-            // clock is checked for two periods, to detect a strobe that is still active. The readings are counted, because a
-            // busy machine may stall for both periods.
+            // A strobing clock shows the correct time for one period and the wrong time for the next period.
+            // So the clock is checked for two periods, to detect a strobe that is still active. The readings
+            // are counted, because a busy machine may stall for both periods.
             let mut readings = 0..2 * period.as_millis();
             let (is_correct, offset) = loop {
                 let offset = probed(node, narrow(&mut probe, clock, OFFSET_MIN_NS))?.offset_ns();
@@ -213,7 +214,8 @@ fn require_still_skewed(
     Ok(())
 }
 
-/// Verifies that a clock is skewed. Returns a reading of the clock, with which the heal compares a later reading.
+/// Verifies that a clock is skewed. Returns a reading of the clock, with which the heal compares a later
+/// reading.
 fn require_skewed(
     probe: &mut ProbeProcess,
     clock: Clock,
@@ -258,8 +260,9 @@ fn require_skewed_wait(
             proof.require(waits, ClockProbe.saw(seen).of("monotonic, a wait").on(node));
         }
         ClockChange::Rate { percent } => {
-            // The wait must not end early. On a fast clock, it must end before the requested duration has passed in real time. A
-            // busy machine adds its latency to each wait, but a longer wait has a larger margin.
+            // The wait must not end early. On a fast clock, it must end before the requested duration has
+            // passed in real time. A busy machine adds its latency to each wait, but a longer wait has a
+            // larger margin.
             let mut expected = WAIT;
             let (in_time, requested, took) = loop {
                 let requested = expected.mul_f64(percent as f64 / 100.0);
@@ -279,7 +282,8 @@ fn require_skewed_wait(
     Ok(())
 }
 
-/// Repeats a reading until it is precise enough to distinguish this offset from zero, or until the time limit.
+/// Repeats a reading until it is precise enough to distinguish this offset from zero, or until the time
+/// limit.
 fn narrow(probe: &mut ProbeProcess, clock: Clock, offset_ns: i64) -> std::io::Result<ClockReading> {
     let deadline = Instant::now() + MEASURED_MAX;
     loop {
@@ -291,7 +295,8 @@ fn narrow(probe: &mut ProbeProcess, clock: Clock, offset_ns: i64) -> std::io::Re
     }
 }
 
-/// Measures the rate of a clock. Returns the lower and the upper bound of the rate in percent, and the last reading.
+/// Measures the rate of a clock. Returns the lower and the upper bound of the rate in percent, and the last
+/// reading.
 fn rate(probe: &mut ProbeProcess, clock: Clock) -> std::io::Result<((f64, f64), ClockReading)> {
     let deadline = Instant::now() + MEASURED_MAX;
     let mut first = probe.read(clock)?;
@@ -299,13 +304,13 @@ fn rate(probe: &mut ProbeProcess, clock: Clock) -> std::io::Result<((f64, f64), 
         thread::sleep(SPAN);
         let seen = probe.read(clock)?;
         let rate = first.rate_percent(seen);
-        // The permitted error is proportional to the rate. So an interval that is precise enough for its lower bound is
-        // precise enough for every rate in the interval.
+        // The permitted error is proportional to the rate. So an interval that is precise enough for its
+        // lower bound is precise enough for every rate in the interval.
         if is_precise(rate, rate.0) || Instant::now() >= deadline {
             return Ok((rate, seen));
         }
-        // The uncertainty of the first reading affects every later result. So a more precise reading replaces the first
-        // reading.
+        // The uncertainty of the first reading affects every later result. So a more precise reading replaces
+        // the first reading.
         if seen.width_ns() < first.width_ns() {
             first = seen;
         }
@@ -316,8 +321,8 @@ fn is_precise(rate: (f64, f64), percent: f64) -> bool {
     rate.1 - rate.0 <= percent * RATE_ERROR_MAX
 }
 
-/// Observes a strobing clock. Returns whether any reading showed the correct time, and whether any reading was off by
-/// the offset.
+/// Observes a strobing clock. Returns whether any reading showed the correct time, and whether any reading
+/// was off by the offset.
 fn both_states(
     probe: &mut ProbeProcess,
     clock: Clock,
@@ -331,8 +336,8 @@ fn both_states(
         match (within(offset, 0), within(offset, offset_ns)) {
             (true, false) => states.0 = true,
             (false, true) => states.1 = true,
-            // The reading is too imprecise to distinguish the correct time from the wrong time, or it matches neither
-            // of them.
+            // The reading is too imprecise to distinguish the correct time from the wrong time, or it matches
+            // neither of them.
             (true, true) | (false, false) => {}
         }
         thread::sleep(Duration::from_millis(1));

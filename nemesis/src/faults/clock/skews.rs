@@ -4,24 +4,24 @@ use crate::clock::{Clock, ClockChange, ClockLevel};
 use crate::faults::{Fault, Mechanism, Needs, Param, Params};
 use crate::target::Target;
 
-/// The defaults of the clock faults. The leader is the first target, because its clock determines when its lease expires
-/// and when it steps down. The clock of a follower determines when the follower campaigns.
+/// The defaults of the clock faults. The leader is the first target, because its clock determines when its
+/// lease expires and when it steps down. The clock of a follower determines when the follower campaigns.
 const CLOCKS: Fault = Fault {
     targets: &[Target::Leader, Target::One, Target::Minority, Target::All],
     ..Fault::on(Needs::Clocks)
 };
 
 /// The parameter that selects the clocks to skew.
-// The value `both` affects every system, no matter which clock the system uses. The value `realtime` is not drawn,
-// because the fault `clock-strobe` always skews this clock.
+// The value `both` affects every system, no matter which clock the system uses. The value `realtime` is not
+// drawn, because the fault `clock-strobe` always skews this clock.
 const CLOCK: Param = Param::choice("clock", &["realtime", "monotonic", "both"], &["both", "monotonic"])
     .about("realtime: the time of day; monotonic: the clock of timeouts and waits; or both");
 
 /// Steps clocks, like an operator who sets a clock.
 ///
-/// The time of day steps forward or backward. The clock MONOTONIC never goes backward on any kernel, so it always steps
-/// forward, even if the offset is negative. When MONOTONIC steps forward, every timeout that has less time left than
-/// the offset ends immediately.
+/// The time of day steps forward or backward. The clock MONOTONIC never goes backward on any kernel, so it
+/// always steps forward, even if the offset is negative. When MONOTONIC steps forward, every timeout that has
+/// less time left than the offset ends immediately.
 pub(crate) const CLOCK_STEP: Fault = Fault {
     name: "clock-step",
     about: "step the clocks of the target nodes by an offset",
@@ -39,17 +39,17 @@ pub(crate) const CLOCK_STEP: Fault = Fault {
 
 /// Makes clocks run faster or slower.
 ///
-/// A follower with a fast monotonic clock campaigns although the leader works. A leader with a slow clock still
-/// considers its lease valid when the lease has already expired for the other nodes. So a leader with a slow clock may
-/// serve stale reads.
+/// A follower with a fast monotonic clock campaigns although the leader works. A leader with a slow clock
+/// still considers its lease valid when the lease has already expired for the other nodes. So a leader with a
+/// slow clock may serve stale reads.
 pub(crate) const CLOCK_RATE: Fault = Fault {
     name: "clock-rate",
     about: "make the clocks of the target nodes run faster or slower",
     params: &[
         CLOCK,
         Param::number("rate_percent", [10, 1_500], &[10, 25, 400, 1_500])
-            // The usual rates are far from 100, so that the election timeouts of two nodes differ by more than the
-            // randomization of these timeouts.
+            // The usual rates are far from 100, so that the election timeouts of two nodes differ by more
+            // than the randomization of these timeouts.
             .about("the rate of the clocks; 100 is the correct rate"),
     ],
     mechanism: Mechanism::Skew(|params| at_rate(params, params.number("rate_percent"))),
@@ -58,9 +58,9 @@ pub(crate) const CLOCK_RATE: Fault = Fault {
 
 /// Stops clocks.
 ///
-/// A node whose monotonic clock is stopped answers all messages, but its timers never fire. A leader with a stopped
-/// clock sends no heartbeats and never steps down. A follower with a stopped clock never campaigns. Unlike a paused
-/// node, a node with a stopped clock looks healthy to the other nodes.
+/// A node whose monotonic clock is stopped answers all messages, but its timers never fire. A leader with a
+/// stopped clock sends no heartbeats and never steps down. A follower with a stopped clock never campaigns.
+/// Unlike a paused node, a node with a stopped clock looks healthy to the other nodes.
 pub(crate) const CLOCK_FREEZE: Fault = Fault {
     name: "clock-freeze",
     about: "stop the clocks of the target nodes",
@@ -69,11 +69,12 @@ pub(crate) const CLOCK_FREEZE: Fault = Fault {
     ..CLOCKS
 };
 
-/// Strobes the time of day: switches it repeatedly between the correct time and a time that is off by an offset.
+/// Strobes the time of day: switches it repeatedly between the correct time and a time that is off by an
+/// offset.
 ///
-/// In practice, a clock strobes when two time sources that disagree set it alternately. Strobing exposes programs that
-/// compute a duration from two readings of the time of day. The clock MONOTONIC never goes backward, so it cannot
-/// strobe.
+/// In practice, a clock strobes when two time sources that disagree set it alternately. Strobing exposes
+/// programs that compute a duration from two readings of the time of day. The clock MONOTONIC never goes
+/// backward, so it cannot strobe.
 pub(crate) const CLOCK_STROBE: Fault = Fault {
     name: "clock-strobe",
     about: "switch the time of day of the target nodes between the correct time and an offset, repeatedly",
@@ -105,7 +106,8 @@ fn selected(params: &Params, realtime: ClockChange, monotonic: ClockChange) -> V
 
 /// The level of clock control that a fault with these settings requires; `None` if it is not a clock fault.
 pub(crate) fn level(fault: &Fault, params: &Params) -> Option<ClockLevel> {
-    // If the plan does not specify the clock, the clock is drawn when the injection begins, and the choice may be MONOTONIC.
+    // If the plan does not specify the clock, the clock is drawn when the injection begins, and the choice
+    // may be MONOTONIC.
     let is_realtime = fault.name == CLOCK_STROBE.name || params.has_word(CLOCK.name, "realtime");
     let clock = if is_realtime { Clock::Realtime } else { Clock::Monotonic };
     (fault.needs == Needs::Clocks).then(|| ClockLevel::needed_by(clock))

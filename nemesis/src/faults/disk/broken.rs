@@ -2,10 +2,10 @@
 //!
 //! Raft does not claim to tolerate the loss of synced data, so these faults are opt-in.
 //!
-//! If a bit in the middle of a log is flipped, the node should detect the error with a checksum and refuse to start.
-//! The heal flips the bit back and starts the node. In the last record of a log, a flipped bit cannot be distinguished
-//! from an incomplete write, so the node silently loses this record. A single node cannot detect at all that a sync
-//! wrote nothing.
+//! If a bit in the middle of a log is flipped, the node should detect the error with a checksum and refuse to
+//! start. The heal flips the bit back and starts the node. In the last record of a log, a flipped bit cannot
+//! be distinguished from an incomplete write, so the node silently loses this record. A single node cannot
+//! detect at all that a sync wrote nothing.
 
 use std::ops::Range;
 use std::time::Duration;
@@ -30,8 +30,8 @@ const SYNCS_WITHIN: Duration = Duration::from_secs(3);
 
 const SYNCS_POLL: Duration = Duration::from_millis(5);
 
-/// Makes the syncs of the targets succeed without writing anything. Then kills the targets and discards their unsynced
-/// data.
+/// Makes the syncs of the targets succeed without writing anything. Then kills the targets and discards their
+/// unsynced data.
 pub(crate) const LOST_WRITE: Fault = Fault {
     name: "lost-write",
     about: "make fsync on the target nodes succeed without writing anything, then cut their power",
@@ -65,8 +65,8 @@ fn path(injection: &InjectionParams<'_>) -> Pattern {
     Pattern::new(injection.params.word(PATH.name))
 }
 
-/// The rule that makes syncs write nothing. It affects every sync until the power loss, because a later sync would save
-/// the pages that the node has written again in the meantime.
+/// The rule that makes syncs write nothing. It affects every sync until the power loss, because a later sync
+/// would save the pages that the node has written again in the meantime.
 fn lie(params: &Params) -> DiskRule {
     always(params, DiskOperation::Fsync, DiskAction::Lie)
 }
@@ -119,7 +119,8 @@ fn flip_bits(cx: &mut FaultContext<'_>, injection: &InjectionParams<'_>, rng: &m
     Ok(())
 }
 
-/// Returns the files in which a bit may be flipped, each with the offsets of such bytes. The receipt says so if there is none.
+/// Returns the files in which a bit may be flipped, each with the offsets of such bytes. The receipt says so
+/// if there is none.
 fn flippable(
     cx: &mut FaultContext<'_>,
     node: NodeId,
@@ -178,8 +179,8 @@ fn within(path: &str) -> &str {
     path.split_once('/').map_or(path, |(_, within)| within)
 }
 
-/// Flips back the bits that a fault has flipped, unless their bytes have changed in the meantime. The nodes are killed
-/// first, because a running node could write the flipped bit to the file again.
+/// Flips back the bits that a fault has flipped, unless their bytes have changed in the meantime. The nodes
+/// are killed first, because a running node could write the flipped bit to the file again.
 pub(super) fn flip_back(cx: &mut FaultContext<'_>) -> FaultResult {
     while let Some(flip) = cx.active.flips.first().cloned() {
         let Flip { node, file, path, offset, bit, turned } = &flip;
@@ -188,8 +189,8 @@ pub(super) fn flip_back(cx: &mut FaultContext<'_>) -> FaultResult {
             None => cx.proof.note(Processes.saw("had stopped by itself").on(*node)),
         }
         let disk = disk(cx.cluster, *node)?;
-        // The byte with the flipped bit may no longer exist, because nodes truncate records that look like incomplete
-        // writes. The file may also have been renamed, and another file may have its old name.
+        // The byte with the flipped bit may no longer exist, because nodes truncate records that look like
+        // incomplete writes. The file may also have been renamed, and another file may have its old name.
         let is_unchanged = |path: &String| disk.byte(path, *offset).is_ok_and(|byte| byte == *turned);
         if let Some(path) = disk.path(*file).filter(is_unchanged) {
             disk.flip(&path, *offset, *bit);

@@ -5,15 +5,15 @@
 //! disk-eio, fsync-error, disk-full, slow-fsync   operations fail or are slow for some time         rules.rs
 //! lost-write, bit-flip                           synced data is lost or corrupted                  broken.rs
 //! ```
-//! A system must tolerate power losses and failing disk operations. The system may lose data that it never synced, and
-//! a node may stop when a disk operation fails. The faults `lost-write` and `bit-flip` are opt-in, because they violate
-//! an assumption of Raft: votes and entries that were synced still exist after a restart. If a single node loses an
-//! entry that it acknowledged, a committed entry may be lost. If a node loses a vote that it cast, a term may have two
-//! leaders.
+//! A system must tolerate power losses and failing disk operations. The system may lose data that it never
+//! synced, and a node may stop when a disk operation fails. The faults `lost-write` and `bit-flip` are
+//! opt-in, because they violate an assumption of Raft: votes and entries that were synced still exist after a
+//! restart. If a single node loses an entry that it acknowledged, a committed entry may be lost. If a node
+//! loses a vote that it cast, a term may have two leaders.
 //!
-//! The evidence comes from a child process that accesses the disk through the mount, and from the journal of the faulty
-//! disk. A power loss is verified by comparing the files of a node before and after the power loss. During a power
-//! loss, no process is running that could change the files of the node.
+//! The evidence comes from a child process that accesses the disk through the mount, and from the journal of
+//! the faulty disk. A power loss is verified by comparing the files of a node before and after the power
+//! loss. During a power loss, no process is running that could change the files of the node.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -46,8 +46,8 @@ const PATH: Param = Param::new("path", Range::Text(&["*"])).about("the files: a 
 const NTH: Param = Param::number("nth", [1, 1_000_000], &[1, 2, 7])
     .about("the number of the first matching operation that is affected, counted from the injection");
 
-// Systems may rely on the behavior of ext4, XFS and btrfs. So the mode `strict` is used only if the user selects
-// it.
+// Systems may rely on the behavior of ext4, XFS and btrfs. So the mode `strict` is used only if the user
+// selects it.
 const MODE: Param = Param::choice("mode", &["ext4", "strict"], &["ext4"])
 .about("ext4: any fsync makes file names durable; strict: only an fsync of their directory does, as POSIX permits");
 
@@ -74,8 +74,9 @@ fn disk(cluster: &mut dyn Cluster, node: NodeId) -> FaultResult<Arc<dyn FaultyDi
     Ok(cluster.disks().ok_or(Needs::Disks)?.disk(node))
 }
 
-/// Requires that the nodes use their disks. A probe shows that a disk fails, but not that the data of its node is there.
-/// A node that has never served may still be in its first boot, so the disk of another node shows where its data will be.
+/// Requires that the nodes use their disks. A probe shows that a disk fails, but not that the data of its
+/// node is there. A node that has never served may still be in its first boot, so the disk of another node
+/// shows where its data will be.
 pub(super) fn require_used(cx: &mut FaultContext<'_>, nodes: &[NodeId]) -> FaultResult {
     let topology = cx.cluster.topology();
     let mut stateless = 0;
@@ -114,7 +115,8 @@ fn arm(cx: &mut FaultContext<'_>, nodes: &[NodeId], rule: &DiskRule) -> FaultRes
     nodes.iter().map(arm).collect()
 }
 
-/// Removes the rules, flips the bits back, and starts the nodes that stopped by themselves because of the fault.
+/// Removes the rules, flips the bits back, and starts the nodes that stopped by themselves because of the
+/// fault.
 pub(super) fn restore(cx: &mut FaultContext<'_>, others: &ActiveFault) -> FaultResult {
     let nodes = cx.active.effect().faulty_disk;
     rules::disarm(cx, others)?;
@@ -134,12 +136,12 @@ pub(super) fn restore(cx: &mut FaultContext<'_>, others: &ActiveFault) -> FaultR
     started
 }
 
-/// The size and hash of each file of a node, by path; `None` for files that do not exist. A child process reads the
-/// files through the mount.
+/// The size and hash of each file of a node, by path; `None` for files that do not exist. A child process
+/// reads the files through the mount.
 type View = BTreeMap<String, Option<FileState>>;
 
-/// Reads all existing files, and all files of an earlier view. The result contains `None` for files that no longer
-/// exist.
+/// Reads all existing files, and all files of an earlier view. The result contains `None` for files that no
+/// longer exist.
 fn look(disk: &dyn FaultyDisk, node: NodeId, earlier: &View) -> FaultResult<View> {
     let mut paths = disk.files().into_keys().collect::<Vec<_>>();
     paths.extend(earlier.keys().filter(|path| !paths.contains(path)).cloned().collect::<Vec<_>>());

@@ -1,12 +1,13 @@
 //! Simulates power losses: at any time, in the middle of a sync, or just before a chosen operation.
 //!
-//! All targets are killed before the first disk loses its unsynced data, because a running node would write the data
-//! again. The evidence is that files have changed although no process was running that could change them. If there was
-//! no unsynced data, the power loss has the same effect as a kill, and the receipt contains this.
+//! All targets are killed before the first disk loses its unsynced data, because a running node would write
+//! the data again. The evidence is that files have changed although no process was running that could change
+//! them. If there was no unsynced data, the power loss has the same effect as a kill, and the receipt
+//! contains this.
 //!
-//! If a node syncs its data immediately, it has unsynced data for only some microseconds at a time. A power loss at a
-//! random time rarely discards any data of such a node. So for the faults `torn-write` and `disk-crash`, the disk
-//! blocks before a chosen operation, and the node is killed at this point.
+//! If a node syncs its data immediately, it has unsynced data for only some microseconds at a time. A power
+//! loss at a random time rarely discards any data of such a node. So for the faults `torn-write` and
+//! `disk-crash`, the disk blocks before a chosen operation, and the node is killed at this point.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -31,15 +32,16 @@ use crate::net::Resets;
 use crate::target::Target;
 use evidence::history::Source::File;
 
-/// The time limit within which the chosen operation must occur. A cluster with clients syncs many times per second. But
-/// files are renamed only with snapshots, which are several seconds apart.
+/// The time limit within which the chosen operation must occur. A cluster with clients syncs many times per
+/// second. But files are renamed only with snapshots, which are several seconds apart.
 const OPERATION_WITHIN: Duration = Duration::from_secs(3);
 
 const POLL: Duration = Duration::from_millis(2);
 
 /// How the power of the targets is cut.
 pub(in crate::faults) struct PowerCut {
-    /// The rule that freezes the disk before the operation at which a node is killed; `None` to kill it at once.
+    /// The rule that freezes the disk before the operation at which a node is killed; `None` to kill it at
+    /// once.
     pub(in crate::faults) freeze: Option<DiskRule>,
     pub(in crate::faults) mode: Mode,
     /// What happens to unsynced data; `None` if it is kept, as with a kill.
@@ -149,7 +151,8 @@ pub(in crate::faults) fn inject(
     result
 }
 
-/// Kills the nodes so that their peers do not notice: no FIN or reset leaves a machine until its node is started again.
+/// Kills the nodes so that their peers do not notice: no FIN or reset leaves a machine until its node is
+/// started again.
 pub(super) fn switch_off(cx: &mut FaultContext<'_>, nodes: &[NodeId]) -> FaultResult {
     for &node in nodes {
         let is_running = running(cx.cluster, node)?.is_some();
@@ -171,7 +174,8 @@ pub(super) fn switch_off(cx: &mut FaultContext<'_>, nodes: &[NodeId]) -> FaultRe
     Ok(())
 }
 
-/// Freezes the disk of each target before the chosen operation. Returns the nodes that reached this operation.
+/// Freezes the disk of each target before the chosen operation. Returns the nodes that reached this
+/// operation.
 fn stop_before(cx: &mut FaultContext<'_>, targets: &[NodeId], freeze: &DiskRule) -> FaultResult<Vec<NodeId>> {
     let armed = arm(cx, targets, freeze)?;
     let mut reached = BTreeMap::new();
@@ -244,8 +248,8 @@ pub(super) fn lose_power(
     Ok(())
 }
 
-/// Whether the changed files agree with the losses that the disk reports. Each change must be explained by a reported
-/// loss. If the disk reports losses, at least one file must have changed.
+/// Whether the changed files agree with the losses that the disk reports. Each change must be explained by a
+/// reported loss. If the disk reports losses, at least one file must have changed.
 fn agrees(disk: &dyn FaultyDisk, losses: &Losses, changed: &BTreeSet<String>, after: &View) -> bool {
     // If all pages of a torn write reached the disk, no file has changed.
     let all_may_have_survived = losses.files.iter().any(|file| file.torn > 0);
@@ -257,9 +261,9 @@ fn agrees(disk: &dyn FaultyDisk, losses: &Losses, changed: &BTreeSet<String>, af
     explained && (!is_visible || !changed.is_empty() || all_may_have_survived)
 }
 
-/// Whether the reported losses explain the change at this path. A change is explained if the name of the file or of a
-/// parent directory was removed or restored. A change is also explained if the file lost pages and has the reported
-/// size.
+/// Whether the reported losses explain the change at this path. A change is explained if the name of the file
+/// or of a parent directory was removed or restored. A change is also explained if the file lost pages and
+/// has the reported size.
 fn explains(losses: &Losses, path: &str, id: Option<FileId>, after: &View) -> bool {
     let mut names = losses.names_gone.iter().chain(&losses.names_back);
     let bytes = after.get(path).copied().flatten().map(|seen| seen.bytes);

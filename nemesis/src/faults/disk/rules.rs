@@ -1,9 +1,9 @@
 //! Faults that make disk operations fail or take longer. Each fault arms a rule on the faulty disk of a node.
 //!
-//! A node may stop when a disk operation fails, because the content of the disk is unknown after a failed write or
-//! sync. So the heal starts the nodes that are down. A probe verifies that the rule is in force after the injection,
-//! and that the rule is not in force after the heal. A probe is a child process that writes its own file to the same
-//! disk.
+//! A node may stop when a disk operation fails, because the content of the disk is unknown after a failed
+//! write or sync. So the heal starts the nodes that are down. A probe verifies that the rule is in force
+//! after the injection, and that the rule is not in force after the heal. A probe is a child process that
+//! writes its own file to the same disk.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -110,7 +110,8 @@ fn with_occurrences(params: &Params, operation: DiskOperation, action: DiskActio
     from_nth(params, operation, action, Some(params.get(TIMES.name)).filter(|&times| times > 0))
 }
 
-/// Arms the rule on the disk of each target, with its own seed. The probes follow, because each may take a while.
+/// Arms the rule on the disk of each target, with its own seed. The probes follow, because each may take a
+/// while.
 pub(in crate::faults) fn inject(
     cx: &mut FaultContext<'_>,
     targets: &[NodeId],

@@ -1,10 +1,11 @@
-//! Changes the membership of the cluster for all membership faults. Each change is requested repeatedly until the
-//! cluster has applied the change, or until a time limit.
+//! Changes the membership of the cluster for all membership faults. Each change is requested repeatedly until
+//! the cluster has applied the change, or until a time limit.
 //!
-//! A membership change requires a leader and a quorum. The answer to a request may be lost, so answers are not used as
-//! evidence. The configuration that a single node reports is not evidence either, because this configuration may never
-//! be committed. For instance, a leader that is cut off already uses a configuration that no other log contains. So a
-//! change counts as applied only when a majority of the members report the new configuration.
+//! A membership change requires a leader and a quorum. The answer to a request may be lost, so answers are
+//! not used as evidence. The configuration that a single node reports is not evidence either, because this
+//! configuration may never be committed. For instance, a leader that is cut off already uses a configuration
+//! that no other log contains. So a change counts as applied only when a majority of the members report the
+//! new configuration.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -17,7 +18,8 @@ use crate::faults::Needs;
 use crate::faults::context::FaultContext;
 use crate::faults::error::FaultResult;
 
-/// The time limit for a membership change, including an election and the time that a learner needs to catch up.
+/// The time limit for a membership change, including an election and the time that a learner needs to catch
+/// up.
 pub(in crate::faults) const APPLIED_WITHIN: Duration = Duration::from_secs(10);
 
 /// The interval at which the nemesis checks for answers.
@@ -33,7 +35,8 @@ pub(super) fn membership(cluster: &mut dyn Cluster) -> FaultResult<&mut dyn Memb
     Ok(cluster.membership().ok_or(Needs::Membership)?)
 }
 
-/// Collects the configurations that the nodes report. Each is asked by itself, so one that is cut off delays no other.
+/// Collects the configurations that the nodes report. Each is asked by itself, so one that is cut off delays
+/// no other.
 #[derive(Default)]
 pub(in crate::faults) struct MemberSurvey {
     asked: BTreeMap<NodeId, Answer<Members>>,
@@ -69,7 +72,8 @@ impl MemberSurvey {
         Ok(())
     }
 
-    /// The reports of the nodes that list themselves as members. A removed node does not receive later configurations.
+    /// The reports of the nodes that list themselves as members. A removed node does not receive later
+    /// configurations.
     fn by_members(&self) -> impl Iterator<Item = (NodeId, &Members)> {
         self.reported
             .iter()
@@ -77,8 +81,9 @@ impl MemberSurvey {
             .filter(|(by, members)| members.contains_key(by))
     }
 
-    /// Searches for a configuration for which `wanted` returns true. A majority of the voters in this configuration
-    /// must also report a configuration for which `wanted` returns true. Returns these voters and the configuration.
+    /// Searches for a configuration for which `wanted` returns true. A majority of the voters in this
+    /// configuration must also report a configuration for which `wanted` returns true. Returns these voters
+    /// and the configuration.
     fn majority(&self, wanted: impl Fn(&Members) -> bool) -> Option<(Vec<NodeId>, &Members)> {
         let agreeing = Vec::from_iter(self.by_members().filter(|(_, members)| wanted(members)));
         for &(_, members) in &agreeing {
@@ -96,8 +101,8 @@ impl MemberSurvey {
         None
     }
 
-    /// The configuration that a majority of its voters report. The report of a single node is not sufficient, because a
-    /// node that was removed while it was cut off still reports the old configuration.
+    /// The configuration that a majority of its voters report. The report of a single node is not sufficient,
+    /// because a node that was removed while it was cut off still reports the old configuration.
     fn in_force(&self) -> Option<&Members> {
         self.by_members().find_map(|(_, members)| {
             self.majority(|reported| reported == members).map(|(_, in_force)| in_force)
@@ -145,8 +150,8 @@ pub(super) enum Ask {
     Blindly,
 }
 
-/// Removes the node from the cluster, and verifies that a majority of the remaining members report a configuration without
-/// this node. With `is_abandoned`, verifies that this does not happen.
+/// Removes the node from the cluster, and verifies that a majority of the remaining members report a
+/// configuration without this node. With `is_abandoned`, verifies that this does not happen.
 pub(super) fn remove(cx: &mut FaultContext<'_>, node: NodeId, is_abandoned: bool, ask: Ask) -> FaultResult {
     let has_asked = std::cell::Cell::new(ask == Ask::Blindly);
     // An unanswered change would delay the survey of the members, and so this request.
@@ -191,8 +196,8 @@ pub(in crate::faults) fn make_voter(
     let limit = deadline.saturating_sub(cx.cluster.now());
     let request = |membership: &mut dyn Membership, members: &Members| match members.get(&node) {
         None => membership.add(node),
-        // The system refuses a promotion until the node has caught up. A voter is not promoted again, because that could
-        // hide a node that has missed the first promotion.
+        // The system refuses a promotion until the node has caught up. A voter is not promoted again, because
+        // that could hide a node that has missed the first promotion.
         Some(suffrage) => match rejoin(membership, node, members) {
             Ok(()) if *suffrage == Suffrage::Learner => membership.promote(node),
             rejoined => Answer::known(rejoined),
@@ -218,7 +223,8 @@ pub(super) fn is_voter_for_majority(survey: &MemberSurvey, node: NodeId) -> Opti
     survey.majority(|members| members.get(&node) == Some(&Suffrage::Voter))
 }
 
-/// In addition, no member reports otherwise, such as a former leader whose log still contains the removal of the node.
+/// In addition, no member reports otherwise, such as a former leader whose log still contains the removal of
+/// the node.
 pub(in crate::faults) fn is_voter_everywhere(
     survey: &MemberSurvey,
     node: NodeId,
@@ -231,7 +237,8 @@ pub(in crate::faults) fn is_voter_everywhere(
 /// Finds the voters that report a change of this node as applied, and their configuration.
 type Applied = fn(&MemberSurvey, NodeId) -> Option<(Vec<NodeId>, &Members)>;
 
-/// Repeats a request until the change is applied or the limit is reached. Returns the new members, if any, and the evidence.
+/// Repeats a request until the change is applied or the limit is reached. Returns the new members, if any,
+/// and the evidence.
 fn until(
     cx: &mut FaultContext<'_>,
     node: NodeId,
@@ -252,7 +259,8 @@ fn until(
         match requested.as_mut().and_then(Answer::take) {
             Some(Ok(())) => {
                 requested = None;
-                // The reports from before a slow request would cause it to be repeated, which delays the next change.
+                // The reports from before a slow request would cause it to be repeated, which delays the next
+                // change.
                 if cluster.now() > again_at {
                     survey = MemberSurvey::default();
                 }
@@ -263,8 +271,8 @@ fn until(
             Some(Err(error)) => return Err(error.into()),
             None => (),
         }
-        // If the leader that was asked is cut off, its answer may arrive very late. So when there is a new leader, the
-        // old request is abandoned, and the new leader is asked immediately.
+        // If the leader that was asked is cut off, its answer may arrive very late. So when there is a new
+        // leader, the old request is abandoned, and the new leader is asked immediately.
         let leader = cluster.leader();
         if requested.is_some() && leader.is_some() && leader != asked {
             (requested, again_at) = (None, cluster.now());

@@ -27,18 +27,19 @@ const EXPECT: Param = Param::new("expect", Range::OptionalWord(&["abandoned"])).
 const ASK: Param = Param::new("ask", Range::OptionalWord(&["once", "blindly"]))
     .about("once: only the current leader gets the request, and no successor; blindly: the same, even while another change is pending");
 
-/// The time for which a heal tries to make a node a voter again. Other faults may prevent this while they last.
+/// The time for which a heal tries to make a node a voter again. Other faults may prevent this while they
+/// last.
 const RESTORED_WITHIN: Duration = Duration::from_secs(60);
 
 /// Removes nodes from the cluster, and adds them again.
 ///
-/// The process of a removed node continues to run. If a removed node has not received the log entry about its removal,
-/// it campaigns (Raft thesis, §4.2.3). A leader that is removed must first commit its own removal (§4.2.2). The heal
-/// adds the node with its old data, so the node still has its term, vote and log. The node is first a learner, and
-/// becomes a voter when it has caught up with the log (§4.2.1).
+/// The process of a removed node continues to run. If a removed node has not received the log entry about its
+/// removal, it campaigns (Raft thesis, §4.2.3). A leader that is removed must first commit its own removal
+/// (§4.2.2). The heal adds the node with its old data, so the node still has its term, vote and log. The node
+/// is first a learner, and becomes a voter when it has caught up with the log (§4.2.1).
 ///
-/// Some systems stop a removed node, and later add it as a new member with an empty disk. The empty disk is safe in
-/// this case, because a new member has not voted before.
+/// Some systems stop a removed node, and later add it as a new member with an empty disk. The empty disk is
+/// safe in this case, because a new member has not voted before.
 pub(crate) const REMOVE_MEMBER: Fault = Fault {
     name: "remove-member",
     about: "remove the target nodes from the cluster, then add them again",
@@ -49,15 +50,15 @@ pub(crate) const REMOVE_MEMBER: Fault = Fault {
     ..Fault::on(Needs::Membership)
 };
 
-/// Replaces a node by an empty one: removes the node from the cluster, kills it, deletes its data, and adds it as a new
-/// member.
+/// Replaces a node by an empty one: removes the node from the cluster, kills it, deletes its data, and adds
+/// it as a new member.
 ///
-/// Raft does not guarantee safety if a node loses its data but keeps its id. The node also loses its votes, so it may
-/// vote twice in the same term, and this term may then have two leaders. A second vote is unlikely, because the node is
-/// removed first and becomes a voter again only after it has caught up with the log. But only a new id would make a
-/// second vote impossible. So this fault is opt-in, and a violation in a run with this fault does not prove a bug in
-/// the system. The checkers do not report the loss of the deleted data itself, but they report a node that votes twice
-/// in a term.
+/// Raft does not guarantee safety if a node loses its data but keeps its id. The node also loses its votes,
+/// so it may vote twice in the same term, and this term may then have two leaders. A second vote is unlikely,
+/// because the node is removed first and becomes a voter again only after it has caught up with the log. But
+/// only a new id would make a second vote impossible. So this fault is opt-in, and a violation in a run with
+/// this fault does not prove a bug in the system. The checkers do not report the loss of the deleted data
+/// itself, but they report a node that votes twice in a term.
 pub(crate) const WIPE: Fault = Fault {
     name: "wipe",
     about: "remove the target nodes from the cluster, delete their data, then add them as new members",
@@ -114,8 +115,8 @@ fn wipe(cx: &mut FaultContext<'_>, injection: &InjectionParams<'_>, _rng: &mut R
         cx.active.removed.insert(node);
         remove(cx, node, false, Ask::Repeatedly)?;
         if cx.proof.is_missing() {
-            // The node may still be a member of the cluster. The data of a member must not be deleted, because a
-            // member must not lose its votes.
+            // The node may still be a member of the cluster. The data of a member must not be deleted,
+            // because a member must not lose its votes.
             break;
         }
         cx.active.killed.insert(node, identity);
@@ -139,7 +140,8 @@ pub(super) fn restore(cx: &mut FaultContext<'_>, others: &ActiveFault) -> FaultR
         if others.removed.contains(&node) {
             cx.proof.note(Nemesis.saw("stays removed because of another fault").on(node));
         } else {
-            // A member that another fault cuts off still reports the old configuration. The final heal asks all members.
+            // A member that another fault cuts off still reports the old configuration. The final heal asks
+            // all members.
             make_voter(cx, node, deadline, is_voter_for_majority)?;
         }
         cx.active.removed.remove(&node);

@@ -1,13 +1,13 @@
 //! Transfers leadership to another node, as an operator would before maintenance (Raft thesis, §3.10).
 //!
-//! A transfer ends when the new leader is elected, or when the old leader aborts the transfer. So the fault does not
-//! have to be healed. In a transfer, the chosen node campaigns immediately and without PreVote, and the other nodes
-//! vote for it although they have a leader. Transfers are tested because they are an exception to the normal rules for
-//! elections.
+//! A transfer ends when the new leader is elected, or when the old leader aborts the transfer. So the fault
+//! does not have to be healed. In a transfer, the chosen node campaigns immediately and without PreVote, and
+//! the other nodes vote for it although they have a leader. Transfers are tested because they are an
+//! exception to the normal rules for elections.
 //!
-//! The chosen node may also become the leader in a normal election after the transfer was aborted. So the former leader
-//! must confirm that the chosen node is its successor. If the leader refuses the transfer, for instance because the
-//! chosen node is down or not a member, another node is chosen.
+//! The chosen node may also become the leader in a normal election after the transfer was aborted. So the
+//! former leader must confirm that the chosen node is its successor. If the leader refuses the transfer, for
+//! instance because the chosen node is down or not a member, another node is chosen.
 
 use std::time::Duration;
 
@@ -36,11 +36,12 @@ pub(crate) const TRANSFER_LEADERSHIP: Fault = Fault {
     ..Fault::on(Needs::Membership)
 };
 
-/// The time limit within which the former leader must confirm the transfer. A single transfer succeeds or is aborted
-/// within an election timeout, but several nodes may have to be tried.
+/// The time limit within which the former leader must confirm the transfer. A single transfer succeeds or is
+/// aborted within an election timeout, but several nodes may have to be tried.
 const CONFIRMED_WITHIN: Duration = Duration::from_secs(10);
 
-/// The time limit within which the traces must show the new leader. Some systems answer before the transfer begins.
+/// The time limit within which the traces must show the new leader. Some systems answer before the transfer
+/// begins.
 const TRACED_WITHIN: Duration = Duration::from_secs(5);
 
 const POLL: Duration = Duration::from_millis(10);

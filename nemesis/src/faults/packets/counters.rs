@@ -1,7 +1,8 @@
 //! Proves with the counters of the switch that a rule affects the packets of a link, or that it does not.
 //!
-//! The nodes may be silent, so the harness sends probes. The counters show whether a rule acts, whatever the load of the
-//! machine. That it acts with the requested share, delay or rate is left to the tests of the switch.
+//! The nodes may be silent, so the harness sends probes. The counters show whether a rule acts, whatever the
+//! load of the machine. That it acts with the requested share, delay or rate is left to the tests of the
+//! switch.
 
 use std::thread;
 use std::time::{Duration, Instant};
@@ -20,13 +21,14 @@ const BURST: u32 = 100;
 const EXPECTED_HITS: f64 = 10.0;
 /// The number of attempts to show that a rule acts. Other faults can drop most probes.
 const IMPAIRED_ATTEMPTS: u32 = 10;
-/// The number of attempts to show that a rule does not act. Another fault can begin and end during one of them.
+/// The number of attempts to show that a rule does not act. Another fault can begin and end during one of
+/// them.
 const CLEAR_ATTEMPTS: u32 = 3;
 /// The time within which the switch handles a burst, even on a busy machine.
 const HANDLED_WITHIN: Duration = Duration::from_secs(2);
 
-/// Verifies that each effect of the rule `own` occurs on each link. `before` has the counters from before the injection,
-/// because another fault may cut a link during a ramp.
+/// Verifies that each effect of the rule `own` occurs on each link. `before` has the counters from before the
+/// injection, because another fault may cut a link during a ramp.
 pub(super) fn require_impaired(
     cx: &mut FaultContext<'_>,
     before: &[(Link, LinkCounters)],
@@ -35,7 +37,8 @@ pub(super) fn require_impaired(
     let impaired: Vec<Link> = before.iter().map(|&(link, _)| link).collect();
     let links = cx.cluster.links().ok_or(Needs::Links)?;
     let flap = impaired.iter().find_map(|&link| links.in_force(link).flap);
-    // A link has only one period and one bandwidth. If they are those of another fault, so is what the counters show.
+    // A link has only one period and one bandwidth. If they are those of another fault, so is what the
+    // counters show.
     for &link in &impaired {
         let rule = links.in_force(link);
         if own.flap.or(rule.flap) != rule.flap || own.bandwidth.or(rule.bandwidth) != rule.bandwidth {

@@ -16,12 +16,13 @@ const PACKETS: Fault = Fault {
 
 /// Delays packets by a fixed or random time.
 ///
-/// With jitter, packets overtake each other, as in networks with several routes. TCP may consider a packet lost if
-/// later packets overtake it. With `order=fifo`, each packet waits for the previous packet, as behind a single slow
-/// router.
+/// With jitter, packets overtake each other, as in networks with several routes. TCP may consider a packet
+/// lost if later packets overtake it. With `order=fifo`, each packet waits for the previous packet, as behind
+/// a single slow router.
 ///
-/// A delay that begins at once interrupts the stream of packets for its whole length, which looks like a short
-/// partition. With `ramp_ms`, the delay grows linearly, so a leader keeps receiving responses, which become older.
+/// A delay that begins at once interrupts the stream of packets for its whole length, which looks like a
+/// short partition. With `ramp_ms`, the delay grows linearly, so a leader keeps receiving responses, which
+/// become older.
 pub(crate) const DELAY: Fault = Fault {
     name: "delay",
     needs: Needs::Links,
@@ -58,9 +59,9 @@ pub(crate) const DELAY: Fault = Fault {
 
 /// Drops packets, individually or in bursts.
 ///
-/// TCP recovers quickly from the loss of a single packet, but slowly from a burst of losses. If all segments in flight
-/// are lost, TCP waits for its retransmission timeout, which doubles with each later loss. A link that loses 20 % of
-/// its packets still works, but slowly.
+/// TCP recovers quickly from the loss of a single packet, but slowly from a burst of losses. If all segments
+/// in flight are lost, TCP waits for its retransmission timeout, which doubles with each later loss. A link
+/// that loses 20 % of its packets still works, but slowly.
 pub(crate) const LOSS: Fault = Fault {
     name: "loss",
     about: "drop packets at random on the links of the target nodes, individually or in bursts",
@@ -97,8 +98,8 @@ pub(crate) const DUPLICATE: Fault = Fault {
 
 /// Holds back some packets, so that later packets overtake them.
 ///
-/// If a packet is held back for more than a few milliseconds, TCP considers the packet lost and retransmits it
-/// unnecessarily.
+/// If a packet is held back for more than a few milliseconds, TCP considers the packet lost and retransmits
+/// it unnecessarily.
 pub(crate) const REORDER: Fault = Fault {
     name: "reorder",
     about: "hold back some packets on the links of the target nodes, so that later packets overtake them",
@@ -120,9 +121,9 @@ pub(crate) const REORDER: Fault = Fault {
 
 /// Corrupts packets without correcting their checksums.
 ///
-/// The kernel of the receiver silently discards packets with a wrong checksum. For TCP and for programs, the effect is
-/// the same as packet loss, but no network device counts the packets as dropped. To corrupt the data that programs
-/// receive, use [`CORRUPT_DATA`].
+/// The kernel of the receiver silently discards packets with a wrong checksum. For TCP and for programs, the
+/// effect is the same as packet loss, but no network device counts the packets as dropped. To corrupt the
+/// data that programs receive, use [`CORRUPT_DATA`].
 pub(crate) const CORRUPT: Fault = Fault {
     name: "corrupt",
     about: "corrupt packets on the links of the target nodes; the receivers detect the wrong checksum and discard them",
@@ -137,11 +138,11 @@ pub(crate) const CORRUPT: Fault = Fault {
 
 /// Corrupts data in packets and corrects the checksums, so that the network does not detect the corruption.
 ///
-/// In practice, broken memory in a router or a network card can corrupt data in this way. TCP delivers the corrupt
-/// data. Programs detect the corruption only if their own messages have checksums, as in TLS. A system without such
-/// checksums accepts a corrupt term, index or value, and may lose any data. Raft does not claim to tolerate corrupt
-/// messages, so the selection `all` does not include this fault. The fault is useful for systems that claim to detect
-/// corrupt messages.
+/// In practice, broken memory in a router or a network card can corrupt data in this way. TCP delivers the
+/// corrupt data. Programs detect the corruption only if their own messages have checksums, as in TLS. A
+/// system without such checksums accepts a corrupt term, index or value, and may lose any data. Raft does not
+/// claim to tolerate corrupt messages, so the selection `all` does not include this fault. The fault is
+/// useful for systems that claim to detect corrupt messages.
 pub(crate) const CORRUPT_DATA: Fault = Fault {
     name: "corrupt-data",
     about: "corrupt data on the links of the target nodes and correct the checksums, so that programs receive it",
@@ -158,8 +159,8 @@ pub(crate) const CORRUPT_DATA: Fault = Fault {
 
 /// Limits the bandwidth of links.
 ///
-/// Up to 128 KiB of packets are queued on each link; further packets are dropped. Heartbeats arrive late, because they
-/// wait in the same queue behind large transfers such as snapshots.
+/// Up to 128 KiB of packets are queued on each link; further packets are dropped. Heartbeats arrive late,
+/// because they wait in the same queue behind large transfers such as snapshots.
 pub(crate) const BANDWIDTH: Fault = Fault {
     name: "bandwidth",
     about: "limit the bandwidth of the links of the target nodes; packets are queued, and dropped if the queue is full",
@@ -178,9 +179,10 @@ pub(crate) const BANDWIDTH: Fault = Fault {
 
 /// Takes links down and up again, repeatedly.
 ///
-/// If a link is down for less than an election timeout, only some heartbeats are lost. If a link is down for longer
-/// than an election timeout, the effect is a partition that ends before the cluster has adapted to it. Each direction
-/// of each link flaps independently. In each direction, the first period begins with the first packet.
+/// If a link is down for less than an election timeout, only some heartbeats are lost. If a link is down for
+/// longer than an election timeout, the effect is a partition that ends before the cluster has adapted to it.
+/// Each direction of each link flaps independently. In each direction, the first period begins with the first
+/// packet.
 pub(crate) const FLAP: Fault = Fault {
     name: "flap",
     about: "take the links of the target nodes down and up again, repeatedly",

@@ -1,8 +1,10 @@
-//! The faults of the group `packets`. These faults drop, delay, duplicate, reorder or corrupt the packets on a link.
+//! The faults of the group `packets`. These faults drop, delay, duplicate, reorder or corrupt the packets on
+//! a link.
 //!
-//! Each packet fault creates a rule for the switch from its settings. If several faults affect the same link, their
-//! rules are combined ([`Rule::and`]), and each heal removes only the rule of its own fault. The [`counters`] of the switch
-//! prove the injection and the heal. They affect the links to clients only if the target names these.
+//! Each packet fault creates a rule for the switch from its settings. If several faults affect the same link,
+//! their rules are combined ([`Rule::and`]), and each heal removes only the rule of its own fault. The
+//! [`counters`] of the switch prove the injection and the heal. They affect the links to clients only if the
+//! target names these.
 
 use std::collections::BTreeSet;
 use std::mem::take;
@@ -22,8 +24,8 @@ use counters::{require_clear, require_impaired};
 mod counters;
 pub(super) mod impairments;
 
-/// The maximum number of affected links that are measured. If more links are affected, only an evenly spaced sample of
-/// them is measured.
+/// The maximum number of affected links that are measured. If more links are affected, only an evenly spaced
+/// sample of them is measured.
 const MEASURED_MAX: usize = 4;
 
 /// The maximum number of unaffected links that are measured for comparison.
@@ -85,7 +87,8 @@ pub(super) fn inject(cx: &mut FaultContext<'_>, injection: &InjectionParams<'_>,
     require_clear(cx, &controls, &own)
 }
 
-/// Removes the rule of this fault from its links, and verifies that the links without other faults are not impaired.
+/// Removes the rule of this fault from its links, and verifies that the links without other faults are not
+/// impaired.
 pub(super) fn restore(cx: &mut FaultContext<'_>, others: &ActiveFault) -> FaultResult {
     // The rule of this fault is the same on all links.
     let Some(&own) = cx.active.impairment.values().flatten().next() else { return Ok(()) };

@@ -1,4 +1,5 @@
-//! Cuts links so that the only node that is connected to a majority cannot be elected, because its log is behind.
+//! Cuts links so that the only node that is connected to a majority cannot be elected, because its log is
+//! behind.
 //!
 //! ```text
 //!   first     a is isolated; the leader c and the other nodes commit entries that a does not receive
@@ -7,11 +8,11 @@
 //!             b ─ a ─ e      c is isolated, and the other nodes are connected only to a
 //! ```
 //!
-//! Only node `a` can reach a quorum, but the other nodes do not vote for `a`, because `a` lacks committed entries. So a
-//! correct Raft cluster has no leader until the heal, with or without PreVote and CheckQuorum. A system that elects `a`
-//! loses acknowledged writes. There are two exceptions in which a correct cluster can elect a leader. In a cluster of
-//! three nodes, the node that is neither `a` nor `c` can be elected with the vote of `a`. If no entry was committed
-//! while `a` was isolated, `a` itself can be elected.
+//! Only node `a` can reach a quorum, but the other nodes do not vote for `a`, because `a` lacks committed
+//! entries. So a correct Raft cluster has no leader until the heal, with or without PreVote and CheckQuorum.
+//! A system that elects `a` loses acknowledged writes. There are two exceptions in which a correct cluster
+//! can elect a leader. In a cluster of three nodes, the node that is neither `a` nor `c` can be elected with
+//! the vote of `a`. If no entry was committed while `a` was isolated, `a` itself can be elected.
 
 use std::collections::BTreeSet;
 
@@ -55,15 +56,15 @@ fn model(nodes: &[NodeId], injection: &InjectionParams<'_>, rng: &mut Rng) -> Fa
 fn cut_in_turn(cx: &mut FaultContext<'_>, injection: &InjectionParams<'_>, rng: &mut Rng) -> FaultResult {
     let nodes = super::without_gateways(&cx.cluster.topology(), injection.targets);
     let CutPhases { first, then } = plan(&nodes, injection.targets, rng);
-    // The links that must be opened after the second set of links was cut. Links that another fault has cut must not be
-    // opened.
+    // The links that must be opened after the second set of links was cut. Links that another fault has cut
+    // must not be opened.
     let links = cx.cluster.links().ok_or(Needs::Links)?;
     let opens = first.difference(&then).copied().filter(|&link| !links.rule(link).block).collect::<Vec<_>>();
     cut(cx, &first)?;
     // During this wait, the other nodes commit the entries that the isolated node must lack.
     cx.wait(injection.params.millis("lag_ms"));
-    // The second set of links is cut before the first set is opened, so that the isolated node cannot catch up in
-    // between.
+    // The second set of links is cut before the first set is opened, so that the isolated node cannot catch
+    // up in between.
     super::inject(cx, injection, ExpectedService::Uncertain, &then)?;
     let mut opened = ActiveFault::default();
     opened.cut.extend(opens.iter().filter_map(|link| cx.active.cut.remove_entry(link)));

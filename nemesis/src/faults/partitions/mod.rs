@@ -1,9 +1,9 @@
-//! Cuts and restores links. The evidence comes from the switch counters and from probes, which are datagrams that the
-//! harness sends.
+//! Cuts and restores links. The evidence comes from the switch counters and from probes, which are datagrams
+//! that the harness sends.
 //!
-//! After a cut, a probe over the link must not arrive, and the switch must count this probe as blocked. Until the heal,
-//! the switch must deliver no packet over the link. In addition, a probe over a link that is *not* cut must arrive.
-//! Without this comparison, a network that is completely down would look like a partition.
+//! After a cut, a probe over the link must not arrive, and the switch must count this probe as blocked. Until
+//! the heal, the switch must deliver no packet over the link. In addition, a probe over a link that is *not*
+//! cut must arrive. Without this comparison, a network that is completely down would look like a partition.
 
 use std::collections::BTreeSet;
 use std::thread;
@@ -26,12 +26,13 @@ pub(super) mod shapes;
 #[cfg(test)]
 mod tests;
 
-/// The maximum number of cut links that are probed. If more links are cut, only an evenly spaced sample of them is
-/// probed.
+/// The maximum number of cut links that are probed. If more links are cut, only an evenly spaced sample of
+/// them is probed.
 const SILENT_PROBES_MAX: usize = 8;
 
-/// How long to wait for a probe that must not arrive. A link that is not cut delivers a probe in far less than 1 ms. The wait
-/// delays the next instruction of the schedule, which may have to kill a leader before it notices the partition.
+/// How long to wait for a probe that must not arrive. A link that is not cut delivers a probe in far less
+/// than 1 ms. The wait delays the next instruction of the schedule, which may have to kill a leader before it
+/// notices the partition.
 const SILENCE: Duration = Duration::from_millis(30);
 
 /// The maximum number of uncut links that are probed for comparison.
@@ -43,8 +44,8 @@ const ARRIVAL: Duration = Duration::from_millis(250);
 /// The time limit for the only probe of an uncut link.
 pub(super) const CONTROL_ARRIVAL: Duration = Duration::from_secs(2);
 
-/// The maximum number of probes that are sent over a healed link until one arrives. The time limit of each probe is
-/// [`ARRIVAL`].
+/// The maximum number of probes that are sent over a healed link until one arrives. The time limit of each
+/// probe is [`ARRIVAL`].
 const HEALED_PROBES: usize = 40;
 
 /// Computes the links to cut. The arguments are all nodes, the targets, and a random number generator.
@@ -55,15 +56,15 @@ pub(super) type Cuts = fn(&[NodeId], &[NodeId], &mut Rng) -> BTreeSet<Link>;
 pub(super) enum ExpectedService {
     /// Nodes that are connected to a majority must continue to serve clients, if necessary after an election.
     Majority,
-    /// Whether a leader can be elected depends on the logs, the current leader, PreVote and CheckQuorum. A long outage
-    /// is permitted.
+    /// Whether a leader can be elected depends on the logs, the current leader, PreVote and CheckQuorum. A
+    /// long outage is permitted.
     Uncertain,
     /// No leader can be elected, because no node is connected to a majority.
     Unavailable,
 }
 
-/// The nodes among which a partition cuts links. A gateway that is not a target counts as a client: if it were cut off from an old
-/// leader, no request could reveal a stale read there.
+/// The nodes among which a partition cuts links. A gateway that is not a target counts as a client: if it
+/// were cut off from an old leader, no request could reveal a stale read there.
 pub(super) fn without_gateways(topology: &Topology, targets: &[NodeId]) -> Vec<NodeId> {
     let gateways = topology.gateways();
     topology.all().into_iter().filter(|node| targets.contains(node) || !gateways.contains(node)).collect()
@@ -97,7 +98,8 @@ pub(super) fn cuts_in(
     cuts
 }
 
-/// A probe passes on any link. But a fault has no effect if it only hits links between the clients and nodes that they never use.
+/// A probe passes on any link. But a fault has no effect if it only hits links between the clients and nodes
+/// that they never use.
 pub(super) fn require_clients(cx: &mut FaultContext<'_>) {
     let topology = cx.cluster.topology();
     let servers = topology.servers();
@@ -140,8 +142,8 @@ fn cut(cx: &mut FaultContext<'_>, cuts: &BTreeSet<Link>) -> FaultResult {
     let everything =
         all_links(&cx.cluster.nodes()).chain(client_links(&cx.cluster.nodes())).collect::<Vec<_>>();
     let links = cx.cluster.links().ok_or(Needs::Links)?;
-    // A link that another fault has already cut is recorded as well, so that the link stays cut when the other fault is
-    // healed.
+    // A link that another fault has already cut is recorded as well, so that the link stays cut when the
+    // other fault is healed.
     if cuts.is_empty() {
         cx.proof.note(Nemesis.saw("there is no link to cut between the targets and the other nodes"));
         return Ok(());
@@ -151,7 +153,8 @@ fn cut(cx: &mut FaultContext<'_>, cuts: &BTreeSet<Link>) -> FaultResult {
     for &(link, counted) in &before {
         cx.active.cut.insert(link, counted);
         set_block(links, link, true);
-        // The heal compares the switch counters with their current values, because no packet may pass from now on.
+        // The heal compares the switch counters with their current values, because no packet may pass from
+        // now on.
         cx.active.cut.insert(link, links.counters(link));
     }
 
@@ -176,8 +179,8 @@ fn cut(cx: &mut FaultContext<'_>, cuts: &BTreeSet<Link>) -> FaultResult {
 
     let deadline = Instant::now() + ARRIVAL;
     for (link, before) in before {
-        // Without a probe, there may be no packet that the switch can block. So blocked packets are required only on
-        // the probed links.
+        // Without a probe, there may be no packet that the switch can block. So blocked packets are required
+        // only on the probed links.
         let must_block = probed.contains(&link);
         let mut now = links.counters(link);
         // On a busy machine, the switch may process a probe after the probe's time limit.
@@ -194,7 +197,8 @@ fn cut(cx: &mut FaultContext<'_>, cuts: &BTreeSet<Link>) -> FaultResult {
     require_no_bypass(cx)
 }
 
-/// Verifies that all traffic between the nodes has passed the relay. Nodes that use UDP on one link may use it on each.
+/// Verifies that all traffic between the nodes has passed the relay. Nodes that use UDP on one link may use
+/// it on each.
 pub(super) fn require_no_bypass(cx: &mut FaultContext<'_>) -> FaultResult {
     let nodes = cx.cluster.nodes();
     let links = cx.cluster.links().ok_or(Needs::Links)?;
@@ -247,7 +251,8 @@ fn latency(links: &dyn Links, link: Link) -> Duration {
     rule.delay + rule.jitter
 }
 
-/// Like [`require_open`], for links with a long delay. They are probed together, and other instructions run in the meantime.
+/// Like [`require_open`], for links with a long delay. They are probed together, and other instructions run
+/// in the meantime.
 fn require_open_despite_delay(cx: &mut FaultContext<'_>, opened: &[Link]) -> FaultResult {
     let links = cx.cluster.links().ok_or(Needs::Links)?;
     let Some(delay) = opened.iter().map(|&link| latency(links, link)).max() else { return Ok(()) };
@@ -279,9 +284,9 @@ fn require_open_despite_delay(cx: &mut FaultContext<'_>, opened: &[Link]) -> Fau
     Ok(())
 }
 
-/// Verifies that each of these links delivers datagrams. A busy machine may stall for seconds, so a link is probed
-/// repeatedly. If all probes of one link fail, the load of the machine is not the cause, so each later link is probed
-/// only once.
+/// Verifies that each of these links delivers datagrams. A busy machine may stall for seconds, so a link is
+/// probed repeatedly. If all probes of one link fail, the load of the machine is not the cause, so each later
+/// link is probed only once.
 pub(super) fn require_open(
     links: &mut dyn Links,
     opened: &[Link],
@@ -308,8 +313,8 @@ pub(super) fn require_open(
     Ok(())
 }
 
-/// Chooses at most `count` unaffected links for comparison. Prefers the opposite directions and the other ports of the affected
-/// links, because a bug in the harness would most likely affect these links as well.
+/// Chooses at most `count` unaffected links for comparison. Prefers the opposite directions and the other
+/// ports of the affected links, because a bug in the harness would most likely affect these links as well.
 pub(super) fn controls(
     links: &dyn Links,
     all: &[Link],
@@ -341,8 +346,8 @@ fn outcome(arrived: bool, wait: Duration) -> String {
     if arrived { "arrived".to_owned() } else { format!("did not arrive within {wait:?}") }
 }
 
-/// The number of nodes that must be left out so that all remaining nodes are connected with each other. The node with
-/// the most cut links is left out first.
+/// The number of nodes that must be left out so that all remaining nodes are connected with each other. The
+/// node with the most cut links is left out first.
 pub(super) fn nodes_outside_core(cuts: Cuts, size: usize, targets: usize) -> usize {
     let mut nodes = (1..).map(NodeId).take(size).collect::<Vec<_>>();
     // Some shapes choose the links at random, but the number of cuts does not depend on the seed.

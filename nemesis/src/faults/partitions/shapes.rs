@@ -1,7 +1,7 @@
 //! The partition faults. Each has a shape, which computes the links to cut from the nodes and the targets.
 //!
-//! Each shape also specifies whether a correct system can still serve clients. Clients can reach all nodes, unless the
-//! shape cuts the links to the clients.
+//! Each shape also specifies whether a correct system can still serve clients. Clients can reach all nodes,
+//! unless the shape cuts the links to the clients.
 
 use std::collections::BTreeSet;
 
@@ -25,9 +25,9 @@ const SHAPE: Fault = Fault {
 
 /// Cuts the targets off from all other nodes, in both directions.
 ///
-/// The targets stay connected with each other, so the cluster is split into two components. Clients can still reach a
-/// leader that is cut off. The fault exposes bugs in the answers of a leader that is cut off, and in the handling of
-/// uncommitted entries after the heal.
+/// The targets stay connected with each other, so the cluster is split into two components. Clients can still
+/// reach a leader that is cut off. The fault exposes bugs in the answers of a leader that is cut off, and in
+/// the handling of uncommitted entries after the heal.
 pub(crate) const PARTITION: Fault = Fault {
     name: "partition",
     about: "cut the target nodes off from all other nodes, in both directions; clients still reach all nodes",
@@ -36,12 +36,13 @@ pub(crate) const PARTITION: Fault = Fault {
     ..SHAPE
 };
 
-/// Cuts only the links from the targets to the other nodes. The other nodes receive nothing from the targets, but the
-/// targets still receive messages from the other nodes.
+/// Cuts only the links from the targets to the other nodes. The other nodes receive nothing from the targets,
+/// but the targets still receive messages from the other nodes.
 ///
-/// If the target is the leader, its heartbeats are lost, but it still receives the vote requests of the other nodes.
-/// Without PreVote, this leader is deposed, either immediately or after the heal. The TCP acknowledgements that the
-/// targets send are lost as well, so the connections of the targets fail after some time.
+/// If the target is the leader, its heartbeats are lost, but it still receives the vote requests of the other
+/// nodes. Without PreVote, this leader is deposed, either immediately or after the heal. The TCP
+/// acknowledgements that the targets send are lost as well, so the connections of the targets fail after some
+/// time.
 pub(crate) const PARTITION_ONE_WAY: Fault = Fault {
     name: "partition-one-way",
     about: "drop all packets from the target nodes to other nodes; packets to the target nodes still arrive",
@@ -51,13 +52,13 @@ pub(crate) const PARTITION_ONE_WAY: Fault = Fault {
     ..SHAPE
 };
 
-/// Cuts only the links from the other nodes to the targets. The targets receive nothing from the other nodes, but the
-/// other nodes still receive messages from the targets.
+/// Cuts only the links from the other nodes to the targets. The targets receive nothing from the other nodes,
+/// but the other nodes still receive messages from the targets.
 ///
-/// This fault is the opposite of [`PARTITION_ONE_WAY`]. If the target is the leader, it
-/// continues to send heartbeats but receives no answers, so it cannot commit anything. Without CheckQuorum, this leader
-/// never steps down, and its heartbeats prevent an election. If the target is a follower, it campaigns repeatedly, and
-/// the other nodes receive its vote requests.
+/// This fault is the opposite of [`PARTITION_ONE_WAY`]. If the target is the leader, it continues to send
+/// heartbeats but receives no answers, so it cannot commit anything. Without CheckQuorum, this leader never
+/// steps down, and its heartbeats prevent an election. If the target is a follower, it campaigns repeatedly,
+/// and the other nodes receive its vote requests.
 pub(crate) const PARTITION_DEAF: Fault = Fault {
     name: "partition-deaf",
     about: "drop all packets from other nodes to the target nodes; packets from the target nodes still arrive",
@@ -67,11 +68,11 @@ pub(crate) const PARTITION_DEAF: Fault = Fault {
     ..SHAPE
 };
 
-/// Cuts links so that every node receives messages from a majority, but no two nodes receive them from the same
-/// majority.
+/// Cuts links so that every node receives messages from a majority, but no two nodes receive them from the
+/// same majority.
 ///
-/// The nodes form a ring in random order. Each node receives messages only from a window of the ring. The window
-/// contains ⌊n/2⌋ + 1 adjacent nodes, including the node itself:
+/// The nodes form a ring in random order. Each node receives messages only from a window of the ring. The
+/// window contains ⌊n/2⌋ + 1 adjacent nodes, including the node itself:
 ///
 /// ```text
 /// n = 5, window 3: the node and one neighbor on each side.       n = 3, window 2: the node and its predecessor.
@@ -83,11 +84,11 @@ pub(crate) const PARTITION_DEAF: Fault = Fault {
 ///         d
 /// ```
 ///
-/// If the size of the window is odd (n = 4, 5, 8, 9, …), the node is in the middle of the window, and every cut affects
-/// both directions. If the size of the window is even (n = 3, 6, 7, 10, …), the window contains one more predecessor
-/// than successors. The node then receives messages from its farthest predecessor, but this predecessor receives
-/// nothing from the node. With n = 3, no two nodes are connected in both directions, so no leader can keep its quorum
-/// and an outage is permitted.
+/// If the size of the window is odd (n = 4, 5, 8, 9, …), the node is in the middle of the window, and every
+/// cut affects both directions. If the size of the window is even (n = 3, 6, 7, 10, …), the window contains
+/// one more predecessor than successors. The node then receives messages from its farthest predecessor, but
+/// this predecessor receives nothing from the node. With n = 3, no two nodes are connected in both
+/// directions, so no leader can keep its quorum and an outage is permitted.
 pub(crate) const PARTITION_RING: Fault = Fault {
     name: "partition-ring",
     about: "cut links so that every node receives messages from a majority, but no two nodes from the same one",
@@ -104,7 +105,8 @@ pub(super) fn ring(nodes: &[NodeId], _: &[NodeId], rng: &mut Rng) -> BTreeSet<Li
     let behind = window / 2;
     let mut cuts = all_links(nodes).collect::<BTreeSet<_>>();
     for (at, &to) in ring.iter().enumerate() {
-        // The window begins `behind` places before the node. The length of the ring is added to avoid a negative index.
+        // The window begins `behind` places before the node. The length of the ring is added to avoid a
+        // negative index.
         for offset in 0..window {
             let from = ring[(at + ring.len() - behind + offset) % ring.len()];
             cuts.remove(&Link::new(from, to));
@@ -121,9 +123,9 @@ pub(super) fn ring(nodes: &[NodeId], _: &[NodeId], rng: &mut Rng) -> BTreeSet<Li
 ///     b ─┘       └─ d
 /// ```
 ///
-/// With three nodes, the result is the chain a – n3 – c. The nodes a and c are not connected with each other, and
-/// without PreVote they increase the term alternately. All nodes except the targets are assigned to the two halves at
-/// random, and one half may have one node more.
+/// With three nodes, the result is the chain a – n3 – c. The nodes a and c are not connected with each other,
+/// and without PreVote they increase the term alternately. All nodes except the targets are assigned to the
+/// two halves at random, and one half may have one node more.
 pub(crate) const PARTITION_BRIDGE: Fault = Fault {
     name: "partition-bridge",
     about: "split the other nodes into two halves that are connected only through the target nodes",
@@ -149,11 +151,11 @@ pub(super) fn bridge(nodes: &[NodeId], targets: &[NodeId], rng: &mut Rng) -> BTr
 ///       ── n3 ──
 /// ```
 ///
-/// With three nodes, the result is a chain with the target at one end. Such a chain caused the outage of a large
-/// network in 2020. In this outage, a leader and a follower lost their connection, but both were still connected to a
-/// third node. Without PreVote, the follower increases the term and the leader is deposed. After that, the two ends of
-/// the chain can depose each other for hours. In the fault [`PARTITION_BRIDGE`], the target is
-/// the middle node of the chain.
+/// With three nodes, the result is a chain with the target at one end. Such a chain caused the outage of a
+/// large network in 2020. In this outage, a leader and a follower lost their connection, but both were still
+/// connected to a third node. Without PreVote, the follower increases the term and the leader is deposed.
+/// After that, the two ends of the chain can depose each other for hours. In the fault [`PARTITION_BRIDGE`],
+/// the target is the middle node of the chain.
 pub(crate) const PARTITION_CHAIN: Fault = Fault {
     name: "partition-chain",
     about: "cut the link between the target node and one other node; both stay connected to all other nodes",
@@ -176,13 +178,14 @@ pub(super) fn chain(nodes: &[NodeId], targets: &[NodeId], rng: &mut Rng) -> BTre
 ///           ╲_______╱
 /// ```
 ///
-/// With five nodes, each core node is connected to a majority. An outer node is connected to only one core node, and
-/// campaigns if this core node is not the leader. Without PreVote, no leader is stable. With PreVote, a stable leader
-/// is possible. In larger clusters, the additional nodes are connected alternately to `b` and `c`, so only `b` and `c`
-/// are connected to a majority.
+/// With five nodes, each core node is connected to a majority. An outer node is connected to only one core
+/// node, and campaigns if this core node is not the leader. Without PreVote, no leader is stable. With
+/// PreVote, a stable leader is possible. In larger clusters, the additional nodes are connected alternately
+/// to `b` and `c`, so only `b` and `c` are connected to a majority.
 ///
-/// A single target becomes node `a`. If node `a` is the leader of a cluster of five nodes, it has a quorum, but the
-/// outer nodes do not receive its heartbeats. If all nodes are targets, their places in the topology are random.
+/// A single target becomes node `a`. If node `a` is the leader of a cluster of five nodes, it has a quorum,
+/// but the outer nodes do not receive its heartbeats. If all nodes are targets, their places in the topology
+/// are random.
 pub(crate) const PARTITION_HUB: Fault = Fault {
     name: "partition-hub",
     about: "connect three nodes with each other, and every other node to only one of them",
@@ -195,7 +198,8 @@ pub(crate) const PARTITION_HUB: Fault = Fault {
 pub(super) fn hub(nodes: &[NodeId], targets: &[NodeId], rng: &mut Rng) -> BTreeSet<Link> {
     let mut order = nodes.to_vec();
     order.shuffle(rng);
-    // The targets are sorted to the front. The sort is stable, so nodes with the same sort key stay in random order.
+    // The targets are sorted to the front. The sort is stable, so nodes with the same sort key stay in random
+    // order.
     order.sort_by_key(|node| !targets.contains(node));
     let (core, leaves) = order.split_at(3);
     let mut cuts = all_links(nodes).collect::<BTreeSet<_>>();
@@ -207,8 +211,8 @@ pub(super) fn hub(nodes: &[NodeId], targets: &[NodeId], rng: &mut Rng) -> BTreeS
     cuts
 }
 
-/// Cuts all links except those of one central node, which is not the target. If the target is the leader, it loses its
-/// quorum.
+/// Cuts all links except those of one central node, which is not the target. If the target is the leader, it
+/// loses its quorum.
 ///
 /// ```text
 ///         d
@@ -218,10 +222,10 @@ pub(super) fn hub(nodes: &[NodeId], targets: &[NodeId], rng: &mut Rng) -> BTreeS
 ///         e
 /// ```
 ///
-/// Only the central node `a` can win an election, but `a` still receives the heartbeats of the old leader. Without
-/// CheckQuorum, the old leader never steps down and `a` never campaigns, so an outage until the heal is permitted. With
-/// CheckQuorum, `a` is eventually elected. In a cluster of three nodes, the target and `a` are a majority, so the old
-/// leader stays the leader.
+/// Only the central node `a` can win an election, but `a` still receives the heartbeats of the old leader.
+/// Without CheckQuorum, the old leader never steps down and `a` never campaigns, so an outage until the heal
+/// is permitted. With CheckQuorum, `a` is eventually elected. In a cluster of three nodes, the target and `a`
+/// are a majority, so the old leader stays the leader.
 pub(crate) const PARTITION_STAR: Fault = Fault {
     name: "partition-star",
     about: "connect all nodes only to one central node, which is not the target",
@@ -240,9 +244,9 @@ pub(super) fn star(nodes: &[NodeId], targets: &[NodeId], rng: &mut Rng) -> BTree
 
 /// Splits the cluster into two halves, neither of which has a majority.
 ///
-/// If the number of nodes is odd, the remaining node is isolated: five nodes are split into 2 + 2 + 1. Until the heal,
-/// no leader can be elected and no entry can be committed. If a node acknowledges a new write before the heal, the
-/// system has a bug.
+/// If the number of nodes is odd, the remaining node is isolated: five nodes are split into 2 + 2 + 1. Until
+/// the heal, no leader can be elected and no entry can be committed. If a node acknowledges a new write
+/// before the heal, the system has a bug.
 pub(crate) const PARTITION_HALVES: Fault = Fault {
     name: "partition-halves",
     about: "split the cluster into two halves without a majority; if the number of nodes is odd, one node is isolated",
@@ -263,9 +267,9 @@ pub(super) fn halves(nodes: &[NodeId], _: &[NodeId], rng: &mut Rng) -> BTreeSet<
 
 /// Cuts the targets off from all other nodes and from clients, in both directions.
 ///
-/// The targets stay connected with each other. The logs of the targets may contain client requests that no other node
-/// has. After the heal, clients receive late answers from the targets, while the cluster still has to handle the
-/// uncommitted entries.
+/// The targets stay connected with each other. The logs of the targets may contain client requests that no
+/// other node has. After the heal, clients receive late answers from the targets, while the cluster still has
+/// to handle the uncommitted entries.
 pub(crate) const PARTITION_ISLAND: Fault = Fault {
     name: "partition-island",
     about: "cut the target nodes off from all other nodes and from clients, in both directions",
@@ -279,8 +283,9 @@ pub(crate) const PARTITION_ISLAND: Fault = Fault {
 
 /// Cuts the links between the targets and the clients. All nodes stay connected with each other.
 ///
-/// A leader that no client can reach stays the leader, so the other nodes must forward the requests of clients to this
-/// leader. The harness still reads the logs, but its status requests take the same links as the clients.
+/// A leader that no client can reach stays the leader, so the other nodes must forward the requests of
+/// clients to this leader. The harness still reads the logs, but its status requests take the same links as
+/// the clients.
 pub(crate) const PARTITION_CLIENTS: Fault = Fault {
     name: "partition-clients",
     about: "cut the target nodes off from clients, in both directions; all nodes stay connected with each other",

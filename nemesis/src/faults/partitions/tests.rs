@@ -13,7 +13,8 @@ fn cuts_in_words(shape: &Fault, size: u16, targets: &[u16], seed: u64) -> String
     cuts.iter().map(ToString::to_string).collect::<Vec<_>>().join(" ")
 }
 
-/// The links that a shape cuts, as text for tests: `n1-n2 n1-n3`. The shape must cut every link in both directions.
+/// The links that a shape cuts, as text for tests: `n1-n2 n1-n3`. The shape must cut every link in both
+/// directions.
 fn cut_pairs(shape: &Fault, size: u16, targets: &[u16], seed: u64) -> String {
     let nodes = (1..=size).map(NodeId).collect::<Vec<_>>();
     let targets = targets.iter().copied().map(NodeId).collect::<Vec<_>>();
@@ -140,8 +141,8 @@ fn three_of_five_nodes_are_connected_to_a_majority() {
             |node: NodeId| nodes.iter().filter(|&&other| !cuts.contains(&Link::new(node, other))).count();
         let mut counts = nodes.iter().map(|&node| connected(node)).collect::<Vec<_>>();
         counts.sort_unstable();
-        // Each count includes the node itself. The outer nodes have one neighbor each, `a` has two neighbors, and
-        // `b` and `c` have three.
+        // Each count includes the node itself. The outer nodes have one neighbor each, `a` has two neighbors,
+        // and `b` and `c` have three.
         assert_eq!(counts, [2, 2, 3, 4, 4]);
     }
 }

@@ -1,12 +1,12 @@
 //! Crashes nodes at a chosen point in their own code.
 //!
-//! The fault `kill` kills a node at an arbitrary time. But some bugs appear only if a node crashes in an interval of a
-//! few microseconds, for instance between a sync and the answer that depends on this sync. A failpoint is a named place
-//! in the code at which the node can be made to crash in such an interval.
+//! The fault `kill` kills a node at an arbitrary time. But some bugs appear only if a node crashes in an
+//! interval of a few microseconds, for instance between a sync and the answer that depends on this sync. A
+//! failpoint is a named place in the code at which the node can be made to crash in such an interval.
 //!
-//! A node does not crash if it does not reach the failpoint before the time limit. If this failpoint was drawn at
-//! random, all other failpoints of the system are then armed. If no target reaches any failpoint, the fault is skipped,
-//! and the receipt lists the failpoints.
+//! A node does not crash if it does not reach the failpoint before the time limit. If this failpoint was
+//! drawn at random, all other failpoints of the system are then armed. If no target reaches any failpoint,
+//! the fault is skipped, and the receipt lists the failpoints.
 
 use std::time::Duration;
 
@@ -104,9 +104,9 @@ fn failpoints(cluster: &mut dyn Cluster) -> FaultResult<&mut dyn Failpoints> {
     Ok(cluster.failpoints().ok_or(Needs::Failpoints)?)
 }
 
-/// Arms failpoints, and waits until the node has crashed at one of them, but at most for `wait`. Then disarms the
-/// failpoints, because an armed failpoint would also crash the next process of the node. Returns how the node ended;
-/// `None` if it did not crash.
+/// Arms failpoints, and waits until the node has crashed at one of them, but at most for `wait`. Then disarms
+/// the failpoints, because an armed failpoint would also crash the next process of the node. Returns how the
+/// node ended; `None` if it did not crash.
 fn crash(
     cx: &mut FaultContext<'_>,
     node: NodeId,

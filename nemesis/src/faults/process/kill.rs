@@ -20,9 +20,9 @@ use crate::target::Target;
 
 /// Kills nodes with SIGKILL and restarts them.
 ///
-/// A killed node loses its memory, but keeps all data that it has written. Even unsynced data is kept, because the page
-/// cache belongs to the kernel. The kernel closes the connections of the killed node, so the other nodes notice the
-/// crash.
+/// A killed node loses its memory, but keeps all data that it has written. Even unsynced data is kept,
+/// because the page cache belongs to the kernel. The kernel closes the connections of the killed node, so the
+/// other nodes notice the crash.
 pub(crate) const KILL: Fault = Fault {
     name: "kill",
     about: "kill the target nodes with SIGKILL, then restart them",
@@ -33,7 +33,8 @@ pub(crate) const KILL: Fault = Fault {
     ..PROCESS
 };
 
-/// The boot of the cluster reads this setting: see [`Schedule::late_founder`](crate::script::Schedule::late_founder).
+/// The boot of the cluster reads this setting: see
+/// [`Schedule::late_founder`](crate::script::Schedule::late_founder).
 pub const BEFORE: Param = Param::new("before", Range::OptionalWord(&["boot"])).about(
     "the node is not started with the others, so that the heal is its first boot; only in the first line of a run's first scenario",
 );
@@ -77,9 +78,9 @@ fn stop_targets(cx: &mut FaultContext<'_>, injection: &InjectionParams<'_>, _: &
 
 /// Kills nodes repeatedly and restarts them immediately.
 ///
-/// A restart storm tests two properties that a single kill does not test. First, a node that restarts before the other
-/// nodes notice the crash must still have its term, vote and log. Second, if a node is killed while it starts, its next
-/// start must succeed.
+/// A restart storm tests two properties that a single kill does not test. First, a node that restarts before
+/// the other nodes notice the crash must still have its term, vote and log. Second, if a node is killed while
+/// it starts, its next start must succeed.
 pub(crate) const RESTART_STORM: Fault = Fault {
     name: "restart-storm",
     about: "kill the target nodes with SIGKILL and restart them at once, repeatedly",
@@ -147,8 +148,8 @@ fn restart(cx: &mut FaultContext<'_>, node: NodeId) -> FaultResult {
     Ok(())
 }
 
-/// Starts the nodes that the fault has killed. A node that another fault has killed stays down. If another restart
-/// storm affects the same node, the node is still started.
+/// Starts the nodes that the fault has killed. A node that another fault has killed stays down. If another
+/// restart storm affects the same node, the node is still started.
 pub(in crate::faults) fn restore(cx: &mut FaultContext<'_>, others: &ActiveFault) -> FaultResult {
     heal_each(cx, |active| &mut active.storms, &others.killed, "down", &|cx, node, storm: Storm| {
         let seen = format!("restarts: {}, not confirmed: {}", storm.restarts, storm.unconfirmed);
@@ -167,8 +168,8 @@ pub(in crate::faults) fn kill(cx: &mut FaultContext<'_>, node: NodeId) -> FaultR
     send_sigkill(cx, node, process)
 }
 
-/// Kills a node. Verifies that SIGKILL ended the main process of the node, and that all other processes of the node
-/// have ended as well.
+/// Kills a node. Verifies that SIGKILL ended the main process of the node, and that all other processes of
+/// the node have ended as well.
 pub(in crate::faults) fn send_sigkill(
     cx: &mut FaultContext<'_>,
     node: NodeId,
@@ -182,7 +183,8 @@ pub(in crate::faults) fn send_sigkill(
     require_ended(node, &all, &mut cx.proof)
 }
 
-/// Starts a node if it is down. Verifies that the new main process of the node is not the former process `before`.
+/// Starts a node if it is down. Verifies that the new main process of the node is not the former process
+/// `before`.
 pub(in crate::faults) fn start(
     cx: &mut FaultContext<'_>,
     node: NodeId,
@@ -202,7 +204,8 @@ pub(in crate::faults) fn start(
         Err(error) => return Err(error.into()),
     };
     let Some((identity, stat)) = running(cx.cluster, node)? else {
-        // A node that exits at once has been started too. The history records its end, and the checkers judge it.
+        // A node that exits at once has been started too. The history records its end, and the checkers judge
+        // it.
         let has_ended = match pid {
             Some(pid) => super::look(node, pid)?.is_none_or(|stat| !stat.is_alive()),
             None => false,

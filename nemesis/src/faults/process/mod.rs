@@ -1,4 +1,5 @@
-//! The faults on processes, and the functions with which faults read the state of a node's processes from `/proc`.
+//! The faults on processes, and the functions with which faults read the state of a node's processes from
+//! `/proc`.
 
 use std::collections::BTreeMap;
 
@@ -35,8 +36,8 @@ pub(super) fn running(cluster: &mut dyn Cluster, node: NodeId) -> FaultResult<Op
         if let Some(stat) = look(node, pid)?.filter(|stat| stat.is_alive()) {
             return Ok(Some((Identity { pid, start_ticks: stat.start_ticks }, stat)));
         }
-        // The node may still be running, because a program that daemonizes starts a new process and exits. The new
-        // process is then the main process of the node.
+        // The node may still be running, because a program that daemonizes starts a new process and exits.
+        // The new process is then the main process of the node.
         ended = Some(pid);
     }
 }
@@ -85,9 +86,9 @@ fn in_stat(node: NodeId, process: Identity, seen: impl Into<String>) -> Observat
     File.saw(seen).of(proc::stat_path(process.pid).display()).on(node)
 }
 
-/// Calls `undo` for each node in `affected`. Nodes in `others` are skipped, because other faults still affect them. All
-/// nodes that were healed or skipped are removed from `affected`. After an error, the other nodes are still healed, and
-/// the first error is returned.
+/// Calls `undo` for each node in `affected`. Nodes in `others` are skipped, because other faults still affect
+/// them. All nodes that were healed or skipped are removed from `affected`. After an error, the other nodes
+/// are still healed, and the first error is returned.
 fn heal_each<T: Clone, U>(
     cx: &mut FaultContext<'_>,
     affected: fn(&mut ActiveFault) -> &mut BTreeMap<NodeId, T>,

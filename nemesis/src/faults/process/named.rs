@@ -1,4 +1,5 @@
-//! Kills or pauses one named process of a node, such as the sentinel beside a server. The other processes keep running.
+//! Kills or pauses one named process of a node, such as the sentinel beside a server. The other processes
+//! keep running.
 
 use std::mem::take;
 

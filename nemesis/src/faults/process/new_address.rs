@@ -1,8 +1,8 @@
 //! Restarts nodes with their names and their data, but at new addresses, like the pods of a StatefulSet.
 //!
-//! The address changes while the node is down, and the heal does not change it back. A correct peer may cache a name for a
-//! while, so the node stays down for at least that time. For the checkers, the fault is therefore an ordinary kill, and excuses
-//! nothing after its heal.
+//! The address changes while the node is down, and the heal does not change it back. A correct peer may cache
+//! a name for a while, so the node stays down for at least that time. For the checkers, the fault is
+//! therefore an ordinary kill, and excuses nothing after its heal.
 
 use std::io;
 use std::net::ToSocketAddrs;

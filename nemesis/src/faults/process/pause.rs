@@ -1,7 +1,8 @@
 //! Pauses nodes with SIGSTOP and resumes them with SIGCONT.
 //!
-//! A paused node keeps its memory and its sockets, so a resumed leader still considers itself the leader. The kernel
-//! acknowledges messages to a paused node until its socket buffers are full, so it seems slow and not dead to the others.
+//! A paused node keeps its memory and its sockets, so a resumed leader still considers itself the leader. The
+//! kernel acknowledges messages to a paused node until its socket buffers are full, so it seems slow and not
+//! dead to the others.
 
 use std::thread;
 use std::time::{Duration, Instant};
@@ -30,7 +31,8 @@ pub(crate) const PAUSE: Fault = Fault {
     ..PROCESS
 };
 
-/// The time limit within which a signal must take effect. It is long, because a busy machine may schedule a thread late.
+/// The time limit within which a signal must take effect. It is long, because a busy machine may schedule a
+/// thread late.
 const SIGNAL_EFFECT_MAX: Duration = Duration::from_millis(500);
 /// The limit instead, as long as the kernel shows that the node is only waiting for a CPU.
 const CPU_WAIT_MAX: Duration = Duration::from_secs(30);
@@ -60,8 +62,8 @@ fn pause(cx: &mut FaultContext<'_>, injection: &InjectionParams<'_>, _rng: &mut 
     Ok(())
 }
 
-/// Sends SIGSTOP until all processes of the node are stopped, because the first signal may miss a process that
-/// is just being started. Returns whether they have stopped.
+/// Sends SIGSTOP until all processes of the node are stopped, because the first signal may miss a process
+/// that is just being started. Returns whether they have stopped.
 fn stop(cluster: &mut dyn Cluster, node: NodeId) -> FaultResult<bool> {
     let began = Instant::now();
     loop {
@@ -94,8 +96,8 @@ fn resume_held(cx: &mut FaultContext<'_>, node: NodeId, paused: Paused) -> Fault
         return Ok(());
     };
     if identity == paused.identity {
-        // The process state `T` does not show for how long the node has been stopped. But the CPU time shows whether
-        // the node has run since the injection.
+        // The process state `T` does not show for how long the node has been stopped. But the CPU time shows
+        // whether the node has run since the injection.
         let ran = cpu_ticks(cx.cluster, node)?.saturating_sub(paused.cpu_ticks);
         let seen = format!("state {}, {ran} ticks of CPU time while paused", stat.state);
         let was_paused = stat.is_stopped() && ran == 0;
@@ -115,7 +117,8 @@ pub(in crate::faults) fn resume(cx: &mut FaultContext<'_>, node: NodeId) -> Faul
         cx.proof.require(true, Processes.saw("has exited after SIGCONT").on(node));
         return Ok(());
     }
-    // A traced thread stops at each wait, so a busy one can be stopped whenever it is read. But its switches show that it runs.
+    // A traced thread stops at each wait, so a busy one can be stopped whenever it is read. But its switches
+    // show that it runs.
     let switches = |thread: &Stat| Some((thread.id, proc::switches_if_stopped(thread.id)?));
     let mut stopped = after.iter().filter_map(switches).collect::<Vec<_>>();
     let all = eventually(|| {
@@ -140,7 +143,8 @@ pub(super) fn threads(cluster: &mut dyn Cluster, node: NodeId) -> FaultResult<(V
     Ok((pids, threads.concat()))
 }
 
-/// Calls `holds` repeatedly until it returns true, but at most for [`SIGNAL_EFFECT_MAX`]. Returns the last result.
+/// Calls `holds` repeatedly until it returns true, but at most for [`SIGNAL_EFFECT_MAX`]. Returns the last
+/// result.
 pub(super) fn eventually(mut holds: impl FnMut() -> FaultResult<bool>) -> FaultResult<bool> {
     let deadline = Instant::now() + SIGNAL_EFFECT_MAX;
     loop {
@@ -153,8 +157,8 @@ pub(super) fn eventually(mut holds: impl FnMut() -> FaultResult<bool>) -> FaultR
     }
 }
 
-/// Whether all threads are stopped in three successive checks. A single check is not enough: if the waits of a process
-/// are traced, its threads are also stopped for some microseconds at each wait.
+/// Whether all threads are stopped in three successive checks. A single check is not enough: if the waits of
+/// a process are traced, its threads are also stopped for some microseconds at each wait.
 fn stays_stopped(cluster: &mut dyn Cluster, node: NodeId) -> FaultResult<bool> {
     for _ in 0..3 {
         let (_, threads) = threads(cluster, node)?;

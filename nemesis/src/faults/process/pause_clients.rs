@@ -1,8 +1,9 @@
 //! Pauses clients, as a long garbage collection does, and resumes them.
 //!
-//! A client that has a lease when it is paused still considers this lease valid when it is resumed. But the lease may
-//! have expired during the pause, and another client may have it now. The cluster cannot prevent that two clients
-//! consider the same lease valid. So a system is safe only if each write contains a fencing token.
+//! A client that has a lease when it is paused still considers this lease valid when it is resumed. But the
+//! lease may have expired during the pause, and another client may have it now. The cluster cannot prevent
+//! that two clients consider the same lease valid. So a system is safe only if each write contains a fencing
+//! token.
 //!
 //! As evidence, the switch counters show that the clients no longer send packets.
 
@@ -30,12 +31,12 @@ pub(crate) const PAUSE_CLIENTS: Fault = Fault {
     ..Fault::on(Needs::Links)
 };
 
-/// The clients count as paused if they send no packet for this time. This time is longer than 40 ms, because the kernel
-/// may still acknowledge received data up to 40 ms after the clients were paused.
+/// The clients count as paused if they send no packet for this time. This time is longer than 40 ms, because
+/// the kernel may still acknowledge received data up to 40 ms after the clients were paused.
 const QUIET: Duration = Duration::from_millis(80);
 
-/// The time limit within which the clients must stop sending packets. If the node is down or cut off, the kernel
-/// retransmits data for the paused clients, but after one second retransmissions are rare.
+/// The time limit within which the clients must stop sending packets. If the node is down or cut off, the
+/// kernel retransmits data for the paused clients, but after one second retransmissions are rare.
 const QUIET_WITHIN: Duration = Duration::from_secs(1);
 
 const POLL: Duration = Duration::from_millis(5);
@@ -74,8 +75,8 @@ pub(in crate::faults) fn restore(cx: &mut FaultContext<'_>, others: &ActiveFault
     Ok(())
 }
 
-/// Waits until the switch has received no packet from the clients to the node for the duration [`QUIET`]. Returns false
-/// if this does not happen within [`QUIET_WITHIN`].
+/// Waits until the switch has received no packet from the clients to the node for the duration [`QUIET`].
+/// Returns false if this does not happen within [`QUIET_WITHIN`].
 fn becomes_quiet(cx: &mut FaultContext<'_>, node: NodeId) -> FaultResult<bool> {
     let sent = |cluster: &mut dyn Cluster| {
         let links = cluster.links().ok_or(Needs::Links)?;

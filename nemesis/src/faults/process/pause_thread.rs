@@ -1,7 +1,8 @@
 //! Pauses one thread of a node at a drawn place in its program, and perhaps kills the node meanwhile.
 //!
-//! A scheduler may stop any thread anywhere, so a correct system tolerates this. It exposes what another thread does with half-done
-//! work: etcd 3.5.1 stored the index of an entry that the paused thread had not applied yet, and skipped the entry after a kill.
+//! A scheduler may stop any thread anywhere, so a correct system tolerates this. It exposes what another
+//! thread does with half-done work: etcd 3.5.1 stored the index of an entry that the paused thread had not
+//! applied yet, and skipped the entry after a kill.
 //!
 //! ```text
 //! survey ─▶ set the breakpoint ─▶ a thread reaches it ─┬─ the heal continues the thread
@@ -51,7 +52,8 @@ pub(crate) const PAUSE_THREAD: Fault = Fault {
 const PLACES: i64 = 1_000_000;
 /// Several heartbeats and requests.
 const SURVEY: Duration = Duration::from_millis(300);
-/// A usual function that has not run again for this time is replaced by another. Further targets get this time too.
+/// A usual function that has not run again for this time is replaced by another. Further targets get this
+/// time too.
 const PATIENCE: Duration = Duration::from_millis(400);
 const POLL: Duration = Duration::from_millis(20);
 
@@ -88,7 +90,8 @@ fn inject(cx: &mut FaultContext<'_>, injection: &InjectionParams<'_>, rng: &mut 
     Ok(())
 }
 
-/// Sets the breakpoints, and returns the place of each node at which a thread has been paused. Gives up at the heal.
+/// Sets the breakpoints, and returns the place of each node at which a thread has been paused. Gives up at
+/// the heal.
 fn await_places(
     cx: &mut FaultContext<'_>,
     params: &Params,

@@ -1,8 +1,8 @@
-//! Slows nodes: each node runs for only a part of the time, in intervals that are much shorter than a heartbeat
-//! interval.
+//! Slows nodes: each node runs for only a part of the time, in intervals that are much shorter than a
+//! heartbeat interval.
 //!
-//! For the other nodes, a slow node can be worse than a dead node, because the slow node still takes part in quorums
-//! but answers late. A slow leader stays the leader, and its clients have to wait.
+//! For the other nodes, a slow node can be worse than a dead node, because the slow node still takes part in
+//! quorums but answers late. A slow leader stays the leader, and its clients have to wait.
 
 use std::sync::Arc;
 use std::thread;
@@ -35,12 +35,12 @@ pub(crate) const SLOW: Fault = Fault {
 /// The minimum number of samples of the process state that are taken to verify the fault.
 const SAMPLES: u32 = 40;
 
-/// The time between two samples. The period of the throttle is not a multiple of this time, so the samples cover all
-/// parts of the period.
+/// The time between two samples. The period of the throttle is not a multiple of this time, so the samples
+/// cover all parts of the period.
 const SAMPLE_INTERVAL: Duration = Duration::from_millis(7);
 
-/// The time limit within which one sample must show that the node runs. This limit suffices even for a node that runs
-/// for 1 % of the time.
+/// The time limit within which one sample must show that the node runs. This limit suffices even for a node
+/// that runs for 1 % of the time.
 const SAMPLING_MAX: Duration = Duration::from_secs(3);
 
 fn slow(cx: &mut FaultContext<'_>, injection: &InjectionParams<'_>, _rng: &mut Rng) -> FaultResult {
@@ -72,14 +72,15 @@ pub(in crate::faults) fn restore(cx: &mut FaultContext<'_>, others: &ActiveFault
                 cx.proof.note(Processes.saw("is down, or was restarted and has a new process").on(node));
             }
         }
-        // The throttle must end before the node is resumed, because a running throttle could stop the node again.
+        // The throttle must end before the node is resumed, because a running throttle could stop the node
+        // again.
         slowed.throttle.end();
         if is_same && !is_paused { resume(cx, node) } else { Ok(()) }
     })
 }
 
-/// Samples the state of the node's processes. Verifies that the processes run at least once, and that they are stopped
-/// for at least half of the intended time.
+/// Samples the state of the node's processes. Verifies that the processes run at least once, and that they
+/// are stopped for at least half of the intended time.
 fn require_slow(cx: &mut FaultContext<'_>, node: NodeId, percent: u32) -> FaultResult {
     let began = Instant::now();
     let (mut samples, mut stopped) = (0_u32, 0_u32);
@@ -93,7 +94,8 @@ fn require_slow(cx: &mut FaultContext<'_>, node: NodeId, percent: u32) -> FaultR
         thread::sleep(SAMPLE_INTERVAL);
     }
     let seen = format!("stopped in {stopped} of {samples} samples; should run for {percent} % of the time");
-    // Half of the intended time is enough, because samples are inexact and a busy machine sends the signals late.
+    // Half of the intended time is enough, because samples are inexact and a busy machine sends the signals
+    // late.
     let is_slow = stopped < samples && 200 * stopped >= samples * (100 - percent);
     cx.proof.require(is_slow, File.saw(seen).of("/proc/*/stat").on(node));
     Ok(())

@@ -1,15 +1,16 @@
 //! Detects traffic between nodes that bypasses the relay: UDP datagrams and Unix sockets.
 //!
-//! The [relay](super) is the TCP proxy that injects network faults without namespaces. A *link* is one direction between two
-//! nodes. An *endpoint* is a node or the harness, identified by its index.
+//! The [relay](super) is the TCP proxy that injects network faults without namespaces. A *link* is one
+//! direction between two nodes. An *endpoint* is a node or the harness, identified by its index.
 //!
-//! The relay can neither cut nor delay such traffic, so a partition might leave the nodes connected. A seccomp filter hands the
-//! nodes' `bind`, `connect`, `sendto` and `sendmsg` calls to `sockets`, which reports their addresses here. This module matches
-//! the addresses that one node binds with those that another sends to, and counts each match in the `bypassed` counter of the
-//! link. A UDP datagram with an explicit destination needs no match: `sockets` calls `bypassed` for it directly.
+//! The relay can neither cut nor delay such traffic, so a partition might leave the nodes connected. A
+//! seccomp filter hands the nodes' `bind`, `connect`, `sendto` and `sendmsg` calls to `sockets`, which
+//! reports their addresses here. This module matches the addresses that one node binds with those that
+//! another sends to, and counts each match in the `bypassed` counter of the link. A UDP datagram with an
+//! explicit destination needs no match: `sockets` calls `bypassed` for it directly.
 //!
-//! Nodes that bypass the relay on one link may do so on each. So once that counter is above zero for any link between nodes, no
-//! partition or packet fault in the rest of the run is reported as having taken effect.
+//! Nodes that bypass the relay on one link may do so on each. So once that counter is above zero for any link
+//! between nodes, no partition or packet fault in the rest of the run is reported as having taken effect.
 
 use std::collections::{HashMap, HashSet};
 use std::path::{Path, PathBuf};
@@ -48,8 +49,9 @@ impl RelayState {
         }
     }
 
-    /// A connected UDP socket sends without an address, so its `connect` must count instead of its datagrams. But programs also
-    /// connect one only to learn their own address, so it counts only once the destination has bound the port.
+    /// A connected UDP socket sends without an address, so its `connect` must count instead of its datagrams.
+    /// But programs also connect one only to learn their own address, so it counts only once the destination
+    /// has bound the port.
     pub(super) fn connected_udp(&self, from: usize, port: UdpPort) {
         let mut direct = self.direct.lock();
         direct.udp_connected.entry(port).or_default().insert(from);
@@ -58,8 +60,8 @@ impl RelayState {
         }
     }
 
-    /// Records that `from` has reached `to` without the relay, in the counters of that link and as a note for the report.
-    /// Traffic within one node crosses no link, and does not count.
+    /// Records that `from` has reached `to` without the relay, in the counters of that link and as a note for
+    /// the report. Traffic within one node crosses no link, and does not count.
     pub(super) fn bypassed(&self, from: usize, to: usize, means: &'static str) {
         if from != to {
             self.table.counted(self.table.link(from, to)).bypassed += 1;

@@ -1,11 +1,11 @@
 //! The socket calls that the relay intercepts, and their arguments.
 //!
-//! The [relay](super) is the TCP proxy that injects network faults without namespaces. It intercepts these system calls so that
-//! [`super::sockets`] can translate their addresses.
+//! The [relay](super) is the TCP proxy that injects network faults without namespaces. It intercepts these
+//! system calls so that [`super::sockets`] can translate their addresses.
 //!
 //! A seccomp notification contains only the number of a call and six registers (`seccomp_unotify(2)`).
-//! [`SocketCall::decode`] gives the registers the names and types of the manual pages. What a pointer refers to is read
-//! from `/proc/PID/mem`, while the calling thread is blocked in its call.
+//! [`SocketCall::decode`] gives the registers the names and types of the manual pages. What a pointer refers
+//! to is read from `/proc/PID/mem`, while the calling thread is blocked in its call.
 
 use std::ffi::OsStr;
 use std::fs::File;
@@ -27,7 +27,8 @@ const V6_BYTES: usize = 28;
 
 /// Installs the seccomp filter for the current thread and for all processes that it starts.
 pub(crate) fn intercept() -> io::Result<CallListener> {
-    // Without `CAP_SYS_ADMIN`, Linux accepts a filter only from a thread that cannot gain privileges (seccomp(2)).
+    // Without `CAP_SYS_ADMIN`, Linux accepts a filter only from a thread that cannot gain privileges
+    // (seccomp(2)).
     nix::sys::prctl::set_no_new_privs()?;
     CallListener::install(&[
         Always(libc::SYS_socket),
@@ -44,7 +45,8 @@ pub(crate) fn intercept() -> io::Result<CallListener> {
     ])
 }
 
-/// An intercepted call, with the arguments that the relay uses. [`SystemCall::file`] resolves the argument `sockfd`.
+/// An intercepted call, with the arguments that the relay uses. [`SystemCall::file`] resolves the argument
+/// `sockfd`.
 #[derive(Clone, Copy)]
 pub(super) enum SocketCall {
     /// `socket(domain, type, protocol)`. `kind` is the type, including `SOCK_NONBLOCK` and `SOCK_CLOEXEC`.
@@ -91,7 +93,8 @@ impl SocketCall {
     }
 }
 
-/// A pointer to a `sockaddr` in the memory of the caller, with its length in bytes. The default is no address.
+/// A pointer to a `sockaddr` in the memory of the caller, with its length in bytes. The default is no
+/// address.
 #[derive(Clone, Copy, Default)]
 pub(super) struct AddressArgument {
     at: u64,
@@ -99,22 +102,23 @@ pub(super) struct AddressArgument {
 }
 
 impl AddressArgument {
-    /// Returns the destination of a message in a vector of `mmsghdr`. Each begins with a `msghdr`, whose first fields are
-    /// `msg_name` and `msg_namelen`.
+    /// Returns the destination of a message in a vector of `mmsghdr`. Each begins with a `msghdr`, whose
+    /// first fields are `msg_name` and `msg_namelen`.
     pub(super) fn of_message(memory: &File, headers_at: u64, nth: u32) -> Option<Self> {
         let header_at = headers_at.wrapping_add(u64::from(nth) * size_of::<libc::mmsghdr>() as u64);
         let at = u64::from_ne_bytes(read(memory, header_at)?);
         Some(Self { at, length: u32::from_ne_bytes(read(memory, header_at + 8)?) as usize })
     }
 
-    /// Reads a `sockaddr_in` or a `sockaddr_in6` (ip(7), ipv6(7)). Returns `None` for another family, a short length or a
-    /// bad pointer, all of which the relay leaves to the kernel.
+    /// Reads a `sockaddr_in` or a `sockaddr_in6` (ip(7), ipv6(7)). Returns `None` for another family, a short
+    /// length or a bad pointer, all of which the relay leaves to the kernel.
     pub(super) fn read_ip(self, memory: &File) -> Option<SocketAddr> {
         let Self { at, length } = self;
         if length < V4_BYTES {
             return None;
         }
-        // Both begin with the family and the port. In `sockaddr_in6`, 4 bytes of flow information precede the address.
+        // Both begin with the family and the port. In `sockaddr_in6`, 4 bytes of flow information precede the
+        // address.
         let ip = match i32::from(u16::from_ne_bytes(read(memory, at)?)) {
             libc::AF_INET => Ipv4Addr::from(read::<4>(memory, at + 4)?).into(),
             libc::AF_INET6 => Ipv6Addr::from(read::<16>(memory, at + 8)?).into(),
@@ -123,7 +127,8 @@ impl AddressArgument {
         Some(SocketAddr::new(ip, u16::from_be_bytes(read(memory, at + 2)?)))
     }
 
-    /// Reads a `sockaddr_un` (unix(7)). Returns an absolute path, or an abstract name, which begins with a zero byte.
+    /// Reads a `sockaddr_un` (unix(7)). Returns an absolute path, or an abstract name, which begins with a
+    /// zero byte.
     pub(super) fn read_unix(self, call: &SystemCall, memory: &File) -> Option<PathBuf> {
         let mut bytes = vec![0; self.length.min(size_of::<libc::sockaddr_un>())];
         memory.read_exact_at(&mut bytes, self.at).ok()?;
@@ -131,7 +136,8 @@ impl AddressArgument {
         if *name.first()? == 0 {
             return Some(OsStr::from_bytes(name).into());
         }
-        // Two nodes may spell one path differently. Only its directory can be resolved, because `bind` creates the file.
+        // Two nodes may spell one path differently. Only its directory can be resolved, because `bind`
+        // creates the file.
         let path = call.directory().join(OsStr::from_bytes(name.split(|&byte| byte == 0).next()?));
         Some(path.parent()?.canonicalize().ok()?.join(path.file_name()?))
     }
@@ -149,7 +155,8 @@ pub(super) fn write_address(
         IpAddr::V6(ip) => (libc::AF_INET6, [&[0; 4][..], &ip.octets()].concat(), V6_BYTES),
     };
     let mut bytes = [&(family as u16).to_ne_bytes()[..], &address.port().to_be_bytes(), &ip].concat();
-    // `*addrlen` is the size of the buffer. Linux truncates the address to that size, but reports the full length.
+    // `*addrlen` is the size of the buffer. Linux truncates the address to that size, but reports the full
+    // length.
     let space = u32::from_ne_bytes(read(memory, length_at).ok_or(Errno::EFAULT)?);
     bytes.resize(length.min(space as usize), 0);
     memory.write_all_at(&bytes, address_at)?;

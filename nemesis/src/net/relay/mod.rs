@@ -1,22 +1,24 @@
 //! The relay: a TCP proxy that injects network faults on machines that refuse namespaces or TUN devices.
 //!
-//! Normally, each node has a network namespace, and the *switch* forwards its IP packets between TUN devices. Without them, the
-//! harness cannot see packets. Instead, each node gets two loopback addresses. Peers and clients know the *public* one, at
-//! which the relay listens. The node itself listens at, and connects from, the *hidden* one:
+//! Normally, each node has a network namespace, and the *switch* forwards its IP packets between TUN devices.
+//! Without them, the harness cannot see packets. Instead, each node gets two loopback addresses. Peers and
+//! clients know the *public* one, at which the relay listens. The node itself listens at, and connects from,
+//! the *hidden* one:
 //!
 //! ```text
 //! n1 connects          the relay accepts    the relay connects     n2 accepts
 //! hidden n1 ─────────▶ public n2:2380       public n1 ───────────▶ hidden n2:2380
 //! ```
 //!
-//! So each side sees the public address of the other, and the two addresses of an accepted connection identify its link. A
-//! *link* is one direction between two endpoints, and its *rule* says whether it is cut, delayed or limited. A connection from
-//! any other address is attributed to the harness, so its clients can connect from any address, without translation.
+//! So each side sees the public address of the other, and the two addresses of an accepted connection
+//! identify its link. A *link* is one direction between two endpoints, and its *rule* says whether it is cut,
+//! delayed or limited. A connection from any other address is attributed to the harness, so its clients can
+//! connect from any address, without translation.
 //!
-//! The relay applies the same table of rules as the switch, and keeps the same invariant: once a link is cut, no byte crosses
-//! it. [`sockets`] translates the addresses of unmodified programs, [`stream`] applies the rules to a connection, and
-//! [`bypass`] detects traffic that the relay cannot control. [`foreign`] keeps the run from connecting to other servers on this
-//! machine.
+//! The relay applies the same table of rules as the switch, and keeps the same invariant: once a link is cut,
+//! no byte crosses it. [`sockets`] translates the addresses of unmodified programs, [`stream`] applies the
+//! rules to a connection, and [`bypass`] detects traffic that the relay cannot control. [`foreign`] keeps the
+//! run from connecting to other servers on this machine.
 
 mod addresses;
 mod bypass;
@@ -52,7 +54,8 @@ use crate::os::seccomp::CallListener;
 
 /// The position of the harness among the endpoints.
 const HARNESS: usize = 0;
-/// The interval at which the relay tests whether a node listens, if the node has no seccomp filter that reports its `listen`.
+/// The interval at which the relay tests whether a node listens, if the node has no seccomp filter that
+/// reports its `listen`.
 const LISTEN_POLL: Duration = Duration::from_millis(20);
 /// The backlog of the relay's listeners. Linux limits it to `net.core.somaxconn`.
 const BACKLOG: u32 = 4096;
@@ -63,7 +66,8 @@ pub(super) struct Relay {
     thread: JoinHandle<()>,
 }
 
-/// The state that the tasks of the relay share. An *endpoint* is the harness or a node, identified by its index in `hosts`.
+/// The state that the tasks of the relay share. An *endpoint* is the harness or a node, identified by its
+/// index in `hosts`.
 struct RelayState {
     subnet: Subnet,
     /// The last byte of the addresses of each endpoint.
@@ -80,12 +84,14 @@ struct RelayState {
     ports: Mutex<HashMap<(usize, u16), PublicPort>>,
     /// The UDP and Unix sockets of the nodes, whose traffic does not pass the relay.
     direct: Mutex<bypass::DirectSockets>,
-    /// The features that nodes have tried to use and the relay lacks, each with an explanation for the report.
+    /// The features that nodes have tried to use and the relay lacks, each with an explanation for the
+    /// report.
     unsupported: Mutex<BTreeSet<(&'static str, &'static str)>>,
 }
 
-/// A listener of the relay at a public address. After a node has crashed, the relay still accepts one connection, and resets it
-/// when the node refuses. It then closes this listener, so that later connections are refused at once.
+/// A listener of the relay at a public address. After a node has crashed, the relay still accepts one
+/// connection, and resets it when the node refuses. It then closes this listener, so that later connections
+/// are refused at once.
 struct PublicPort {
     listener: Arc<TcpListener>,
     task: AbortHandle,
@@ -133,8 +139,8 @@ impl Relay {
         self.state.unsupported.lock().clone()
     }
 
-    /// Starts the thread that handles the socket system calls of a node, which the filter of [`intercept`] reports to
-    /// `listener`.
+    /// Starts the thread that handles the socket system calls of a node, which the filter of [`intercept`]
+    /// reports to `listener`.
     pub(super) fn serve(&self, endpoint: usize, listener: CallListener) -> io::Result<()> {
         let state = Arc::clone(&self.state);
         thread::Builder::new()
@@ -143,7 +149,8 @@ impl Relay {
             .map(drop)
     }
 
-    /// Forwards a port of a node that has no seccomp filter. Nothing reports its `listen`, so a task polls its hidden address.
+    /// Forwards a port of a node that has no seccomp filter. Nothing reports its `listen`, so a task polls
+    /// its hidden address.
     pub(super) fn publish(&self, endpoint: usize, port: u16) {
         let state = Arc::clone(&self.state);
         self.state.runtime.spawn(async move {
@@ -157,9 +164,10 @@ impl Relay {
         });
     }
 
-    /// Returns the sending and the receiving socket of a probe, between which the relay applies the rule of `link`. A probe is
-    /// test traffic that shows whether a fault has taken effect. The switch probes with UDP, and this path must behave alike:
-    /// it can be opened while the link is cut, and ignores the opposite direction.
+    /// Returns the sending and the receiving socket of a probe, between which the relay applies the rule of
+    /// `link`. A probe is test traffic that shows whether a fault has taken effect. The switch probes with
+    /// UDP, and this path must behave alike: it can be opened while the link is cut, and ignores the opposite
+    /// direction.
     pub(super) fn probe_path(&self, link: usize) -> io::Result<(Socket, Socket)> {
         let _runtime = self.state.runtime.enter();
         let listener = std::net::TcpListener::bind((self.address(AddressKind::Hidden, HARNESS), 0))?;
@@ -177,8 +185,9 @@ impl Relay {
         Ok((sender, receiver))
     }
 
-    /// Whether the relay resets a new connection although its destination listens. This proves that a rule which rejects
-    /// connections has taken effect. Without the port of a node, the destination is a temporary listener.
+    /// Whether the relay resets a new connection although its destination listens. This proves that a rule
+    /// which rejects connections has taken effect. Without the port of a node, the destination is a temporary
+    /// listener.
     pub(super) fn is_refused(
         &self,
         from: usize,
@@ -225,20 +234,22 @@ impl RelayState {
         self.unsupported.lock().insert((what, reason));
     }
 
-    /// Stops the relay, and so the run. If it continued without descriptors or ports, it would drop connections, which would be
-    /// faults that the history does not record.
+    /// Stops the relay, and so the run. If it continued without descriptors or ports, it would drop
+    /// connections, which would be faults that the history does not record.
     fn fail(&self, error: &io::Error) {
         tracing::error!(%error, "the relay has failed");
         // This fails only if the thread has already stopped.
         let _ = self.stop.send(());
     }
 
-    /// Returns a socket at a public address. `SO_REUSEADDR` allows a port whose earlier connections are still in `TIME_WAIT`.
+    /// Returns a socket at a public address. `SO_REUSEADDR` allows a port whose earlier connections are still
+    /// in `TIME_WAIT`.
     fn socket(&self, endpoint: usize, port: u16) -> io::Result<TcpSocket> {
         let socket = TcpSocket::new_v4()?;
         socket.set_reuseaddr(true)?;
         socket.set_nodelay(true)?;
-        // For port 0, leave the choice to `connect`. `bind` would have to skip the ports of all recently closed connections.
+        // For port 0, leave the choice to `connect`. `bind` would have to skip the ports of all recently
+        // closed connections.
         setsockopt(&socket, sockopt::IpBindAddressNoPort, &true)?;
         socket.bind((self.address(AddressKind::Public, endpoint), port).into())?;
         Ok(socket)
@@ -258,8 +269,8 @@ impl RelayState {
         Ok(())
     }
 
-    /// Stops accepting connections for a port at which the endpoint did not listen at the time `tried`. The port stays open if
-    /// the endpoint has called `listen` since then, for example after a restart.
+    /// Stops accepting connections for a port at which the endpoint did not listen at the time `tried`. The
+    /// port stays open if the endpoint has called `listen` since then, for example after a restart.
     fn close(&self, endpoint: usize, port: u16, tried: Instant) {
         for (_, closed) in
             self.ports.lock().extract_if(|key, open| *key == (endpoint, port) && open.since < tried)
@@ -285,7 +296,8 @@ impl RelayState {
         }
     }
 
-    /// Connects from the public address of `from` to the hidden address of `to`. A refusal shows that `to` no longer listens.
+    /// Connects from the public address of `from` to the hidden address of `to`. A refusal shows that `to` no
+    /// longer listens.
     async fn connect(&self, from: usize, to: usize, port: u16) -> io::Result<TcpStream> {
         let (socket, tried) = (self.socket(from, 0).inspect_err(|error| self.fail(error))?, Instant::now());
         let connected = socket.connect((self.address(AddressKind::Hidden, to), port).into()).await;
@@ -303,8 +315,9 @@ impl RelayState {
             let is_open = || !self.is_cut(link) && !self.is_cut(back);
             if !is_open() {
                 self.wait_until(is_open).await;
-                // In a real network, the handshake would not have completed during the cut. So if the source has closed the
-                // connection meanwhile, the destination must see neither the connection nor its data.
+                // In a real network, the handshake would not have completed during the cut. So if the source
+                // has closed the connection meanwhile, the destination must see neither the connection nor
+                // its data.
                 if let Ok(ready) = timeout(Duration::ZERO, accepted.ready(Interest::READABLE)).await
                     && ready?.is_read_closed()
                 {

@@ -1,15 +1,18 @@
-//! Translates the addresses in the socket calls of a node, so that an unmodified program runs behind the relay.
+//! Translates the addresses in the socket calls of a node, so that an unmodified program runs behind the
+//! relay.
 //!
-//! The [relay](super) is the TCP proxy that injects network faults without namespaces. Peers know a node by its *public*
-//! address, at which the relay listens; the node itself uses its *hidden* one.
+//! The [relay](super) is the TCP proxy that injects network faults without namespaces. Peers know a node by
+//! its *public* address, at which the relay listens; the node itself uses its *hidden* one.
 //!
-//! Without network namespaces, all nodes share one network stack. Two nodes cannot both bind `0.0.0.0:2380`, and a node
-//! that listened at its public address would be reachable without the relay. So a seccomp filter hands the
-//! [calls](super::calls) that name an address to a thread of the harness, which performs them with another address.
+//! Without network namespaces, all nodes share one network stack. Two nodes cannot both bind `0.0.0.0:2380`,
+//! and a node that listened at its public address would be reachable without the relay. So a seccomp filter
+//! hands the [calls](super::calls) that name an address to a thread of the harness, which performs them with
+//! another address.
 //!
-//! The thread needs a descriptor of the node's socket for that, and containers refuse `pidfd_getfd`. So it creates each IP
-//! socket itself, gives the node a duplicate, and keeps a *copy*. A copy also keeps the socket open after the node has closed
-//! it, so the thread drops it as soon as the socket has its final addresses.
+//! The thread needs a descriptor of the node's socket for that, and containers refuse `pidfd_getfd`. So it
+//! creates each IP socket itself, gives the node a duplicate, and keeps a *copy*. A copy also keeps the
+//! socket open after the node has closed it, so the thread drops it as soon as the socket has its final
+//! addresses.
 //!
 //! | the node binds | a TCP socket gets | a UDP socket gets |
 //! |---|---|---|
@@ -17,9 +20,9 @@
 //! | 127.0.0.1 or ::1 | the node's private localhost | the node's private localhost |
 //! | any other address | `EADDRNOTAVAIL` | `EADDRNOTAVAIL` |
 //!
-//! The invariant: every TCP connection between two nodes passes the relay, and comes from an address that identifies its
-//! source node. Datagrams and Unix sockets [bypass](super::bypass) the relay, which only detects them. This is not a security
-//! boundary: we assume that programs do not try to escape.
+//! The invariant: every TCP connection between two nodes passes the relay, and comes from an address that
+//! identifies its source node. Datagrams and Unix sockets [bypass](super::bypass) the relay, which only
+//! detects them. This is not a security boundary: we assume that programs do not try to escape.
 
 use std::collections::{HashMap, HashSet};
 use std::fs::{self, File};
@@ -40,24 +43,26 @@ use super::{RelayState, foreign};
 use crate::os::seccomp::CallAnswer::{self, Continue, Return};
 use crate::os::seccomp::{CallListener, SystemCall};
 
-/// `close` is not intercepted. Above this number of copies, `socket` first drops those that the node has closed.
+/// `close` is not intercepted. Above this number of copies, `socket` first drops those that the node has
+/// closed.
 const COPIES_MAX: usize = 64;
 
 /// The harness's descriptor of a socket, and the path of the node's descriptor: `/proc/PID/fd/N`.
 type SocketCopy = (Socket, PathBuf);
 
-/// The IP sockets of one node. The *name* of a socket is the target of its links in `/proc`, such as `socket:[4711]`. It is
-/// the same for all duplicates of a descriptor, in all processes.
+/// The IP sockets of one node. The *name* of a socket is the target of its links in `/proc`, such as
+/// `socket:[4711]`. It is the same for all duplicates of a descriptor, in all processes.
 struct NodeSockets {
     relay: Arc<RelayState>,
     endpoint: usize,
     listener: Arc<CallListener>,
     /// The sockets on which the harness may still have to call `bind`, `listen` or `connect`.
     copies: HashMap<PathBuf, SocketCopy>,
-    /// The copies that helper threads return after `ECONNREFUSED`, because the node may call `connect` on them again.
+    /// The copies that helper threads return after `ECONNREFUSED`, because the node may call `connect` on
+    /// them again.
     refused: Arc<Mutex<Vec<(PathBuf, SocketCopy)>>>,
-    /// The sockets that their creator closed before `listen` or `connect`, and whose copies were dropped. A child process may
-    /// have inherited them.
+    /// The sockets that their creator closed before `listen` or `connect`, and whose copies were dropped. A
+    /// child process may have inherited them.
     abandoned: HashSet<PathBuf>,
     /// The address to which the node believes that it has bound each socket.
     bound: HashMap<PathBuf, SocketAddr>,
@@ -88,8 +93,8 @@ pub(super) fn serve(relay: Arc<RelayState>, endpoint: usize, listener: CallListe
 }
 
 impl NodeSockets {
-    /// Handles one call. The answer `Continue` lets the kernel execute it unchanged, and an error becomes its errno. Returns
-    /// `None` if a helper thread will answer.
+    /// Handles one call. The answer `Continue` lets the kernel execute it unchanged, and an error becomes its
+    /// errno. Returns `None` if a helper thread will answer.
     fn perform(&mut self, call: &SystemCall) -> io::Result<Option<CallAnswer>> {
         for (name, copy) in self.refused.lock().drain(..) {
             self.connected.remove(&name);
@@ -100,12 +105,13 @@ impl NodeSockets {
             SocketCall::Socket { domain, kind, protocol } => {
                 return self.create(call, domain, kind, protocol).map(Some);
             }
-            // Operations in an io_uring are not system calls, so they would escape the filter. After `ENOSYS`, programs fall
-            // back to ordinary calls, as they do in a container.
+            // Operations in an io_uring are not system calls, so they would escape the filter. After
+            // `ENOSYS`, programs fall back to ordinary calls, as they do in a container.
             SocketCall::IoUringSetup => return Err(Errno::ENOSYS.into()),
             _ => {}
         }
-        // All other calls begin with a descriptor. Linux looks it up first, and fails with `EBADF` if it is not open.
+        // All other calls begin with a descriptor. Linux looks it up first, and fails with `EBADF` if it is
+        // not open.
         let name = match call.file() {
             Ok(name) => name,
             Err(error) if error.kind() == io::ErrorKind::PermissionDenied => {
@@ -117,7 +123,8 @@ impl NodeSockets {
         let memory = self.listener.memory(call)?;
         Ok(Some(match decoded {
             SocketCall::Listen { backlog } => self.listen(&name, backlog)?,
-            // The kernel would report the translated address, which the node might then advertise to its peers.
+            // The kernel would report the translated address, which the node might then advertise to its
+            // peers.
             SocketCall::GetSockName { address_at, length_at } => match self.bound.get(&name) {
                 Some(&address) => write_address(&memory, address_at, length_at, address)?,
                 None => Continue,
@@ -152,7 +159,8 @@ impl NodeSockets {
         }))
     }
 
-    /// socket(2): creates an IP socket in the harness, keeps it as the copy, and installs a duplicate in the caller.
+    /// socket(2): creates an IP socket in the harness, keeps it as the copy, and installs a duplicate in the
+    /// caller.
     fn create(
         &mut self,
         call: &SystemCall,
@@ -172,8 +180,8 @@ impl NodeSockets {
         }
         let socket = Socket::new(domain.into(), kind.into(), Some(protocol.into()))?;
         let name = fs::read_link(format!("/proc/self/fd/{}", socket.as_raw_fd()))?;
-        // Both descriptors refer to one open file description, so they share `O_NONBLOCK` and all socket options. Only
-        // close-on-exec belongs to a descriptor, and must be set for the new one.
+        // Both descriptors refer to one open file description, so they share `O_NONBLOCK` and all socket
+        // options. Only close-on-exec belongs to a descriptor, and must be set for the new one.
         let number = self.listener.give(call, socket.as_fd(), kind & libc::SOCK_CLOEXEC)?;
         self.copies.insert(name, (socket, call.descriptor(number)));
         Ok(Return(number.into()))
@@ -187,25 +195,29 @@ impl NodeSockets {
         self.abandoned.extend(closed.map(|(name, _)| name));
     }
 
-    /// bind(2): binds the copy to the address that the table in the module's documentation gives for `wanted`.
+    /// bind(2): binds the copy to the address that the table in the module's documentation gives for
+    /// `wanted`.
     fn bind(&mut self, name: &Path, mut wanted: SocketAddr) -> io::Result<CallAnswer> {
-        // Before Linux 5.19, a signal can interrupt the caller after we have performed its call, and the kernel then restarts
-        // the call (`SECCOMP_FILTER_FLAG_WAIT_KILLABLE_RECV` in seccomp(2)). The repetition must succeed too.
+        // Before Linux 5.19, a signal can interrupt the caller after we have performed its call, and the
+        // kernel then restarts the call (`SECCOMP_FILTER_FLAG_WAIT_KILLABLE_RECV` in seccomp(2)). The
+        // repetition must succeed too.
         if self.bound.get(name) == Some(&wanted) {
             return Ok(Return(0));
         }
-        // To find a free port, programs bind a socket, close it, and bind another one to the same port. Our copy of the first
-        // socket would still occupy the port, and cause `EADDRINUSE`.
+        // To find a free port, programs bind a socket, close it, and bind another one to the same port. Our
+        // copy of the first socket would still occupy the port, and cause `EADDRINUSE`.
         self.copies.retain(|other, (_, descriptor)| {
             self.bound.get(other).is_none_or(|bound| bound.port() != wanted.port())
                 || fs::read_link(descriptor).is_ok_and(|file| file == *other)
         });
-        // A socket without a copy normally has its address already, and Linux refuses a second `bind` with `EINVAL`.
+        // A socket without a copy normally has its address already, and Linux refuses a second `bind` with
+        // `EINVAL`.
         let (socket, _) = self.copies.get(name).ok_or(Errno::EINVAL)?;
         let is_stream = socket.r#type()? == Type::STREAM;
         let ip = wanted.ip().to_canonical();
-        // Linux accepts only the addresses of the machine, which here means those of the node. `[::]` includes IPv4 unless the
-        // socket has `IPV6_V6ONLY` (ipv6(7)). With that option, only ::1 can reach it, because nodes have no other IPv6 address.
+        // Linux accepts only the addresses of the machine, which here means those of the node. `[::]`
+        // includes IPv4 unless the socket has `IPV6_V6ONLY` (ipv6(7)). With that option, only ::1 can reach
+        // it, because nodes have no other IPv6 address.
         let kind = match self.relay.locate(ip) {
             Some((kind @ (Local | LocalV6), endpoint)) if endpoint == self.endpoint => kind,
             Some((_, endpoint)) if endpoint == self.endpoint => Hidden,
@@ -236,15 +248,15 @@ impl NodeSockets {
             self.copies.remove(name);
             self.relay.bound_udp((self.endpoint, wanted.port()));
         } else if kind == Hidden && ip.is_unspecified() {
-            // On a real machine, a listener at 127.0.0.1 would have made this wildcard `bind` fail. So we assume that the node
-            // has closed it, and send later connections to localhost to the new socket.
+            // On a real machine, a listener at 127.0.0.1 would have made this wildcard `bind` fail. So we
+            // assume that the node has closed it, and send later connections to localhost to the new socket.
             self.ports.remove(&(Local, wanted.port()));
         }
         Ok(Return(0))
     }
 
-    /// Linux binds an unbound socket to the wildcard address and an ephemeral port when it listens or sends (ip(7)). That
-    /// would include the addresses of all other nodes, so this binds the socket first.
+    /// Linux binds an unbound socket to the wildcard address and an ephemeral port when it listens or sends
+    /// (ip(7)). That would include the addresses of all other nodes, so this binds the socket first.
     fn bind_if_unbound(&mut self, name: &Path) -> io::Result<()> {
         match self.copies.get(name) {
             Some((socket, _)) if !self.bound.contains_key(name) => {
@@ -263,8 +275,9 @@ impl NodeSockets {
             return Err(Errno::EINVAL.into());
         }
         self.bind_if_unbound(name)?;
-        // The copy is closed on return, so that the port stops listening when the node closes it or crashes. Without a copy,
-        // this is a socket of another family, or a repeated `listen`, which only changes the backlog.
+        // The copy is closed on return, so that the port stops listening when the node closes it or crashes.
+        // Without a copy, this is a socket of another family, or a repeated `listen`, which only changes the
+        // backlog.
         let Some((socket, _)) = self.copies.remove(name) else { return Ok(Continue) };
         socket.listen(backlog)?;
         let address = local_address(&socket)?;
@@ -274,16 +287,17 @@ impl NodeSockets {
         Ok(Return(0))
     }
 
-    /// connect(2): chooses the source and the destination of a connection. Returns `None` if a helper thread will answer.
+    /// connect(2): chooses the source and the destination of a connection. Returns `None` if a helper thread
+    /// will answer.
     fn connect(
         &mut self,
         call: &SystemCall,
         name: &Path,
         wanted: SocketAddr,
     ) -> io::Result<Option<CallAnswer>> {
-        // A repeated call: a signal has restarted it, the program polls a non-blocking socket (`EALREADY`, `EISCONN`), or it
-        // retries after an error. The kernel knows the state of the socket. But it would really connect a socket that we have
-        // refused below, so the check of the port must be repeated.
+        // A repeated call: a signal has restarted it, the program polls a non-blocking socket (`EALREADY`,
+        // `EISCONN`), or it retries after an error. The kernel knows the state of the socket. But it would
+        // really connect a socket that we have refused below, so the check of the port must be repeated.
         if self.connected.contains(name) {
             return if self.is_foreign_port(wanted.port()) {
                 Err(Errno::ECONNREFUSED.into())
@@ -305,15 +319,17 @@ impl NodeSockets {
         let copy = self.copies.remove(name).expect("it was just found");
         let (kind, to) = self.destination(wanted)?;
         let socket = &copy.0;
-        // From now on, the kernel answers `getsockname`: a connected socket has a specific address, even after a wildcard `bind`.
+        // From now on, the kernel answers `getsockname`: a connected socket has a specific address, even
+        // after a wildcard `bind`.
         self.bound.remove(name);
         if local_address(socket)?.ip().is_unspecified() {
             if wanted.is_ipv6() && socket.only_v6()? {
                 socket.set_only_v6(false)?;
             }
-            // The relay identifies the link by the source address, so a connection to a public address must come from the hidden
-            // one. `IP_BIND_ADDRESS_NO_PORT` leaves the choice of the port to `connect`, as for an unbound socket (ip(7)).
-            // A connection to localhost keeps the kernel's default source, 127.0.0.1, which many servers trust.
+            // The relay identifies the link by the source address, so a connection to a public address must
+            // come from the hidden one. `IP_BIND_ADDRESS_NO_PORT` leaves the choice of the port to `connect`,
+            // as for an unbound socket (ip(7)). A connection to localhost keeps the kernel's default source,
+            // 127.0.0.1, which many servers trust.
             if kind == Public {
                 setsockopt(socket, sockopt::IpBindAddressNoPort, &true)?;
                 socket.bind(&self.translate(SocketAddr::new(wanted.ip(), 0), Hidden, self.endpoint))?;
@@ -321,8 +337,9 @@ impl NodeSockets {
         }
         let is_translated = self.relay.locate(wanted.ip()) != Some((kind, to));
         if let Some(errno) = self.connect_error(to, wanted.port()) {
-            // A socket leaves an epoll set only when all its descriptors are closed (epoll(7)), so a copy would cause events for
-            // a socket that the node has closed. Keep the copy only if a retry needs it for the translation.
+            // A socket leaves an epoll set only when all its descriptors are closed (epoll(7)), so a copy
+            // would cause events for a socket that the node has closed. Keep the copy only if a retry needs
+            // it for the translation.
             if is_translated {
                 self.copies.insert(name.to_owned(), copy);
             } else {
@@ -335,8 +352,9 @@ impl NodeSockets {
         if !is_translated {
             return Ok(Some(Continue));
         }
-        // A seccomp answer cannot change the arguments of a call, so we connect the copy. A non-blocking socket returns
-        // `EINPROGRESS`, which we pass on. A blocking one must not delay the node's other calls, hence the helper thread.
+        // A seccomp answer cannot change the arguments of a call, so we connect the copy. A non-blocking
+        // socket returns `EINPROGRESS`, which we pass on. A blocking one must not delay the node's other
+        // calls, hence the helper thread.
         let (listener, refused) = (Arc::clone(&self.listener), Arc::clone(&self.refused));
         let (call, name, address) = (*call, name.to_owned(), self.translate(wanted, kind, to));
         std::thread::Builder::new().spawn(move || {
@@ -352,14 +370,15 @@ impl NodeSockets {
         Ok(None)
     }
 
-    /// Returns the errno with which `connect` must fail at once, because of a fault on the link or a foreign server.
+    /// Returns the errno with which `connect` must fail at once, because of a fault on the link or a foreign
+    /// server.
     fn connect_error(&self, to: usize, port: u16) -> Option<Errno> {
         let links = self.relay.lanes(self.endpoint, to, port);
         if self.relay.table.rule(links[0]).refuse || self.is_foreign_port(port) {
             return Some(Errno::ECONNREFUSED);
         }
-        // A handshake needs both directions. The kernel would complete it with the relay's listener despite the partition, and
-        // the node could conclude that its peer is reachable.
+        // A handshake needs both directions. The kernel would complete it with the relay's listener despite
+        // the partition, and the node could conclude that its peer is reachable.
         links.into_iter().any(|link| self.relay.is_cut(link)).then_some(Errno::EHOSTUNREACH)
     }
 
@@ -374,8 +393,9 @@ impl NodeSockets {
         match self.relay.locate(ip) {
             // A node can learn its hidden address from a connection, and advertise it to its peers.
             Some((Public | Hidden, to)) => Ok((Public, to)),
-            // Linux treats the wildcard address as localhost. Such a connection reaches a socket bound to localhost if there is
-            // one, and otherwise one bound to the wildcard address, which here is at the hidden address.
+            // Linux treats the wildcard address as localhost. Such a connection reaches a socket bound to
+            // localhost if there is one, and otherwise one bound to the wildcard address, which here is at
+            // the hidden address.
             _ if ip.is_loopback() || ip.is_unspecified() => {
                 let local = if ip.is_ipv6() { LocalV6 } else { Local };
                 Ok((if self.ports.contains(&(local, wanted.port())) { local } else { Hidden }, self.endpoint))
@@ -387,7 +407,8 @@ impl NodeSockets {
         }
     }
 
-    /// sendto(2), sendmsg(2): records that a message with an explicit destination bypasses the relay. The kernel sends it.
+    /// sendto(2), sendmsg(2): records that a message with an explicit destination bypasses the relay. The
+    /// kernel sends it.
     fn send(
         &mut self,
         call: &SystemCall,
@@ -415,12 +436,14 @@ impl NodeSockets {
             );
         }
         self.bind_if_unbound(name)?;
-        // With TCP Fast Open, `sendto` opens a connection, which a copy would keep open after the node has closed it.
+        // With TCP Fast Open, `sendto` opens a connection, which a copy would keep open after the node has
+        // closed it.
         self.copies.remove(name);
         Ok(to)
     }
 
-    /// Returns an address of an endpoint with the port of `original`. For an IPv6 socket, the address is IPv4-mapped.
+    /// Returns an address of an endpoint with the port of `original`. For an IPv6 socket, the address is
+    /// IPv4-mapped.
     fn translate(&self, original: SocketAddr, kind: AddressKind, endpoint: usize) -> SockAddr {
         let ip = self.relay.address(kind, endpoint);
         let ip = if original.is_ipv6() { ip.to_ipv6_mapped().into() } else { ip.into() };

@@ -1,11 +1,11 @@
 //! Applies the rule of a link to one direction of a TCP connection.
 //!
-//! The [relay](super) is the TCP proxy that injects network faults without namespaces. A *link* is one direction between two
-//! nodes, or a node and the harness. Its *rule* is what the faults in force do to it.
+//! The [relay](super) is the TCP proxy that injects network faults without namespaces. A *link* is one
+//! direction between two nodes, or a node and the harness. Its *rule* is what the faults in force do to it.
 //!
-//! Rules describe packets, but the relay sees only a byte stream. So it reproduces what a program would observe: delays and
-//! bandwidth limits postpone bytes, and a cut link holds them until the heal. Bytes are never dropped or reordered, because TCP
-//! would repair that.
+//! Rules describe packets, but the relay sees only a byte stream. So it reproduces what a program would
+//! observe: delays and bandwidth limits postpone bytes, and a cut link holds them until the heal. Bytes are
+//! never dropped or reordered, because TCP would repair that.
 
 use std::io;
 use std::net::Shutdown;
@@ -20,17 +20,20 @@ use super::RelayState;
 use crate::net::Rule;
 use crate::net::link::Transmission;
 
-/// The maximum size of a *chunk*, the result of one read. The link's packet counters count a chunk as a packet.
+/// The maximum size of a *chunk*, the result of one read. The link's packet counters count a chunk as a
+/// packet.
 const CHUNK_BYTES: usize = 16 * 1024;
-/// With this many bytes queued, the relay stops reading, which blocks the sender. It is Linux's default maximum for a send buffer.
+/// With this many bytes queued, the relay stops reading, which blocks the sender. It is Linux's default
+/// maximum for a send buffer.
 const WAITING_BYTES_MAX: usize = 4 << 20;
-/// The number of chunks that pass while only the opposite link is cut. Real TCP would get no acknowledgements then, and stop
-/// when its congestion window is full. This is the initial window of RFC 6928.
+/// The number of chunks that pass while only the opposite link is cut. Real TCP would get no acknowledgements
+/// then, and stop when its congestion window is full. This is the initial window of RFC 6928.
 const UNACKNOWLEDGED_MAX: u32 = 10;
 
 impl RelayState {
-    /// Forwards bytes over `link` until the source has closed the connection, or the sink no longer accepts bytes. `back` is
-    /// the link of the acknowledgements. An error means that the source has reset the connection.
+    /// Forwards bytes over `link` until the source has closed the connection, or the sink no longer accepts
+    /// bytes. `back` is the link of the acknowledgements. An error means that the source has reset the
+    /// connection.
     pub(super) async fn forward(
         &self,
         source: &TcpStream,
@@ -38,7 +41,8 @@ impl RelayState {
         link: usize,
         back: usize,
     ) -> io::Result<()> {
-        // Reading and writing run concurrently, with a queue between them. Otherwise the delays of successive chunks would add up.
+        // Reading and writing run concurrently, with a queue between them. Otherwise the delays of successive
+        // chunks would add up.
         let space = Semaphore::new(WAITING_BYTES_MAX);
         let (queue, mut waiting) = mpsc::unbounded_channel();
         let receive = async {
@@ -49,7 +53,8 @@ impl RelayState {
                 // Only a probe, the harness's own test connection, has no link back.
                 self.table.counted(link).with_data += u64::from(bytes > 0 && link != back);
                 let used = space.acquire_many(bytes as u32).await;
-                // A FIN (an empty chunk) or a RST (an error) is queued like data, so a peer cannot detect a crash behind a partition.
+                // A FIN (an empty chunk) or a RST (an error) is queued like data, so a peer cannot detect a
+                // crash behind a partition.
                 if queue.send((self.admit(link, bytes), chunk, used)).is_err() || bytes == 0 {
                     return std::future::pending().await;
                 }
@@ -71,7 +76,8 @@ impl RelayState {
                     break;
                 }
             }
-            // Pass the FIN on. If the sink has failed instead, the opposite direction reports that to the source.
+            // Pass the FIN on. If the sink has failed instead, the opposite direction reports that to the
+            // source.
             let _ = SockRef::from(sink).shutdown(Shutdown::Write);
             Ok(())
         };
@@ -100,8 +106,8 @@ impl RelayState {
         while !rest.is_empty() {
             self.wait_until(|| !self.is_cut(link)).await;
             sink.writable().await?;
-            // Check again under the lock of the rules, and hold it during the write. So no byte passes after `Network::set` has
-            // cut the link.
+            // Check again under the lock of the rules, and hold it during the write. So no byte passes after
+            // `Network::set` has cut the link.
             let rules = self.table.rules();
             if self.cuts(link, &rules[link]) {
                 continue;
@@ -135,7 +141,8 @@ async fn read(source: &TcpStream, buffer: &mut [u8]) -> io::Result<Vec<u8>> {
     loop {
         source.readable().await?;
         if crate::clock::stepped::is_on() {
-            // The sender may be waiting for an acknowledgement, and the kernel's timer for delayed ones runs in real time.
+            // The sender may be waiting for an acknowledgement, and the kernel's timer for delayed ones runs
+            // in real time.
             SockRef::from(source).set_tcp_quickack(true)?;
         }
         match source.try_read(buffer) {

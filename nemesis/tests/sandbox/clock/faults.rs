@@ -1,4 +1,5 @@
-//! Tests of the clock faults. Each fault must take effect and heal, and a fault without effect must be detected.
+//! Tests of the clock faults. Each fault must take effect and heal, and a fault without effect must be
+//! detected.
 
 use std::collections::BTreeMap;
 use std::io::{BufRead, BufReader, Write};

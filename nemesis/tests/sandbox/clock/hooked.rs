@@ -1,5 +1,5 @@
-//! Tests of processes with hooked clocks: clock readings, waits, signals and exits. The tests change the clocks
-//! directly, without a fault.
+//! Tests of processes with hooked clocks: clock readings, waits, signals and exits. The tests change the
+//! clocks directly, without a fault.
 
 use std::os::unix::process::ExitStatusExt;
 use std::process::{Command, Stdio};

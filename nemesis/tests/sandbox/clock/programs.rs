@@ -1,5 +1,5 @@
-//! Tests skewed clocks with programs in several languages. The output lists the languages that this machine cannot
-//! build or run.
+//! Tests skewed clocks with programs in several languages. The output lists the languages that this machine
+//! cannot build or run.
 
 use std::io::{BufRead, BufReader};
 use std::path::{Path, PathBuf};
@@ -79,7 +79,8 @@ fn interpreted(interpreter: &str, arguments: &[&str], name: &str) {
     run(command);
 }
 
-/// Runs a program whose realtime clock is an hour ahead and whose monotonic clock runs at 10,000 times the normal rate.
+/// Runs a program whose realtime clock is an hour ahead and whose monotonic clock runs at 10,000 times the
+/// normal rate.
 fn run(mut command: Command) {
     let clock = NodeClock::new(ClockLevel::Waits).expect("a memfd can be made");
     clock.skew(Clock::Realtime, ClockChange::Step { offset_ns: HOUR_NS }).expect("the clock can be skewed");

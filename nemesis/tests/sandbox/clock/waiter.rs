@@ -1,8 +1,8 @@
 //! A program that waits in one of several common ways.
 //!
-//! The program prints `began`, waits for an hour on its own clock, and prints the duration according to that clock. If
-//! the program's clock runs fast but the wait ignores this clock, the wait does not end within the time limit of a
-//! test.
+//! The program prints `began`, waits for an hour on its own clock, and prints the duration according to that
+//! clock. If the program's clock runs fast but the wait ignores this clock, the wait does not end within the
+//! time limit of a test.
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::process::{ChildStdout, Command, ExitCode, Stdio};
@@ -166,7 +166,8 @@ impl Waiter {
         waiter
     }
 
-    /// Blocks until the waiter has finished. Returns the duration of the wait according to the waiter's clock.
+    /// Blocks until the waiter has finished. Returns the duration of the wait according to the waiter's
+    /// clock.
     pub(crate) fn end(&mut self) -> Duration {
         let text = self.line();
         Duration::from_nanos(text.parse().unwrap_or_else(|_| panic!("`{text}` is a number")))

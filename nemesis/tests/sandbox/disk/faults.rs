@@ -1,7 +1,7 @@
 //! Tests of the disk faults on real processes that write to mounted disks.
 //!
-//! Each fault is injected and healed on a correct disk, and on a disk that ignores a request. A fault without effect
-//! and an incomplete heal must not be reported as installed.
+//! Each fault is injected and healed on a correct disk, and on a disk that ignores a request. A fault without
+//! effect and an incomplete heal must not be reported as installed.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -286,8 +286,8 @@ fn a_power_loss_that_keeps_everything_is_indeterminate(_: &Sandbox) {
 }
 
 fn a_power_loss_that_discards_too_much_is_indeterminate(_: &Sandbox) {
-    // In ext4 mode, the sync of the log also makes the name of the file durable. In strict mode, only a sync of the
-    // directory makes the name durable.
+    // In ext4 mode, the sync of the log also makes the name of the file durable. In strict mode, only a sync
+    // of the directory makes the name durable.
     let mut cluster = TestCluster::new(1, SYNCS, Flaw::PowerLossDiscardsMore);
     let (receipt, _) = injected(&mut cluster, "power-loss:mode=ext4", &[1]);
     assert_outcome(&receipt, Outcome::Indeterminate, "bytes → absent");
@@ -360,8 +360,8 @@ fn a_node_that_stops_on_an_error_is_started_by_the_heal(_: &Sandbox) {
     }
 }
 
-/// Faults for paths that the node does not use, so the node keeps running. The second text of each pair is the expected
-/// evidence.
+/// Faults for paths that the node does not use, so the node keeps running. The second text of each pair is
+/// the expected evidence.
 const RULES: [(&str, &str); 6] = [
     ("disk-eio:operation=read:path=x*:nth=9", "read EIO"),
     ("disk-eio:operation=write:path=x*:nth=1", "write EIO"),
@@ -420,8 +420,8 @@ fn a_disk_stays_faulty_for_the_other_fault(_: &Sandbox) {
 fn a_node_in_a_slow_sync_is_killed_at_once(_: &Sandbox) {
     let mut cluster = TestCluster::new(1, SYNCS, Flaw::None);
     let disk = Arc::clone(&cluster.disks[&NodeId(1)]);
-    // Arm the rule of `slow-fsync` directly, with a delay of an hour. The injection of `slow-fsync` would itself wait
-    // for a slow sync.
+    // Arm the rule of `slow-fsync` directly, with a delay of an hour. The injection of `slow-fsync` would
+    // itself wait for a slow sync.
     let id = disk.arm(rule(DiskOperation::Fsync, "log", DiskAction::Delay(HOUR)));
     let mut active = ActiveFault::default();
     active.disk_rules.insert((NodeId(1), id), Pattern::new("log"));
@@ -467,8 +467,9 @@ fn a_flipped_bit_is_restored(_: &Sandbox) {
     cluster.wait_for_writes();
 }
 
-/// Nodes replace a snapshot by renaming a new file to the path of the old snapshot. In this test, the new file is a
-/// copy of the old file. So a heal that searched for the old file by its path would change the wrong file.
+/// Nodes replace a snapshot by renaming a new file to the path of the old snapshot. In this test, the new
+/// file is a copy of the old file. So a heal that searched for the old file by its path would change the
+/// wrong file.
 fn a_flipped_bit_is_restored_in_its_file_after_a_rename(_: &Sandbox) {
     let mut cluster = TestCluster::new(1, SYNCS, Flaw::None);
     let (_, mut active) = injected(&mut cluster, "bit-flip:path=log", &[1]);

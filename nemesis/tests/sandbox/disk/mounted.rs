@@ -1,7 +1,7 @@
 //! Tests of the faulty disk as programs see it: separate processes access the disk through the kernel.
 //!
-//! Each test of a rule fails if the rule does nothing, affects more than it should, or stays active after it is
-//! disarmed.
+//! Each test of a rule fails if the rule does nothing, affects more than it should, or stays active after it
+//! is disarmed.
 
 use std::fs;
 use std::process::{Command, Stdio};
@@ -231,7 +231,8 @@ fn a_freeze_stops_its_operation_and_all_later_ones(_: &Sandbox) {
         mounted.spawn("write a.tmp 0 1; mv a.tmp a; write b.tmp 0 2; sync b.tmp; mv b.tmp b; write c 0 3");
     let frozen = mounted.disk.wait_until_frozen(Duration::from_secs(10));
     assert_eq!(frozen, Some((DiskOperation::Rename, "b.tmp".to_owned())));
-    // Until the rename ends, no other process can access the directory, because the kernel keeps the directory locked.
+    // Until the rename ends, no other process can access the directory, because the kernel keeps the
+    // directory locked.
     child.kill().expect("it is our child");
     eventually("its end", || {
         mounted.disk.abandon();
@@ -291,8 +292,8 @@ fn a_dropped_disk_leaves_no_mount(_: &Sandbox) {
     let mounted = Mounted::new();
     let at = mounted.at.path().display().to_string();
     assert!(mounts().contains(&at));
-    // The mount is removed even if a process still has a file open on the disk. The kernel keeps the detached file
-    // system for this process.
+    // The mount is removed even if a process still has a file open on the disk. The kernel keeps the detached
+    // file system for this process.
     let mut holder = mounted.spawn("lock LOCK; print held; sleep");
     wait_for(&mut holder, "held");
     drop(mounted);
@@ -328,8 +329,8 @@ fn a_killed_harness_leaves_no_process_and_no_mount(_: &Sandbox) {
             child.kill().expect("it is our child");
         }
         child.wait().expect("it is our child");
-        // The pipe is closed when every process that has the pipe open has exited. One of these processes is the
-        // program that waits for its disk.
+        // The pipe is closed when every process that has the pipe open has exited. One of these processes is
+        // the program that waits for its disk.
         let (sender, ended) = std::sync::mpsc::channel();
         std::thread::spawn(move || {
             std::io::Read::read_to_string(&mut output, &mut String::new()).expect("text");

@@ -20,7 +20,8 @@ const STOPPED: i32 = 74;
 
 /// A disk, and the directory that it is mounted on.
 pub(crate) struct Mounted {
-    // `disk` must be dropped before `at`, because a directory cannot be removed while a disk is mounted on it.
+    // `disk` must be dropped before `at`, because a directory cannot be removed while a disk is mounted on
+    // it.
     pub(crate) disk: Disk,
     pub(crate) at: tempfile::TempDir,
 }
@@ -68,12 +69,12 @@ pub(crate) fn run_role(arguments: &[String]) -> ExitCode {
     ExitCode::SUCCESS
 }
 
-/// The role of a harness process that is killed. The harness process has its own sandbox, in which a program waits for
-/// a sync that takes an hour.
+/// The role of a harness process that is killed. The harness process has its own sandbox, in which a program
+/// waits for a sync that takes an hour.
 pub(crate) const KILLED_HARNESS: &str = "killed-sandbox";
 
-/// Prints the mount point and `ready`. Then kills its own process if `end` is `killed`. Otherwise waits until the
-/// program in the sandbox exits.
+/// Prints the mount point and `ready`. Then kills its own process if `end` is `killed`. Otherwise waits until
+/// the program in the sandbox exits.
 pub(crate) fn killed_harness(end: &str) -> ExitCode {
     let request = Request { tun: tun(), host_listeners: Vec::new() };
     let _sandbox = enter(&request).unwrap_or_else(|error| panic!("{error}; {}", error.help()));
@@ -91,8 +92,8 @@ pub(crate) fn killed_harness(end: &str) -> ExitCode {
     ExitCode::SUCCESS
 }
 
-/// A delay that is longer than any test. So if an operation with this delay ends during a test, the disk has ended the
-/// delay early.
+/// A delay that is longer than any test. So if an operation with this delay ends during a test, the disk has
+/// ended the delay early.
 pub(crate) const HOUR: Duration = Duration::from_secs(3_600);
 
 /// A rule that affects every operation of this type on this path.
@@ -148,8 +149,8 @@ fn step(directory: &Path, line: &str) -> std::io::Result<()> {
             // Keep the lock until the program exits.
             std::mem::forget(lock.map_err(|(_, errno)| errno)?);
         }
-        // Repeatedly appends data to a file and syncs the file, like a database. With `unsynced`, never syncs the file.
-        // Exits at the first error.
+        // Repeatedly appends data to a file and syncs the file, like a database. With `unsynced`, never syncs
+        // the file. Exits at the first error.
         "serve" => serve(&path(1), words.get(2) != Some(&"unsynced")),
         "print" => println!("{}", words[1]),
         "sleep" => std::thread::sleep(HOUR),

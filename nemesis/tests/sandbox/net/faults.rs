@@ -1,5 +1,5 @@
-//! Tests of the network faults on real processes that are connected by the real switch. Each fault must take effect and
-//! heal completely. A fault without effect must not be reported as installed.
+//! Tests of the network faults on real processes that are connected by the real switch. Each fault must take
+//! effect and heal completely. A fault without effect must not be reported as installed.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -72,8 +72,8 @@ pub(crate) fn echo(address: &str) -> ! {
     }
 }
 
-/// A deliberate defect of the links between the test nodes. The faults must detect that a link does not follow the
-/// requested rule.
+/// A deliberate defect of the links between the test nodes. The faults must detect that a link does not
+/// follow the requested rule.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Flaw {
     None,
@@ -236,8 +236,8 @@ impl Links for Nodes {
     }
 }
 
-/// The faults of the group `packets`, which impair packets. With these parameters, their effect is measurable within a
-/// short time.
+/// The faults of the group `packets`, which impair packets. With these parameters, their effect is measurable
+/// within a short time.
 const IMPAIRMENTS: &[&str] = &[
     "delay:delay_ms=50:jitter_ms=0:direction=both",
     "delay:delay_ms=40:jitter_ms=20:spread=uniform:order=any:direction=out",
@@ -400,8 +400,8 @@ fn impairment_that_does_nothing_is_indeterminate(sandbox: &Sandbox, impairment: 
 }
 
 fn impairment_without_one_direction_is_indeterminate(sandbox: &Sandbox, impairment: &str) {
-    // The fault targets n1, which has the lowest number. So the switch gets no rule for packets from n1, but still gets
-    // the rules for packets to n1.
+    // The fault targets n1, which has the lowest number. So the switch gets no rule for packets from n1, but
+    // still gets the rules for packets to n1.
     let outcome = if impairment.ends_with("in") { Outcome::Installed } else { Outcome::Indeterminate };
     with_flaw(sandbox, Flaw::IgnoredToHigherNodes, impairment, outcome);
 }
@@ -449,8 +449,8 @@ fn retransmitted(network: &Network) -> u64 {
     of(N1) + of(N2)
 }
 
-/// Blocks a connection while it is in use. The connection must continue directly after the heal, without waiting for
-/// the next TCP retransmission.
+/// Blocks a connection while it is in use. The connection must continue directly after the heal, without
+/// waiting for the next TCP retransmission.
 fn assert_resumes(sandbox: &Sandbox, links: &[(NodeId, NodeId)], rule: Rule) {
     let mut nodes = Nodes::new(sandbox, 2);
     let network = nodes.network.clone();
@@ -470,7 +470,8 @@ fn assert_resumes(sandbox: &Sandbox, links: &[(NodeId, NodeId)], rule: Rule) {
             (101..200).for_each(&mut echo_number);
             retransmitted
         });
-        // TCP retransmits 0.2, 0.6, 1.4 and 3 s after the block. The next retransmission would be 2.6 s after the heal.
+        // TCP retransmits 0.2, 0.6, 1.4 and 3 s after the block. The next retransmission would be 2.6 s after
+        // the heal.
         thread::sleep(Duration::from_millis(3600));
         assert!(!client.is_finished(), "the link passes nothing while it is blocked");
         let before = retransmitted(&network);

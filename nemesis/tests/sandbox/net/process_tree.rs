@@ -1,7 +1,8 @@
-//! Tests of the process tree of the sandbox. The processes of the sandbox must forward signals and the exit status, and
-//! leave no process behind.
+//! Tests of the process tree of the sandbox. The processes of the sandbox must forward signals and the exit
+//! status, and leave no process behind.
 //!
-//! Most tests start this program again in a role that enters the sandbox, and observe the processes from the host.
+//! Most tests start this program again in a role that enters the sandbox, and observe the processes from the
+//! host.
 
 use std::collections::BTreeSet;
 use std::ffi::OsString;
@@ -47,8 +48,8 @@ pub(crate) fn run_role(role: &str, argument: &str) -> ExitCode {
 }
 
 fn enter_and_run_role(role: &str, argument: &str) -> u8 {
-    // Restore the default action of SIGINT and SIGHUP. A process ignores these signals if `nohup`, some CI systems or a
-    // shell in the background started the process.
+    // Restore the default action of SIGINT and SIGHUP. A process ignores these signals if `nohup`, some CI
+    // systems or a shell in the background started the process.
     for signal in [Signal::SIGINT, Signal::SIGHUP] {
         // SAFETY: the default action runs no code of this program.
         unsafe { nix::sys::signal::signal(signal, SigHandler::SigDfl) }.expect("these can be set");
@@ -122,8 +123,8 @@ fn orphan(sandbox: &Sandbox) -> u8 {
     0
 }
 
-/// Starts two nodes. The shell of each node exits and leaves a daemon and a child of the daemon. The child starts
-/// another process later.
+/// Starts two nodes. The shell of each node exits and leaves a daemon and a child of the daemon. The child
+/// starts another process later.
 fn daemons(sandbox: &Sandbox) -> u8 {
     let nodes = [1, 2].map(NodeId);
     let network =
@@ -166,7 +167,8 @@ fn answer(sandbox: &Sandbox) -> u8 {
     0
 }
 
-/// The pid and the start time of a process on the host. The pid alone is not enough, because the kernel reuses pids.
+/// The pid and the start time of a process on the host. The pid alone is not enough, because the kernel
+/// reuses pids.
 type Process = (i32, String);
 
 /// A child process that runs this program in one of the roles, and the standard output of the child process.
@@ -206,8 +208,8 @@ impl Started {
         (status, text)
     }
 
-    /// Returns the pids of the three processes of the harness: the outer process (the trampoline), pid 1 of the
-    /// sandbox, and the process that runs the role.
+    /// Returns the pids of the three processes of the harness: the outer process (the trampoline), pid 1 of
+    /// the sandbox, and the process that runs the role.
     fn stages(&self) -> [i32; 3] {
         let trampoline = i32::try_from(self.child.id()).expect("pids fit an i32");
         let only_child = |of| children(of).first().copied().expect("the sandbox is up");
@@ -216,8 +218,8 @@ impl Started {
     }
 }
 
-/// The pid, the parent's pid and the start time of every process. Zombies are left out, because their new parent may
-/// take a while to reap them.
+/// The pid, the parent's pid and the start time of every process. Zombies are left out, because their new
+/// parent may take a while to reap them.
 fn processes() -> Vec<(i32, i32, String)> {
     let entries = fs::read_dir("/proc").expect("/proc is mounted").flatten();
     let pids = entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok());
@@ -288,9 +290,10 @@ fn assert_leaves_nothing(end: impl FnOnce(&mut Started)) -> ExitStatus {
     eventually("the end of every process", || {
         processes().iter().all(|(pid, _, start)| !before.contains(&(*pid, start.clone())))
     });
-    // A namespace exists as long as a process uses the namespace or a file descriptor refers to it. The kernel removes
-    // the mounts and interfaces of a namespace together with the namespace. Check only the descendants of this process.
-    // The kernel reuses namespace numbers, so another sandbox on this machine may have the same numbers by now.
+    // A namespace exists as long as a process uses the namespace or a file descriptor refers to it. The
+    // kernel removes the mounts and interfaces of a namespace together with the namespace. Check only the
+    // descendants of this process. The kernel reuses namespace numbers, so another sandbox on this machine
+    // may have the same numbers by now.
     assert!(namespaces(&tree(std::process::id().cast_signed())).is_disjoint(&spaces));
     status
 }

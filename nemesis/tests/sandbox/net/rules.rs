@@ -79,8 +79,8 @@ struct Arrival {
     at: Instant,
 }
 
-/// Sends numbered datagrams from n1 to n2 at intervals of `gap`. Waits until the switch has delivered or dropped every
-/// datagram, and returns the datagrams that arrived.
+/// Sends numbered datagrams from n1 to n2 at intervals of `gap`. Waits until the switch has delivered or
+/// dropped every datagram, and returns the datagrams that arrived.
 fn flow(network: &Network, count: u32, gap: Duration, bytes: usize) -> Vec<Arrival> {
     flow_while(network, count, gap, bytes, || ())
 }
@@ -142,8 +142,8 @@ fn receive(receiver: &UdpSocket, began: Instant, all_sent: &AtomicBool) -> Vec<A
                 let travel = at.duration_since(began).saturating_sub(Duration::from_nanos(sent));
                 arrivals.push(Arrival { sequence, travel, at });
             }
-            // The switch writes a packet to the receiver before it counts the packet as delivered. So if all packets
-            // were counted and the socket is empty, no packet is missing.
+            // The switch writes a packet to the receiver before it counts the packet as delivered. So if all
+            // packets were counted and the socket is empty, no packet is missing.
             Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
                 if complete {
                     return arrivals;
@@ -249,14 +249,14 @@ fn loss_drops_the_requested_share(sandbox: &Sandbox) {
     let arrivals = flow(&network, 400, Duration::from_micros(200), 32);
     let counters = network.counters(Link::new(N1, N2));
     assert_eq!(counters.lost + arrivals.len() as u64, 400);
-    // For 400 coin flips, the mean is 200 and the standard deviation is 10. The bounds are five standard deviations
-    // away from the mean.
+    // For 400 coin flips, the mean is 200 and the standard deviation is 10. The bounds are five standard
+    // deviations away from the mean.
     assert!((150..=250).contains(&arrivals.len()), "{} of 400 arrived", arrivals.len());
     assert_eq!(network.counters(Link::new(N2, N1)).lost, 0);
 }
 
-/// Receipts rely on the counters. The seed determines the fate of each datagram, and each flow fits into the buffer of the
-/// receiver, so the load of the machine changes nothing.
+/// Receipts rely on the counters. The seed determines the fate of each datagram, and each flow fits into the
+/// buffer of the receiver, so the load of the machine changes nothing.
 fn the_receiver_confirms_the_counters_and_the_requested_shares(sandbox: &Sandbox) {
     const SENT: u64 = 2000;
     let measure = |rule: Rule| {
@@ -368,8 +368,8 @@ fn bandwidth_limits_the_rate(sandbox: &Sandbox) {
     let counters = network.counters(Link::new(N1, N2));
     assert_eq!(counters.overflowed + arrivals.len() as u64, 1000);
     assert!(counters.overflowed > 0, "the queue is bounded");
-    // The queue holds 128 KiB. Sending the packets takes at least half a second, and in this time the link carries 125
-    // kB.
+    // The queue holds 128 KiB. Sending the packets takes at least half a second, and in this time the link
+    // carries 125 kB.
     assert!(arrivals.len() >= 250, "only {} of 1000 passed", arrivals.len());
 }
 
@@ -460,8 +460,8 @@ fn a_node_process_runs_in_its_own_network(sandbox: &Sandbox) {
     assert_eq!(namespaces.iter().collect::<BTreeSet<_>>().len(), 3);
     assert!(run(N1, "cat /proc/self/net/fib_trie").contains("10.77.0.1\n"));
     assert!(run(N1, "cat /proc/self/net/dev").contains("tun0"));
-    // The third field after the name is the process group ID. The leader of a process group has its own pid as the
-    // process group ID.
+    // The third field after the name is the process group ID. The leader of a process group has its own pid
+    // as the process group ID.
     let group = run(N1, "read -r pid name state parent group rest < /proc/self/stat; echo $((pid - group))");
     assert_eq!(group.trim(), "0");
 }

@@ -1,6 +1,6 @@
-//! Evaluates the reads of lists. A read returns the elements in the order in which they were appended, so the longest
-//! result shows the order of the versions. Elements that no read returned come after all others, because a list only
-//! grows.
+//! Evaluates the reads of lists. A read returns the elements in the order in which they were appended, so the
+//! longest result shows the order of the versions. Elements that no read returned come after all others,
+//! because a list only grows.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -18,7 +18,8 @@ struct ListRead<'a> {
     reader: TransactionId,
     micro_op: usize,
     seen: Cow<'a, [Value]>,
-    /// The number of elements that other transactions appended. The transaction's own elements come after them.
+    /// The number of elements that other transactions appended. The transaction's own elements come after
+    /// them.
     external: usize,
 }
 
@@ -79,7 +80,8 @@ impl<'a> Lists<'a> {
         repeated: &FxHashSet<Key>,
         reads: &mut BTreeMap<Key, Vec<ListRead<'a>>>,
     ) {
-        // For each list, the result of the last read without the transaction's own appends, and the own appends.
+        // For each list, the result of the last read without the transaction's own appends, and the own
+        // appends.
         let mut known: BTreeMap<Key, (Option<Vec<Value>>, Vec<Value>)> = BTreeMap::new();
         for (position, micro_op) in self.transactions.list[reader].micro_ops.iter().enumerate() {
             match micro_op {
@@ -128,8 +130,8 @@ impl<'a> Lists<'a> {
         }
     }
 
-    /// Returns whether an element may stay in the result of a dirty read. Elements without a writer stay, because they
-    /// are reported later.
+    /// Returns whether an element may stay in the result of a dirty read. Elements without a writer stay,
+    /// because they are reported later.
     fn is_committed(&self, key: Key, element: Value) -> bool {
         let writer = self.writer(key, element);
         writer.is_none_or(|writer| self.transactions.list[writer.transaction].has_committed())
@@ -149,7 +151,8 @@ impl<'a> Lists<'a> {
         for read in reads {
             let is_prefix = longest.seen.starts_with(&read.seen);
             match &writers {
-                // Every element was already judged, except for the position of the read in its own transaction.
+                // Every element was already judged, except for the position of the read in its own
+                // transaction.
                 Some(writers) if is_clean && is_prefix => self.judge_end(key, read, writers),
                 _ if std::ptr::eq(read, longest) => {}
                 _ => self.judge_elements(key, read),
@@ -242,9 +245,9 @@ impl<'a> Lists<'a> {
         }
     }
 
-    /// Checks that the appends of each transaction are in the order in which it made them. If only the last appends of a
-    /// transaction are missing, they are not reordered: either the read returned an intermediate state, or the
-    /// transaction itself read the list before its last append.
+    /// Checks that the appends of each transaction are in the order in which it made them. If only the last
+    /// appends of a transaction are missing, they are not reordered: either the read returned an intermediate
+    /// state, or the transaction itself read the list before its last append.
     fn appends_are_in_order(&mut self, key: Key, longest: &ListRead<'_>, writers: &[TxnWrite]) -> bool {
         let mut shown: BTreeMap<TransactionId, Vec<Value>> = BTreeMap::new();
         for writer in writers {

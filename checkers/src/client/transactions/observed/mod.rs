@@ -1,5 +1,5 @@
-//! Evaluates the results of the reads: which version each read returned, and what is certain about the order of the
-//! versions of each key. The module also finds results that no order of the transactions can explain.
+//! Evaluates the results of the reads: which version each read returned, and what is certain about the order
+//! of the versions of each key. The module also finds results that no order of the transactions can explain.
 
 mod lists;
 
@@ -18,16 +18,16 @@ pub(super) struct Observations {
     pub(super) versions: Vec<Version>,
     /// The versions of each key.
     pub(super) keys: Vec<Versions>,
-    /// The reads of committed transactions, except reads of the transaction's own writes. The reads of one transaction
-    /// follow each other in their order.
+    /// The reads of committed transactions, except reads of the transaction's own writes. The reads of one
+    /// transaction follow each other in their order.
     pub(super) reads: Vec<VersionRead>,
-    /// For each transaction, whether it committed or a read returned one of its elements. Other transactions with an unknown
-    /// outcome are left out: without them, there are fewer dependencies.
+    /// For each transaction, whether it committed or a read returned one of its elements. Other transactions
+    /// with an unknown outcome are left out: without them, there are fewer dependencies.
     pub(super) took_effect: Vec<bool>,
     /// Violations that the results of reads prove without a cycle of transactions.
     pub(super) violations: Vec<ReadViolation>,
-    /// Elements that were appended to the same list more than once. The order of a list with repeated elements is
-    /// unknown, so the list is left out.
+    /// Elements that were appended to the same list more than once. The order of a list with repeated
+    /// elements is unknown, so the list is left out.
     pub(super) repeated: Vec<(Key, Value)>,
 }
 
@@ -42,7 +42,8 @@ pub(super) struct Version {
 /// The versions of one key, except the initial version, which comes before all others.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Versions {
-    /// The versions that reads returned, in their order. Their ids are consecutive, and lower than those of the others.
+    /// The versions that reads returned, in their order. Their ids are consecutive, and lower than those of
+    /// the others.
     pub(super) ordered: Vec<VersionId>,
     /// The later versions, which no read returned. Each transaction has at most one of them.
     pub(super) unordered: Vec<VersionId>,
@@ -92,8 +93,8 @@ pub(super) enum ReadViolationKind {
     IntermediateRead,
     /// Two reads of a list returned its elements in different orders.
     IncompatibleOrder,
-    /// A read returned the appends of a transaction in a different order, or returned a later append without an earlier
-    /// append.
+    /// A read returned the appends of a transaction in a different order, or returned a later append without
+    /// an earlier append.
     Reordered,
 }
 

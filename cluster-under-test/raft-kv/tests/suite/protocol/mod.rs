@@ -1,4 +1,5 @@
-//! Golden stories that run Raft cores on a small deterministic network. For random schedules, see the crate `self-test`.
+//! Golden stories that run Raft cores on a small deterministic network. For random schedules, see the crate
+//! `self-test`.
 
 mod monitor;
 mod network;

@@ -1,8 +1,8 @@
 //! Checks the outputs of all nodes and reports violations of Raft's guarantees.
 //!
-//! The monitor checks the guarantees in Figure 3 of the Raft paper, and that reads return all acknowledged writes. The
-//! monitor uses only the outputs of the protocol core and shares no code with it. The monitor therefore does not repeat the
-//! core's mistakes.
+//! The monitor checks the guarantees in Figure 3 of the Raft paper, and that reads return all acknowledged
+//! writes. The monitor uses only the outputs of the protocol core and shares no code with it. The monitor
+//! therefore does not repeat the core's mistakes.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -33,8 +33,8 @@ impl SafetyMonitor {
         self.reads.insert(request, self.answered.clone());
     }
 
-    /// Records that a node has restarted. The node's term may be lower than before the crash if the last term was not
-    /// durable.
+    /// Records that a node has restarted. The node's term may be lower than before the crash if the last term
+    /// was not durable.
     pub(crate) fn restarted(&mut self, id: NodeId) {
         self.terms.remove(&id);
         self.states.remove(&id);

@@ -1,8 +1,9 @@
 //! A cluster of Raft cores without sockets, files or clocks, in which the caller decides what happens next.
 //!
-//! A node consists of a core, a disk and a state machine that stores the list of the applied commands. Messages wait in
-//! one queue until they are delivered, lost or duplicated. Writes are durable at once, unless the node has a slow disk.
-//! Writes to a slow disk wait until the caller makes them durable. A crash removes the core and the waiting writes.
+//! A node consists of a core, a disk and a state machine that stores the list of the applied commands.
+//! Messages wait in one queue until they are delivered, lost or duplicated. Writes are durable at once,
+//! unless the node has a slow disk. Writes to a slow disk wait until the caller makes them durable. A crash
+//! removes the core and the waiting writes.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -59,13 +60,14 @@ pub(crate) struct Network {
     pub(crate) monitor: SafetyMonitor,
     /// The events since the last command.
     pub(crate) events: Vec<Event>,
-    /// The requests that wait for a reply, and their names in the story. The name of a proposal is its command.
+    /// The requests that wait for a reply, and their names in the story. The name of a proposal is its
+    /// command.
     pub(crate) requests: BTreeMap<RequestId, String>,
 }
 
 impl Network {
-    /// Starts nodes with empty disks: the voters and `spares` extra nodes, which can be added later. `config.id` is
-    /// ignored.
+    /// Starts nodes with empty disks: the voters and `spares` extra nodes, which can be added later.
+    /// `config.id` is ignored.
     pub(crate) fn new(config: Config, spares: u64, rules: &'static Rules) -> Self {
         let mut network = Self {
             nodes: BTreeMap::new(),
@@ -126,8 +128,8 @@ impl Network {
         self.carry_out(id, outputs);
     }
 
-    /// Sets whether the disk of node `id` is slow, so that its writes wait. When the disk is no longer slow, all
-    /// waiting writes become durable.
+    /// Sets whether the disk of node `id` is slow, so that its writes wait. When the disk is no longer slow,
+    /// all waiting writes become durable.
     pub(crate) fn set_slow_disk(&mut self, id: NodeId, slow: bool) {
         self.node(id).slow_disk = slow;
         if !slow {
@@ -297,7 +299,8 @@ fn store(disk: &mut Recovered, write: Write) {
     if let Some(from) = write.truncate_from {
         disk.entries.retain(|entry| entry.index < from);
     }
-    // Skip entries that the snapshot includes. The node may have written such entries while it took the snapshot.
+    // Skip entries that the snapshot includes. The node may have written such entries while it took the
+    // snapshot.
     let included = disk.snapshot.as_ref().map_or(0, |snapshot| snapshot.index);
     disk.entries.extend(write.entries.into_iter().filter(|entry| entry.index > included));
     if let Some(hard_state) = write.hard_state {

@@ -1,7 +1,7 @@
 //! Prints events as the lines of a story.
 //!
-//! Most lines start with the node and its term. Lines without new content are omitted: repeated heartbeats, vote
-//! requests and replies, and entries that become durable at once.
+//! Most lines start with the node and its term. Lines without new content are omitted: repeated heartbeats,
+//! vote requests and replies, and entries that become durable at once.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -34,8 +34,8 @@ enum Repeated {
 }
 
 impl Printer {
-    /// Begins a new command of the story. A lost message is printed again, even if an earlier command printed the same
-    /// line.
+    /// Begins a new command of the story. A lost message is printed again, even if an earlier command printed
+    /// the same line.
     pub(crate) fn begin_command(&mut self) {
         self.lost.clear();
     }

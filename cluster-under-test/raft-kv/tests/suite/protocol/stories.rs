@@ -1,8 +1,8 @@
 //! Golden stories: commands for a small cluster, and the exact trace that they produce.
 //!
-//! Each file in `tests/stories` shows one behavior. `UPDATE_GOLDENFILES=1 cargo test` writes the expected traces again.
-//! Check the differences before you commit them. Commands (nodes are `n1`, `n2`, …; commands without a node affect all
-//! nodes):
+//! Each file in `tests/stories` shows one behavior. `UPDATE_GOLDENFILES=1 cargo test` writes the expected
+//! traces again. Check the differences before you commit them. Commands (nodes are `n1`, `n2`, …; commands
+//! without a node affect all nodes):
 //!
 //! ```text
 //! cluster nodes=3 [spares=N] [lease=on] [pre-vote=on] [check-quorum=on] [bug=NAME] [append-max=N] [pipeline=N] [chunk=N] [kept=N]
@@ -184,7 +184,8 @@ fn cluster(args: &mut ArgumentConsumer<'_>) -> Result<Network, Box<dyn Error>> {
         id: 1,
         voters: (1..=nodes as NodeId).collect(),
         joins: false,
-        // The lease lasts nine tenths of 9 ticks, which is less than the shortest election timeout of 10 ticks.
+        // The lease lasts nine tenths of 9 ticks, which is less than the shortest election timeout of 10
+        // ticks.
         lease_ms: is_on(args, "lease").then_some(9 * TICK_MS * 9 / 10),
         heartbeat_ticks: 2,
         election_ticks: 10,

@@ -41,8 +41,9 @@ pub struct Posted {
 }
 
 impl GatewayConnection {
-    /// Returns a unique token for the owner of a lock. A counter is sufficient, because all clients of a cluster are in the
-    /// same OS process. A simulated client has its own counter, so that a run does not depend on other runs.
+    /// Returns a unique token for the owner of a lock. A counter is sufficient, because all clients of a
+    /// cluster are in the same OS process. A simulated client has its own counter, so that a run does not
+    /// depend on other runs.
     pub(super) fn fresh_token(&mut self) -> u64 {
         static NEXT: AtomicU64 = AtomicU64::new(1);
         match self {

@@ -1,13 +1,14 @@
 //! Locks that expire with a lease, implemented as in etcd's own clients.
 //!
-//! To acquire a lock, a client first gets a lease for a few seconds. The client then creates the key of the lock with
-//! this lease, if the key does not exist. While the client holds the lock, it keeps the lease alive. If the client
-//! stops sending keep-alives, the lease expires and etcd deletes the key of the lock. The revision at which the key of
-//! the lock was created is the **fencing token** of the lock's owner. Each fencing token is unique.
+//! To acquire a lock, a client first gets a lease for a few seconds. The client then creates the key of the
+//! lock with this lease, if the key does not exist. While the client holds the lock, it keeps the lease
+//! alive. If the client stops sending keep-alives, the lease expires and etcd deletes the key of the lock.
+//! The revision at which the key of the lock was created is the **fencing token** of the lock's owner. Each
+//! fencing token is unique.
 //!
-//! The client treats a lease as lost well before the lease can expire. The client assumes that a lease began just
-//! before it sent the request for the lease. No client can avoid two risks: the client may be paused while it holds a
-//! lock, and the clock of the cluster may run fast.
+//! The client treats a lease as lost well before the lease can expire. The client assumes that a lease began
+//! just before it sent the request for the lease. No client can avoid two risks: the client may be paused
+//! while it holds a lock, and the clock of the cluster may run fast.
 
 use std::time::Duration;
 
@@ -21,15 +22,15 @@ const GRANT: &str = "/v3/lease/grant";
 const KEEP_ALIVE: &str = "/v3/lease/keepalive";
 const REVOKE: &str = "/v3/lease/revoke";
 
-/// The duration of the requested lease, in seconds. With an election timeout of 1 s, etcd grants no lease that is
-/// shorter than 2 s. With a longer election timeout, the shortest possible lease is longer too.
+/// The duration of the requested lease, in seconds. With an election timeout of 1 s, etcd grants no lease
+/// that is shorter than 2 s. With a longer election timeout, the shortest possible lease is longer too.
 const TTL_S: u64 = 2;
-/// The first polling interval while another client holds the lock. It then doubles, because the lock of a lost owner stays for
-/// seconds.
+/// The first polling interval while another client holds the lock. It then doubles, because the lock of a
+/// lost owner stays for seconds.
 const POLL: Duration = Duration::from_millis(40);
 const POLL_MAX: Duration = Duration::from_millis(320);
-/// The delay between the read and the write of a client that holds a lock. During this delay, a fault can make the
-/// client lose the lock.
+/// The delay between the read and the write of a client that holds a lock. During this delay, a fault can
+/// make the client lose the lock.
 const WORK: Duration = Duration::from_millis(100);
 
 /// A lock that this client holds, unless its lease has expired unnoticed.
@@ -56,8 +57,8 @@ impl HeldLock {
 }
 
 impl EtcdGateway {
-    /// Waits until no client holds the lock, and then acquires the lock. If an error occurs after the lock was
-    /// acquired, the lock is released when its lease expires.
+    /// Waits until no client holds the lock, and then acquires the lock. If an error occurs after the lock
+    /// was acquired, the lock is released when its lease expires.
     async fn lock(&mut self, key: &str) -> OpResult<HeldLock> {
         let mut poll = POLL;
         while Instant::now() < self.deadline {
@@ -98,10 +99,11 @@ impl EtcdGateway {
         Err(Completion::Info { reason: "the lease had almost expired when the lock was acquired".into() })
     }
 
-    /// Releases the lock by revoking its lease. If the request fails, the lock is released when its lease expires.
+    /// Releases the lock by revoking its lease. If the request fails, the lock is released when its lease
+    /// expires.
     async fn unlock(&mut self, held_lock: &HeldLock) -> OpResult<()> {
-        // The error `lease not found` counts as success: the lease has expired, and etcd has deleted the lock with the
-        // lease.
+        // The error `lease not found` counts as success: the lease has expired, and etcd has deleted the lock
+        // with the lease.
         match post(&mut self.connection, REVOKE, json!({ "ID": held_lock.lease }), self.deadline).await {
             Err(error) if !error.reason.text.contains("lease not found") => {
                 Err(Completion::Info { reason: error.reason })
@@ -118,7 +120,8 @@ impl EtcdGateway {
         let Some((_, id)) = self.lease.as_ref().filter(|(known, _)| known == key) else {
             let granted = |answer: &Json| Some((answer.get("ID")?.clone(), ttl_ms(answer)?));
             let (id, ttl_ms) = self.ask(GRANT, json!({ "TTL": TTL_S.to_string() }), granted).await?;
-            // As in a service registry, the lease has a key. No client reads it, but the digests show a node that fails to delete it.
+            // As in a service registry, the lease has a key. No client reads it, but the digests show a node
+            // that fails to delete it.
             let mut put = wire::put(key, "registered");
             put["lease"] = id.clone();
             let _ = post(&mut self.connection, PUT, put, self.deadline).await;
@@ -148,7 +151,8 @@ impl EtcdGateway {
         Ok(Reply::Release)
     }
 
-    /// Keeps the lease of the held lock alive. Returns when the client has lost the lease or may have lost it.
+    /// Keeps the lease of the held lock alive. Returns when the client has lost the lease or may have lost
+    /// it.
     pub(super) async fn keep_alive(&mut self) {
         while let Some(held_lock) = &self.held_lock {
             let (due_at, lost_at) = (held_lock.next_keep_alive(), held_lock.assumed_expiry());
@@ -170,8 +174,8 @@ impl EtcdGateway {
         std::future::pending::<()>().await;
     }
 
-    /// Appends to a list while holding a lock. With fencing, the write takes effect only if this client still holds the
-    /// lock.
+    /// Appends to a list while holding a lock. With fencing, the write takes effect only if this client still
+    /// holds the lock.
     pub(super) async fn append_locked(
         &mut self,
         key: &str,
@@ -179,8 +183,8 @@ impl EtcdGateway {
         uses_fencing: bool,
     ) -> OpResult<Reply> {
         let lock = format!("lock/{key}");
-        // If the client does not know whether it has acquired the lock, the append is still a `fail`, because the
-        // client has not changed the list.
+        // If the client does not know whether it has acquired the lock, the append is still a `fail`, because
+        // the client has not changed the list.
         let held_lock = match self.lock(&lock).await {
             Err(Completion::Info { reason }) => return fail(reason),
             held_lock => held_lock?,
@@ -203,8 +207,8 @@ impl EtcdGateway {
         };
         sleep(WORK).await;
         list.push(value);
-        // Set a new deadline for the write. With the old deadline, a client that was paused before the write would time
-        // out instead of writing.
+        // Set a new deadline for the write. With the old deadline, a client that was paused before the write
+        // would time out instead of writing.
         self.deadline = Instant::now() + self.options.timeout;
         let guard = uses_fencing.then(|| wire::created_at(&held_lock.key, held_lock.fencing_revision));
         let write = wire::request_op("request_put", wire::put(key, &wire::list(&list)));
@@ -231,8 +235,8 @@ mod tests {
         (200, serde_json::from_str(text).expect("JSON"))
     }
 
-    /// Returns a client whose gateway first reports that the lock is free, and then grants a lease. `answers` are the
-    /// gateway's responses to all later requests.
+    /// Returns a client whose gateway first reports that the lock is free, and then grants a lease. `answers`
+    /// are the gateway's responses to all later requests.
     async fn granted(object: Object, lease: Lease, answers: &[(u16, Json)]) -> (EtcdGateway, Script) {
         let mut all =
             vec![answer(r#"{ "header": {} }"#), answer(r#"{ "header": {}, "ID": "7", "TTL": "60" }"#)];

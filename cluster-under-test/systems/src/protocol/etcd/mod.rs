@@ -1,8 +1,8 @@
 //! A client for etcd's v3 JSON gateway, which raft-kv also implements.
 //!
-//! The client uses one connection, sends one request at a time, and has one timeout for the whole operation. The client
-//! neither follows redirects nor retries requests. The completion of an operation depends on the response of the
-//! gateway:
+//! The client uses one connection, sends one request at a time, and has one timeout for the whole operation.
+//! The client neither follows redirects nor retries requests. The completion of an operation depends on the
+//! response of the gateway:
 //!
 //! | result | completion |
 //! |---|---|
@@ -23,16 +23,16 @@
 //! | set | one key per element, under the key of the set | put |
 //! | lock | the token of its owner, while it is held | a transaction: acquiring requires that the key does not exist, and releasing that it contains the token |
 //!
-//! For locks with leases, see [`lease`]. For lists and counters whose updates have no condition, see [`unguarded`].
-//! For watches, see [`watch`].
+//! For locks with leases, see [`lease`]. For lists and counters whose updates have no condition, see
+//! [`unguarded`]. For watches, see [`watch`].
 //!
-//! With [`Guard::Range`], the client writes a register in a transaction whose condition is that all *guard keys*
-//! exist. The client creates the guard keys before the first operation.
+//! With [`Guard::Range`], the client writes a register in a transaction whose condition is that all *guard
+//! keys* exist. The client creates the guard keys before the first operation.
 //!
-//! A transaction over lists reads all of its lists in one request. If the transaction appends to a list, a second
-//! request writes the new lists. The second request has an effect only if *none* of the lists has changed since the
-//! first request. So either the whole transaction takes effect at its second request, or no part of the transaction
-//! does. If an update reads a key before it writes, this read is always linearizable.
+//! A transaction over lists reads all of its lists in one request. If the transaction appends to a list, a
+//! second request writes the new lists. The second request has an effect only if *none* of the lists has
+//! changed since the first request. So either the whole transaction takes effect at its second request, or no
+//! part of the transaction does. If an update reads a key before it writes, this read is always linearizable.
 
 use std::collections::{BTreeSet, HashMap};
 use std::net::SocketAddr;
@@ -92,8 +92,8 @@ pub(crate) struct EtcdGateway {
     stream: Option<watch::Stream>,
 }
 
-/// Returns the client of raft-kv for the simulation. The client sends its requests to `requests`, and needs no async
-/// runtime. `number` must be unique in the run.
+/// Returns the client of raft-kv for the simulation. The client sends its requests to `requests`, and needs
+/// no async runtime. `number` must be unique in the run.
 pub fn simulated_client(
     number: u32,
     requests: mpsc::UnboundedSender<Posted>,
@@ -156,7 +156,8 @@ impl EtcdGateway {
             Op::Renew { key } => self.renew(key).await,
             Op::Txn { ops } => self.transact(ops).await,
             Op::Watch { from } => self.watch(*from).await,
-            // The harness rejects workloads with other operations before a run, because `supports` excludes them.
+            // The harness rejects workloads with other operations before a run, because `supports` excludes
+            // them.
             Op::Campaign { .. } | Op::Resign { .. } | Op::Drain { .. } | Op::Other(_) => {
                 fail("the etcd gateway client does not support this operation")
             }
@@ -193,7 +194,8 @@ impl EtcdGateway {
         }
     }
 
-    /// Sends a transaction that has an effect only if its condition is true. Returns whether the condition was true.
+    /// Sends a transaction that has an effect only if its condition is true. Returns whether the condition
+    /// was true.
     async fn guarded(&mut self, compare: Vec<Json>, success: Vec<Json>) -> OpResult<bool> {
         let body = json!({ "compare": compare, "success": success });
         self.update(TXN, body, |answer| Some(answer["succeeded"] == true)).await
@@ -317,8 +319,8 @@ impl EtcdGateway {
             Ok(true) => Ok(Reply::Release),
             Ok(false) => fail("the lock does not contain the token of this client"),
             Err(completion) => {
-                // A `fail` means that the lock was not released. Keep the token, so that the client can release the
-                // lock later.
+                // A `fail` means that the lock was not released. Keep the token, so that the client can
+                // release the lock later.
                 if matches!(completion, Completion::Fail { .. }) {
                     self.tokens.insert(key.to_owned(), token);
                 }
@@ -386,8 +388,8 @@ impl Client for EtcdGateway {
         Box::pin(async move {
             let completion = self.perform(op).await.map_or_else(|completion| completion, Completion::Ok);
             if matches!(completion, Completion::Info { .. }) {
-                // After an `info`, a new logical process replaces the process of this client. Forget the locks, because
-                // the new process holds none.
+                // After an `info`, a new logical process replaces the process of this client. Forget the
+                // locks, because the new process holds none.
                 self.tokens.clear();
                 self.held_lock = None;
             }

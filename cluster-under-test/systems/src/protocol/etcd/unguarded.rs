@@ -1,7 +1,8 @@
 //! Counters and lists whose updates are plain puts.
 //!
-//! The `version` of a key is the number of puts that were applied to it, so a read shows a put that was applied twice.
-//! A counter is the version of its key. A list has one key per element, and the revisions give the order.
+//! The `version` of a key is the number of puts that were applied to it, so a read shows a put that was
+//! applied twice. A counter is the version of its key. A list has one key per element, and the revisions give
+//! the order.
 
 use evidence::history::Object;
 use evidence::history::{Reply, Value};
@@ -42,8 +43,8 @@ fn counter(range: &Json) -> Option<Reply> {
     Some(Reply::Read { value })
 }
 
-/// A key stores only the revisions of its first and its last put. So all repetitions of an element appear at the
-/// position of the last one.
+/// A key stores only the revisions of its first and its last put. So all repetitions of an element appear at
+/// the position of the last one.
 fn list(range: &Json) -> Option<Reply> {
     let mut puts = Vec::new();
     for kv in keys(range)? {

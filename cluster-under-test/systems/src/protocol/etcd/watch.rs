@@ -1,8 +1,10 @@
-//! Watches the keys of the workload `watch`, which begin with `w`. The gateway responds with an endless stream of JSON lines.
+//! Watches the keys of the workload `watch`, which begin with `w`. The gateway responds with an endless
+//! stream of JSON lines.
 //!
-//! The stream stays open between operations, and also after a timeout, so that it lasts through partitions and snapshots.
-//! The client opens a new stream if the old one broke, or if an operation does not continue where the last one ended.
-//! The client neither sorts nor filters events, because this would hide errors of the node.
+//! The stream stays open between operations, and also after a timeout, so that it lasts through partitions
+//! and snapshots. The client opens a new stream if the old one broke, or if an operation does not continue
+//! where the last one ended. The client neither sorts nor filters events, because this would hide errors of
+//! the node.
 
 use std::time::Duration;
 
@@ -39,7 +41,8 @@ impl EtcdGateway {
                 Ok(Reply::Events { events: more }) => events.extend(more),
                 Err(reason) if reason.invalid_response => return fail(reason),
                 ended if events.is_empty() => return ended.or_else(fail),
-                // The stream has ended. The next operation opens a new one and gets the reason, if it still applies.
+                // The stream has ended. The next operation opens a new one and gets the reason, if it still
+                // applies.
                 _ => return Ok(Reply::Events { events }),
             }
             if !events.is_empty() {
@@ -88,7 +91,8 @@ fn failure(message: &str) -> FailureReason {
     }
 }
 
-/// Parses one message. Returns `None` if it is invalid, or if it ends the watch for another reason than a compaction.
+/// Parses one message. Returns `None` if it is invalid, or if it ends the watch for another reason than a
+/// compaction.
 fn parse(line: &[u8]) -> Option<Reply> {
     let message: Json = serde_json::from_slice(line).ok()?;
     let result = message.get("result")?;

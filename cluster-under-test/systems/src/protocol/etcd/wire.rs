@@ -1,5 +1,5 @@
-//! The JSON format of etcd's v3 gateway. The gateway encodes byte strings as base64 and 64-bit numbers as strings. It
-//! omits fields whose value is zero, false or empty.
+//! The JSON format of etcd's v3 gateway. The gateway encodes byte strings as base64 and 64-bit numbers as
+//! strings. It omits fields whose value is zero, false or empty.
 //!
 //! In this module, functions that parse a response return `None` if the response is invalid.
 
@@ -27,14 +27,15 @@ pub(super) fn range(key: &str) -> Json {
     json!({ "key": encode(key) })
 }
 
-/// Returns a request that reads all elements of a set. The function [`element`] defines the keys of the elements.
+/// Returns a request that reads all elements of a set. The function [`element`] defines the keys of the
+/// elements.
 pub(super) fn range_of_set(key: &str) -> Json {
     // The range of keys ends before the character `0`, which follows the slash in ASCII.
     json!({ "key": encode(&format!("{key}/")), "range_end": encode(&format!("{key}0")) })
 }
 
-/// Returns the key of an element of a set. Each element has its own key, so a request that adds an element needs no
-/// condition.
+/// Returns the key of an element of a set. Each element has its own key, so a request that adds an element
+/// needs no condition.
 pub(super) fn element(key: &str, value: Value) -> String {
     format!("{key}/{value}")
 }
@@ -55,12 +56,14 @@ pub(super) fn request_op(kind: &str, request: Json) -> Json {
     Json::Object([(kind.to_owned(), request)].into_iter().collect())
 }
 
-/// Returns the condition that the key was last modified at this revision. Revision 0 means that the key does not exist.
+/// Returns the condition that the key was last modified at this revision. Revision 0 means that the key does
+/// not exist.
 pub(super) fn unchanged(key: &str, revision: i64) -> Json {
     json!({ "key": encode(key), "target": "MOD", "result": "EQUAL", "mod_revision": revision.to_string() })
 }
 
-/// Returns the condition that the key was created at this revision. Revision 0 means that the key does not exist.
+/// Returns the condition that the key was created at this revision. Revision 0 means that the key does not
+/// exist.
 pub(super) fn created_at(key: &str, revision: i64) -> Json {
     json!({ "key": encode(key), "target": "CREATE", "result": "EQUAL", "create_revision": revision.to_string() })
 }

@@ -1,7 +1,9 @@
-//! Unary calls of gRPC, with JSON in place of their messages (`doc/PROTOCOL-HTTP2.md` of gRPC, and ProtoJSON).
+//! Unary calls of gRPC, with JSON in place of their messages (`doc/PROTOCOL-HTTP2.md` of gRPC, and
+//! ProtoJSON).
 //!
-//! Unlike in ProtoJSON, a field of the type `bytes` is plain text, so that it can contain placeholders. A response has the names
-//! of the `.proto` file, and also the fields with default values, so that a pattern can match `false` and 0.
+//! Unlike in ProtoJSON, a field of the type `bytes` is plain text, so that it can contain placeholders. A
+//! response has the names of the `.proto` file, and also the fields with default values, so that a pattern
+//! can match `false` and 0.
 
 use std::io::Read;
 
@@ -72,8 +74,8 @@ impl Call {
         Ok([&[0][..], &(message.len() as u32).to_be_bytes(), &message].concat())
     }
 
-    /// Returns `OK` and the message as JSON, or the name of another status, its text and the metadata. The headers must include the
-    /// trailers. The flag is `true` for `OK`.
+    /// Returns `OK` and the message as JSON, or the name of another status, its text and the metadata. The
+    /// headers must include the trailers. The flag is `true` for `OK`.
     pub(crate) fn decode(&self, head: &Parts, body: &[u8]) -> Result<(bool, String), GrpcError> {
         let header =
             |name: &str| Some(percent_decode(head.headers.get(name)?.as_bytes()).decode_utf8_lossy());
@@ -139,7 +141,8 @@ impl Call {
     }
 }
 
-/// Returns the message in a body. It follows one byte that says whether it is compressed, and four bytes with its length.
+/// Returns the message in a body. It follows one byte that says whether it is compressed, and four bytes with
+/// its length.
 fn unframe(body: &[u8], encoding: &str) -> Result<Vec<u8>, GrpcError> {
     let refuse = |reason: &str| GrpcError::Response(format!("the response {reason}"));
     let decoder: Box<dyn Read> = match (body, encoding) {
@@ -162,7 +165,8 @@ fn is_well_known(message: &MessageDescriptor) -> bool {
     message.package_name() == "google.protobuf" && message.name() != "Empty" && wrapped(message).is_none()
 }
 
-/// The type in a wrapper such as `StringValue`. As a field, a wrapper is its value; as a whole message, it has the field `value`.
+/// The type in a wrapper such as `StringValue`. As a field, a wrapper is its value; as a whole message, it
+/// has the field `value`.
 fn wrapped(message: &MessageDescriptor) -> Option<Kind> {
     let is_wrapper = message.parent_file().name() == "google/protobuf/wrappers.proto";
     message.get_field(1).filter(|_| is_wrapper).map(|value| value.kind())
@@ -186,7 +190,8 @@ fn unknown_field(message: &MessageDescriptor, name: &str) -> GrpcError {
     ))
 }
 
-/// Converts the texts of the type `bytes` in a value, as far as `convert` can. Fails at a field that the type lacks.
+/// Converts the texts of the type `bytes` in a value, as far as `convert` can. Fails at a field that the type
+/// lacks.
 fn convert_bytes(json: &mut Json, kind: &Kind, convert: fn(&str) -> Option<String>) -> Result<(), GrpcError> {
     match (json, kind) {
         (Json::Array(items), _) => {

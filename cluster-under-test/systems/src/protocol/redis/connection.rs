@@ -1,5 +1,5 @@
-//! A connection to a Redis server or sentinel, with the protocol RESP 2. Each command is sent at most once and has a
-//! deadline. If a command fails, the error states whether the server may have executed the command.
+//! A connection to a Redis server or sentinel, with the protocol RESP 2. Each command is sent at most once
+//! and has a deadline. If a command fails, the error states whether the server may have executed the command.
 
 use std::io;
 use std::net::SocketAddr;
@@ -36,12 +36,13 @@ impl RedisConnection {
             && self.parser.buffered_bytes() == 0
     }
 
-    /// Sends a command and waits for its reply. After an error, the connection must not be used again: a late reply
-    /// would be mistaken for the reply to the next command.
+    /// Sends a command and waits for its reply. After an error, the connection must not be used again: a late
+    /// reply would be mistaken for the reply to the next command.
     pub(super) async fn ask(&mut self, words: &[&str], deadline: Instant) -> Result<Frame, RequestError> {
         let words = words.iter().map(|&word| Frame::BulkString(Some(word.to_owned().into())));
         let command = frame_to_bytes(&Frame::Array(Some(words.collect())));
-        // A server executes only complete commands, so a command that was not written completely has no effect.
+        // A server executes only complete commands, so a command that was not written completely has no
+        // effect.
         let written = timeout_at(deadline, self.stream.write_all(&command)).await;
         written.map_err(|_| RequestError::unsent("timeout while sending"))?.map_err(RequestError::unsent)?;
         let reply = timeout_at(deadline, reply(&mut self.stream, &mut self.parser)).await;

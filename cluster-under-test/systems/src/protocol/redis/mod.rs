@@ -1,10 +1,10 @@
 //! A client for Redis that finds the master through the sentinels, as the Redis documentation requires.
 //!
-//! Each client belongs to one node. The client gets the address of the master from the sentinel of its node, and checks
-//! with the command `ROLE` that the server at this address is a master. The client looks for the master again after an
-//! error, and when the sentinel reports a new master or closes the connection. The client sends one command at a time,
-//! has one timeout for the whole operation, and does not retry commands. The completion of an operation depends on the
-//! response of the server:
+//! Each client belongs to one node. The client gets the address of the master from the sentinel of its node,
+//! and checks with the command `ROLE` that the server at this address is a master. The client looks for the
+//! master again after an error, and when the sentinel reports a new master or closes the connection. The
+//! client sends one command at a time, has one timeout for the whole operation, and does not retry commands.
+//! The completion of an operation depends on the response of the server:
 //!
 //! | result | completion |
 //! |---|---|
@@ -24,12 +24,13 @@
 //! | set | `SMEMBERS` | `SADD` |
 //! | list, queue | `LRANGE` | `RPUSH`, `LPOP` |
 //!
-//! A partition separates nodes from each other, but not from clients. So a client can reach the master even if the node
-//! of the client cannot.
+//! A partition separates nodes from each other, but not from clients. So a client can reach the master even
+//! if the node of the client cannot.
 //!
-//! For other systems that implement Redis's protocol, the client uses no sentinels and connects directly to the server
-//! of its node. If that server answers `MOVED` with the address of another node, it has not executed the command, and the client
-//! sends it there. The next operation begins at its own node again, so that each node is still asked.
+//! For other systems that implement Redis's protocol, the client uses no sentinels and connects directly to
+//! the server of its node. If that server answers `MOVED` with the address of another node, it has not
+//! executed the command, and the client sends it there. The next operation begins at its own node again, so
+//! that each node is still asked.
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::time::Duration;
@@ -89,8 +90,8 @@ const REJECTIONS: &[&str] = &[
     "WRONGTYPE",
 ];
 
-/// A Lua script that sets the key to the second argument if the current value equals the first argument. Otherwise, the
-/// script returns the current value.
+/// A Lua script that sets the key to the second argument if the current value equals the first argument.
+/// Otherwise, the script returns the current value.
 const SWAP: &str = "local held = redis.call('GET', KEYS[1]) \
     if held == ARGV[1] then redis.call('SET', KEYS[1], ARGV[2]) return {'swapped'} end return {'holds', held}";
 
@@ -100,12 +101,14 @@ const SWAP: &str = "local held = redis.call('GET', KEYS[1]) \
 pub struct RedisOptions {
     /// The client port of each node.
     pub(crate) port: u16,
-    /// The operations that the server supports. By default, the server must support all operations of the Redis client.
+    /// The operations that the server supports. By default, the server must support all operations of the
+    /// Redis client.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) operations: Option<Vec<OpKind>>,
     /// The sentinel of each node, which reports the master. Without it, a client uses the server of its node.
     pub(crate) sentinel: Option<Sentinel>,
-    /// The number of replicas that must have received a write before the client reports success, or a placeholder for it.
+    /// The number of replicas that must have received a write before the client reports success, or a
+    /// placeholder for it.
     pub(crate) wait_replicas: Option<String>,
     /// The shell commands that `harness up` suggests.
     #[serde(default)]
@@ -187,8 +190,8 @@ impl RedisClient {
             Op::Dequeue { key } => {
                 self.update(&["LPOP", key], |answer| Some(Reply::Dequeue { value: number(answer)? })).await
             }
-            // The harness rejects workloads with these operations before a run, because `OPERATIONS` does not contain
-            // them.
+            // The harness rejects workloads with these operations before a run, because `OPERATIONS` does not
+            // contain them.
             Op::Acquire { .. }
             | Op::Release { .. }
             | Op::Campaign { .. }
@@ -246,8 +249,8 @@ impl RedisClient {
         }
     }
 
-    /// Sends the master a command that changes a key. After an error, the next operation asks the sentinel for the
-    /// master again.
+    /// Sends the master a command that changes a key. After an error, the next operation asks the sentinel
+    /// for the master again.
     async fn update(
         &mut self,
         words: &[&str],
@@ -276,7 +279,8 @@ impl RedisClient {
         Ok(reply)
     }
 
-    /// Sends a command, and follows redirects. After one, `redirected` has the connection on which the reply came.
+    /// Sends a command, and follows redirects. After one, `redirected` has the connection on which the reply
+    /// came.
     async fn ask_and_follow(
         &self,
         own: &mut RedisConnection,
@@ -293,7 +297,8 @@ impl RedisClient {
         Ok(answer)
     }
 
-    /// Reads `MOVED SLOT HOST:PORT`, or Valkey's `REDIRECT HOST:PORT`. Only a node of the run can be the target.
+    /// Reads `MOVED SLOT HOST:PORT`, or Valkey's `REDIRECT HOST:PORT`. Only a node of the run can be the
+    /// target.
     fn redirect_in(&self, answer: &Frame) -> Option<SocketAddr> {
         let Frame::Error(text) = answer else { return None };
         let text = str::from_utf8(text)
@@ -303,9 +308,9 @@ impl RedisClient {
         Some((self.node.member_in(host)?.1, port.parse().ok()?).into())
     }
 
-    /// Removes the connection to the master from the client and returns it, or opens a new connection. If the system
-    /// has no sentinels, returns a connection to the server of the client's node. After a successful command, the
-    /// caller stores the connection in the client again.
+    /// Removes the connection to the master from the client and returns it, or opens a new connection. If the
+    /// system has no sentinels, returns a connection to the server of the client's node. After a successful
+    /// command, the caller stores the connection in the client again.
     async fn master(&mut self) -> OpResult<RedisConnection> {
         let known = self.master.take().filter(RedisConnection::is_quiet);
         let Some(Sentinel { port, master: name }) = self.sentinel.clone() else {
@@ -319,8 +324,8 @@ impl RedisClient {
         {
             return Ok(master);
         }
-        // Subscribe to changes of the master before requesting the address of the master. In the opposite order, the
-        // client could miss a change between the two requests.
+        // Subscribe to changes of the master before requesting the address of the master. In the opposite
+        // order, the client could miss a change between the two requests.
         let mut master_changes = self.connect(port).await?;
         if let Err(error) = master_changes.ask(&["SUBSCRIBE", "+switch-master"], self.deadline).await {
             return fail(format!("request to the sentinel failed: {}", error.reason.text));
@@ -390,7 +395,8 @@ async fn wait(connection: &mut RedisConnection, replicas: i64, deadline: Instant
     }
 }
 
-/// Parses the value of a key. Returns `None` if the value is not a number, and `Some(None)` if the key does not exist.
+/// Parses the value of a key. Returns `None` if the value is not a number, and `Some(None)` if the key does
+/// not exist.
 fn number(answer: &Frame) -> Option<Option<Value>> {
     if answer.is_null() { Some(None) } else { answer.as_str()?.parse().ok().map(Some) }
 }
@@ -409,8 +415,8 @@ fn address(answer: &Frame) -> Option<SocketAddr> {
 }
 
 impl Client for RedisClient {
-    /// Waits until every replica has synchronized with the master. Before this synchronization, a new cluster is not
-    /// ready for operations.
+    /// Waits until every replica has synchronized with the master. Before this synchronization, a new cluster
+    /// is not ready for operations.
     fn prepare(&mut self) -> BoxFuture<'_, crate::error::Result<()>> {
         Box::pin(async move {
             self.deadline = Instant::now() + COPY_MAX;
@@ -431,8 +437,8 @@ mod tests {
 
     use super::*;
 
-    /// Performs an operation on a server without sentinels, which replies with `answer`. Returns the command that the
-    /// client sent, and the completion of the operation.
+    /// Performs an operation on a server without sentinels, which replies with `answer`. Returns the command
+    /// that the client sent, and the completion of the operation.
     async fn command_and_completion(object: Object, op: Op, answer: &'static str) -> (String, Completion) {
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("a free port");
         let port = listener.local_addr().expect("its address").port();

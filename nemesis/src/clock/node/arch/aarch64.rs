@@ -1,12 +1,12 @@
 //! The registers, the system calls and the hook on aarch64.
 //!
-//! This hook reads the clocks by system calls, and not through the original vDSO. The signal handler of Go expects the current
-//! goroutine in x28, unless the signal has interrupted the page to which a symbol of the vDSO points (`sigFetchG` in
-//! `runtime/signal_unix.go`). That page is now the hook, so Go could crash wherever the original code uses x28. For the same reason,
-//! `getrandom` is switched off.
+//! This hook reads the clocks by system calls, and not through the original vDSO. The signal handler of Go
+//! expects the current goroutine in x28, unless the signal has interrupted the page to which a symbol of the
+//! vDSO points (`sigFetchG` in `runtime/signal_unix.go`). That page is now the hook, so Go could crash
+//! wherever the original code uses x28. For the same reason, `getrandom` is switched off.
 //!
-//! The hook needs no landing pads, because its page is not mapped with `PROT_BTI`. The kernel synchronizes the instruction cache when
-//! that page becomes executable. The hook does not know stepped time.
+//! The hook needs no landing pads, because its page is not mapped with `PROT_BTI`. The kernel synchronizes
+//! the instruction cache when that page becomes executable. The hook does not know stepped time.
 
 use std::arch::{asm, global_asm};
 
@@ -26,8 +26,9 @@ pub(crate) const SYSTEM_CALL: &[u8] = &[0x01, 0, 0, 0xd4];
 pub(crate) const THUNK: &[u8] = &[0x50, 0, 0, 0x58, 0, 0x02, 0x1f, 0xd6];
 /// The functions of the original vDSO that the hook calls.
 pub(crate) const ORIGINALS: &[&str] = &[];
-/// The kernel prepares the restart of an interrupted system call before the thread stops for the signal, and keeps the result to
-/// itself: see `arch/arm64/kernel/signal.c`. So a tracer can change the result only when the call returns.
+/// The kernel prepares the restart of an interrupted system call before the thread stops for the signal, and
+/// keeps the result to itself: see `arch/arm64/kernel/signal.c`. So a tracer can change the result only when
+/// the call returns.
 pub(crate) const REWINDS_BEFORE_STOP: bool = true;
 
 /// The system calls that this architecture lacks. No call has a negative number, so these never match.

@@ -1,6 +1,8 @@
-//! What the clocks need to know about a processor: its registers, its system calls, and the code of the [hook](super::hook).
+//! What the clocks need to know about a processor: its registers, its system calls, and the code of the
+//! [hook](super::hook).
 //!
-//! Each architecture has one file, and all of them define the same names. The calling conventions are those of syscall(2).
+//! Each architecture has one file, and all of them define the same names. The calling conventions are those
+//! of syscall(2).
 
 #[cfg_attr(target_arch = "x86_64", path = "x86_64.rs")]
 #[cfg_attr(target_arch = "aarch64", path = "aarch64.rs")]

@@ -20,8 +20,8 @@ pub(crate) const SYSTEM_CALL: &[u8] = &[0x0f, 0x05];
 pub(crate) const THUNK: &[u8] = &[0xff, 0x25, 0, 0, 0, 0];
 /// The functions of the original vDSO that the hook calls.
 pub(crate) const ORIGINALS: &[&str] = &["clock_gettime", "gettimeofday"];
-/// The kernel decides whether to restart an interrupted system call after the thread has stopped for the signal. So a tracer can
-/// still change the result at that stop.
+/// The kernel decides whether to restart an interrupted system call after the thread has stopped for the
+/// signal. So a tracer can still change the result at that stop.
 pub(crate) const REWINDS_BEFORE_STOP: bool = false;
 
 /// The system calls that newer architectures lack.
@@ -199,7 +199,8 @@ global_asm!(
     "call 43f",
     "jmp 8b",
     "9:",
-    // Reads the clock of the machine. In a stepped run, counts the reading, and computes it like `Page::reading_ns`.
+    // Reads the clock of the machine. In a stepped run, counts the reading, and computes it like
+    // `Page::reading_ns`.
     "43:",
     "cmp edi, 15",
     "ja 5f",
