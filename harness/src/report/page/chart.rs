@@ -307,7 +307,7 @@ fn leaders(evidence: &Evidence, failures: &[Vec<Diagnosis>], last: Time) -> Vec<
     for led in &all {
         let is_rival = has_rivals && all.iter().any(|other| other.term == led.term && other.node != led.node);
         // A narrow bar shows only the first words.
-        let title = if led.has_term { format!("term {}: leader", led.term) } else { "leader".to_owned() };
+        let title = if led.has_term { format!("term {} leader", led.term) } else { "leader".to_owned() };
         let span = Span::at(led.from, [led.node], &title).until(led.until.min(last));
         marks.push(Mark { span, tint: if is_rival { "violation" } else { "lead" } });
     }

@@ -36,7 +36,7 @@ const OUTCOME_TEXT = ["succeeded", "failed, no effect", "outcome unknown"];
 
 function describe(item) {
   const where = item.nodes.join(", ");
-  if (item.kind !== "op") return `${where && `${where}: `}${item.title}`;
+  if (item.kind !== "op") return item.title.includes(where) ? item.title : `${where}: ${item.title}`;
   return `${operationLabel(item)}, client p${item.process} at ${where}: ${OUTCOME_TEXT[item.outcome]}`;
 }
 

@@ -19,7 +19,7 @@ pub(crate) type Labelled = (&'static str, String);
 
 pub(crate) struct SeriesReport<'a> {
     pub suite: &'a str,
-    /// The date of a night, and the shard; empty for another whole series.
+    /// The date of a night, the shard, and the scenario of a single test; each only if there is one.
     pub part: String,
     pub verdict: SeriesVerdict,
     /// The system and the result, in one clause.

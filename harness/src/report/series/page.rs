@@ -21,7 +21,7 @@ impl SeriesReport<'_> {
             Vec::from_iter(self.timelines.iter().map(|run| Chart::of_side(&run.title, &run.evidence)));
         let body = html! {
             header class=(self.verdict) {
-                p.run { (one_line(self.suite)) " " (one_line(&self.part)) }
+                p.run { (one_line(self.suite)) @if !self.part.is_empty() { " · " (one_line(&self.part)) } }
                 h1 { span.verdict { (self.verdict) } " " (one_line(&self.headline)) }
             }
             @for item in &self.failures { (item.to_html()) }

@@ -34,10 +34,14 @@ impl SeriesSummary {
     pub(super) fn to_report(&self, directory: &Path, results: &Path) -> SeriesReport<'_> {
         let header = &self.header;
         let shard = (header.shard != Shard::WHOLE).then(|| format!("shard {}", header.shard));
+        let night = header.night().map(|_| header.label.clone());
+        let scenario = match &header.entries[..] {
+            [only] => only.run.scenario.as_ref().map(|name| format!("scenario {name}")),
+            _ => None,
+        };
         SeriesReport {
             suite: &header.suite,
-            part: Vec::from_iter(header.night().map(|_| header.label.clone()).into_iter().chain(shard))
-                .join(", "),
+            part: Vec::from_iter([night, shard, scenario].into_iter().flatten()).join(" · "),
             verdict: self.verdict,
             headline: format!("{}: {}{}", self.systems(), self.result(), self.rule_counts()),
             // Closed failures come last, so the others keep their positions.
