@@ -258,7 +258,7 @@ fn check_story(evidence: &Evidence, findings: &[Finding]) {
             }
             Topic::Heal(_) if line.text.starts_with("all nodes were restarted") => down.clear(),
             Topic::Heal(_) if line.text.contains("restarted") => {
-                down.retain(|own| nodes().all(|node| node != *own))
+                down.retain(|own| nodes().all(|node| node != *own));
             }
             Topic::Election | Topic::Detail => {
                 assert!(!down.contains(nodes().next().expect("a subject")), "{line}\n{text}");

@@ -67,8 +67,8 @@ pub enum Topic {
 }
 
 impl Line {
-    fn new(at: Time, topic: Topic, text: String) -> Self {
-        Self { at, topic, text: message(&text) }
+    fn new(at: Time, topic: Topic, text: impl AsRef<str>) -> Self {
+        Self { at, topic, text: message(text.as_ref()) }
     }
 
     /// Its time in seconds, or `…` for an omission.

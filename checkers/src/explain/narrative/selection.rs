@@ -51,7 +51,7 @@ pub(super) fn select(lines: &[Line], faults: &[TimedFault], failure: &[Diagnosis
     for (position, line) in lines.iter().enumerate() {
         match line.topic {
             Topic::Fault(number) | Topic::Heal(number) => {
-                kept.extend(shown.contains(&number).then_some(position))
+                kept.extend(shown.contains(&number).then_some(position));
             }
             Topic::Violation => kept.extend([position]),
             Topic::Outage(from) => kept.extend((from < end).then_some(position)),
