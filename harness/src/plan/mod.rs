@@ -137,7 +137,7 @@ pub struct Plan {
     /// Time after which a client stops waiting for a response.
     pub operation_timeout_ms: u64,
     /// The shorter timeout that some clients use, if any do: see
-    /// [`TimeoutPolicy`](crate::workload::TimeoutPolicy).
+    /// [`TimeoutPolicy`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub short_timeout_ms: Option<u64>,
     /// Maximum time from the end of the last fault until every node serves requests again.

@@ -3,7 +3,7 @@
 //!
 //! A node counts as serving when it has completed an operation of the workload on a key that the run does not
 //! use. A node that has never joined can answer a local read too, so it may also have to show a write: see
-//! [`Marker`]. Operations during the boot are not recorded in the history and do not affect the verdict.
+//! `Marker`. Operations during the boot are not recorded in the history and do not affect the verdict.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;

@@ -57,7 +57,7 @@ pub enum Mode {
 pub struct ClusterSpec {
     /// System under test, or its description file
     ///
-    /// NAME[@VERSION] (`harness list systems`) is downloaded if necessary. FILE.toml describes your own
+    /// NAME or NAME@VERSION (`harness list systems`) is downloaded if necessary. FILE.toml describes your own
     /// system [default: raft-kv]
     #[arg(long, value_name = "NAME", value_parser = NonEmptyStringValueParser::new())]
     pub system: Option<String>,

@@ -7,7 +7,7 @@
 //!  4.3 s  n2 stepped down
 //! ```
 //!
-//! [`faults`] writes the lines about faults and heals, [`nodes`] those about the nodes, and [`service`] those
+//! `faults` writes the lines about faults and heals, `nodes` those about the nodes, and `service` those
 //! about the clients. `explain` prints [`all`] of them, and the [`story`] of a run is a selection.
 //!
 //! The invariants: lines are in the order of time, a fault never appears without its heal, and repeated
