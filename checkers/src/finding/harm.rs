@@ -1,7 +1,7 @@
 //! Classifies violations by what they damage, which decides what can follow from them, and by their harm,
 //! which decides what a report says first.
 //!
-//! The first broken rule, such as a campaign without a PreVote majority, tells a developer where to look. But
+//! The first broken rule, such as a campaign without a PreVote majority, shows a developer where to look. But
 //! what a reader must not miss is that writes were lost. The rank only orders a report, and never changes a
 //! verdict.
 

@@ -28,8 +28,8 @@ pub(crate) fn cores() -> usize {
     thread::available_parallelism().map_or(1, usize::from)
 }
 
-/// Returns a function that tells how many of these CPUs have been idle since this call, on average. Under the
-/// quota of a container, all work of the host counts against them.
+/// Returns a function that counts how many of these CPUs have been idle since this call, on average. Under
+/// the quota of a container, all work of the host counts against them.
 pub(crate) fn measure_idle_cores() -> impl FnOnce() -> f64 {
     let allowed = cpus::allowed();
     let beyond_quota = allowed.len().saturating_sub(cores());

@@ -267,7 +267,7 @@ pub(crate) fn this_program() -> Command {
 
 /// Waits for a child. Returns its status, and the CPU seconds of it and its descendants.
 ///
-/// Only wait4(2) tells these apart from those of other children, such as the compiler that has just built the
+/// Only wait4(2) separates these from those of other children, such as the compiler that has just built the
 /// system.
 fn reap(child: Pid) -> io::Result<(ExitStatus, f64)> {
     let mut status = 0;

@@ -86,7 +86,7 @@ fn locate<'h>(
     watched: &Watched<'h>,
     violations: &mut Vec<WatchViolation>,
 ) -> BTreeMap<(&'h str, Value), Located<'h>> {
-    // The deletes of a key cannot be told apart. Each event takes the earliest one, which is the last in its
+    // The deletes of a key all look the same. Each event takes the earliest one, which is the last in its
     // list.
     let mut unused: BTreeMap<_, Vec<&Operation>> = BTreeMap::new();
     for operation in history.operations().iter().rev() {

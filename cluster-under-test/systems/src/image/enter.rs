@@ -147,7 +147,7 @@ impl Entry {
         let named = self.user.as_deref().or(image.config.user.as_deref()).filter(|name| !name.is_empty());
         let mut user = User::find(named.unwrap_or("0"))?;
         // Many entry points begin as root, and switch to the owner of the volume unless they already are
-        // another user. Where nobody can switch, they begin as that owner.
+        // another user. If no process can switch, they begin as that owner.
         if let Some((id, group)) = volume.and_then(|volume| image.owners.get(&PathBuf::from_iter(volume)))
             && user.id == 0
             && self.user.is_none()

@@ -8,7 +8,7 @@ use crate::node::parameters::Assignments;
 /// The maximum value of a timeout setting: ten minutes. A larger value is probably a typing error.
 pub const TIMEOUT_MAX_MS: u64 = 600_000;
 /// The maximum value of `snapshot_entries`. With this maximum, a node takes no snapshots in practice, because
-/// no run applies so many entries, not even in a day.
+/// no run applies that many entries, not even in a day.
 const SNAPSHOT_ENTRIES_MAX: u64 = 1_000_000_000_000;
 
 /// The settings of the nodes. A system rejects those that it does not support.

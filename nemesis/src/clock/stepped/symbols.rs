@@ -32,7 +32,7 @@ const LIBRARIES: &str = "core:: alloc:: std:: hashbrown:: tokio futures mio:: hy
     parking_lot rand _ mi_";
 
 /// The top directories of Go's standard library. The name of a module need not have a dot, so nothing else
-/// tells them apart.
+/// distinguishes them.
 const GO_STANDARD_LIBRARY: &str = "archive bufio bytes cmp compress container context crypto database debug embed encoding errors \
     expvar flag fmt go hash html image index internal io iter log maps math mime net os path plugin reflect regexp runtime simd \
     slices sort strconv strings sync syscall testing text time unicode unique vendor weak";
