@@ -150,7 +150,8 @@ fn directory_of(path: &Path) -> &Path {
 }
 
 /// Returns the example of the first failure in the report of a series. If that lists none, as for an expected
-/// violation or a series that was killed, returns the first example with a failure.
+/// violation or a series that was killed, returns the first example with a failure. A night is an exception:
+/// its report lists all its failures, and its self-test leaves an example that is not one of them.
 fn first_failure(series: &Path) -> Result<PathBuf> {
     #[derive(Default, Deserialize)]
     struct Summary {
@@ -171,12 +172,17 @@ fn first_failure(series: &Path) -> Result<PathBuf> {
             return Ok(examples.join(name));
         }
     }
-    for example in record::list(&examples)? {
-        if has(&example, "findings.json") && read_findings(&example).is_ok_and(|found| found.has_failure()) {
-            return Ok(example);
+    let shown = series.canonicalize().unwrap_or(series.to_owned());
+    let is_reported_night = night_of(&shown).is_some() && !text.is_empty();
+    if !is_reported_night {
+        for example in record::list(&examples)? {
+            if has(&example, "findings.json")
+                && read_findings(&example).is_ok_and(|found| found.has_failure())
+            {
+                return Ok(example);
+            }
         }
     }
-    let shown = series.canonicalize().unwrap_or(series.to_owned());
     Err(Error::usage(format!("the series {} has no failure", shown.display()))
         .help("name one of its runs; `harness report` lists all runs"))
 }

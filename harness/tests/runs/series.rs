@@ -74,6 +74,31 @@ fn agreements_false_alarms_and_misses_are_distinguished() {
 }
 
 #[apply(case)]
+fn a_reproduced_bug_is_not_attributed_to_the_control() {
+    require(Needs::Steps);
+    let checkout = Checkout::with_python();
+    checkout.write("flaws", "lose-data");
+    checkout.write(
+        "mine.toml",
+        "[[entries]]\nname = 'a'\nrun = { scenario = './one-kill.toml', mode = 'stepped', rate = 10 }\n\
+        vary = ['system=./store.toml']\ncontrols = ['system=raft-kv']\nexpect = 'invalid'",
+    );
+    let text = checkout.run(0, "suite mine.toml --runs 1 --allow-programs");
+    let headline = text.lines().rfind(|line| line.contains("VALID")).unwrap_or_default();
+    assert!(headline.contains("reproduced") && !headline.contains("raft-kv"), "{text}");
+}
+
+#[apply(case)]
+fn the_self_test_of_a_green_night_is_not_a_failure_to_explain() {
+    require(Needs::Steps);
+    let checkout = Checkout::new();
+    checkout.write_suite(PASSING);
+    checkout.append("nightly.toml", &format!("[[entries]]\nname = 'self-test'\nrun = {{ {FAILING} }}"));
+    assert_contains(&checkout.run(0, "nightly --runs 1 --jobs 1"), &["self-test passed"]);
+    assert_contains(&checkout.run(254, "explain"), &["has no failure"]);
+}
+
+#[apply(case)]
 #[ignore = "long runs"]
 fn the_kill_matrix_runs_on_real_processes_as_a_suite() {
     use self_test::matrix::{Search, suite};

@@ -74,12 +74,16 @@ impl SeriesSummary {
         count(self.subjects().iter().map(|case| case.tally.runs as usize).sum(), "run")
     }
 
-    /// The systems with an open failure, or else all that were tested.
+    /// The systems with an open failure, or those on which a known violation was reproduced, or else all that
+    /// were tested.
     fn systems(&self) -> String {
         let mut names =
             BTreeSet::from_iter(self.with_state(State::Open).iter().map(|failure| &*failure.example.system));
         if names.is_empty() {
-            let cases = self.subjects();
+            let mut cases = self.subjects();
+            if self.verdict == SeriesVerdict::Valid && self.reproduced().is_some() {
+                cases = Vec::from_iter(self.reproductions().into_iter().map(|(case, _)| case));
+            }
             names.extend(
                 cases
                     .iter()
