@@ -78,13 +78,8 @@ impl Expect {
     }
 
     pub(super) fn check(&self) -> Result<()> {
-        let kinds = self.violations.iter().chain(&self.allowed).filter(|kind| *kind != "any");
-        for kind in kinds {
-            let mut parts = kind.split(": ");
-            let name = parts.next().unwrap_or_default();
-            parts.next().map(str::parse::<ViolationKind>).transpose().map_err(Error::usage)?;
-            names::find("checker", name, CHECKERS.iter().copied(), |checker| checker.name)?;
-        }
+        check_kinds(&self.violations)?;
+        check_kinds(&self.allowed)?;
         let has_conditions = !self.faults.is_empty()
             || self.lost_unsynced.is_some()
             || self.log.is_some()
@@ -145,6 +140,17 @@ impl Expect {
             && self.nodes.is_none_or(|nodes| nodes == evidence.expectations.nodes.len())
             && self.log.as_ref().is_none_or(|text| has_logged(evidence, run, text))
     }
+}
+
+/// Fails if one of these kinds of violations names a checker or a kind that does not exist.
+pub(super) fn check_kinds(kinds: &[String]) -> Result<()> {
+    for kind in kinds.iter().filter(|kind| *kind != "any") {
+        let mut parts = kind.split(": ");
+        let name = parts.next().unwrap_or_default();
+        parts.next().map(str::parse::<ViolationKind>).transpose().map_err(Error::usage)?;
+        names::find("checker", name, CHECKERS.iter().copied(), |checker| checker.name)?;
+    }
+    Ok(())
 }
 
 /// Whether a node has written this text to its standard error.

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value as Json, json};
 use systems::{file, names};
 
-use super::expect::{Expect, ProtocolRule};
+use super::expect::{self, Expect, ProtocolRule};
 use crate::error::{Error, Result};
 use crate::spec::syntax::merge;
 use crate::spec::{RunKind, RunSpec, Searching, Span};
@@ -46,6 +46,9 @@ pub(crate) struct SuiteEntry {
     pub vary: Vec<String>,
     /// Like `vary`, for cases that must be valid, whatever `expect` says.
     pub controls: Vec<String>,
+    /// The kinds of violations of another known bug. They fail no case, not even a control.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub unrelated: Vec<String>,
     /// `None`: valid, unless the case has a planted bug, which must then be found.
     pub expect: Option<Expect>,
     /// The number of runs of each case. `None`: as many as fit into the budget.
@@ -247,6 +250,7 @@ impl SuiteEntry {
             names::find("counter", name, checkers::COUNTERS.iter(), |counter| counter.name)?;
         }
         self.expect.iter().try_for_each(Expect::check)?;
+        expect::check_kinds(&self.unrelated)?;
         self.rules.iter().try_for_each(ProtocolRule::check)?;
         let is_higher = self.expect.as_ref().is_some_and(|expect| expect.higher);
         let require = |holds: bool, rule: &str| if holds { Ok(()) } else { Err(Error::usage(rule)) };
@@ -284,11 +288,12 @@ impl SuiteEntry {
         };
         let kind = spec.kind(searching)?;
         let bug = spec.cluster.bug.as_deref().and_then(raft_kv::bugs::find);
-        let expect = if is_control {
+        let mut expect = if is_control {
             Expect::default()
         } else {
             self.expect.clone().or(bug.map(Expect::of_bug)).unwrap_or_default()
         };
+        expect.allowed.extend_from_slice(&self.unrelated);
         let name =
             if variation.is_empty() { self.name.clone() } else { format!("{}, {variation}", self.name) };
         let may_be_unexercised = kind == RunKind::Search
@@ -381,5 +386,15 @@ mod tests {
             cases.iter().map(|case| case.expect.is_violation_expected()).collect::<Vec<_>>(),
             [false, true]
         );
+    }
+
+    #[test]
+    fn a_control_allows_only_the_unrelated_violations() {
+        let text = "[[entries]]\nname = 'a'\nvary = ['nodes=3']\nunrelated = ['crashes']\n\
+            expect = { violations = ['watch'], allowed = ['linearizable'] }";
+        let mut suite = Suite::parse("n", text).expect("it is valid");
+        suite.vary(&["nodes=5".to_owned()]);
+        let control = &cases(&suite.entries).expect("they are valid")[0].expect;
+        assert_eq!(*control, Expect { allowed: vec!["crashes".to_owned()], ..Expect::default() });
     }
 }
