@@ -161,8 +161,16 @@ fn in_flight(counters: &LinkCounters) -> u64 {
     counters.seen + counters.duplicated - fates
 }
 
+/// Counts the datagrams that arrive after one that was sent later. On a busy machine, the sender falls behind
+/// and sends bursts, whose delayed datagrams arrive together, so it is not enough to compare neighbours.
 fn inversions(arrivals: &[Arrival]) -> usize {
-    arrivals.windows(2).filter(|pair| pair[1].sequence < pair[0].sequence).count()
+    let mut highest = 0;
+    let mut late = 0;
+    for arrival in arrivals {
+        late += usize::from(arrival.sequence < highest);
+        highest = highest.max(arrival.sequence);
+    }
+    late
 }
 
 fn every_direction_carries_packets(sandbox: &Sandbox) {
