@@ -349,7 +349,7 @@ fn no_successor(evidence: &Evidence) -> Option<String> {
         return None;
     }
     Some(format!(
-        "{} took the leader away, but no successor acknowledged a write in the meantime; \
+        "{} put the leader out of action, but no successor acknowledged a write in the meantime; \
          the faults must last longer than a failover, so check the election timeout",
         count(losses as usize, "fault")
     ))

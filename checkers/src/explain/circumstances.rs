@@ -88,9 +88,8 @@ impl Circumstances<'_> {
                 && fault.effect.impaired.is_empty()
                 && !fault.effect.only_time_of_day
         };
-        (self.case.evidence.expectations.relies_on_clocks && self.case.faults.iter().any(is_drift)).then(
-            || "The system relies on a limited drift of its clocks, and a fault has exceeded it.".to_owned(),
-        )
+        (self.case.evidence.expectations.relies_on_clocks && self.case.faults.iter().any(is_drift))
+            .then(|| "The system assumes a bound on clock drift, and a fault exceeded that bound.".to_owned())
     }
 
     /// The onset, or the time of the proof if the onset is unknown.

@@ -506,8 +506,10 @@ impl<'a> ViolationCase<'a> {
             let LeadershipInterval { node, term, has_term, from, until } = **interval;
             let label = if has_term { format!("term {term}: ") } else { String::new() };
             let end = if until == Time::MAX { "the end".to_owned() } else { seconds(until) };
-            let overlap = seen.iter().find(|next| next.term > term && next.from < until).map(|next| {
-                let length = seconds(until.min(self.evidence.history.last_time()).saturating_sub(next.from));
+            let successor = seen.iter().find(|next| next.term > term && next.from < until);
+            let overlap = successor.map(|next| {
+                let length = until.min(self.evidence.history.last_time()).saturating_sub(next.from);
+                let length = if length < 1_000_000 { "less than 1 ms".to_owned() } else { seconds(length) };
                 format!(
                     "; still considered itself leader for {length} after {} had won{}",
                     next.node,

@@ -129,7 +129,7 @@ impl ViolationCase<'_> {
         let mut lines =
             vec![format!("When {node} answered, it was {role}{term}{}.", leader.unwrap_or_default())];
         if self.breaks_rules_for_reads() {
-            lines.push("The state of a follower may be old. To answer a read, it must request the commit index of the leader, the leader \
+            lines.push("A follower's state may be stale. To answer a read, it must request the leader's commit index, the leader \
                 must confirm with a majority that it still leads, and the follower must have applied the log up to that index (thesis §6.4).".to_owned());
         }
         Some(lines)

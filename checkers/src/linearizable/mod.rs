@@ -174,8 +174,7 @@ fn undecided(
     }
     text.push(format!("the key has {completed} completed operations and {open} that never returned"));
     text.push(
-        "a larger budget, fewer clients per key, shorter histories per key or fewer timeouts make it decidable"
-            .to_owned(),
+        "try a larger budget, fewer clients per key, shorter histories per key or fewer timeouts".to_owned(),
     );
     Violation::new(ViolationKind::Undecided, text, events)
 }

@@ -81,8 +81,10 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
             (0, "the workload has no updates that must succeed".to_owned())
         }
         Ok(limit) => {
-            let missing =
-                format!("no fault that spares a majority lasted for the limit of {}", seconds(limit));
+            let missing = format!(
+                "no fault that left a majority intact lasted as long as the limit of {}",
+                seconds(limit)
+            );
             (periods + failovers, outages.first().cloned().unwrap_or(missing))
         }
     };

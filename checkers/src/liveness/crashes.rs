@@ -72,7 +72,7 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
             // excuses nothing.
             &Event::Spin { time, node, began, cpu_ms } => {
                 let line = format!(
-                    "{node} has computed without a pause or an answer since {}, for {} s of CPU time; see nodes/{node}/stacks.txt",
+                    "{node} has been busy, without sleeping or answering, since {}, for {} s of CPU time; see nodes/{node}/stacks.txt",
                     seconds(began),
                     cpu_ms / 1000
                 );

@@ -30,7 +30,7 @@ use crate::finding::{
 
 pub(crate) const CHECKER: Checker = Checker {
     name: "recovery",
-    about: "within a time limit after the heal, every node acknowledges a write and answers what it answered before",
+    about: "within a time limit after the heal, every node acknowledges a write and serves every kind of request that it served before",
     violation_form: ViolationForm::NoRecovery,
     workloads: Workloads::Each,
     ..Checker::new(check)

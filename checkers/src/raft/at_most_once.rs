@@ -1,4 +1,4 @@
-//! At most once: a request of a client is applied at no more than one index (Raft thesis, §6.3).
+//! At most once: a client request is applied at no more than one index (Raft thesis, §6.3).
 //!
 //! A retry or a duplicated message can put a request into the log twice. All nodes then apply it twice and
 //! still agree with each other, and clients notice only if the second execution changes a value that they
@@ -13,7 +13,7 @@ use crate::finding::{Budget, Checker, Finding, Opportunities, ViolationKind};
 
 pub(crate) const CHECKER: Checker = Checker {
     name: "at-most-once",
-    about: "a request of a client is applied at no more than one index (Raft thesis, 6.3)",
+    about: "a client request is applied at no more than one index (Raft thesis, 6.3)",
     promise: Some("each request is applied once"),
     needs: &[Observable::Entry],
     ..Checker::new(check)

@@ -61,7 +61,7 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
     // A leader that has stepped down has kept the promise, even if it was cut off for less than the limit.
     let step_downs = run.events().tenures.iter().filter(|tenure| has_stepped_down(run, tenure)).count();
     let opportunities = step_downs + usize::from(run.isolates_leader(limit(run)));
-    let missing = format!("no leader without another fault was cut off for {}", seconds(limit(run)));
+    let missing = format!("no otherwise healthy leader was cut off for {}", seconds(limit(run)));
     violations
         .finding(Opportunities::new(opportunities, &missing), valid)
         .with_checked("leaders", leaders)

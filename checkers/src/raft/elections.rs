@@ -48,7 +48,7 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
         return finding.without("leaders have a majority of votes", missing);
     }
     if unjudged > 0 {
-        finding = finding.without("majorities of votes after a change of members", NOT_FIXED);
+        finding = finding.without("majorities of votes after a membership change", NOT_FIXED);
     }
     if compared == 0 && !evidence.is_traced() {
         finding = finding.without("votes go to up-to-date candidates", NO_ENTRIES);

@@ -74,7 +74,7 @@ const NO_EXACT_TIMES: &str = "only a stepped or simulated run has exact times";
 fn without_settings(evidence: &Evidence) -> Finding {
     let missing = match evidence.expectations.raft {
         Some(_) if !conditions::has_all_faults(evidence) => "the run ended early",
-        Some(_) | None => "the exact timers of the system are unknown",
+        Some(_) | None => "the system's exact timers are unknown",
     };
     Finding::skipped(missing)
 }

@@ -43,7 +43,7 @@ pub const CHECKER: Checker = Checker {
 
 fn check(evidence: &Evidence, _budget: Budget) -> Finding {
     if !evidence.shows(Observable::Term) {
-        return Finding::skipped("the leaders of the system have no terms");
+        return Finding::skipped("the system's leaders have no terms");
     }
     if !evidence.shows(Observable::StepDown) {
         return Finding::skipped(super::POLLED);

@@ -68,7 +68,7 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
         .with_checked("reads", reads)
         .skipped_if(
             !run.isolates_leader(run.slack),
-            &format!("no leader without another fault was cut off for {}", seconds(run.slack)),
+            &format!("no otherwise healthy leader was cut off for {}", seconds(run.slack)),
         )
 }
 

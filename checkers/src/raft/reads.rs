@@ -124,7 +124,7 @@ impl<'a> ReadServer<'a> {
             (Some(first), &TraceEvent::Apply { index, entry_term, request: Some(_), .. })
                 if (index, entry_term) == (first, term) =>
             {
-                "applied the first entry of this term, which is a request of a client"
+                "applied the first entry of this term, which is a client request"
             }
             (Some(_), _) | (None, TraceEvent::Boot { .. }) => return,
             (None, _) if !event.changes_state() => return,

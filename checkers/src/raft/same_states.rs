@@ -44,8 +44,8 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
     for (_, event) in evidence.events() {
         if let TraceEvent::IncomparableStates { positions } = event {
             let text = format!(
-                "the nodes gave no comparable digests after the cluster had settled ({positions}); \
-                 either `actions.digest` is wrong, or a node is stuck, is behind or has other data"
+                "the nodes reported no comparable digests after the cluster had settled ({positions}); \
+                 either `actions.digest` is wrong, or a node is stuck, lags behind or has different data"
             );
             finding = finding.doubting([Doubt::new(UnknownReason::ContraryEvidence, text)]);
         }
@@ -55,7 +55,7 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
             UnknownReason::Undecided,
             format!(
                 "the digests differed at position {index} of the log, and then kept changing or could not be read; \
-                 `actions.digest` should cover only the data of the clients, or take `{{index}}`"
+                 `actions.digest` should cover only the clients' data, or take `{{index}}`"
             ),
         ),
         _ => finding,

@@ -209,7 +209,7 @@ fn repeated_challenges(run: &Conditions<'_>) -> Finding {
     let finding = violations.finding(
         Opportunities::new(
             if can_fail { challenges } else { 0 },
-            "too few nodes sought election against a working leader",
+            "too few nodes challenged a working leader",
         ),
         format!("working leaders withstood {}", count(challenges, "challenge")),
     );

@@ -270,7 +270,7 @@ impl<'a> ReplayGoal<'a> {
                 )
             } else if unchanged.has_recurred() {
                 let doubt =
-                    "with the recorded settings, it is too rare among this many runs to rule out chance";
+                    "with the recorded settings, it recurred too rarely in these runs to rule out chance";
                 (INCONCLUSIVE, "UNKNOWN", format!("{sentence}; but {doubt}. Shrink it, or raise --runs"))
             } else {
                 (INCONCLUSIVE, "UNKNOWN", format!("{sentence}, nor with the recorded settings"))

@@ -88,7 +88,7 @@ pub(super) fn accept(args: &AcceptArgs) -> Result<ExitCode> {
     let Subject { occurrences, saved, .. } = args.common.subject()?;
     let example = &occurrences[0];
     if example.lead().symptom == SavedSymptom::lost_history() {
-        return Err(Error::usage("a rule would accept every later loss of the history too")
+        return Err(Error::usage("a rule would also accept every future loss of the history")
             .help("use `harness close`, which settles only this one"));
     }
     let (file, rules) = failures::accept(&saved, &occurrences, &args.common.reason, args.whole_kind)?;
@@ -125,8 +125,9 @@ pub(super) fn close(args: &SettleArgs) -> Result<ExitCode> {
             has_scenario.then(|| format!("no entry runs {}, so no night replays this", example.system)),
         );
     } else if example.reproduction.rate.is_none() {
-        warnings
-            .push("this scenario may miss a regression: how often it fails was never measured".to_owned());
+        warnings.push(
+            "this scenario may miss a regression, because its failure rate was never measured".to_owned(),
+        );
     }
     for (file, rule) in Saved::read(&saved)?.rules {
         if example.violations.iter().any(|own| rule.mismatches(example, own, &example.night).is_empty()) {

@@ -99,7 +99,7 @@ pub(super) fn run(args: &ShrinkArgs) -> Result<ExitCode> {
     let exact = if smallest.is_stepped {
         command("replay", &smallest.run)
     } else {
-        "no stepped run has had the failure, so no record of it repeats exactly".to_owned()
+        "the failure has not occurred in a stepped run, so it cannot be replayed exactly".to_owned()
     };
     let sections = [
         ("failure", vec![occurrence.title(), occurrence.cause()]),
@@ -166,7 +166,7 @@ fn failure_in(named: &Named, path: &Path, args: &ShrinkArgs) -> Result<RunFailur
     let Some((failure, run)) = failed else {
         let runs = checkers::text::count(runs, "run");
         return Err(Error::usage(format!(
-            "{} has no failed run, and {runs} of its plan gave none",
+            "{} has no failed run, and its plan did not fail in {runs}",
             path.display()
         ))
         .help("name the run that failed, or its history"));

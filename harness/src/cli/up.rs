@@ -65,7 +65,7 @@ pub(super) fn run(args: &UpArgs) -> Result<ExitCode> {
     let plan = Planner::faultless(&Admitted::spec(spec, true)?)?
         .plan(args.seed.unwrap_or_else(super::fresh_seed))?;
     system.client.port().ok_or_else(|| {
-        Error::usage(format!("{}: the port for clients of its nodes is not known", plan.system))
+        Error::usage(format!("{}: the client port of its nodes is not known", plan.system))
             .help("add `port` to the table [client.lines] of its description")
     })?;
     let plan = Admitted::plan(plan, true)?;

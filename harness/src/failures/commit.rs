@@ -33,7 +33,7 @@ pub(crate) fn accept(
                 && !(violation.is_named_by_message || violation.is_doubt || allows_whole_kind)
             {
                 let message = format!(
-                    "no fault limits this failure, so its rule would accept every `{}` of {}",
+                    "this failure is not tied to a fault, so its rule would accept every `{}` of {}",
                     violation.symptom, occurrence.system
                 );
                 return Err(Error::usage(message).help(

@@ -34,7 +34,7 @@ impl Trial {
     pub(crate) fn way_out(self) -> &'static str {
         match self {
             Self::RealTime => {
-                "if only its faulty disk keeps the system from booting, raise `node.boot_limit_s`, or list the disk faults under [excluded_faults]"
+                "if the system boots on an ordinary disk, raise `node.boot_limit_s`, or list the disk faults under [excluded_faults]"
             }
             Self::Stepping => {
                 "if the system never boots in stepped time, write the reason as `defaults.not_stepped` in its description, or use --mode real-time"

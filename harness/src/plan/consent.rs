@@ -159,7 +159,7 @@ impl Admitted<Plan> {
             return Ok(Self(edited));
         }
         let help = format!("{}\n--allow-programs does not cover them", edited.commands().join("\n"));
-        Err(Error::usage("this plan starts other programs than the run to which it belongs").help(help))
+        Err(Error::usage("this plan starts different programs from the run to which it belongs").help(help))
     }
 }
 

@@ -171,7 +171,7 @@ fn risk(
     }
     if chosen == ChosenBy::Seed {
         if fault.needs == Needs::Steps && !plan.expectations.shown.contains(Observable::Role) {
-            return Some("its step commands assume the elections of Raft");
+            return Some("its step commands assume Raft elections");
         }
         let is_in_the_way = |group: &NodeGroup| group.spare.is_some() || (group.is_member && !group.serves);
         if fault.needs == Needs::Steps && plan.topology().0.iter().any(is_in_the_way) {
@@ -181,7 +181,7 @@ fn risk(
         let usual = &system.default_settings;
         if fault.needs == Needs::Clocks && own.reads == Reads::Lease && !params.has_word("clock", "realtime")
         {
-            return Some("a lease relies on the rates of clocks");
+            return Some("a lease relies on clock rates");
         }
         if fault.removes_members()
             && (own.pre_vote != usual.pre_vote || own.check_quorum != usual.check_quorum)

@@ -22,7 +22,7 @@ pub(crate) fn check(config: &Plan, schedule: &Schedule, system: &System) -> Resu
     }
     let (Some(first), Some(other)) = (&config.program, &config.other_program) else {
         return Err(Error::usage("change-version: the run has only one version")
-            .help("add --other-version VERSION (`harness list versions`) , or the path of its program"));
+            .help("add --other-version VERSION (`harness list versions`), or the path of its program"));
     };
     if first.path == other.path {
         return Err(Error::usage(format!("change-version: both versions are {}", first.version))

@@ -206,7 +206,7 @@ impl ScheduleContext<'_> {
             {
                 self.left_out.add(
                     Omitted::Bound,
-                    "until commit",
+                    "the check of `until commit`",
                     "it needs `actions.status` in a description",
                 );
                 step = step.map(Instruction::optional);

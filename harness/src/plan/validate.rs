@@ -138,9 +138,8 @@ impl Plan {
             within("--value-bytes", bytes.into(), 64 << 20)?;
             if self.client_options().object != Object::Register || !self.system().client.takes_large_values()
             {
-                return Err(Error::usage("--value-bytes: these clients cannot make values large").help(
-                    "choose --workload register; the table of the client needs `large_values = true`",
-                ));
+                return Err(Error::usage("--value-bytes: these clients cannot make values large")
+                    .help("choose --workload register; the client's table needs `large_values = true`"));
             }
         }
         time_within("--tcp rto_min_ms", self.tcp.rto_min_ms.into(), TCP_RTO_MIN_MAX_MS)?;
@@ -275,7 +274,7 @@ impl Plan {
         let name = &self.system;
         let is_late = is_before_boot(params);
         if self.stepped && fault.needs == Needs::Packets {
-            return Err(Error::usage("it acts through the timers of TCP, which cannot be stepped")
+            return Err(Error::usage("it acts through TCP's timers, which cannot be stepped")
                 .help("choose --mode real-time"));
         }
         if fault.needs == Needs::Steps {

@@ -244,7 +244,7 @@ fn describe(stage: &Stage) -> Vec<(String, String)> {
             lines.push(line("files", &format!("logs and data are in {}/nodes", run.display())));
             lines.push(line(
                 "stop",
-                "Ctrl-C; until then, nodes get your requests, but no message of another node",
+                "Ctrl-C; until then, nodes receive your requests, but no messages from other nodes",
             ));
             return lines;
         }

@@ -173,7 +173,7 @@ impl Exactness {
     /// What explains a difference.
     pub(crate) fn cause(&self) -> String {
         if self.changes.is_empty() {
-            return "nothing is known to have changed; a node may have read something that the harness does not control, or waited for the disk of the host"
+            return "nothing is known to have changed; a node may have read something that the harness does not control, or waited for the host's disk"
                 .to_owned();
         }
         joined(&self.changes, "; ")

@@ -37,8 +37,7 @@ const LATE_FOUNDER_PART: u32 = 3;
 /// Time between two attempts to complete an operation through a starting node.
 const RETRY_PERIOD: Duration = Duration::from_millis(25);
 
-const REFUSING_FOLLOWERS: &str = "another node serves. If followers neither forward nor redirect, write a pattern for this response as \
-    `not_leader` in the table of the client; clients then search for the leader\n";
+const REFUSING_FOLLOWERS: &str = "another node serves. If followers neither forward nor redirect, write a pattern for this response as `not_leader` in the client's table; clients then search for the leader\n";
 
 const ONE_USER: &str = "without root, an entry point cannot switch to another user or give files to one; if it tries, name that user \
     as `node.user`\n";

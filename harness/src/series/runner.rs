@@ -298,8 +298,10 @@ impl<'a> SeriesRunner<'a> {
             if let Err(error) = &prepared.planner {
                 end.unfinished.insert(case, error.message.clone());
             } else if state.is_abandoned(case) {
-                end.unfinished
-                    .insert(case, "it was abandoned, because run after run ended with an error".to_owned());
+                end.unfinished.insert(
+                    case,
+                    "it was abandoned, because several runs in a row ended with an error".to_owned(),
+                );
             } else if self.next_seed(state, case).is_some() && !end.is_interrupted {
                 end.budget = self.budget;
                 // A case without a number of runs is meant to end with the budget. It is unfinished only if

@@ -232,7 +232,7 @@ impl Scenario {
     fn parse_steps(&mut self, source: &SourceFile<'_>) -> Result<()> {
         let mut end = self.steps.span().start;
         if !(1..=REPEAT_MAX as u64).contains(&self.repetitions()) {
-            return Err(source.error(end, &"the repeat of this scenario must be 1 to 100"));
+            return Err(source.error(end, &"a scenario's `repeat` must be 1 to 100"));
         }
         let roles = self.roles.iter().map(|(name, choice)| (name.clone(), choice.0[0].clone()));
         let script = Script { roles: roles.collect(), ..Script::default() };
@@ -292,7 +292,7 @@ impl Scenario {
         let is_late = line.is_fault() && self.lines.iter().any(|earlier| has_own_faults(&earlier[0]));
         if is_late || (has_own_faults(line) && choices.len() > 1) {
             return Some(
-                "`rounds` and `bare-majority` have their own faults, so they can be no alternative, and no fault can follow them",
+                "`rounds` and `bare-majority` have their own faults, so they cannot be alternatives, and no fault can follow them",
             );
         }
         if line.is_fault() != choices[0].is_fault() || matches!(line, Line::Expect(_)) {

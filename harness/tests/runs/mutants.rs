@@ -21,7 +21,7 @@ fn assert_detected(mutant: &str, faults: &str, status: i32, message: &str) {
     command.args((mutant == "heal-misses-a-link").then_some("--recovery-limit=2"));
     let text = run_command(status, command.env("HARNESS_MUTANT", mutant));
     assert!(text.contains(message), "{mutant}: {text}");
-    assert!(status != ERROR || text.contains("a defect of the harness"), "{mutant}: {text}");
+    assert!(status != ERROR || text.contains("a bug in harness"), "{mutant}: {text}");
 }
 
 #[apply(case)]

@@ -66,7 +66,7 @@ fn the_clocks_of_a_system_with_leases_advance_together() {
     }
     let text = checkout
         .run(1, &format!("{BLACK_BOX} --mode stepped --reads lease --scenario slow-leader-is-cut-off"));
-    assert!(text.contains("relies on a limited drift of its clocks"), "{text}");
+    assert!(text.contains("assumes a bound on clock drift"), "{text}");
 }
 
 #[apply(case)]
@@ -112,7 +112,7 @@ fn a_move_needs_a_hold_and_a_stepped_run() {
     let checkout = with_moves("hold all; heal; elect n1");
     assert!(checkout.run(254, "test --scenario steps.toml").contains("`elect n1`: no `hold` is in force"));
     assert!(checkout.run(254, "test --scenario figure-8 --mode real-time").contains("needs a stepped run"));
-    assert!(checkout.run(254, "test --faults loss --mode stepped").contains("timers of TCP"));
+    assert!(checkout.run(254, "test --faults loss --mode stepped").contains("TCP's timers"));
 }
 
 #[apply(case)]

@@ -96,7 +96,7 @@ pub struct NemesisError {
 enum ScheduleAbort {
     #[error("the run ended before this line of the scenario was due")]
     Stopped,
-    #[error("the cluster did not get ready for the next line of the scenario")]
+    #[error("the cluster did not become ready for the next line of the scenario")]
     NotReady,
     #[error("a node stayed CPU-bound for the whole recovery limit, and a kill would have hidden a busy loop")]
     MaySpin,

@@ -356,7 +356,7 @@ pub enum ClusterError {
         reason: String,
     },
     /// The fault was due to be healed while a request was pending.
-    #[error("no answer before the fault had to end")]
+    #[error("no answer before the fault was due to end")]
     Unanswered,
     /// The operating system refused the action.
     #[error("failed to {action} {node}: {source}")]

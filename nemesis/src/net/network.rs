@@ -387,10 +387,13 @@ impl Network {
         }
         let mut all = BTreeSet::new();
         if self.inner.hosts[1..].iter().any(|&(node, _)| self.has_tried_ipv6(node)) {
-            all.insert(("IPv6", "a node tried it, but the network of the harness has only IPv4"));
+            all.insert(("IPv6", "a node tried it, but the harness's network supports only IPv4"));
         }
         if self.unrouted_packets().unknown + self.unrouted_packets().spoofed > 0 {
-            all.insert(("other addresses", "the switch dropped packets from or to an address of no node"));
+            all.insert((
+                "other addresses",
+                "the switch dropped packets from or to an address that belongs to no node",
+            ));
         }
         all
     }

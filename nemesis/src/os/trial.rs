@@ -16,7 +16,7 @@ use serde::{Deserialize, Serialize};
 
 /// The advice for the user if the harness has detected a defect in itself.
 pub const DEFECT_HELP: &str =
-    "this is a defect of the harness and says nothing about the system under test; please report it";
+    "this is a bug in harness, and says nothing about the system under test; please report it";
 
 /// Why the machine does not support a kind of fault.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]

@@ -82,7 +82,7 @@ pub enum TargetError {
     Definition(Target),
     #[error("the system has no group `{0}`; its description defines groups as [groups.NAME]")]
     NoGroup(String),
-    #[error("it acts only on members, and the target has a node of another group")]
+    #[error("it acts only on members, but the target includes a node of another group")]
     NoMember,
     #[error("no leader is known")]
     NoLeader,

@@ -55,7 +55,7 @@ impl Exception {
                 "unless the run is stepped: a delay within the longer time limits of an overloaded machine; or a timer that is late or early fewer than three times, or on at most two thirds of its occasions, which load can explain"
             }
             Self::ExpectedExit => {
-                "a node exits on purpose: because of a fault of its own disk, after its removal, or to attempt its boot or its join again"
+                "a node exits on purpose: after a fault on its own disk, after its removal, or to retry its boot or its join"
             }
             Self::OptionalStep => {
                 "a fault did not take effect, or a wait or a step command did not succeed, and the plan does not require it"
@@ -121,7 +121,7 @@ impl Quirk {
                 "the log of a leader shows a truncation before its step-down, and another log shows a newer leader within 2 s; or a candidate logs a refused PreVote just before it becomes a follower"
             }
             Self::SampledLog => {
-                "the log of a candidate lacks a received PreVote during the fault `hold`, which packs many elections into one second of a node's clock and so exceeds the rate limit of its logger"
+                "the log of a candidate lacks a received PreVote during the fault `hold`, which packs many elections into one second of a node's clock and so exceeds its logger's rate limit"
             }
         }
     }

@@ -87,7 +87,7 @@ pub const COUNTERS: &[Counter] = &[
     },
     Counter {
         name: "leader_losses",
-        about: "faults that keep the heartbeats of the leader from a connected majority",
+        about: "faults that keep the leader's heartbeats from reaching a connected majority",
         ..counter(Onsets(has_lost_leader))
     },
     Counter {
@@ -136,7 +136,7 @@ pub const COUNTERS: &[Counter] = &[
     },
     Counter {
         name: "transfers",
-        about: "requests of a leader to its successor to campaign (Raft thesis, 3.10)",
+        about: "times that a leader asked its successor to campaign (Raft thesis, 3.10)",
         needs: &[Observable::Leader, Observable::Transfer],
         ..counter(Events(|_, _, event| {
             matches!(event, TraceEvent::Transfer { progress: TransferProgress::Sent, .. })
@@ -172,7 +172,7 @@ pub const COUNTERS: &[Counter] = &[
     },
     Counter {
         name: "challenges",
-        about: "nodes that sought election although the leader was connected with a majority (Raft thesis, 4.2.3 and 9.6)",
+        about: "nodes that tried to get elected although the leader was connected to a majority (Raft thesis, 4.2.3 and 9.6)",
         needs: &[Observable::Leader, Observable::Role, Observable::Candidate],
         phrase: Some("PreVote or campaign against a healthy leader"),
         ..counter(Events(is_challenge))

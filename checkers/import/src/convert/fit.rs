@@ -21,7 +21,8 @@ fn is_known(model: ModelName, operation: &RecordedOperation<'_>) -> bool {
 pub(super) fn misfit(model: ModelName, operation: &RecordedOperation<'_>) -> Option<(usize, String)> {
     let RecordedOperation { function, request, invoked, .. } = operation;
     if operation.has_other_key {
-        let problem = format!("this completion has another key than its invocation in line {}", invoked.line);
+        let problem =
+            format!("this completion has a different key from its invocation in line {}", invoked.line);
         return Some((operation.completed?.line, problem));
     }
     // An operation that failed had no effect, whatever it is.

@@ -220,7 +220,7 @@ impl Pairing {
         pair.is_final |= row.is_final;
         if row.function.is_some_and(|function| function != pair.function) {
             let problem = format!(
-                "this completion has another operation than its invocation in line {}",
+                "this completion has a different operation from its invocation in line {}",
                 pair.invoked.line
             );
             self.mismatch.get_or_insert((completed.line, problem));

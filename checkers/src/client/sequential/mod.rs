@@ -27,7 +27,7 @@ use search::{Searched, search};
 /// The checker for systems that promise only sequential consistency.
 pub const CHECKER: Checker = Checker {
     name: "sequential",
-    about: "operations happen one at a time, those of each process in its own order",
+    about: "operations happen one at a time, and in the order in which each process issued them",
     applies: |evidence| {
         let operations = evidence.history.operations();
         evidence.expectations.consistency == Consistency::Sequential
@@ -76,8 +76,7 @@ fn check(evidence: &Evidence, budget: Budget) -> Finding {
         Err(configurations) => Finding::unknown(
             UnknownReason::Undecided,
             format!(
-                "no verdict for {all} after {configurations} configurations; a larger budget, fewer processes \
-             or shorter histories make them decidable"
+                "no verdict for {all} after {configurations} configurations; try a larger budget, fewer processes or shorter histories"
             ),
         ),
     };

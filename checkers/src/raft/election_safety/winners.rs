@@ -38,7 +38,7 @@ impl<'a> Winners<'a> {
         }
         let mut winners = Self::from_roles(evidence);
         if winners.by_term.is_empty() && !evidence.shows(Observable::Term) {
-            return skipped("the leaders of the system have no terms");
+            return skipped("the system's leaders have no terms");
         }
         if winners.by_term.is_empty() {
             let text = "not checked: no node became leader";

@@ -70,7 +70,7 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
     );
     let opportunities = Opportunities::new(
         campaigns + pre_votes,
-        "no node sought election after the boot, except for transfers",
+        "no node tried to get elected after the boot, except for transfers",
     );
     let mut finding = violations.finding(opportunities, valid).with_checked("campaigns", campaigns);
     for (name, times) in occasions::count(run, &answers).into_iter().filter(|(_, times)| *times > 0) {

@@ -13,7 +13,7 @@ use crate::protocol::grpc::{Call, GrpcError, Schema};
 impl DescriptionFile {
     fn schema(&self) -> Result<Schema, GrpcError> {
         let Some(names) = self.description.client.store().and_then(|store| store.proto.as_ref()) else {
-            return Err(GrpcError::Schema("write an HTTP method and a path, such as `GET /status`; gRPC needs `proto` in the table of the client".to_owned()));
+            return Err(GrpcError::Schema("write an HTTP method and a path, such as `GET /status`; gRPC needs `proto` in the client's table".to_owned()));
         };
         let directory = self.directory().map_err(|error| GrpcError::Schema(error.message))?;
         Schema::of(names.all().iter().map(|name| directory.join(fill(name, &|name| self.value(name, None)))))

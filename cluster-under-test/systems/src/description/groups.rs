@@ -123,7 +123,7 @@ impl Description {
                 require(
                     rest == GroupTable::default(),
                     field,
-                    "use only `votes`, `serves` and `spare`; --nodes and [node] give the rest",
+                    "use only `votes`, `serves` and `spare`; --nodes and [node] specify the rest",
                 )?;
                 continue;
             }
@@ -161,7 +161,7 @@ impl Description {
             require(
                 !shares_actions || has_image == self.node.image.is_some(),
                 field,
-                "all members perform the same [actions], so all need an image, or none",
+                "all members perform the same [actions], so either all of them or none must have an image",
             )?;
         }
         let total: usize = self.groups.values().map(|group| usize::from(group.count)).sum();

@@ -353,7 +353,7 @@ impl Description {
         require(
             node.volume.iter().all(is_below_root),
             "node.volume",
-            "write a directory of the image, such as /data",
+            "name a directory in the image, such as /data",
         )?;
         Ok(())
     }

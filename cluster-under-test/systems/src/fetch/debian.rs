@@ -41,7 +41,7 @@ pub(super) fn unpack(wanted: &Debian, version: &str, download: &Download<'_>) ->
     let full = apt.version(first)?;
     if upstream(&full) != version {
         return Err(Error::harness(format!(
-            "this version has left the mirror, or has not arrived there: Debian {suite} has {first} {}",
+            "the mirror no longer has this version, or does not have it yet: Debian {suite} has {first} {}",
             upstream(&full)
         )));
     }
@@ -102,7 +102,7 @@ impl Apt {
         let candidate = policy.lines().find_map(|line| line.trim().strip_prefix("Candidate: "));
         let candidate = candidate.filter(|&version| version != "(none)").map(str::to_owned);
         candidate.ok_or_else(|| {
-            Error::harness(format!("the package {name} has left the mirror, or never existed"))
+            Error::harness(format!("the package {name} is no longer on the mirror, or never existed"))
         })
     }
 

@@ -63,7 +63,7 @@ impl SizeLimit {
 pub(super) fn extract(archive: &Path, directory: &Path) -> Result<()> {
     SizeLimit::new()?.count(archive, &mut io::sink()).map_err(|error| error.to_string())?;
     for_each_entry(archive, &mut |entry, name| unpack(entry, name, directory))
-        .map_err(|error| format!("it is damaged, or no archive of an image: {error}"))
+        .map_err(|error| format!("it is damaged, or is not an image archive: {error}"))
 }
 
 /// Applies a layer to `root`, and notes the directories that do not belong to root in `owners`.

@@ -166,7 +166,7 @@ impl Container {
                 "node.image: cannot mount an overlay at {}: {error}",
                 container.0.display()
             ))
-            .help("it needs the file system `overlay`; for an ordinary user, that of Linux 5.11 or later")
+            .help("it needs the `overlay` file system, which an ordinary user can mount since Linux 5.11")
         })?;
         Ok(container)
     }

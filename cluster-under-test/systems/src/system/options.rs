@@ -47,7 +47,9 @@ impl System {
         };
         if requested.reads == Reads::Serializable && !has_local_reads {
             return Err(Error::usage(format!("--reads serializable: {system} has only one kind of read"))
-                .help("add `local_read` to the table of the client, or pass {local_reads} to the client program"));
+                .help(
+                    "add `local_read` to the client's table, or pass {local_reads} to the client program",
+                ));
         }
         if requested.bug.is_some() && !self.passes("bug") {
             return Err(Error::usage(format!("--bug: {system} has no planted bugs; only raft-kv has them")));

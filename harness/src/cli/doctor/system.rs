@@ -90,7 +90,7 @@ pub(super) fn examine(name: &str, locations: &Locations) -> Result<ExitCode> {
             next_step(&plan, recognized.filter(|_| lacks_library)),
         ),
         Verdict::Invalid => (
-            "the test run shows a bug of the system, or a wrong pattern".to_owned(),
+            "the test run shows a bug in the system, or a wrong pattern".to_owned(),
             format!("read {}", short_path(&ran.run.report())),
         ),
         Verdict::Unknown => (
@@ -113,13 +113,15 @@ fn library(plan: &Plan, ran: &RunResult) -> Result<Option<&'static str>> {
     let near_misses = plan.system().file.near_misses(&all_logs.concat());
     let library = match (stated, recognized) {
         (Some(stated), Some(found)) if stated != found => {
-            format!("{stated} is stated, but the log is that of {found}")
+            format!("the description names {stated}, but the log comes from {found}")
         }
         (Some(stated), None) if !near_misses.is_empty() => format!(
-            "{stated} is stated, but its preset finds no leader in the log; replace these patterns under [leader]"
+            "the description names {stated}, but its preset finds no leader in the log; replace these patterns under [leader]"
         ),
         (Some(stated), None) if plan.system().leader.as_ref().is_none_or(|own| own.leader.is_none()) => {
-            format!("{stated} is stated, but its preset finds no leader in the log; raise the log level")
+            format!(
+                "the description names {stated}, but its preset finds no leader in the log; raise the log level"
+            )
         }
         (Some(stated), _) => stated,
         (None, Some(found)) => {
@@ -195,12 +197,18 @@ fn next_step(plan: &Plan, library: Option<&str>) -> String {
         ),
         (
             is_traced || has(Action::Status),
-            "add `actions.status`: a follower that stays behind is then noticed",
+            "add `actions.status`: the harness then notices a follower that stays behind",
         ),
         (has(Action::Remove), "add `actions.members`, `remove` and `add`: scenarios then change the members"),
-        (is_traced || has(Action::Digest), "add `actions.digest`: the states of the nodes are then compared"),
+        (
+            is_traced || has(Action::Digest),
+            "add `actions.digest`: the harness then compares the nodes' states",
+        ),
         (system.supports(OpKind::Cas), "add `cas`: clients then see more violations"),
-        (system.supports(OpKind::Delete), "add `delete`: a deleted key that returns is then noticed"),
+        (
+            system.supports(OpKind::Delete),
+            "add `delete`: the harness then notices a deleted key that comes back",
+        ),
         (has(Action::Transfer), "add `actions.transfer`: scenarios then hand the leadership over"),
     ];
     steps

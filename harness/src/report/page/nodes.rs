@@ -146,7 +146,7 @@ impl<'a> NodeSections<'a> {
                 (excerpt(at_onset))
             }
             @if last.is_empty() {
-                p.note { "The run has no log lines of this node." }
+                p.note { "The run has no log lines from this node." }
             } @else {
                 h3 { "Last lines" }
                 (excerpt(last))

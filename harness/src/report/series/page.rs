@@ -93,7 +93,7 @@ impl SearchGrid<'_> {
             self.grid.rows.iter().partition(|row| row.kind == RowKind::Scenario);
         html! { section.grid {
             h2 { (one_line(&self.title)) }
-            p.note { "Each square is one fault (column) in one phase (row). Where there is none, the search has no such test." }
+            p.note { "Each square is one fault (column) in one phase (row). A missing square means that the search has no such test." }
             ul.legend { @for (class, state) in [COVERED, EARLIER, MISSED, WAITING] { li { i class=(class) {} (state) } } }
             div.wide { table {
                 (table_head(&[&[""], &columns[..]].concat()))

@@ -344,8 +344,8 @@ impl CrashReport {
                 let has_ended =
                     self.severity() == Severity::Traceback || AFTER_EXCEPTION.is_match(&self.lines);
                 let mut place = own_frames(&self.lines, frame).pop();
-                // Line numbers change with the build, so only its condition tells an `assert` without a
-                // message from the next one.
+                // Line numbers change with the build, so an `assert` without a message is identified by its
+                // condition.
                 let condition = self
                     .lines
                     .lines()

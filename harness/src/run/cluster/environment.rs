@@ -160,7 +160,7 @@ impl RunningCluster {
             all.add(
                 Omitted::Feature,
                 &call,
-                "a node used it, but the disk of the harness does not support it",
+                "a node used it, but the harness's file system does not support it",
             );
         }
         for (node, _) in self.shared.disks.iter().filter(|(_, disk)| disk.refused_by_capacity() > 0) {

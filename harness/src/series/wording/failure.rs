@@ -49,7 +49,8 @@ impl SeriesSummary {
     /// Describes what is lost of the history. There is no run to replay, and no rule may accept it.
     fn loss_item(&self, failure: &Failure, results: &Path) -> Item {
         let losses = failure.occurrences().map(|own| own.lead().summary.clone());
-        let advice = "a failure may be forgotten: look for it in the earlier reports, and then close this";
+        let advice =
+            "a failure may have been forgotten: look for it in the earlier reports, and then close this one";
         Item {
             verdict: Some(SeriesVerdict::Unknown),
             commands: vec![self.settle("close", failure, results)],
@@ -210,7 +211,7 @@ impl SeriesSummary {
                         lines.insert(format!("the regression scenario {file} has failed"));
                     } else if is_alike && occurrence.despite.contains(&regression.failure) {
                         lines.insert(format!(
-                            "{file} has closed a failure like this, which has occurred again"
+                            "{file} closed a failure like this one, but it has occurred again"
                         ));
                     } else if is_alike {
                         lines.insert(format!("{file} closes only {}", regression.failure));
@@ -224,7 +225,7 @@ impl SeriesSummary {
                         [Mismatch::Message, ..] => {
                             format!("the message of {} is `{}`", symptom.kind, symptom.message)
                         }
-                        [Mismatch::Log, ..] => "no kept line of the logs has its pattern".to_owned(),
+                        [Mismatch::Log, ..] => "none of the saved log lines matches its pattern".to_owned(),
                         [Mismatch::Faults(missing), ..] => format!(
                             "{} had not taken effect before",
                             joined(&Vec::from_iter(missing), " and ")

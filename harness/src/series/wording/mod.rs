@@ -206,7 +206,7 @@ impl SeriesSummary {
             notices.extend(labels.zip(error.lines().map(str::to_owned)));
         }
         if self.is_interrupted {
-            notices.push(("next", "the same command continues where it has stopped".to_owned()));
+            notices.push(("next", "run the same command to continue where it stopped".to_owned()));
             return notices;
         }
         notices.extend(self.untested().into_iter().map(|line| ("unknown", line)));
@@ -254,8 +254,9 @@ impl SeriesSummary {
         }
         match self.noise.filter(|noise| is_too_noisy(*noise)) {
             Some((_, 0)) => gaps.push("no run has ended; raise --budget, or shorten the runs".to_owned()),
-            Some((inconclusive, runs)) => gaps
-                .push(format!("{inconclusive} of {runs} runs were inconclusive, and a night allows a third")),
+            Some((inconclusive, runs)) => gaps.push(format!(
+                "{inconclusive} of {runs} runs were inconclusive, and a night allows at most a third"
+            )),
             None => {}
         }
         gaps
@@ -269,7 +270,7 @@ impl SeriesSummary {
                 < start_of_day(&self.night.night)
         {
             lines.push(format!(
-                "the history ends on {}; it lacks the failures of any night since",
+                "the history ends on {}, so the failures of later nights are missing",
                 last.night
             ));
         }

@@ -197,7 +197,7 @@ pub fn check_exactness() -> Result<(), MissingCapability> {
         Ok(Some(Ok(()))) => Ok(()),
         Ok(Some(Err(Inexact::NoFifo))) => Err(MissingCapability::new(
             &Inexact::NoFifo,
-            "use `sudo`, or have `ulimit -r` raised to 3; a container needs `--cap-add SYS_NICE`, and under \
+            "use `sudo`, or raise `ulimit -r` to 3; a container needs `--cap-add SYS_NICE`, and under \
              cgroup v1 also `--cpu-rt-runtime`",
         )),
         Ok(Some(Err(reason))) => Err(MissingCapability::new(&reason, remedy())),

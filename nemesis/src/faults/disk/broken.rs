@@ -59,7 +59,7 @@ pub(crate) const BIT_FLIP: Fault = Fault {
 };
 
 const SPARED: Param = Param::number("spared_bytes", [0, 1_000_000_000], &[0])
-    .about("the length of the end of each file that stays intact, not counting zeros at its end, because damage there looks like an incomplete write");
+    .about("how much of the end of each file stays intact, not counting trailing zeros; damage there would look like an incomplete write");
 
 fn path(injection: &InjectionParams<'_>) -> Pattern {
     Pattern::new(injection.params.word(PATH.name))

@@ -133,7 +133,7 @@ pub(in crate::faults) fn inject(
             probe => Ok(probe),
         });
         let Some(probe) = cx.answer(&mut probe) else {
-            cx.proof.require(false, DiskProbe.saw("did not finish before the fault had to end").on(node));
+            cx.proof.require(false, DiskProbe.saw("did not finish before the fault was due to end").on(node));
             continue;
         };
         let probe = probe?.map_err(FaultError::examining(Needs::Disks, node))?;

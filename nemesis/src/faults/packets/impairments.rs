@@ -67,8 +67,9 @@ pub(crate) const LOSS: Fault = Fault {
     about: "drop packets at random on the links of the target nodes, individually or in bursts",
     params: &[
         Param::number("percent", [1, 100], &[5, 10, 20]).about("the percentage of packets that are dropped"),
-        Param::number("burst", [1, 10], &[1, 1, 4])
-            .about("the mean number of packets dropped in succession; 1: each packet independently"),
+        Param::number("burst", [1, 10], &[1, 1, 4]).about(
+            "the mean number of packets dropped in a row; with 1, each packet is dropped independently",
+        ),
         DIRECTION,
         PORT,
     ],

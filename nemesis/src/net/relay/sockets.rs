@@ -401,7 +401,10 @@ impl NodeSockets {
                 Ok((if self.ports.contains(&(local, wanted.port())) { local } else { Hidden }, self.endpoint))
             }
             _ => {
-                self.relay.note_unsupported("other addresses", "a node tried to reach an address of no node");
+                self.relay.note_unsupported(
+                    "other addresses",
+                    "a node tried to reach an address that belongs to no node",
+                );
                 Err(Errno::ENETUNREACH.into())
             }
         }

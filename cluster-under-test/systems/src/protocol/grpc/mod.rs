@@ -84,7 +84,7 @@ impl Call {
             // A proxy or a server that shuts down may answer so (`doc/http-grpc-status-mapping.md` of gRPC).
             return Ok((
                 false,
-                format!("UNKNOWN the response has the HTTP status {}, but none of gRPC", head.status),
+                format!("UNKNOWN the response has the HTTP status {}, but no gRPC status", head.status),
             ));
         };
         if status != "OK" {
