@@ -1,5 +1,5 @@
 //! Stops the build on unsupported targets, before the compiler reports each missing system call.
-//! Also tells the crate whether this is a development build, which contains the mutants.
+//! Also sets a flag in development builds, which contain the mutants.
 
 fn main() {
     println!("cargo::rerun-if-changed=build.rs");

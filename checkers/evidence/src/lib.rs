@@ -4,7 +4,8 @@
 //! This crate is internal to the program `harness`, and its interface may change in any release.
 //!
 //! Nodes, clients and the nemesis write these types, and the crate `history-checker` judges them. This crate
-//! also derives facts from them, such as the [`connectivity`] of the nodes, but it makes no verdict.
+//! also derives facts from them, such as the [`connectivity`] of the nodes, but it leaves verdicts to the
+//! checkers.
 //!
 //! ```
 //! use history_evidence::{Evidence, history::History, timeline::Timeline};

@@ -1,4 +1,5 @@
-//! Our own history: no text makes the reader panic, and what it accepts is written back as it was read.
+//! Fuzzes the reader of our own histories. It must not panic, and what it accepts must be written back
+//! unchanged.
 
 #![no_main]
 

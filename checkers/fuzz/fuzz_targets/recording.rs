@@ -1,5 +1,5 @@
-//! Histories of other tools: no file makes the reader or a model panic, and what the reader accepts can be
-//! exported and read back.
+//! Fuzzes the readers of other tools' histories. Neither they nor the models may panic, and an accepted
+//! history must survive being exported and read back.
 
 #![no_main]
 

@@ -1,4 +1,4 @@
-//! The trace of a node: no text makes the reader panic.
+//! Fuzzes the trace reader, which must not panic.
 
 #![no_main]
 

@@ -2,9 +2,9 @@
 //!
 //! A message broker delivers a message again if its consumer has disconnected. So elements may be returned
 //! twice and in any order, and a queue may appear empty for a while. An element is lost only if the queue was
-//! emptied after its enqueue. A dequeue with an unknown outcome may have taken one element, and such a drain
-//! any number. If they can explain all missing elements, the verdict is unknown. These are the rules of the
-//! checker `total-queue` of Jepsen.
+//! emptied after its enqueue. A dequeue with an unknown outcome may have taken one element, and a drain with
+//! an unknown outcome may have taken any number. If they can explain all missing elements, the verdict is
+//! unknown. These are the rules of Jepsen's `total-queue` checker.
 
 use evidence::history::{History, Op, Operation, Reply, RunStage, Time, by_key};
 use evidence::text::count;

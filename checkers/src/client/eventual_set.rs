@@ -14,7 +14,7 @@
 //! read must return all elements, not only the last read.
 //!
 //! Lost elements, elements that no operation added, and elements that occur twice in one read are violations.
-//! The rules agree with the checker `set-full` of Jepsen, except that Jepsen ignores elements that no
+//! The rules agree with Jepsen's `set-full` checker, except that Jepsen ignores elements that no
 //! operation added.
 
 use evidence::history::{History, Time, Value, Values, by_key};

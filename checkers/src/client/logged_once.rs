@@ -1,7 +1,7 @@
 //! Logged once: the system's own log contains no operation more often than clients invoked it. A failed
 //! invocation does not count, because it must have no effect.
 //!
-//! Clients never retry, so a repetition is the work of the system. Reads reveal a repetition only if it
+//! Clients never retry, so any repetition was caused by the system. Reads reveal a repetition only if it
 //! changes a value, and an operation with an unknown outcome can explain the same value. The log is direct
 //! evidence. Operations that the history does not contain, such as the probes of the boot, are ignored.
 

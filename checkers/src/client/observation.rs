@@ -1,7 +1,7 @@
 //! Whether the clients could have noticed a wrong result at all.
 //!
-//! Any order explains writes that nothing reads, and reads of keys that nothing writes. A checker of
-//! consistency finds no violation in such a history, whatever the system did, so its verdict is unknown.
+//! If no write is ever read, every order of the operations is valid. A consistency checker finds no violation
+//! in such a history, whatever the system did, so its verdict is unknown.
 //!
 //! A *read* is any operation whose reply depends on earlier ones. That includes a compare-and-set, a dequeue,
 //! and the acquisition of a lock.

@@ -1,7 +1,7 @@
-//! The verdict of the user's own checker, for a description with a table `[workload]`.
+//! The verdict of the user's own checker, for a description with a `[workload]` table.
 //!
-//! This crate starts no program. The harness does, and records what it printed as a [`CheckerOutput`]. Each
-//! line of it is one of:
+//! This crate starts no programs. The harness runs the user's checker, and records its output as a
+//! [`CheckerOutput`]. Each line has one of these forms:
 //!
 //! ```text
 //! {"type":"checked","what":"reads of all accounts","count":120}
@@ -9,7 +9,7 @@
 //! {"type":"unknown","text":"the search timed out"}
 //! ```
 //!
-//! Silence does not mean success: the promise holds only if the program has ended in order, and says that it
+//! Silence does not mean success: the promise holds only if the program exited normally, and says that it
 //! has checked something. A violation counts even if the program has crashed afterwards.
 
 use std::collections::BTreeMap;

@@ -1,7 +1,7 @@
 //! What had happened to the affected nodes before a symptom.
 //!
-//! One run cannot show which fault a failure needs; only further runs without that fault can. So these
-//! sentences state facts, and call nothing the cause.
+//! One run cannot show which fault a failure needs; that takes more runs without the fault. So these
+//! sentences state facts, and do not name a cause.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;

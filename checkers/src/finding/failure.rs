@@ -4,9 +4,9 @@
 //! so a node panics. Each of these is a *symptom*. A *failure* is a leading symptom with those that can be
 //! its consequences.
 //!
-//! The grouping only arranges reports, and decides no verdict. A symptom stands by itself, unless it was
-//! proven after the lead began, and the table in [`Symptom::can_cause`] connects the two. Only findings are
-//! needed, not the evidence.
+//! The grouping only arranges reports, and decides no verdict. A symptom is listed separately, unless it was
+//! proven after the leading symptom began and the table in [`Symptom::can_cause`] connects the two. Only
+//! findings are needed, not the evidence.
 
 use evidence::history::{NodeId, Time};
 use serde::{Deserialize, Serialize};

@@ -1,5 +1,5 @@
-//! Classifies violations by what they damage, which decides what can follow from them, and by their harm,
-//! which decides what a report says first.
+//! Classifies violations in two ways. What a violation damages determines which others can follow from it.
+//! How harmful it is determines where it appears in a report.
 //!
 //! The first broken rule, such as a campaign without a PreVote majority, shows a developer where to look. But
 //! what a reader must not miss is that writes were lost. The rank only orders a report, and never changes a

@@ -8,14 +8,15 @@
 //! entries. [`super::exceptions`] lists the reasons why a correct cluster may still fail to serve.
 //!
 //! An *update* is a request to change the state that does not wait for another client, as a lock would. A
-//! *write* is an operation that was acknowledged and has changed the state, so a compare-and-set with a
-//! mismatch is none. Only a write is a success here.
+//! *write* is an operation that was acknowledged and has changed the state, so a compare-and-set that found
+//! another value is not a write. Only writes count as successes here.
 //!
-//! The time that the cluster gets for this is the *limit*. A fault that ends within it cannot cause a
-//! violation. So the nemesis keeps a fault that disables the leader in force until a write succeeds. If a run
-//! has neither such a failover nor a longer fault, the property is reported as not checked.
+//! The *limit* is the time that the cluster is given to resume service. A fault that ends within the limit
+//! cannot cause a violation. So the nemesis keeps a fault that disables the leader in force until a write
+//! succeeds. If a run has neither such a failover nor a longer fault, the property is reported as not
+//! checked.
 //!
-//! The time for which a single node does not serve affects the verdict only if the run sets a limit for it,
+//! An outage of a single node affects the verdict only if the run sets a limit for it,
 //! and only while the node is connected with every node that could lead. But a healthy cluster must [answer
 //! every request](super::unanswered).
 

@@ -1,9 +1,9 @@
-//! What follows if the machine has run out of a resource, such as disk space.
+//! How a run is judged if the machine has run out of a resource, such as disk space.
 //!
-//! The harness records an [`Event::Shortage`] only if it has measured one that no node's leak explains. Such
-//! a run is never valid. The shortage explains the crash of an affected node at about that time, and any
-//! later delay, because a node that has died of it stays down. It never explains a violation of safety: a
-//! correct system stops before it loses a write.
+//! The harness records an [`Event::Shortage`] only if it has measured the shortage, and a leak in a node does
+//! not explain it. Such a run is never valid. The shortage explains the crash of an affected node at about
+//! that time, and any later delay, because a node that has died of it stays down. It never explains a
+//! violation of safety: a correct system stops before it loses a write.
 
 use evidence::history::{Event, History, NodeId, Resource, Time};
 use evidence::text::seconds;

@@ -1,8 +1,8 @@
 //! Finds nodes that do not recover between two faults.
 //!
 //! This is a part of [`super::recovery`]. The next fault often cures a node that is stuck, for example
-//! because it causes an election. So the limit for a recovery also applies after each earlier heal that
-//! leaves no fault.
+//! because it causes an election. So the recovery limit also applies after every earlier heal that leaves no
+//! fault in force.
 
 use evidence::history::{RunStage, Time};
 use evidence::overload::{counted_between, was_severe};

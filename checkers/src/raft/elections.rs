@@ -1,5 +1,5 @@
-//! Elections: terms, votes and leaders come about only as Raft prescribes (Raft paper, §5.2, §5.4.1; thesis
-//! §3.10).
+//! Elections: nodes enter terms, vote and become leader only as Raft prescribes (Raft paper, §5.2, §5.4.1;
+//! thesis §3.10).
 //!
 //! A wrong election rarely leads to two leaders or a lost entry, but its own events already show the mistake.
 //! No rule here depends on timeouts or faults.

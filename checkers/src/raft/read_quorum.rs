@@ -1,4 +1,4 @@
-//! Read quorum: a read rests on recent replies of a majority of the voters (Raft thesis, §6.4).
+//! Read quorum: a read must be backed by recent replies from a majority of the voters (Raft thesis, §6.4).
 //!
 //! A read without this support is stale only if another leader has committed a write to the same key in time,
 //! which is rare. This checker reports the missing support itself.

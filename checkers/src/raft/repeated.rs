@@ -1,5 +1,5 @@
-//! In real time, load can explain any single timeout. So a rule about timers reports only what happens again
-//! and again there. In stepped or simulated time, one violation in a healthy period is a proof.
+//! In real time, load can explain any single timeout. So the rules about timers report only repeated
+//! violations. In stepped or simulated time, one violation in a healthy period is enough.
 
 use crate::finding::ViolationKind;
 use crate::raft::Violations;

@@ -1,10 +1,10 @@
 //! The checker `stable-leader`: leaders change and terms rise only if a fault, a transfer or a removal
 //! explains it.
 //!
-//! A leader that stays up loses its role by its own decision or by a campaign of another node, so these two
-//! events are judged. A leader that adopts a newer term is never at fault: the campaign may be much older
-//! than the leader. In real time, load can explain any timeout, so only support for repeated challenges is a
-//! violation there.
+//! A running leader loses its role either because it steps down or because another node campaigns, so the
+//! checker judges these two events. A leader that adopts a newer term is never at fault: the campaign may be
+//! much older than the leader. In real time, load can explain any timeout, so it is a violation only if nodes
+//! repeatedly support a challenger.
 
 use evidence::history::trace::{Place, PreVoteAnswer, Term};
 use evidence::text::count;

@@ -1,5 +1,5 @@
-//! Replaces the suggestions in the errors of clap, which offers `--rate` for `--duration`, with those of
-//! [`nearest`].
+//! Replaces clap's suggestions for a mistyped option with those of [`nearest`], because clap offers `--rate`
+//! for `--duration`.
 
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{Command, Error};

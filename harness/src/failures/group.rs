@@ -4,10 +4,10 @@
 //! cannot change tonight's status: each violation gets its state first, and joins only others with the same
 //! state.
 //!
-//! Names are stored with the violations, and what a name means never grows. A later violation gets it only if
-//! it matches the failure's signature by itself, and failures with different names are never merged. But a
-//! failure can split, if shrinking shows that some of its violations have another cause. The part with the
-//! violation that gave the name then keeps it.
+//! Names are stored with the violations, and a name never comes to cover more than it did at first. A later
+//! violation gets the name only if it matches the failure's signature on its own, and failures with different
+//! names are never merged. But a failure can split, if shrinking shows that some of its violations have
+//! another cause. The part with the violation that gave the name then keeps it.
 
 use std::cmp::Reverse;
 use std::collections::BTreeSet;

@@ -1,4 +1,5 @@
-//! Which failures make a night red. That depends only on what has happened and on what is committed.
+//! Decides which failures make a night red. That depends only on what the runs have shown and on the
+//! committed files.
 //!
 //! Runs of real processes cannot prove that two failures have the same cause, or that a bug is fixed. So
 //! people decide both, in files that they commit, as with the suppressions of the sanitizers and the corpus

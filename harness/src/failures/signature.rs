@@ -1,5 +1,5 @@
-//! The test of whether a violation belongs to a failure. Reports list failures apart by it, and a regression
-//! scenario closes only what passes it.
+//! Tests whether a violation belongs to a failure. Reports use this test to separate failures, and a
+//! regression scenario closes only the violations that match.
 
 use std::collections::BTreeSet;
 

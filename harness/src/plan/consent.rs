@@ -1,16 +1,16 @@
 //! Decides which programs may start.
 //!
-//! Plans, suites and the state of a search name programs, and users exchange these files. So whatever starts
-//! a program takes an [`Admitted`] value, which only this module creates. Three kinds of programs are
-//! admitted without a new consent:
+//! Plans, suites and the state of a search name programs, and users exchange these files. So every function
+//! that starts a program takes an [`Admitted`] value, which only this module creates. Three kinds of programs
+//! are admitted without asking again:
 //!
 //! - Programs that the user has specified on a command line before, even if they were rebuilt since then.
 //! - Programs that the harness has downloaded itself for a bundled description, in a version that it lists.
 //! - Programs that the user has allowed before.
 //!
-//! All other programs require `--allow-programs`. So does reading a description that only such a file names.
-//! The file `allowed-programs`, next to the downloaded systems, contains the SHA-256 of each allowed command
-//! and description.
+//! All other programs require `--allow-programs`. The option is also required to read a description that is
+//! named only in a plan, a suite or the state of a search. The file `allowed-programs`, next to the
+//! downloaded systems, contains the SHA-256 of each allowed command and description.
 
 use std::fs::{self, OpenOptions};
 use std::io::{Read, Write};

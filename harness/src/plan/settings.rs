@@ -1,4 +1,4 @@
-//! The settings of a run as text, in the form in which rules require them.
+//! The settings of a run as text, in the form that rules use to match them.
 
 use std::collections::BTreeSet;
 

@@ -1,5 +1,5 @@
 //! Reads the failures of one run from its record: their violations, the faults before each, and a plan that
-//! aims at them.
+//! tries to provoke them again.
 
 use std::collections::BTreeMap;
 use std::time::SystemTime;

@@ -1,4 +1,4 @@
-//! Finds the failure in what a user passes to `replay`, `shrink`, `accept` and `close`.
+//! Finds the failure that a user names in the argument of `replay`, `shrink`, `accept` and `close`.
 //!
 //! | argument | has a run | has a scenario |
 //! |---|---|---|

@@ -1,8 +1,7 @@
-//! Writes the [appendix](Appendix) of a history, and compares what it claims with what the history alone
-//! proves.
+//! Writes the [appendix](Appendix) of a history, and compares its claims with what the history alone proves.
 //!
-//! The verdict of a history is always computed from its events. A recorded symptom that they do not confirm
-//! makes it unknown, and names what `replay` and `shrink` look for.
+//! The verdict of a history is always computed from its events. If they do not confirm a recorded symptom,
+//! the verdict is unknown, and `replay` and `shrink` look for that symptom.
 
 use std::fs::File;
 use std::io::{self, Write};

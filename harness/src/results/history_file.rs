@@ -1,4 +1,4 @@
-//! Reads a history without a run directory: one of the harness, or one that another tool recorded.
+//! Reads a history without a run directory, whether the harness or another tool recorded it.
 
 use std::io::{self, BufRead, BufReader, Read};
 use std::path::Path;

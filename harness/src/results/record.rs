@@ -6,8 +6,8 @@
 //! | a history of the harness anywhere else | from its header, if that has one | only the elections, from its [appendix] |
 //! | a history of another tool | no | no |
 //!
-//! Each becomes a [`Record`]. A command asks the record for the part that it needs, and never looks at the
-//! kind of the argument.
+//! Each becomes a [`Record`]. A command asks the record for the part that it needs, and never checks which
+//! kind of argument it was given.
 
 use std::path::{Path, PathBuf};
 

@@ -3,9 +3,9 @@
 //! The shrinker only asks whether a violation occurs. After it has, the rest of the run can take far longer
 //! than its beginning, because a damaged cluster lets each wait last until its time limit.
 //!
-//! The watch gives the files of the unfinished run to the checker of that violation. It decides nothing: the
-//! run is judged afterwards like any other, so a violation that only a half-written trace suggests costs one
-//! inconclusive run.
+//! The watch gives the files of the unfinished run to the checker of that violation. This decides no verdict:
+//! the run is judged afterwards like any other. If a half-written trace only seemed to show the violation,
+//! the cost is one inconclusive run.
 
 use std::sync::Arc;
 use std::time::Duration;

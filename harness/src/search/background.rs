@@ -1,8 +1,8 @@
 //! Background activity that a search adds to a phase.
 //!
 //! In stepped time, computing and syncing take no time, so a procedure such as the installation of a snapshot
-//! is over before a fault can hit it. A second fault that slows the victim opens that window. And a
-//! compaction takes away the history from which watches and followers would otherwise catch up. Both can also
+//! is over before a fault can hit it. A second fault that slows the victim opens that window. A compaction,
+//! in turn, discards the history from which watches and followers would otherwise catch up. Both can also
 //! hide a bug, so only some scripts have them.
 
 use nemesis::script::{Instruction, Script};

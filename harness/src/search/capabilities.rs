@@ -1,9 +1,9 @@
 //! Computes what a search can do with one system on one machine.
 //!
 //! Scenarios prefer options, such as a short snapshot interval, and are written for certain cluster sizes.
-//! There are few such wishes, so each is resolved once against the description, the user's options and the
-//! calibration. A visit is possible if one of the resulting [`Cluster`]s allows its scenario. No script is
-//! drawn for that.
+//! There are few such preferences, so each is resolved once against the description, the user's options and
+//! the calibration. A visit is possible if one of the resulting [`Cluster`]s allows its scenario. No script
+//! is drawn for that.
 
 use std::collections::BTreeSet;
 

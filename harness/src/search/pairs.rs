@@ -1,5 +1,5 @@
-//! Tests that a night of the search has no blind spot: whatever two of its dimensions can be, some script has
-//! both.
+//! Tests that a night's search has no blind spot: for any two of its dimensions, every possible pair of
+//! values occurs in some script.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,4 +1,4 @@
-//! The example of a failure: a directory with all that is needed to study, replay, accept or close it.
+//! The example of a failure: a directory with everything that is needed to study, replay, accept or close it.
 //!
 //! It has a copy of one failed run without the data directories of its nodes, the file of the occurrence, and
 //! its scenario. Violations that the suite allows, and noise, get examples too, which have only a run.

@@ -1,4 +1,4 @@
-//! The lines of its logs that an occurrence keeps, so that a rule with `log` can be tested after the run has
+//! The log lines that are kept with an occurrence, so that a rule with `log` can be tested after the run has
 //! been deleted.
 
 use std::collections::BTreeSet;

@@ -1,5 +1,5 @@
-//! The faults that the machine of a series lacks. Unless a report names them, a team can run green nights for
-//! months without one power loss.
+//! The faults that a series' machine cannot inject. Unless a report names them, a team can run green nights
+//! for months without one power loss.
 
 use std::collections::BTreeSet;
 use std::fmt;

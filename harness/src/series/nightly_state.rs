@@ -9,9 +9,9 @@
 //! failures/ID.toml    one occurrence, with the names under which its violations were listed
 //! ```
 //!
-//! It has facts and no conclusions, so nights can be reported twice or out of order. It is often a cache that
-//! cannot be edited. So a file that is missing or unreadable does not stop a night, but becomes a failure of
-//! its own, which a commit closes like any other.
+//! The state contains facts and no conclusions, so nights can be reported twice or out of order. It is often
+//! a cache that cannot be edited. So a file that is missing or unreadable does not stop a night, but becomes
+//! a failure of its own, which a commit closes like any other.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};

@@ -5,8 +5,8 @@
 //! *promise*, in contrast, is the property that a checker tests in any run.
 //!
 //! A valid run does not show that a rule holds. The events that test it must have occurred, and its checker
-//! must have had the evidence to judge it. And no violation goes without a broken row: one that no rule of
-//! the entry names gets a row of its own.
+//! must have had the evidence to judge it. Every violation appears in a broken row; if no rule of the entry
+//! names it, it gets a row of its own.
 //!
 //! Some rules are *uncheckable*: it is known before the runs that the description lacks a log pattern for
 //! them, or that their scenario cannot run. They get no runs, and the suite can pass without those that are

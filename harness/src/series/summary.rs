@@ -6,9 +6,9 @@
 //! - A violation is *allowed* if the suite permits it. A failure is *accepted* if a person has decided so.
 //! - A run is *inconclusive* if it could not have shown every violation. The *doubts* are the reasons for
 //!   unknown verdicts.
-//! - A case is *unfinished* if it has not got all its runs, *untested* if too few have a result, and *missed*
-//!   if none has shown the expected violation. The last two make it *incomplete*. A headline calls a series
-//!   incomplete if it has `errors`.
+//! - A case is *unfinished* if some of its runs are missing, *untested* if too few have a result, and
+//!   *missed* if none has shown the expected violation. The last two make it *incomplete*. A headline calls a
+//!   series incomplete if it has `errors`.
 //!
 //! The tallies of each case are added up and compared with its expectation. [`failures::status`] then gives
 //! the verdict.
@@ -111,7 +111,7 @@ pub(super) struct CaseResult {
     /// Whether the expected violation was missed or the results are too few. It stays set if a failure
     /// overrides `outcome`.
     pub is_incomplete: bool,
-    /// Why the case has not got all its runs.
+    /// Why some of the case's runs are missing.
     pub unfinished: Option<String>,
     /// The properties of checkers that none of its runs has checked.
     pub not_checked: Vec<String>,

@@ -1,7 +1,7 @@
-//! What the user requested, but a run does not contain, and why.
+//! The parts of the user's request that a run leaves out, with the reasons.
 //!
 //! The code that leaves something out records it in the configuration or in the plan, and the plan is saved
-//! with the run. So every report can name it, also a year later. All reports use the text of
+//! with the run. So every report can name it, even a year later. All reports use the text of
 //! `LeftOut::lines`.
 
 use std::collections::{BTreeMap, BTreeSet};

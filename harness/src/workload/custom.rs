@@ -1,4 +1,4 @@
-//! The workload of a description with a table `[workload]`. A program of the user prints the operations, one
+//! The workload of a description with a `[workload]` table. The user's program prints the operations, one
 //! per line:
 //!
 //! ```text

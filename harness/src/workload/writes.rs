@@ -1,5 +1,5 @@
-//! Writes without any read, for a system that commits requests but has nothing to read back. No checker of
-//! consistency has anything to judge. Those of leaders, crashes, availability and recovery do.
+//! Writes without any read, for a system that commits requests but has nothing to read back. The consistency
+//! checkers then have nothing to judge, but leaders, crashes, availability and recovery are still checked.
 
 use checkers::history::{Op, OpKind};
 use rand_pcg::Pcg64Mcg;

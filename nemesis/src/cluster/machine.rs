@@ -1,5 +1,5 @@
-//! What a node has for itself, as a separate machine would: its name, its temporary directories, and its
-//! System V objects.
+//! The resources that are private to a node, as on a separate machine: its host name, its temporary
+//! directories, and its System V objects.
 //!
 //! A thread of the harness lives in these namespaces, and starts the processes of the node, which inherit
 //! them. In a sandbox without namespaces, the thread has only the seccomp filter that directs the sockets of

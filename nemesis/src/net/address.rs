@@ -1,7 +1,7 @@
 //! The addresses of the nodes behind the switch, and their changes.
 //!
 //! Node N begins at 10.77.0.N, and each change raises the third byte. So every address that a node has ever
-//! had identifies it, also in the logs of a finished run. The rest of the harness keeps the first address,
+//! had identifies it, even in the logs of a finished run. The rest of the harness keeps the first address,
 //! and calls [`current_address`] when it connects or fills in a template.
 
 use std::io;

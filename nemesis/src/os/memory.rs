@@ -1,4 +1,4 @@
-//! Recognises the work of the kernel's out-of-memory killer, whose SIGKILL looks like any other.
+//! Detects that the kernel's out-of-memory killer has ended a process. Its SIGKILL looks like any other.
 
 use std::fs;
 use std::io::{self, Write};

@@ -1,7 +1,7 @@
 //! What the harness says when the machine refuses a call.
 //!
 //! A sysctl, a capability, a seccomp profile and AppArmor all cause the same errno, so we do not guess
-//! which of them it was. The error names the call, and the advice is the one that lifts them all.
+//! which of them it was. The error names the call, and its advice works whichever of them is the cause.
 
 use std::sync::LazyLock;
 use std::{fs, io};

@@ -1,5 +1,6 @@
-//! The two forms of a line: a [`Line`] as a scenario has it, with ranges and with times in election timeouts,
-//! and the [`Instruction`] that [`Line::draw`] makes of it, with fixed numbers and times in milliseconds.
+//! The two forms of a line: a [`Line`] as it is written in a scenario, with ranges and with times in election
+//! timeouts, and the [`Instruction`] that [`Line::draw`] turns it into, with fixed numbers and times in
+//! milliseconds.
 
 use std::collections::BTreeSet;
 use std::fmt;

@@ -5,7 +5,7 @@
 //! kills a test that hangs.
 //!
 //! Unlike libtest, this runner can also report a test as ignored when it finds out that the machine lacks
-//! something. Its last lines then say what was missing, and how many tests that has cost.
+//! something. Its last lines then say what was missing, and how many tests were ignored as a result.
 //!
 //! The command line and the output are those of libtest-mimic, so `cargo test` and nextest work as usual.
 //!

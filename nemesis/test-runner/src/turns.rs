@@ -1,4 +1,4 @@
-//! Lets only as many tests step their runs at once as there are CPUs.
+//! Limits the number of tests with stepped runs that execute at once to the number of CPUs.
 //!
 //! A stepper that shares its CPU must keep polling whether its run is idle, which costs up to twice the CPU
 //! time. Tests in real time mostly wait, so they need no such limit.

@@ -1,11 +1,11 @@
 //! The appendix of a history: what the harness adds to the file once it has judged the run.
 //!
-//! A history often travels without the traces of its run. So it ends with their few events about elections,
-//! which suffice to check that a term has one leader, and with a line that lists what the checkers have found
-//! in the whole run. That line is only a claim, and proves no violation.
+//! A history is often shared without the traces of its run. So it ends with the traces' election events,
+//! which are enough to check that each term has one leader, and with a line that lists what the checkers
+//! found in the whole run. That line is only a claim, and does not prove a violation.
 //!
-//! The appendix is not among the events of the history, and a run that has its traces ignores it. It contains
-//! no line of a log and no text of a finding, so two runs with the same events have the same appendix.
+//! The appendix is not part of the history's events, and is ignored if the traces are available. It contains
+//! neither log lines nor the text of findings, so two runs with the same events have the same appendix.
 
 use serde::{Deserialize, Serialize};
 use serde_json::json;

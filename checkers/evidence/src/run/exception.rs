@@ -1,7 +1,8 @@
 //! Exceptions: the conditions under which something that looks like a violation is excused.
 //!
-//! Every exception could hide a real bug. So each is limited to the node, the time and the system that need
-//! it, and a finding counts each use. The tables in `docs/exceptions.md` are generated from this file.
+//! Every exception could hide a real bug. So each is limited to the node, the period and the system that need
+//! it, and findings count how often it was used. The tables in `docs/exceptions.md` are generated from this
+//! file.
 
 use serde::{Deserialize, Serialize};
 

@@ -1,8 +1,9 @@
 //! Notices logs that are late or silent.
 //!
-//! An event of a log has the time at which the harness read it, and a missing line looks like a node that did
-//! nothing. So a buffer or a rotation can both invent and hide a violation. The history shows what a log must
-//! contain: a write needs a leader, an isolated follower seeks election, and a replaced leader steps down.
+//! A log event is timestamped when the harness reads it, and a missing line looks like a node that did
+//! nothing. So buffering or log rotation can both invent and hide a violation. The history shows what a log
+//! must contain: a write needs a leader, an isolated follower tries to get elected, and a replaced leader
+//! steps down.
 
 use super::disturbance::disturbances;
 use super::overload::counted_between;

@@ -9,9 +9,9 @@
 //! | two Raft nodes and a witness | all | all | the two |
 //! | PostgreSQL with its lock in etcd | PostgreSQL | etcd | PostgreSQL |
 //!
-//! The *members* are the nodes from which the leader comes, and which replicate its log. A majority is one of
-//! the *voters*, and clients talk to the *servers*. There is only one set of voters, so a second quorum
-//! counts as a group that service needs.
+//! The *members* are the nodes that can become leader and that replicate its log. Majorities are counted
+//! among the *voters*, and clients talk to the *servers*. There is only one set of voters, so a second quorum
+//! is modelled as a group without which the cluster cannot serve.
 
 use std::collections::BTreeSet;
 

@@ -3,9 +3,9 @@
 //! These periods are the [`Health`] of a run, cut into pieces for questions about majorities. A new period
 //! starts whenever a fault starts or is healed, a node dies or boots, a configuration changes, or a stage of
 //! the run begins. While a fault is being installed or healed, its effect may be incomplete. So a period with
-//! an incomplete effect is not *settled*, and checkers draw no conclusions from this period. A change of
-//! members is different: it can take a minute, but only one node is in doubt. So a majority must do without
-//! this node, in the old and in the new configuration.
+//! an incomplete effect is not *settled*, and checkers draw no conclusions from this period. A membership
+//! change is different: it can take a minute, but only one node is in doubt. So a majority counts only if it
+//! does not need this node, in either the old or the new configuration.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,6 +1,6 @@
 //! When each node and each link was healthy. All checkers of liveness and timers share this definition.
 //!
-//! A late timer or an outage is a bug only if no fault explains it. To ignore everything during any fault
+//! A late timer or an outage is a bug only if no fault explains it. Ignoring everything during any fault
 //! would hide the interesting bugs, so a fault explains only what it can cause: a node or a link is
 //! **healthy** while no fault acts on *it*. [`Impact`] says what a fault acts on, and [`Health`] says when.
 //! The effects of a fault outlast its heal:

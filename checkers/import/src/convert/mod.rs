@@ -1,4 +1,5 @@
-//! Converts a recording to a [`History`], by the model that its operations show or that the user has named.
+//! Converts a recording to a [`History`]. The model is inferred from the operations, unless the user has
+//! named one.
 
 mod fit;
 pub(crate) mod foreign;

@@ -1,4 +1,4 @@
-//! What the operations of a whole recording show, and what must be known before the first one is converted.
+//! Gathers the facts about a whole recording that are needed before its first operation can be converted.
 
 use std::collections::BTreeSet;
 

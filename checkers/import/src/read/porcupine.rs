@@ -6,8 +6,9 @@
 //!  {"ClientId":1,"Input":{"Op":"get","Key":"x"},"Call":30,"Output":{"Value":"1"},"Return":40}]
 //! ```
 //!
-//! Porcupine leaves the input and the output to the model of each test. This module knows those of its
-//! example, a key-value store. Any other field could change what an operation means, so it is an error.
+//! Porcupine leaves the input and the output to the model of each test. This module understands the fields of
+//! Porcupine's example, a key-value store. Any other field could change what an operation means, so it is an
+//! error.
 
 use checkers::Malformed;
 use checkers::history::Edn;

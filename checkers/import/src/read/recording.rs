@@ -1,8 +1,8 @@
-//! The operations of a file before a model interprets them.
+//! A file's operations, before any model has interpreted them.
 //!
-//! Which model fits is known only at the end of the file. A tree of values for each event would need ten
-//! times the memory of the file, so a recording keeps the texts of the values, and parses one operation at a
-//! time.
+//! The right model is not known until the whole file has been read. A tree of values for each event would
+//! need ten times the memory of the file, so a recording keeps the texts of the values, and parses one
+//! operation at a time.
 
 use std::sync::mpsc;
 use std::thread;

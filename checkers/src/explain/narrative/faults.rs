@@ -1,6 +1,7 @@
 //! The two lines about a fault: what it did to which nodes, and its heal.
 //!
-//! The words follow from the recorded effect where that says enough, and otherwise from [`PHRASES`].
+//! The wording is derived from the recorded effect if that is specific enough, and otherwise comes from
+//! [`PHRASES`].
 
 use std::collections::BTreeSet;
 

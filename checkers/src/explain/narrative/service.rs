@@ -1,4 +1,4 @@
-//! The lines about what the clients got. They need no logs, so every system has them.
+//! The lines about what the clients observed. They need no logs, so every system has them.
 
 use std::ops::Range;
 

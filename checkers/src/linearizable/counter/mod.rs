@@ -1,6 +1,6 @@
 //! Judges a counter that clients read and add to.
 //!
-//! Three checks follow each other, and each one needs more work than the one before:
+//! There are three checks, each more expensive than the one before:
 //!
 //! 1. A read returns at least the additions that returned before it began, and at most the additions that
 //!    began before it returned. The same holds for the difference between two reads ([`bounds`]).

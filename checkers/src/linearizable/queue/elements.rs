@@ -1,4 +1,4 @@
-//! The elements of a queue, as far as all models of queues judge them alike.
+//! The checks of a queue's elements that all queue models share.
 //!
 //! A failed dequeue took no element. Most tests record an empty queue as a failure, so a failure proves
 //! nothing about the elements in the queue. A dequeue with an unknown outcome may have taken one element.

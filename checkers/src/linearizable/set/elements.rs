@@ -1,5 +1,5 @@
-//! The elements and reads of a set that only grows, as far as linearizable and eventually consistent sets
-//! share them.
+//! The elements and reads of a grow-only set. The checkers of linearizable and of eventually consistent sets
+//! both use them.
 
 use crate::finding::{FindingBuilder, ViolationKind};
 use evidence::history::{History, Op, Operation, Reply, Time, Value};

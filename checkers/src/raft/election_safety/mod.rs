@@ -3,8 +3,8 @@
 //! Electing the same node twice in one term is a violation too, because its log may have changed in between.
 //! In a system with several Raft groups, each group has its own terms.
 //!
-//! This file has the rule. `winners` decides which events are elections, which takes care if the evidence
-//! is only a log or a status.
+//! This file has the rule. `winners` decides which events count as elections. That is not obvious if the only
+//! evidence is a log or a status.
 
 mod winners;
 

@@ -1,4 +1,5 @@
-//! A node with a live leader grants no PreVote, and one without a leader does not refuse because of one.
+//! A node must refuse PreVotes while it has a live leader, and must not give that reason for a refusal when
+//! it has none.
 
 use evidence::history::trace::{Place, PreVoteAnswer, Role, TraceEvent};
 use evidence::history::{NodeId, Time};

@@ -7,8 +7,8 @@
 //!
 //! | module | judges |
 //! |---|---|
-//! | [`candidates`] | the grants on which a campaign rests, and terms that begin without one |
-//! | [`answers`] | whether a node grants a PreVote exactly if it has no leader |
+//! | [`candidates`] | the grants that justify a campaign, and terms that begin without a campaign |
+//! | [`answers`] | whether a node grants a PreVote if and only if it has no leader |
 //! | [`rounds`] | whether a node begins its own round in time, and learns of newer terms |
 //! | [`occasions`] | nothing, but counts how often each rule could have been broken |
 

@@ -1,5 +1,5 @@
-//! Mistakes that keep a node from being elected: it never begins a round of PreVotes, or repeats rounds for a
-//! passed term.
+//! Mistakes that keep a node from being elected: it never begins a round of PreVotes, or keeps repeating
+//! rounds for an outdated term.
 
 use evidence::history::trace::Role;
 use evidence::timeline::Window;

@@ -309,7 +309,7 @@ pub struct Rules {
     pub(crate) detects_duplicates: bool,
     /// Whether the API reports that a write that has timed out may still take effect (§8).
     pub(crate) timeouts_are_indefinite: bool,
-    /// Whether a node that shuts down tells its clients that their waiting requests had no effect.
+    /// Whether a node that shuts down answers waiting requests with the claim that they had no effect.
     pub(crate) rejects_waiting_requests_at_stop: bool,
     /// Whether a leader concludes from refused connections that no other node runs, and serves reads without
     /// a majority.

@@ -1,5 +1,5 @@
-//! The error of a startup command or an action. Placeholders can cause it too, so both they and the commands
-//! import it from here.
+//! The error of a startup command or an action. Expanding a placeholder can cause it too, so it has a module
+//! of its own.
 
 use evidence::text::log_lines::printable;
 

@@ -1,6 +1,6 @@
 //! The tables `[groups.NAME]`: extra kinds of nodes. [`Topology`] defines members, voters and servers.
 //!
-//! A group repeats those fields of a description that concern one node. So each group gets a [description of
+//! A group has its own copy of the per-node fields of a description. So each group gets a [description of
 //! its own](Description::of_group), and the code that starts and observes a node does not know about groups.
 
 use std::collections::BTreeMap;

@@ -1,4 +1,4 @@
-//! A client for the registers of a key-value store with an API of HTTP or gRPC.
+//! A client for the registers of a key-value store with an HTTP or gRPC API.
 //!
 //! Patterns for the status and the body of a response, such as `404 no such key`, determine the completion:
 //!

@@ -1,5 +1,5 @@
-//! The table `[leader]`: patterns for the events in the log of a node. A [preset](PRESETS) has those of one
-//! Raft library.
+//! The table `[leader]`: patterns for the events in the log of a node. A [preset](PRESETS) provides the
+//! patterns for one Raft library.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -234,7 +234,7 @@ pub struct NodeTable {
     /// The exit status after a panic. By default, that of Rust: 101.
     #[serde(default = "default_panic_status")]
     pub panic_status: i32,
-    /// Whether a panic or an abort is a crash even after an error of the disk, because the node handles such
+    /// Whether a panic or an abort counts as a crash even after a disk error, because the node handles such
     /// errors.
     #[serde(default)]
     pub handles_disk_errors: bool,

@@ -1,8 +1,8 @@
 //! Translates the log of a node into trace events, with the [patterns](super::leader) of a description.
 //!
-//! A line seldom has all that an event needs: "became leader" has no term, and "vote granted" no candidate.
-//! So the reader remembers the last term, role and requester of its node, and completes each event from them.
-//! Checkers then read the same events as from a trace, only fewer kinds of them.
+//! A line seldom contains everything that an event needs: "became leader" lacks the term, and "vote granted"
+//! lacks the candidate. So the reader remembers the last term, role and requester of its node, and completes
+//! each event from them. Checkers then read the same events as from a trace, only fewer kinds of them.
 
 use std::collections::HashMap;
 use std::fs::File;

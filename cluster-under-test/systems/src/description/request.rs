@@ -1,4 +1,4 @@
-//! Requests of HTTP and gRPC as a description writes them, for clients and for commands.
+//! HTTP and gRPC requests as they are written in a description, for clients and for commands.
 
 use std::collections::{BTreeMap, HashMap};
 use std::net::SocketAddr;

@@ -1,4 +1,5 @@
-//! Checks what the types of a description do not: placeholders, ranges, and fields that depend on each other.
+//! Checks what the types of a description cannot express: placeholders, ranges, and fields that depend on
+//! each other.
 
 use std::fmt;
 use std::path::Path;

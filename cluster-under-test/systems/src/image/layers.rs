@@ -1,8 +1,8 @@
 //! Applies the layers of an image to a directory.
 //!
 //! A layer is a tar file of what has changed. An entry `.wh.NAME` deletes `NAME` of the lower layers, and
-//! `.wh..wh..opq` all of its directory. Layers come from strangers, so no entry may lead outside: not by
-//! `..`, and not through a link that an earlier one has made.
+//! `.wh..wh..opq` all of its directory. Layers are untrusted, so no entry may escape the directory, either
+//! through `..` or through a link that an earlier entry has created.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File, Permissions};

@@ -1,5 +1,5 @@
-//! What the page shows of each node: its log where the failure began and at the end, the line that it
-//! repeated most during an outage, its stacks, and links to its files.
+//! The page's section for each node: its log at the start of the failure and at the end of the run, its most
+//! repeated line during an outage, its stacks, and links to its files.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;

@@ -1,8 +1,8 @@
 //! Draws the steps of a run as a sequence diagram: a row per step, a lane per node, and beside them what the
 //! step has logged.
 //!
-//! A run has thousands of steps, mostly heartbeats. So equal steps share a row, and long stretches without
-//! news are cut.
+//! A run has thousands of steps, mostly heartbeats. So equal steps share a row, and long uneventful stretches
+//! are left out.
 
 use crate::results::steps::{Cause, StepRecord};
 use checkers::history::NodeId;

@@ -1,8 +1,8 @@
-//! Groups the equal stacks in a dump of Go, of the JVM, or of a tool that begins each with `Thread`, such as
-//! Python and gdb.
+//! Groups identical stacks in a dump from Go, the JVM, or a tool that begins each stack with `Thread`, such
+//! as Python and gdb.
 //!
-//! Whose code a frame is follows only from its name and path. This decides the order on the page, and nothing
-//! else.
+//! Whether a frame belongs to the program or to a library is guessed from its name and path. The guess
+//! affects only the order on the page.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;

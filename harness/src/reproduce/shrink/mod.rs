@@ -7,8 +7,8 @@
 //! 1. `begin` finds a first candidate that reproduces the failure, if possible in stepped time. Its rate
 //!    determines how many runs each edit needs.
 //! 2. `search` tries the edits, and keeps those with which the failure recurs. Each begins with the seed that
-//!    has failed last, so a stepped run is the same up to the edited line, and one run usually decides. Only
-//!    the claim that a fault is needed takes many passes.
+//!    failed last, so a stepped run is the same up to the edited line, and one run usually decides. Only the
+//!    claim that a fault is needed takes many passes.
 //! 3. [`reliable`] runs the result with new seeds. If it fails too rarely to test a fix, it is repeated, or
 //!    edits are undone.
 //!

@@ -1,8 +1,8 @@
 //! Recognizes the report of a crash in a log, and extracts its message and place.
 //!
 //! As in the triage of fuzzers, the place is the first frame of the stack that belongs to the program, and
-//! not to its runtime or its logger. [`checkers::text::identity`] later removes the numbers. When a report
-//! counts is decided in [`super::errors`].
+//! not to its runtime or its logger. [`checkers::text::identity`] later removes the numbers.
+//! [`super::errors`] decides whether a report counts as a crash.
 
 use std::sync::{LazyLock, OnceLock};
 

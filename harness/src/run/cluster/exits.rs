@@ -1,4 +1,4 @@
-//! Detects unexpected exits of nodes (a [`UnexpectedExit`]), records them, and decides whether each was a
+//! Detects and records each [`UnexpectedExit`] of a node, and decides whether each was a
 //! crash.
 //!
 //! Not every exit is a bug: a node may stop deliberately after a disk error, after its removal from the

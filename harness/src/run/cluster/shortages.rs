@@ -9,8 +9,8 @@
 //!   less than a node's *allowance*. That is a few times what a node used at the end of the boot.
 //!
 //! A leak fails the measurement: the node either still holds more than its allowance, or has freed that much
-//! by dying. The limits of this rule are that a leak during the boot passes as a shortage, and that a
-//! shortage which is over within milliseconds goes unnoticed.
+//! by dying. This rule has two limits: a leak during the boot is mistaken for a shortage, and a shortage that
+//! lasts only milliseconds goes unnoticed.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};

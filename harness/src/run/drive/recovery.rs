@@ -1,6 +1,7 @@
 //! The stages after the last heal: waits until every node serves again, and then reads the final state.
 //!
-//! Nothing here decides a verdict. It only gives each node its full time, so that the checkers can.
+//! This module decides no verdict. It only gives each node its full time limit, so that the checkers have the
+//! evidence to decide.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -2,9 +2,10 @@
 //!
 //! The [parent module](super) defines the terms, and [`super::summary`] contrasts the kinds of results.
 //!
-//! A fact has one place. The headline has the system, the result, and the count of the rules. Whatever makes
-//! the exit status nonzero is a failure or a notice. The facts below them must be true of the whole series.
-//! What only one case has tested or missed is a detail. Do not add clauses to the headline.
+//! Each fact is stated in one place. The headline names the system and the result, and counts the rules.
+//! Anything that makes the exit status nonzero is a failure or a notice. The facts below those must be true
+//! of the whole series; what only one case has tested or missed belongs in the details. Do not add clauses to
+//! the headline.
 
 mod details;
 mod failure;

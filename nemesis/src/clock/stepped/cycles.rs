@@ -1,4 +1,4 @@
-//! Lets the CPU's cycle counter show the stepped time.
+//! Makes the CPU's cycle counter show the stepped time.
 //!
 //! Programs read that counter with the instructions `rdtsc` and `rdtscp`, and Go, for one, has seeded its
 //! random numbers from it. The kernel can make these instructions raise SIGSEGV: see PR_SET_TSC(2const). The

@@ -1,4 +1,4 @@
-//! Tells the stepper which threads have used its CPU, without a system call.
+//! Lets the stepper find out, without a system call, which threads have used its CPU.
 //!
 //! The kernel appends a record to a ring in shared memory whenever a thread of the run gets or leaves the
 //! CPU: see `PERF_RECORD_SWITCH` in perf_event_open(2). That needs no privilege up to `perf_event_paranoid` =

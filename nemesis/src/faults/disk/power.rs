@@ -2,8 +2,8 @@
 //!
 //! All targets are killed before the first disk loses its unsynced data, because a running node would write
 //! the data again. The evidence is that files have changed although no process was running that could change
-//! them. If there was no unsynced data, the power loss has the same effect as a kill, and the receipt
-//! contains this.
+//! them. If there was no unsynced data, the power loss has the same effect as a kill, and the receipt says
+//! so.
 //!
 //! If a node syncs its data immediately, it has unsynced data for only some microseconds at a time. A power
 //! loss at a random time rarely discards any data of such a node. So for the faults `torn-write` and

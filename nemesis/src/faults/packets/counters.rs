@@ -1,8 +1,7 @@
 //! Proves with the counters of the switch that a rule affects the packets of a link, or that it does not.
 //!
 //! The nodes may be silent, so the harness sends probes. The counters show whether a rule acts, whatever the
-//! load of the machine. That it acts with the requested share, delay or rate is left to the tests of the
-//! switch.
+//! load of the machine. The tests of the switch verify that it acts with the requested share, delay or rate.
 
 use std::thread;
 use std::time::{Duration, Instant};

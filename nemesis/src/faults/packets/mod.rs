@@ -3,8 +3,8 @@
 //!
 //! Each packet fault creates a rule for the switch from its settings. If several faults affect the same link,
 //! their rules are combined ([`Rule::and`]), and each heal removes only the rule of its own fault. The
-//! [`counters`] of the switch prove the injection and the heal. They affect the links to clients only if the
-//! target names these.
+//! [`counters`] of the switch prove the injection and the heal. Packet faults affect the links to clients
+//! only if the target names them.
 
 use std::collections::BTreeSet;
 use std::mem::take;

@@ -1,8 +1,8 @@
 //! Pauses nodes with SIGSTOP and resumes them with SIGCONT.
 //!
 //! A paused node keeps its memory and its sockets, so a resumed leader still considers itself the leader. The
-//! kernel acknowledges messages to a paused node until its socket buffers are full, so it seems slow and not
-//! dead to the others.
+//! kernel acknowledges messages to a paused node until its socket buffers are full, so to the other nodes it
+//! seems slow rather than dead.
 
 use std::thread;
 use std::time::{Duration, Instant};

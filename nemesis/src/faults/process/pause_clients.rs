@@ -2,8 +2,8 @@
 //!
 //! A client that has a lease when it is paused still considers this lease valid when it is resumed. But the
 //! lease may have expired during the pause, and another client may have it now. The cluster cannot prevent
-//! that two clients consider the same lease valid. So a system is safe only if each write contains a fencing
-//! token.
+//! two clients from considering the same lease valid. So a system is safe only if each write contains a
+//! fencing token.
 //!
 //! As evidence, the switch counters show that the clients no longer send packets.
 

@@ -1,4 +1,5 @@
-//! Pauses one thread of a node at a drawn place in its program, and perhaps kills the node meanwhile.
+//! Pauses one thread of a node at a random place in its program, and optionally kills the node during the
+//! pause.
 //!
 //! A scheduler may stop any thread anywhere, so a correct system tolerates this. It exposes what another
 //! thread does with half-done work: etcd 3.5.1 stored the index of an entry that the paused thread had not

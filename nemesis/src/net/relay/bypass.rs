@@ -9,7 +9,7 @@
 //! another sends to, and counts each match in the `bypassed` counter of the link. A UDP datagram with an
 //! explicit destination needs no match: `sockets` calls `bypassed` for it directly.
 //!
-//! Nodes that bypass the relay on one link may do so on each. So once that counter is above zero for any link
+//! Nodes that bypass the relay on one link may do so on any. So once that counter is above zero for any link
 //! between nodes, no partition or packet fault in the rest of the run is reported as having taken effect.
 
 use std::collections::{HashMap, HashSet};

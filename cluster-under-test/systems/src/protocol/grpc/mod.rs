@@ -1,5 +1,4 @@
-//! Unary calls of gRPC, with JSON in place of their messages (`doc/PROTOCOL-HTTP2.md` of gRPC, and
-//! ProtoJSON).
+//! Unary gRPC calls whose messages are written as JSON (see gRPC's `doc/PROTOCOL-HTTP2.md`, and ProtoJSON).
 //!
 //! Unlike in ProtoJSON, a field of the type `bytes` is plain text, so that it can contain placeholders. A
 //! response has the names of the `.proto` file, and also the fields with default values, so that a pattern

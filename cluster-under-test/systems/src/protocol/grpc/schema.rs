@@ -1,7 +1,7 @@
 //! Compiles `.proto` files, and finds their methods.
 //!
-//! Real files import options for code generators, such as `gogoproto/gogo.proto`, which are rarely beside
-//! them. Options do not change a message on the wire. So they are ignored, and an import may be missing
+//! Real files import options for code generators, such as `gogoproto/gogo.proto`, which are rarely shipped
+//! with them. Options do not change a message on the wire. So they are ignored, and an import may be missing
 //! unless one of its types is used.
 
 use std::collections::BTreeMap;
