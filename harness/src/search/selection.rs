@@ -51,16 +51,30 @@ pub fn single_run_planner(given: &Admitted<RunSpec>) -> Result<Planner> {
     planner(given, &given.kind(Searching::Never)?, this_machine)
 }
 
-/// Like [`single_run_planner`], for options of `harness test` such as `--nodes 3 --bug stale-read`.
+/// Returns the planner for options of `harness test`, such as `--nodes 3 --bug stale-read`.
+///
+/// It assumes that every fault can be injected. Probing the machine needs a process with a single thread,
+/// which a test or a benchmark may not be.
 ///
 /// # Errors
 ///
 /// As for [`planner`].
 pub fn planner_from_words(options: &str) -> Result<Planner> {
-    single_run_planner(&Admitted::spec(RunSpec::from_words(options)?, false)?)
+    let given = Admitted::spec(RunSpec::from_words(options)?, false)?;
+    planner(&given, &given.kind(Searching::Never)?, |_, _| Ok(()))
 }
 
 /// Returns the combinations among which a search with this planner chooses.
 pub(crate) fn combinations(planner: &Planner) -> Result<Vec<Combination>> {
     select(planner.given.scenario.as_deref().unwrap_or("all"), planner.base.system())
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn a_process_with_threads_can_plan_a_clock_fault() {
+        let planner = super::planner_from_words("--faults clock-rate").expect("the options are valid");
+        let plan = planner.plan(1).expect("the fault is possible");
+        assert!(plan.schedule.injections().any(|injection| injection.fault.name == "clock-rate"));
+    }
 }
