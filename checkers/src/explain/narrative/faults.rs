@@ -51,8 +51,7 @@ const PHRASES: &[(&str, &str, &str)] = &[
     ("disk-full", "the disk of NODES was full", "the disk of NODES had space again"),
     ("slow-fsync", "syncs became slow on NODES", "syncs were fast again on NODES"),
     ("disk-hang", "syncs began to hang on NODES", "syncs worked again on NODES"),
-    ("wipe", "NODES WAS removed and wiped", "the harness began to add NODES back"),
-    ("transfer-leadership", "NODES WAS asked to hand over the leadership", ""),
+    ("wipe", "the harness began to remove and wipe NODES", "the harness began to add NODES back"),
     ("compact", "NODES WAS asked to compact", "the compactions on NODES ended"),
     ("defragment", "NODES WAS asked to defragment", "the defragmentation of NODES ended"),
     ("backup", "a backup was taken through NODES", "the backup through NODES ended"),
@@ -88,6 +87,7 @@ pub(super) fn lines(
     let TimedFault { fault, from, healed } = &faults[number];
     let (injection, heal) = match PHRASES.iter().find(|(name, ..)| *name == fault.fault) {
         Some(&(_, injection, heal)) => (injection.to_owned(), heal.to_owned()),
+        None if fault.fault == "transfer-leadership" => (transfer(fault, nodes), String::new()),
         None => phrases_of_effect(evidence, faults, number, nodes),
     };
     let fill = |phrase: &str, role: &dyn Fn(NodeId) -> Option<&'static str>| {
@@ -103,7 +103,9 @@ pub(super) fn lines(
         phrase.replace("PACKETS", &packets).replace("NODES", &targets).replace("WAS", was)
     };
     let mut text = fill(&injection, &|node| nodes.role_at(node, fault.began));
-    if let Some(delay_ms) = fault.effect.sync_delay_ms.or(fault.effect.packet_delay_ms).filter(|ms| *ms > 0) {
+    // A hang lasts until its heal, so its delay is only a very large number.
+    let delay_ms = fault.effect.sync_delay_ms.or(fault.effect.packet_delay_ms);
+    if let Some(delay_ms) = delay_ms.filter(|ms| *ms > 0 && fault.fault != "disk-hang") {
         text += &format!(" (up to {delay_ms} ms)");
     } else if fault.effect.lost_unsynced.is_empty() && fault.fault == "power-loss" {
         text += ", but no unsynced data";
@@ -116,6 +118,18 @@ pub(super) fn lines(
     let mut lines = vec![Line::new(*from, Topic::Fault(number), text)];
     lines.extend(healed.map(|at| Line::new(at, Topic::Heal(number), fill(&heal, &|_| None))));
     lines
+}
+
+/// Describes the request for a leadership transfer, whose targets may include the successor.
+fn transfer(fault: &Disturbance, nodes: &Nodes<'_>) -> String {
+    match (&fault.nodes[..], nodes.leader_at(fault.began).map(|leader| leader.node)) {
+        (&[one, other], Some(leader)) if [one, other].contains(&leader) => {
+            let successor = if one == leader { other } else { one };
+            format!("the leader {leader} was asked to hand over to {successor}")
+        }
+        ([_], _) => "NODES was asked to hand over the leadership".to_owned(),
+        _ => "a leadership transfer between NODES was requested".to_owned(),
+    }
 }
 
 /// Like an item of [`PHRASES`], for any other fault.
@@ -146,7 +160,7 @@ fn phrases_of_effect(
     } else if !effect.removed.is_empty() && effect.abandoned {
         both("the removal of NODES was requested", "that removal was given up")
     } else if !effect.removed.is_empty() {
-        both("NODES WAS removed from the voters", "the harness began to add NODES back")
+        both("the harness began to remove NODES from the voters", "the harness began to add NODES back")
     } else if !effect.cut.is_empty() {
         let and_clients = if effect.unreachable.is_empty() { "" } else { " and the clients" };
         let injection = if isolates(evidence, fault) {

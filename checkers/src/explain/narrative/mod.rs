@@ -102,7 +102,8 @@ impl TimedFault {
     }
 }
 
-/// Returns all lines about a run. Those of a `failure` say when its worst symptoms were proven.
+/// Returns all lines about a run. Those of a `failure` say when its origin and its worst symptoms were
+/// proven.
 pub fn all(evidence: &Evidence, failure: &[Diagnosis]) -> Vec<Line> {
     lines(evidence, &timed_faults(evidence), failure)
 }
@@ -153,11 +154,16 @@ fn lines(evidence: &Evidence, faults: &[TimedFault], failure: &[Diagnosis]) -> V
         lines.extend(nodes.lines(stretch));
     }
     lines.extend(service::outages(evidence, start, end));
-    for symptom in headline(failure) {
+    // The first symptom is the probable origin of the others.
+    let mut symptoms = headline(failure);
+    symptoms.extend(failure.first().filter(|first| symptoms.iter().all(|own| own.title != first.title)));
+    for symptom in symptoms {
         let proven = symptom.violation().extent.as_ref().map(|extent| extent.proven_ns);
-        lines.extend(
-            proven.map(|at| Line::new(at, Topic::Violation, format!("violation: {}", symptom.title))),
-        );
+        let text = match symptom.nodes[..] {
+            [node] => format!("violation: {} on {node}", symptom.title),
+            _ => format!("violation: {}", symptom.title),
+        };
+        lines.extend(proven.map(|at| Line::new(at, Topic::Violation, text)));
     }
     lines.sort_by_key(|line| line.at);
     lines

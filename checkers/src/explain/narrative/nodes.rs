@@ -287,14 +287,19 @@ impl<'a> Nodes<'a> {
         kinds.into_values().map(first_of).collect()
     }
 
-    /// Describes the nodes that exited without a fault that ends them.
+    /// Describes the nodes that exited without a fault that ends them. The restart is part of the same line,
+    /// so that no story can leave it out.
     fn exits(&self, stretch: &Range<Time>) -> Vec<Line> {
         let mut exits = BTreeMap::<NodeId, (Line, usize)>::new();
         for (_, event) in self.evidence.history.incidents() {
             if let Event::UnexpectedExit { time, node, crash, .. } = *event
                 && stretch.contains(&time)
             {
-                let text = format!("{node} {}", if crash { "crashed" } else { "exited by itself" });
+                let mut text = format!("{node} {}", if crash { "crashed" } else { "exited by itself" });
+                let mut later = self.of_node(node, time, Time::MAX);
+                if let Some((at, _)) = later.find(|(_, event)| matches!(event, TraceEvent::Boot { .. })) {
+                    text += &format!(", and was down until {}", tenths(at));
+                }
                 exits.entry(node).or_insert((Line::new(time, Topic::Damage, text), 0)).1 += 1;
             }
         }
@@ -316,7 +321,7 @@ impl<'a> Nodes<'a> {
         let mut text = format!("there had been no leader for {}", tenths(until - lost_at));
         let idle = self.idle_nodes(lost_at, until);
         if !idle.is_empty() {
-            text += &format!(", and {} had never sought election", listed(&idle));
+            text += &format!(", and {} had never tried to get elected", listed(&idle));
         }
         // A shorter time would read as "0.0 s".
         (until - lost_at >= 100_000_000).then(|| Line::new(until, Topic::Damage, text))

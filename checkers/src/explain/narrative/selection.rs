@@ -128,12 +128,14 @@ fn with_omissions(lines: &[Line], kept: &BTreeSet<usize>, end: Time) -> Vec<Line
         }
         let missing = Vec::from_iter(run_lines.iter().filter(|line| line.at <= end));
         let faults = missing.iter().filter(|line| matches!(line.topic, Topic::Fault(_))).count();
-        let has_event = missing
-            .iter()
-            .any(|line| matches!(line.topic, Topic::Election | Topic::Deposal(_) | Topic::Damage));
+        let has_election = missing.iter().any(|line| line.topic == Topic::Election);
+        let has_event = missing.iter().any(|line| matches!(line.topic, Topic::Deposal(_) | Topic::Damage));
         let text = match faults {
-            0 if has_event => "more events; see `explain`".to_owned(),
+            0 if has_election || has_event => "more events; see `explain`".to_owned(),
             0 => continue,
+            faults if has_election => {
+                format!("{}, and at least one election; see `explain`", count(faults, "other fault"))
+            }
             faults => format!("{}; see `explain`", count(faults, "other fault")),
         };
         story.push(Line::new(run_lines[0].at, Topic::Omission, text));

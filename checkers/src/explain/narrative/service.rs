@@ -5,6 +5,7 @@ use std::ops::Range;
 use evidence::Evidence;
 use evidence::history::{History, Operation, Time, is_update, is_write};
 use evidence::text::count;
+use evidence::timeline::Health;
 
 use super::{Line, Topic, tenths};
 
@@ -12,27 +13,39 @@ use super::{Line, Topic, tenths};
 /// failover takes one to three.
 const LONG_OUTAGE: u64 = 4;
 
-/// Describes each long time between `start` and `end` in which the clients kept failing to write.
+/// Describes each long time between `start` and `end` in which the clients kept failing to write, and the
+/// longest such time in which the cluster lacked a majority.
 pub(super) fn outages(evidence: &Evidence, start: Time, end: Time) -> Vec<Line> {
     let operations = evidence.history.operations();
     let election_ms = evidence.expectations.raft.map_or(0, |raft| raft.election_ms);
-    let shortest = election_ms.max(1000).saturating_mul(LONG_OUTAGE * 1_000_000);
+    let timeout = election_ms.max(1000).saturating_mul(1_000_000);
+    let long = timeout.saturating_mul(LONG_OUTAGE);
     let writes = operations.iter().filter(|operation| is_write(operation));
     let mut times =
         Vec::from_iter(writes.filter_map(Operation::returned).filter(|at| (start..end).contains(at)));
     times.extend([start, end]);
     times.sort_unstable();
 
-    let mut lines = Vec::new();
-    for pair in times.windows(2).filter(|pair| pair[1] - pair[0] >= shortest) {
-        let (from, until) = (pair[0], pair[1]);
+    let mut gaps = Vec::from_iter(times.windows(2).map(|pair| (pair[0], pair[1])));
+    gaps.retain(|&(from, until)| {
         // Clients that send no update, as while the harness orders the messages, notice no outage.
         let has_waited = |operation: &Operation| {
             is_update(operation)
-                && (from..until - shortest / 2).contains(&operation.invoked_at)
+                && (from..until - long.min(until - from) / 2).contains(&operation.invoked_at)
                 && operation.returned().is_none_or(|at| at >= until)
         };
-        if operations.iter().any(has_waited) {
+        until - from >= timeout && operations.iter().any(has_waited)
+    });
+    let mut without_majority = Health::of(evidence).periods(timeout);
+    without_majority.retain(|period| period.disturbed && period.could_lead().next().is_none());
+    let lacks_majority = |&(from, until): &(Time, Time)| {
+        without_majority.iter().any(|period| (from..until).contains(&period.from.midpoint(period.until)))
+    };
+    let worst = gaps.iter().copied().filter(lacks_majority).max_by_key(|(from, until)| until - from);
+
+    let mut lines = Vec::new();
+    for (from, until) in gaps {
+        if until - from >= long || worst == Some((from, until)) {
             let length = tenths(until - from);
             let text = if until < end {
                 format!("a write succeeded, the first in {length}")
