@@ -52,7 +52,7 @@ struct CommonArgs {
     #[arg(long, conflicts_with_all = ["json", "print_spec", "budget", "shard", "jobs", "keep_files"])]
     list: bool,
     /// Run the entries with these options instead of their own variations, such as system=./mykv.toml; can be
-    /// repeated
+    /// repeated. If an entry lists other variations, these must be valid
     #[arg(long, value_name = "LIST", value_parser = crate::spec::list)]
     vary: Vec<String>,
     /// Run all entries in this mode

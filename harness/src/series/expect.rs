@@ -93,6 +93,28 @@ impl Expect {
         )
     }
 
+    /// Also allows the violations of another known bug.
+    ///
+    /// # Errors
+    ///
+    /// Fails if one of them could be the expected violation. It would then count as a find, and controls
+    /// would pass with it.
+    pub(super) fn allow_unrelated(&mut self, unrelated: &[String]) -> Result<()> {
+        check_kinds(unrelated)?;
+        for kind in unrelated {
+            let overlaps = |expected: &&String| {
+                [kind, *expected].iter().any(|own| *own == "any")
+                    || kind.split(": ").zip(expected.split(": ")).all(|(one, other)| one == other)
+            };
+            if let Some(expected) = self.violations.iter().find(overlaps) {
+                return Err(Error::usage(format!("unrelated: `{kind}` overlaps the expected `{expected}`"))
+                    .help("name the kind or the crash message of each, so that the two bugs differ"));
+            }
+        }
+        self.allowed.extend_from_slice(unrelated);
+        Ok(())
+    }
+
     /// Whether the case is meant to show a violation, or a counter that is higher than in its control.
     pub(super) fn is_violation_expected(&self) -> bool {
         !self.violations.is_empty() || self.higher
@@ -143,7 +165,7 @@ impl Expect {
 }
 
 /// Fails if one of these kinds of violations names a checker or a kind that does not exist.
-pub(super) fn check_kinds(kinds: &[String]) -> Result<()> {
+fn check_kinds(kinds: &[String]) -> Result<()> {
     for kind in kinds.iter().filter(|kind| *kind != "any") {
         let mut parts = kind.split(": ");
         let name = parts.next().unwrap_or_default();

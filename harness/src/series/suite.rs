@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value as Json, json};
 use systems::{file, names};
 
-use super::expect::{self, Expect, ProtocolRule};
+use super::expect::{Expect, ProtocolRule};
 use crate::error::{Error, Result};
 use crate::spec::syntax::merge;
 use crate::spec::{RunKind, RunSpec, Searching, Span};
@@ -172,16 +172,16 @@ impl Suite {
     }
 
     /// Replaces the variations of all entries by those of `--vary`. A variation that an entry does not list
-    /// under `vary` becomes a control, so it must be valid. An entry without `vary` takes all as variations,
-    /// except its own controls.
+    /// under `vary` becomes a control, so it must be valid. An entry without `vary`, or with a planted bug,
+    /// takes all as variations, except its own controls.
     pub(crate) fn vary(&mut self, variations: &[String]) {
         if variations.is_empty() {
             return;
         }
         for entry in &mut self.entries {
-            let is_listed = |text: &String| {
-                entry.vary.contains(text) || entry.vary.is_empty() && !entry.controls.contains(text)
-            };
+            let takes_all = entry.vary.is_empty() || entry.run.cluster.bug.is_some();
+            let is_listed =
+                |text: &String| entry.vary.contains(text) || takes_all && !entry.controls.contains(text);
             (entry.vary, entry.controls) = variations.iter().cloned().partition(is_listed);
             // Only controls are left. An empty `vary` would add the unvaried case, so they become variations
             // that must be valid.
@@ -250,7 +250,6 @@ impl SuiteEntry {
             names::find("counter", name, checkers::COUNTERS.iter(), |counter| counter.name)?;
         }
         self.expect.iter().try_for_each(Expect::check)?;
-        expect::check_kinds(&self.unrelated)?;
         self.rules.iter().try_for_each(ProtocolRule::check)?;
         let is_higher = self.expect.as_ref().is_some_and(|expect| expect.higher);
         let require = |holds: bool, rule: &str| if holds { Ok(()) } else { Err(Error::usage(rule)) };
@@ -293,7 +292,7 @@ impl SuiteEntry {
         } else {
             self.expect.clone().or(bug.map(Expect::of_bug)).unwrap_or_default()
         };
-        expect.allowed.extend_from_slice(&self.unrelated);
+        expect.allow_unrelated(&self.unrelated)?;
         let name =
             if variation.is_empty() { self.name.clone() } else { format!("{}, {variation}", self.name) };
         let may_be_unexercised = kind == RunKind::Search
@@ -386,6 +385,30 @@ mod tests {
             cases.iter().map(|case| case.expect.is_violation_expected()).collect::<Vec<_>>(),
             [false, true]
         );
+    }
+
+    #[test]
+    fn a_planted_bug_must_be_found_in_an_unlisted_variation_too() {
+        let text = "[[entries]]\nname = 'a'\nrun.bug = 'forget-vote'\nvary = ['nodes=3']";
+        let mut suite = Suite::parse("n", text).expect("it is valid");
+        suite.vary(&["nodes=5".to_owned()]);
+        assert!(cases(&suite.entries).expect("they are valid")[0].expect.is_violation_expected());
+    }
+
+    #[test]
+    fn an_expected_violation_cannot_be_unrelated() {
+        for (expected, unrelated) in [
+            ("any", "crashes"),
+            ("linearizable: stale-read", "linearizable"),
+            ("linearizable", "linearizable: stale-read"),
+            ("watch", "any"),
+        ] {
+            let text = format!(
+                "[[entries]]\nname = 'a'\nexpect.violations = ['{expected}']\nunrelated = ['{unrelated}']"
+            );
+            let error = Suite::parse("n", &text).expect_err(&text);
+            assert!(error.message.contains("overlaps"), "{}", error.message);
+        }
     }
 
     #[test]

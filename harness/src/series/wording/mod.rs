@@ -145,7 +145,7 @@ impl SeriesSummary {
     fn reproduced(&self) -> Option<String> {
         let &(_, group) = self.reproductions().first().filter(|_| self.header.entries.len() == 1)?;
         Some(format!(
-            "reproduced “{}” as expected, and no other failure in {}",
+            "reproduced “{}”, with no unexpected failure in {}",
             group.id.symptom.phrase(),
             self.runs()
         ))
