@@ -77,7 +77,9 @@ fn check_lost(queue: &QueueCalls<'_>, emptied: Option<&Operation>, report: &mut 
     let open = queue.open.len() + queue.open_drains.len();
     let uncertain = format!("{} with an unknown outcome can have taken", count(open, "dequeue"));
     if !queue.open_drains.is_empty() || open >= lost.len() {
-        return report.undecided(&format!("{missing} did not come out, but {uncertain} them"));
+        return report.undecided(&format!(
+            "no dequeue returned the element {missing}, but {uncertain} what is missing"
+        ));
     }
     let proof: Vec<_> = lost.iter().take(LISTED_MAX).map(|&(_, enqueue)| enqueue).chain([emptied]).collect();
     report.checked("lost elements", lost.len());

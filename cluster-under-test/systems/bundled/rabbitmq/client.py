@@ -1,19 +1,23 @@
 """A client for quorum queues of RabbitMQ: client.py ADDRESS MEMBERS
 
 An enqueue succeeds when the broker confirms the message. A dequeue acknowledges its message only after the
-completion was written, so the broker delivers the message again if this program is killed before that.
+completion was written, so the broker delivers the message again if this program is killed before that. The harness
+discards a late completion, so a slow dequeue returns its message to the queue, which at worst causes a duplicate.
 """
 
 import json
+import os
 import re
 import socket
 import sys
+import time
 
 import pika
 
 PORT = 5672
 ADDRESS = sys.argv[1]
 MEMBERS = re.findall(r"@(\S+)", sys.argv[2])
+SLOW_S = int(os.environ["HARNESS_TIMEOUT_MS"]) / 1000 / 2
 ERRORS = (pika.exceptions.AMQPError, pika.adapters.utils.connection_workflow.AMQPConnectorException, OSError)
 
 
@@ -51,6 +55,7 @@ class Client:
         # The probes of the boot create the queue of the workload, so that its leader is known before the first fault.
         queue = "work" if op["key"].startswith("boot-") else op["key"]
         outcome = "fail"
+        began = time.monotonic()
         try:
             channel = self.channel(queue)
             if op["f"] == "enqueue":
@@ -63,7 +68,10 @@ class Client:
         write(type="ok", reply="dequeue", value=int(body) if delivery else None)
         if delivery:
             try:
-                channel.basic_ack(delivery.delivery_tag)
+                if time.monotonic() - began < SLOW_S:
+                    channel.basic_ack(delivery.delivery_tag)
+                else:
+                    channel.basic_nack(delivery.delivery_tag, requeue=True)
             except ERRORS as error:
                 print(f"{int(body)} was not acknowledged: {error!r}", file=sys.stderr)
 
