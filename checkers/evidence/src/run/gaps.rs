@@ -87,10 +87,17 @@ impl LogsInPeriod<'_> {
 
     fn missing_leader(&self) -> Option<String> {
         let with_majority: Vec<NodeId> = self.period.possible_leaders().collect();
+        // Before an election timeout has passed, the logs cannot be hiding a successor. A write that early
+        // went to the old leader, which a client may reach although its node cannot.
+        let election_ms = self.evidence.expectations.raft.map_or(0, |raft| raft.election_ms);
+        let earliest_election = self.period.from.saturating_add(election_ms.saturating_mul(MILLISECOND));
         let (node, _, completed) = self.writes().find(|&(node, invoked, completed)| {
             !self.leaders.iter().any(|leader| {
+                let is_reachable = with_majority.contains(&leader.node)
+                    || self.period.connected(node, leader.node)
+                    || completed < earliest_election;
                 leader.until.saturating_add(WRITTEN_WITHIN) >= invoked
-                    && (with_majority.contains(&leader.node) || self.period.connected(node, leader.node))
+                    && is_reachable
                     && (leader.from <= completed || !self.exceeds(completed, self.absent_at(leader), 0))
             })
         })?;
