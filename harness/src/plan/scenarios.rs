@@ -7,6 +7,7 @@
 
 use std::sync::{Arc, LazyLock};
 
+use checkers::Observable;
 use checkers::timeline::Counter;
 use nemesis::faults::{FAULTS, Fault, Needs, Params};
 use nemesis::script::{Condition, Injection, Instruction, Line, Schedule, Script, StepCommand};
@@ -199,9 +200,10 @@ impl ScheduleContext<'_> {
             {
                 *times = PROGRAM_WRITES_MAX.min(*times);
             }
-            // Without `actions.status`, only an acknowledged write shows a commit. No client waits for an
-            // entry of an old term any more, so its commit may go unnoticed.
+            // Without a trace or `actions.status`, only an acknowledged write shows a commit. No client waits
+            // for an entry of an old term any more, so its commit may go unnoticed.
             if let Some(Instruction::StepCommand(StepCommand::Deliver { until_commit: true, .. })) = step
+                && !self.plan.expectations.shown.contains(Observable::Entry)
                 && !self.plan.system().file.has(systems::Action::Status)
             {
                 self.left_out.add(
