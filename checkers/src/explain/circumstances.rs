@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 
 use evidence::disturbance::Disturbance;
 use evidence::history::trace::{PreVoteAnswer, SnapshotOrigin, TraceEvent};
-use evidence::history::{Event, NodeId, Source, Time};
+use evidence::history::{Event, NodeId, RunStage, Source, Time};
 use evidence::text::log_lines::{is_logged_error, is_warning, printable, readable};
 use evidence::text::{count, names, seconds};
 
@@ -161,11 +161,14 @@ impl Circumstances<'_> {
         let evidence = self.case.evidence;
         let mut kinds = BTreeMap::new();
         let (mut has_started, mut members) = (false, None);
+        // The first election has refusals too, but they say nothing about the faults.
+        let start = evidence.history.stage_start(RunStage::Drive).unwrap_or(0);
+        let recent = self.near().saturating_sub(RECENT_NS).max(start);
         for (place, event) in
             evidence.events().filter(|(place, _)| evidence.time(*place) <= self.extent.proven_ns)
         {
             let (by, mut is_installed) = (place.node(), false);
-            let is_old = evidence.time(place) < self.near().saturating_sub(RECENT_NS);
+            let is_old = evidence.time(place) < recent;
             let text = match *event {
                 TraceEvent::VoteRefused { .. } | TraceEvent::PreVoteAnswer { .. } if is_old => continue,
                 TraceEvent::VoteRefused { candidate } if candidate == node => {

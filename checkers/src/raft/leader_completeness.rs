@@ -168,7 +168,7 @@ fn reported_indexes(evidence: &Evidence, violations: &mut Violations<'_>) -> usi
     let mut won = None;
     for (place, event) in evidence.events() {
         match *event {
-            TraceEvent::Role { role: Role::Leader, term } => won = Some(term),
+            TraceEvent::Role { role: Role::Leader, term } => won = Some((term, place)),
             TraceEvent::Role { role, .. } => {
                 campaign = (role != Role::Follower).then_some(place);
                 last = None;
@@ -177,7 +177,9 @@ fn reported_indexes(evidence: &Evidence, violations: &mut Violations<'_>) -> usi
             TraceEvent::Progress(Progress { last: Some(index), .. }) => last = last.or(Some((index, place))),
             _ => continue,
         }
-        let (Some(began), Some((index, shown)), Some(term)) = (campaign, last, won) else { continue };
+        let (Some(began), Some((index, shown)), Some((term, elected))) = (campaign, last, won) else {
+            continue;
+        };
         campaign = None;
         let earlier = evidence.progress().filter(|&(place, _)| place.at_ns() < began.at_ns());
         let commits =
@@ -191,6 +193,7 @@ fn reported_indexes(evidence: &Evidence, violations: &mut Violations<'_>) -> usi
             let proof = [
                 (committed, format!("had committed index {commit}")),
                 (began, "began its campaign".to_owned()),
+                (elected, "won the election".to_owned()),
             ];
             violations.add(ViolationKind::LeaderWithoutACommittedEntry, shown, &what, &proof);
         }

@@ -127,7 +127,7 @@ pub(crate) fn show(event: RunEvent) {
         }
         RunEvent::Calibrating { system, feature } => {
             display.print(&format!(
-                "calibrating {system} (once per program and description): does it work with {feature}?"
+                "calibrating {system} (once for these settings): does it work with {feature}?"
             ));
         }
         RunEvent::Child { pid, name, seed, stage: Some(stage) } => {

@@ -174,7 +174,9 @@ fn phrases_of_effect(
     } else if !effect.unreachable.is_empty() {
         both("the clients were cut off from NODES", "the clients were reconnected to NODES")
     } else {
-        (format!("{} began on NODES", fault.fault), format!("{} ended on NODES", fault.fault))
+        // The settings may say what was hit, as in `kill:process=sentinel`.
+        let name = settings(evidence, fault);
+        (format!("{name} began on NODES"), format!("{name} ended on NODES"))
     }
 }
 

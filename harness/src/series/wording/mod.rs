@@ -134,9 +134,7 @@ impl SeriesSummary {
     fn reproductions(&self) -> Vec<(&CaseResult, &FailureGroup)> {
         let mut found = Vec::new();
         for case in self.subjects().into_iter().filter(|case| case.tally.hits > 0) {
-            let is_expected =
-                |group: &&FailureGroup| group.id.symptom.is_of_kind(&case.case.expect.violations);
-            found.extend(case.tally.allowed.iter().find(is_expected).map(|group| (case, group)));
+            found.extend(case.expected_violations().next().map(|group| (case, group)));
         }
         found
     }
@@ -316,6 +314,11 @@ impl SeriesSummary {
 }
 
 impl CaseResult {
+    /// The violations of its runs that are of an expected kind.
+    fn expected_violations(&self) -> impl Iterator<Item = &FailureGroup> {
+        self.tally.allowed.iter().filter(|group| group.id.symptom.is_of_kind(&self.case.expect.violations))
+    }
+
     /// A case has none if it does not apply, is waived, is left to other shards, or has not shown an optional
     /// violation.
     fn has_verdict(&self) -> bool {

@@ -35,9 +35,14 @@ impl SeriesSummary {
             facts.push(("note", "this was one pair of runs, too few to rule out chance".to_owned()));
         }
         facts.extend(self.expected().into_iter().map(|text| ("found", text)));
+        let mut example_paths = BTreeSet::new();
         for (case, group) in self.reproductions().into_iter().filter(|_| self.header.entries.len() == 1) {
             facts.push(("found", format!("{}: {}", case.case.label(), group.summary)));
-            let example = examples::linked(directory, &group.id.directory_name());
+            // A run with several of the expected violations is saved as the example of only one.
+            let mut groups = std::iter::once(group).chain(case.expected_violations());
+            let example = groups.find_map(|own| examples::linked(directory, &own.id.directory_name()));
+            // The versions of one system share their examples.
+            let example = example.filter(|path| example_paths.insert(path.clone()));
             facts.extend(
                 example.map(|path| ("explain", format!("harness explain {}", quoted(directory.join(path))))),
             );
