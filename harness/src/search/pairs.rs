@@ -2,9 +2,12 @@
 //! values occurs in some script.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::fs;
+use std::os::unix::fs::symlink;
 
 use nemesis::script::Script;
 use systems::program::Program;
+use tempfile::TempDir;
 
 use super::{Coverage, Search};
 use crate::plan::consent::Admitted;
@@ -17,9 +20,20 @@ const NIGHT_RUNS: u64 = 2400;
 /// A dimension and its value, such as `size` and `5`.
 type Value = (&'static str, String);
 
+/// Returns a directory that stands in for a download. Nothing is started, but the planner checks that the
+/// programs exist, and Kubernetes also needs its etcd.
+fn fake_download() -> TempDir {
+    let root = TempDir::new().expect("a temporary directory");
+    fs::create_dir(root.path().join("bin")).expect("it is writable");
+    for name in ["server", "bin/etcd"] {
+        symlink("/bin/true", root.path().join(name)).expect("it is writable");
+    }
+    root
+}
+
 /// A search on a machine that supports everything. Of all systems, etcd promises the most workloads.
-fn search(system: &str) -> Search {
-    let program = Program { version: "3.7.4".into(), path: "/bin/true".into(), ..Program::default() };
+fn search(system: &str, root: &TempDir) -> Search {
+    let program = Program { version: "3.7.4".into(), path: root.path().join("server"), ..Program::default() };
     let described = systems::find(system).expect("it is bundled").recorded().cloned();
     let programs = Plan { system: system.into(), described, program: Some(program), ..Plan::default() };
     Planner::of(&Admitted::for_test(programs), &RunSpec::default(), FaultSource::Supplied, |_, _| Ok(()))
@@ -97,7 +111,8 @@ fn possible_pairs() -> BTreeSet<[Value; 2]> {
 #[test]
 #[ignore = "second tier"]
 fn a_night_has_all_possible_pairs_however_it_is_sharded() {
-    let search = search("etcd");
+    let root = fake_download();
+    let search = search("etcd", &root);
     for shards in [1, 2, 7, 8] {
         let mut missing = possible_pairs();
         let possible = missing.len();
@@ -118,7 +133,8 @@ fn a_night_has_all_possible_pairs_however_it_is_sharded() {
 
 #[test]
 fn each_shard_has_both_endings_and_both_modes() {
-    let search = search("etcd");
+    let root = fake_download();
+    let search = search("etcd", &root);
     for shards in [2, 7] {
         let plans = Vec::from_iter(plans(&search, 1, shards, 20 * shards as u64));
         let endings = BTreeSet::from_iter(
@@ -132,7 +148,8 @@ fn each_shard_has_both_endings_and_both_modes() {
 #[test]
 #[ignore = "second tier"]
 fn what_is_computed_to_be_possible_can_be_planned() {
+    let root = fake_download();
     for system in ["etcd", "zookeeper", "quorum", "kubernetes", "redis"] {
-        assert_eq!(plans(&search(system), 0, 1, 150).count(), 150);
+        assert_eq!(plans(&search(system, &root), 0, 1, 150).count(), 150);
     }
 }

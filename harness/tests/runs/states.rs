@@ -8,18 +8,18 @@ use crate::support::{Checkout, assert_contains, with_toy};
 const TEST: &str = "test --system mine.toml --seed 1 --rate 10 --scenario ./steps.toml";
 
 /// Returns nodes whose index and digest are the Python expression `answer`. In it, `t` is the number of
-/// seconds since the first request for a digest, and `odd` holds on n2 until its restart.
+/// seconds since the first comparison, and `odd` holds on n2 until its restart. The harness also asks once
+/// after the boot, to learn whether the action works.
 fn with_digests(saves_index: bool, answer: &str) -> Checkout {
     let script = format!(
         "
 marker = f'{{sys.argv[1]}}/started-{{node}}'
-odd, asked, get = node == 2 and not os.path.exists(marker), 0, toy.Handler.do_GET
+odd, asked, get = node == 2 and not os.path.exists(marker), [], toy.Handler.do_GET
 open(marker, 'w')
 def do_GET(self):
-    global asked
     if self.path != '/digest': return get(self)
-    asked = asked or time.time()
-    t = int(time.time() - asked)
+    asked.append(time.time())
+    t = int(asked[-1] - asked[:2][-1])
     self.wfile.write(b'HTTP/1.1 200 -\\r\\ncontent-length: 7\\r\\n\\r\\n%3d %3d' % ({answer}))
 toy.Handler.do_GET = do_GET"
     );
