@@ -64,9 +64,9 @@ fn correct_raft_is_valid_in_a_search() {
 #[ignore = "a sweep over seeds"]
 fn a_longer_search_is_valid_and_reaches_every_counter_of_events() {
     let reached = search_without_alarm(1..41);
-    for counter in
-        COUNTERS.iter().filter(|counter| counter.is_live() && !["syncs", "packets"].contains(&counter.name))
-    {
+    // The first two serve only `until`. A jump of the term is a gap in a log, and traces have none.
+    let uncounted = ["syncs", "packets", "term_jumps"];
+    for counter in COUNTERS.iter().filter(|counter| counter.is_live() && !uncounted.contains(&counter.name)) {
         assert!(
             reached.values().any(|counters| counters[counter.name] > 0),
             "{} was never covered",
