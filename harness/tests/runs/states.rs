@@ -112,7 +112,7 @@ fn every_node_must_reach_the_last_write() {
 #[apply(case)]
 fn a_node_that_no_longer_reports_its_digest_is_stuck() {
     require(Needs::Steps);
-    let checkout = with_digests(true, "7, 1 // (node != 2 or t < 1)");
+    let checkout = with_digests(true, "7, 1 // (node != 2 or len(asked) == 1)");
     checkout.write_steps(3, "wait 2");
     let text = checkout.run(1, &format!("{TEST} --mode stepped --recovery-limit 2"));
     assert_eq!(checkout.violations("recovery"), ["node-is-stuck"]);
