@@ -2,7 +2,6 @@
 //! values occurs in some script.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fs;
 use std::os::unix::fs::symlink;
 
 use nemesis::script::Script;
@@ -24,8 +23,7 @@ type Value = (&'static str, String);
 /// programs exist, and Kubernetes also needs its etcd.
 fn fake_download() -> TempDir {
     let root = TempDir::new().expect("a temporary directory");
-    fs::create_dir(root.path().join("bin")).expect("it is writable");
-    for name in ["server", "bin/etcd"] {
+    for name in ["server", "etcd"] {
         symlink("/bin/true", root.path().join(name)).expect("it is writable");
     }
     root
