@@ -21,7 +21,7 @@ use harness::plan::consent::Admitted;
 use harness::results::run_dir::{Purpose, RunDir};
 use harness::run::cluster::RunningCluster;
 use harness::search::planner_from_words;
-use nemesis::net::{self, Request, Sandbox};
+use sandbox::net::{self, Request, Sandbox};
 use systems::{ClientOptions, NodeSpec, Reads};
 
 mod loopback;

@@ -17,8 +17,8 @@ use harness::os::stop::StopRequest;
 use harness::plan::Plan;
 use harness::results::run_dir::{Purpose, RunDir};
 use harness::search::planner_from_words;
-use nemesis::clock::probe;
-use nemesis::net::{self, Request, Sandbox};
+use sandbox::net::{self, Request, Sandbox};
+use sandbox::time::probe;
 
 const NODES: u16 = 3;
 const ROUNDS: u64 = 2;

@@ -8,13 +8,11 @@ use std::path::Path;
 use std::sync::OnceLock;
 
 use nix::unistd::Pid;
+use sandbox::net::doctor;
+use sandbox::os::{Defect, MissingCapability, ProbeError, may_fork, proc};
+use sandbox::{disk, time};
 
-use crate::clock;
-use crate::disk;
 use crate::faults::Needs;
-use crate::net::doctor;
-pub use crate::os::{DEFECT_HELP, Defect, MissingCapability, ProbeError};
-use crate::os::{Pidfd, may_fork, proc, remedy};
 
 /// A function that tests one capability. The argument is the result of the sandbox test.
 type Trial = fn(&doctor::Report) -> Result<String, ProbeError>;
@@ -79,20 +77,6 @@ impl Capabilities {
     }
 }
 
-/// Tests a system call that every run needs. Without it, the other tests fail for misleading reasons.
-///
-/// # Errors
-///
-/// The kernel lacks the call, or a seccomp profile forbids it.
-pub fn check_kernel() -> Result<(), MissingCapability> {
-    let Err(error) = Pidfd::open(Pid::this()) else { return Ok(()) };
-    let help = match error.raw_os_error() {
-        Some(libc::ENOSYS) => "the harness needs Linux 5.11 or later, and does not support gVisor",
-        _ => remedy(),
-    };
-    Err(MissingCapability::new(&format!("failed to call pidfd_open: {error}"), help))
-}
-
 fn processes(_sandbox: &doctor::Report) -> Result<String, ProbeError> {
     match proc::stat(Pid::this()) {
         Ok(Some(_)) => Ok("signals, and /proc for evidence".to_owned()),
@@ -118,7 +102,7 @@ fn packets(sandbox: &doctor::Report) -> Result<String, ProbeError> {
 }
 
 fn steps(sandbox: &doctor::Report) -> Result<String, ProbeError> {
-    clock::stepped::check_architecture()?;
+    time::stepper::check_architecture()?;
     require_namespaces(sandbox)?;
     sandbox.no_stepping.clone().map_or(Ok(()), Err)?;
     clocks(sandbox)
@@ -135,7 +119,7 @@ fn require_namespaces(sandbox: &doctor::Report) -> Result<(), MissingCapability>
 fn clocks(_sandbox: &doctor::Report) -> Result<String, ProbeError> {
     // Stepping needs this result too, and the test starts two processes.
     static TRIED: OnceLock<Result<(), ProbeError>> = OnceLock::new();
-    let tried = TRIED.get_or_init(|| clock::test(clock::ClockLevel::Waits)).clone();
+    let tried = TRIED.get_or_init(|| time::test(time::ClockLevel::Waits)).clone();
     tried.map(|()| "a replaced vDSO, and waits traced with ptrace and seccomp".to_owned())
 }
 

@@ -1,4 +1,4 @@
-//! Injects faults into clusters, and provides the sandbox in which the clusters run.
+//! Injects faults into clusters: the faults, their targets, the scripts that combine them, and their executor.
 //!
 //! This crate is internal to the program `harness`, and its interface may change in any release.
 //!
@@ -12,20 +12,15 @@
 //! # Ok::<(), Box<dyn std::error::Error>>(())
 //! ```
 //!
-//! The data flows from [`script`] to [`actor`], [`faults`] and [`cluster`]. The modules [`os`], [`net`],
-//! [`disk`] and [`clock`] contain the mechanisms with which a cluster of real processes implements the
-//! faults.
+//! The data flows from [`script`] to [`actor`], [`faults`] and [`cluster`]. A cluster of real processes
+//! implements the faults with the mechanisms of the crate [`sandbox`].
+
+#![forbid(unsafe_code)]
 
 pub mod actor;
 pub mod capability;
-pub mod clock;
 pub mod cluster;
-pub mod disk;
-
 pub mod faults;
-pub mod mutant;
-pub mod net;
-pub mod os;
 pub mod script;
 pub mod target;
 

@@ -117,7 +117,7 @@ fn sudo_caller() -> Option<u32> {
 /// If this process is root: the other user who owns this directory, or the one in which it would be created.
 fn owner_other_than_root(directory: &Path) -> Option<u32> {
     let owner = directory.ancestors().find_map(|path| path.metadata().ok())?.uid();
-    (nemesis::os::is_root() && owner != 0).then_some(owner)
+    (sandbox::os::is_root() && owner != 0).then_some(owner)
 }
 
 fn is_writable_by_others(directory: &Path, user: u32) -> bool {

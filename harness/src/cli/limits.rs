@@ -16,7 +16,7 @@ use std::time::{Duration, Instant};
 use checkers::Budget;
 use checkers::finding::Stop;
 use checkers::text::ParseError;
-use nemesis::os::proc::resident_bytes;
+use sandbox::os::proc::resident_bytes;
 
 use crate::spec::Span;
 

@@ -5,9 +5,9 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use nemesis::clock::stepped;
 use nemesis::faults::Needs;
-use nemesis::net::{self, Request, Sandbox};
+use sandbox::net::{self, Request, Sandbox};
+use sandbox::time::stepper;
 use tracing_subscriber::filter::Targets;
 use tracing_subscriber::fmt::MakeWriter;
 use tracing_subscriber::prelude::*;
@@ -56,18 +56,18 @@ impl Locations {
             // exist yet, so the stepper logs to stderr. The run continues in a child, which gets its own
             // subscriber below.
             tracing::subscriber::with_default(logger(std::io::stderr), || {
-                stepped::enter(plan.node_ids().len(), plan.seed, plan.date, plan.has_faulty_disks())
+                stepper::enter(plan.node_ids().len(), plan.seed, plan.date, plan.has_faulty_disks())
             })
             .map_err(|error| {
                 Error::harness(format!("failed to step the run: {error}")).help("use --mode real-time")
             })?;
         }
         if plan.schedule.needs(Needs::Threads) {
-            stepped::allow_thread_pauses();
+            stepper::allow_thread_pauses();
         }
         let sandbox = enter_sandbox().map_err(refused)?;
         if plan.stepped && sandbox.kind().has_namespaces() {
-            stepped::control_sockets()
+            stepper::control_sockets()
                 .map_err(|error| Error::harness(format!("failed to step the sockets of the run: {error}")))?;
         }
         let run = RunDir::create(&self.results, plan, purpose)?;

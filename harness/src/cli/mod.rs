@@ -107,12 +107,12 @@ pub fn main() -> ExitCode {
         Some("raft-kv") => return raft_kv::cli::main_from(args),
         Some("bully") => return raft_kv::bully::cli::main_from(args),
         // The probe that reads the clocks of a node is also in this executable.
-        Some(nemesis::clock::probe::ARGUMENT) => return nemesis::clock::probe::main(),
+        Some(sandbox::time::probe::ARGUMENT) => return sandbox::time::probe::main(),
         Some(systems::image::enter::ARGUMENT) => return systems::image::enter::main(args.skip(1)),
         Some(_) | None => (),
     }
     crate::os::allow_more_files();
-    nemesis::os::memory::watch();
+    sandbox::os::memory::watch();
     let cli = match Cli::try_parse() {
         Ok(cli) => cli,
         Err(mut error) => {
@@ -136,7 +136,7 @@ pub fn main() -> ExitCode {
 }
 
 fn run(command: &Command) -> Result<ExitCode> {
-    nemesis::net::become_ordinary_process()
+    sandbox::net::become_ordinary_process()
         .map_err(|error| Error::harness(format!("failed to fork: {error}")))?;
     crate::os::protect_new_files();
     match command {

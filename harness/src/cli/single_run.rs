@@ -1,7 +1,7 @@
 //! One run in this process, from its sandbox to its verdict: for `harness test`, or as the child of a series.
 
 use checkers::Verdict;
-use nemesis::net::Sandbox;
+use sandbox::net::Sandbox;
 
 use super::locations::Locations;
 use crate::error::{Error, Result};

@@ -4,11 +4,11 @@
 //! a hook in the vDSO, which does not affect direct system calls. Histories and traces use the same clock, so
 //! their timestamps can be compared.
 
-use nemesis::clock::stepped;
+use sandbox::time::stepper;
 
 /// The time in nanoseconds.
 pub(crate) fn monotonic_ns() -> u64 {
-    if let Some(ns) = stepped::stamp_ns() {
+    if let Some(ns) = stepper::stamp_ns() {
         return ns;
     }
     let mut now = libc::timespec { tv_sec: 0, tv_nsec: 0 };

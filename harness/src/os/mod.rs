@@ -13,10 +13,10 @@ pub(crate) mod wrap;
 
 use std::path::Path;
 
-use nemesis::clock::stepped;
-use nemesis::os::resources;
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use nix::sys::stat::{Mode, umask};
+use sandbox::os::resources;
+use sandbox::time::stepper;
 
 use crate::error::{Error, Result};
 
@@ -24,7 +24,7 @@ use crate::error::{Error, Result};
 /// several threads cannot enter a sandbox.
 pub(crate) fn runtime() -> Result<tokio::runtime::Runtime> {
     tokio::runtime::Builder::new_multi_thread()
-        .worker_threads(if stepped::is_on() { 1 } else { 2 })
+        .worker_threads(if stepper::is_on() { 1 } else { 2 })
         .enable_all()
         .build()
         .map_err(|error| Error::harness(format!("failed to start the runtime: {error}")))

@@ -4,8 +4,9 @@ use std::sync::mpsc::{self, RecvTimeoutError, Sender};
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
+use sandbox::time::stepper;
+
 use crate::error::{Error, Result};
-use nemesis::clock::stepped;
 
 /// In a stepped run, waiting costs nothing, but each end of a wait does.
 const STEPPED_PERIOD_MIN: Duration = Duration::from_millis(100);
@@ -20,7 +21,7 @@ impl Periodic {
     /// Calls `work(false)` after each period. The drop calls `work(true)` at once and waits for it, so that
     /// no late event is missed.
     pub(crate) fn start(name: &str, period: Duration, mut work: Box<dyn FnMut(bool) + Send>) -> Result<Self> {
-        let period = if stepped::is_on() { period.max(STEPPED_PERIOD_MIN) } else { period };
+        let period = if stepper::is_on() { period.max(STEPPED_PERIOD_MIN) } else { period };
         let (end, ended) = mpsc::channel();
         let thread = thread::Builder::new().name(name.to_owned()).spawn(move || {
             while ended.recv_timeout(period) == Err(RecvTimeoutError::Timeout) {

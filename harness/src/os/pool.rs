@@ -5,8 +5,8 @@ use std::ops::Range;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use nemesis::os::cpus;
 use parking_lot::Mutex;
+use sandbox::os::cpus;
 
 /// Calls `work` for each item, on `jobs` threads. Items are started in order. The iterator may wait before it
 /// returns one.

@@ -1,9 +1,9 @@
 //! Checks that this machine can execute a plan, which may have been drawn on another one.
 
-use nemesis::capability::MissingCapability;
 use nemesis::faults::Needs;
-use nemesis::net::SandboxKind;
 use nemesis::script::Injection;
+use sandbox::net::SandboxKind;
+use sandbox::os::MissingCapability;
 
 use super::Plan;
 use crate::error::{Error, Result};

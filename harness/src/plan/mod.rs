@@ -61,8 +61,8 @@ pub use validate::raft_kv_rules;
 
 use nemesis::actor::{Execution, Failover};
 use nemesis::faults::Needs;
-use nemesis::net::Tcp;
 use nemesis::script::Schedule;
+use sandbox::net::Tcp;
 use serde::{Deserialize, Serialize};
 pub(crate) use settings::{SettingSet, is_setting, is_small_limit};
 use systems::program::Program;
@@ -155,7 +155,7 @@ pub struct Plan {
     /// What was requested, but is not part of this run.
     #[serde(default, skip_serializing_if = "LeftOut::is_empty")]
     pub left_out: LeftOut,
-    /// Whether the run is [stepped](nemesis::clock::stepped).
+    /// Whether the run is [stepped](sandbox::time::stepper).
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub stepped: bool,
     /// Whether this calibration run has the faulty disks of later runs, although it has no faults.

@@ -11,7 +11,13 @@
 use std::sync::Arc;
 
 use checkers::Expectations;
+use nemesis::faults::Needs;
+use nemesis::faults::selection::Choice;
+use nemesis::script::Line;
+use sandbox::net::Tcp;
 use serde_json::json;
+use systems::System;
+use systems::parameters::{Assignments, Value};
 
 use super::scenarios::TOUR;
 use super::{FORMAT, Plan};
@@ -20,12 +26,6 @@ use crate::spec::scenario::Scenario;
 use crate::spec::syntax::plain;
 use crate::spec::{ClientTimeouts, ClusterSpec, Mode, OnOff, RunSpec, Span};
 use crate::workload::{self, TimeoutPolicy, Workload};
-use nemesis::faults::Needs;
-use nemesis::faults::selection::Choice;
-use nemesis::net::Tcp;
-use nemesis::script::Line;
-use systems::System;
-use systems::parameters::{Assignments, Value};
 
 const WORKLOAD: &str = "register";
 /// The range of the requests per second of a run in real time. Client programs always get the minimum.

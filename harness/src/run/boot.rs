@@ -13,8 +13,8 @@ use checkers::Consistency;
 use checkers::history::{Completion, ExitIntent, NodeId, Object, Op, OpKind, Reply, Value};
 use checkers::log_lines::{is_logged_error, printable, readable};
 use nemesis::cluster::Processes;
-use nemesis::net::{Endpoint, SandboxKind, foreign};
-use nemesis::os::memory;
+use sandbox::net::{Endpoint, SandboxKind, foreign};
+use sandbox::os::memory;
 use systems::{Action, Client, NodeSpec};
 use tokio::time::{Instant, sleep, timeout};
 

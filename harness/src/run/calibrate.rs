@@ -21,7 +21,7 @@ use std::time::{Duration, Instant};
 
 use checkers::{UnknownReason, Verdict, overload};
 use nemesis::faults::Needs;
-use nemesis::os::resources::used_by_descendants;
+use sandbox::os::resources::used_by_descendants;
 use serde::{Deserialize, Serialize};
 use systems::program::sha256_of;
 

@@ -103,7 +103,7 @@ pub(crate) fn listen(listener: fn(RunEvent)) {
 pub(crate) fn emit(event: RunEvent) {
     let listener = *LISTENER.lock();
     // What the listener prints, and whether it must wait for its reader, must not change a stepped run.
-    nemesis::clock::stepped::alone(|| listener(event));
+    sandbox::time::stepper::alone(|| listener(event));
 }
 
 pub(super) fn enter(stage: Stage) {

@@ -32,8 +32,8 @@ use std::time::{Duration, UNIX_EPOCH};
 use checkers::Consistency;
 use checkers::history::Header;
 use checkers::model::Object;
-use nemesis::capability::DEFECT_HELP;
-use nemesis::net::{Network, NetworkOptions, Sandbox, Tcp};
+use sandbox::net::{Network, NetworkOptions, Sandbox, Tcp};
+use sandbox::os::DEFECT_HELP;
 
 use crate::error::{Error, Result};
 use crate::os::clock::monotonic_ns;

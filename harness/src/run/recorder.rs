@@ -19,11 +19,11 @@ use checkers::history::{
 };
 use checkers::linearizable::LiveCheck;
 use nemesis::actor::FaultRecord;
-use nemesis::clock::stepped;
 use nemesis::faults::heal::FINAL_HEAL;
-use nemesis::mutant;
 use nix::fcntl::{FallocateFlags, fallocate};
 use parking_lot::Mutex;
+use sandbox::mutant;
+use sandbox::time::stepper;
 
 use crate::error::{Error, Result};
 use crate::os::clock::monotonic_ns;
@@ -141,7 +141,7 @@ impl Recorder {
             // In a stepped run, the nanoseconds of a timestamp only order the events within a millisecond,
             // and `took` does not include them. Add them, so that the start of the fault is dated at the
             // beginning of its millisecond.
-            if stepped::is_on() {
+            if stepper::is_on() {
                 record.took += Duration::from_nanos((self.origin_ns + time) % 1_000_000);
             }
             record.into_event(time)

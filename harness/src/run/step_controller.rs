@@ -12,26 +12,28 @@
 //! The invariant is that the output of a node is read before it gets its next input. So the lock of the
 //! [`StepRecorder`] is held for the whole of a step.
 
-use super::{Error, RunDir, monotonic_ns};
-use crate::error::Result;
-use crate::results::steps::{Cause, StepRecord};
-use crate::run::observer::{Observer, Tail};
-use checkers::history::NodeId;
-use checkers::log_lines::printable;
-use checkers::timeline::NodeState;
-use nemesis::clock::{NodeClock, stepped};
-use nemesis::cluster::Request;
-use nemesis::disk::{Disk, FaultyDisk};
-use nemesis::net::{Endpoint, LATENCY_MAX, Link, Network};
-use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 use std::io::{self, BufWriter, Write};
 use std::sync::Arc;
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
+
+use checkers::history::NodeId;
+use checkers::log_lines::printable;
+use checkers::timeline::NodeState;
+use nemesis::cluster::Request;
+use parking_lot::Mutex;
+use sandbox::disk::{Disk, FaultyDisk};
+use sandbox::net::{Endpoint, LATENCY_MAX, Link, Network};
+use sandbox::time::{NodeClock, stepper};
 use systems::program::sha256_of;
 use tokio::sync::Notify;
+
+use super::{Error, RunDir, monotonic_ns};
+use crate::error::Result;
+use crate::results::steps::{Cause, StepRecord};
+use crate::run::observer::{Observer, Tail};
 
 /// The record of a step has at most this number of log lines, each cut to `LINE_CHARS`. The log files have
 /// the rest.
@@ -89,7 +91,7 @@ struct StepRecorder {
 
 /// How much of the output of a node the recorded steps cover. Whatever lies beyond belongs to its next step.
 struct NodeCursor {
-    /// When the output was last read, and the value of [`stepped::runs`] then.
+    /// When the output was last read, and the value of [`stepper::runs`] then.
     read_at: Instant,
     runs: u64,
     logs: Vec<Tail>,
@@ -142,8 +144,8 @@ impl StepController {
             loop {
                 let Some(due) = recorder.lock().take_due_steps() else { return };
                 // The switch brings the alarm forward when a new segment waits.
-                stepped::set_alarm(due);
-                stepped::await_alarm();
+                stepper::set_alarm(due);
+                stepper::await_alarm();
             }
         });
         Ok(Self {
@@ -200,7 +202,7 @@ impl StepController {
         let mut recorder = self.shared.lock();
         *self.wanted.lock() = (node, request);
         self.is_wanted.notify_one();
-        stepped::wait_until_idle();
+        stepper::wait_until_idle();
         let link = Link::new(Endpoint::Harness, node);
         for _ in 0..REQUEST_DELIVERIES_MAX {
             if recorder.network.waiting(link).due.is_some() {
@@ -247,7 +249,7 @@ impl StepRecorder {
         self.record_timers();
         let ends: Vec<_> = self.cursors.keys().map(|&node| node.into()).chain([Endpoint::Harness]).collect();
         loop {
-            stepped::clear_alarm();
+            stepper::clear_alarm();
             let now = Instant::now();
             let links = ends.iter().flat_map(|&from| ends.iter().map(move |&to| Link::new(from, to)));
             // The order by due time and then by link is the same in every replay.
@@ -291,7 +293,7 @@ impl StepRecorder {
         for link in links.filter(|link| receivers.insert(link.to)).take(steps_max.max(1)) {
             deliveries.push((link.to, delivery(&self.network, link, Some(now))));
         }
-        stepped::wait_until_idle();
+        stepper::wait_until_idle();
         for (at, cause) in deliveries {
             self.finish_step(at, cause);
         }
@@ -307,7 +309,7 @@ impl StepRecorder {
         let cause = act(&self.network);
         // `NodeClock::advance` returns only when the run is idle.
         if !matches!(cause, Ok(Cause::Timer)) {
-            stepped::wait_until_idle();
+            stepper::wait_until_idle();
         }
         self.finish_step(at, cause);
     }
@@ -327,7 +329,7 @@ impl StepRecorder {
             // Only a node that has run has new output. But a line without a newline becomes complete as time
             // passes.
             let NodeCursor { runs, read_at, .. } = self.cursors[&node];
-            if runs != stepped::runs(node.0.into()) || read_at.elapsed() >= QUIET_MAX {
+            if runs != stepper::runs(node.0.into()) || read_at.elapsed() >= QUIET_MAX {
                 self.record_effects(node, Cause::Timer);
             }
         }
@@ -340,7 +342,7 @@ impl StepRecorder {
         let sent = self.cursors.keys().map(|&to| self.network.waiting(Link::new(node, to)).sent).sum();
         let cursor = self.cursors.get_mut(&node).expect("each node has a cursor");
         cursor.read_at = Instant::now();
-        cursor.runs = stepped::runs(node.0.into());
+        cursor.runs = stepper::runs(node.0.into());
         let syncs = cursor.disk.as_ref().map_or(0, |disk| disk.counts().syncs);
         // The observer reports a log that cannot be read.
         let text: Vec<_> = cursor
@@ -412,14 +414,14 @@ impl StepRecorder {
     fn freeze_time(&mut self, frozen: &Notify) {
         // The flush at the end of the run reports an error.
         let _ = self.file.as_mut().map(Write::flush);
-        stepped::freeze_time();
+        stepper::freeze_time();
         frozen.notify_one();
         // The next tick comes only when the stepper has ended the freeze.
         let next = Instant::now() + Duration::from_millis(1);
         while Instant::now() < next {
-            stepped::set_alarm(next);
-            stepped::await_alarm();
-            stepped::clear_alarm();
+            stepper::set_alarm(next);
+            stepper::await_alarm();
+            stepper::clear_alarm();
             for &node in self.cursors.keys() {
                 let link = Link::new(Endpoint::Harness, node);
                 while self.network.waiting(link).due.is_some() && self.network.deliver(link, None).is_ok() {}

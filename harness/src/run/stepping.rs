@@ -1,11 +1,11 @@
-//! The harness's part in making a stepped run repeat exactly. [`nemesis::clock::stepped`] does the rest.
+//! The harness's part in making a stepped run repeat exactly. [`sandbox::time::stepper`] does the rest.
 
 use std::path::Path;
 
 use checkers::history::{Stepping, Time};
-use nemesis::clock::stepped;
-use nemesis::cluster::machine::mount_at;
-use nemesis::net::Sandbox;
+use sandbox::machine::mount_at;
+use sandbox::net::Sandbox;
+use sandbox::time::stepper;
 use systems::program::{sha256, sha256_of};
 
 use super::RunOptions;
@@ -17,7 +17,7 @@ use crate::results::run_dir::RunDir;
 pub(crate) fn on_seeded_thread<T: Send>(work: impl FnOnce() -> T + Send) -> T {
     /// The usual stack of a main thread.
     const STACK_BYTES: usize = 8 << 20;
-    if !stepped::is_on() {
+    if !stepper::is_on() {
         return work();
     }
     std::thread::scope(|scope| {
@@ -55,7 +55,7 @@ pub(super) fn with_outer_paths(mut error: Error, seen_by_nodes: &RunDir, run: &R
 /// Ends the fixed order of the threads, and returns what the history must say about the run. `inexact` is a
 /// reason that the stepper cannot know.
 pub(super) fn finish(inexact: Option<String>, stopped: Option<Time>, options: RunOptions<'_>) -> Stepping {
-    let inexact = stepped::end_fixed_order().map(|reason| reason.to_string()).or(inexact);
+    let inexact = stepper::end_fixed_order().map(|reason| reason.to_string()).or(inexact);
     let read = |path| std::fs::read_to_string(path).unwrap_or_default();
     let cpus = read("/proc/cpuinfo");
     let model = cpus.lines().find_map(|line| line.strip_prefix("model name")?.split_once(':'));

@@ -12,7 +12,7 @@ use std::collections::BTreeMap;
 use std::os::unix::fs::MetadataExt;
 use std::path::PathBuf;
 
-use nemesis::os::resources::free_memory;
+use sandbox::os::resources::free_memory;
 use systems::program::sha256;
 
 use super::rules::{Uncheckable, why_inapplicable};

@@ -3,8 +3,9 @@
 use std::path::PathBuf;
 use std::sync::OnceLock;
 
-use nemesis::capability::{Capabilities, DEFECT_HELP, Defect, check_kernel};
+use nemesis::capability::Capabilities;
 use nemesis::faults::{Fault, Needs, Params};
+use sandbox::os::{DEFECT_HELP, Defect, check_kernel};
 use systems::{Action, System};
 
 use crate::error::{Error, Result};

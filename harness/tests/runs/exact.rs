@@ -2,8 +2,8 @@
 
 use std::process::Stdio;
 
-use nemesis::clock::stepped::check_exactness;
 use nix::sys::signal::Signal;
+use sandbox::time::stepper::check_exactness;
 use serde_json::Value as Json;
 use test_runner::{Needs, require};
 

@@ -5,9 +5,9 @@ use std::net::{SocketAddr, TcpListener};
 use std::os::unix::process::CommandExt;
 use std::process::Stdio;
 
-use nemesis::net::{SandboxKind, doctor};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
+use sandbox::net::{SandboxKind, doctor};
 use test_runner::Needs;
 
 use crate::support::container::{CONTAINER, refuse};

@@ -8,7 +8,7 @@ use crate::support::{Checkout, run_command};
 /// the layout. `change` is the argument of that script.
 fn with_image(change: &str) -> (Checkout, String, String) {
     require(Needs::Disks);
-    if let Some(missing) = nemesis::net::doctor::probe(&test_runner::tun()).no_pivot_root {
+    if let Some(missing) = sandbox::net::doctor::probe(&test_runner::tun()).no_pivot_root {
         test_runner::ignore(&missing.reason);
     }
     require_program("ldd");

@@ -9,7 +9,7 @@ const UNKNOWN: i32 = 2;
 const ERROR: i32 = 255;
 
 fn assert_detected(mutant: &str, faults: &str, status: i32, message: &str) {
-    if !nemesis::mutant::ARE_BUILT {
+    if !sandbox::mutant::ARE_BUILT {
         test_runner::ignore("a release build has no mutants");
     }
     let checkout = Checkout::new();

@@ -7,11 +7,12 @@ use std::path::{Path, PathBuf};
 
 use regex::Regex;
 
-const CRATES: [&str; 8] = [
+const CRATES: [&str; 9] = [
     "checkers",
     "checkers/evidence",
     "checkers/import",
     "nemesis",
+    "nemesis/sandbox",
     "cluster-under-test/raft-kv",
     "cluster-under-test/systems",
     "harness",
@@ -130,10 +131,15 @@ fn workspace_members_have_only_allowed_dependencies() {
         ("checkers", "checkers", &["evidence"]),
         ("history-import", "checkers/import", &["checkers"]),
         ("raft-kv", "cluster-under-test/raft-kv", &["evidence"]),
-        ("nemesis", "nemesis", &["evidence"]),
-        ("systems", "cluster-under-test/systems", &["evidence", "nemesis", "raft-kv"]),
-        ("harness", "harness", &["checkers", "history-import", "nemesis", "raft-kv", "systems"]),
-        ("self-test", "harness/self-test", &["checkers", "harness", "nemesis", "raft-kv", "systems"]),
+        ("sandbox", "nemesis/sandbox", &["evidence"]),
+        ("nemesis", "nemesis", &["evidence", "sandbox"]),
+        ("systems", "cluster-under-test/systems", &["evidence", "nemesis", "raft-kv", "sandbox"]),
+        ("harness", "harness", &["checkers", "history-import", "nemesis", "raft-kv", "sandbox", "systems"]),
+        (
+            "self-test",
+            "harness/self-test",
+            &["checkers", "harness", "nemesis", "raft-kv", "sandbox", "systems"],
+        ),
     ];
     let workspace = Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("the workspace");
     for (member, directory, allowed) in members {

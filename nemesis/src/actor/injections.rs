@@ -22,6 +22,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use evidence::history::{FaultAction, FaultEffect, NodeId, Outcome, Receipt, Source};
+use sandbox::net::Link;
 
 use super::NemesisError;
 use super::injector::{Changes, Ended, Injector, Task, TaskState};
@@ -29,7 +30,6 @@ use super::record::{FaultRecord, Records, delayed_by, skipped};
 use super::time_source::TimeSource;
 use crate::Rng;
 use crate::faults::{Fault, FaultError, InjectionParams, Needs, Params, heal};
-use crate::net::Link;
 use crate::script::{Injection, Script};
 use crate::target::roles::{Assigned, Resolver};
 use crate::target::{Roles, Target, TargetError};

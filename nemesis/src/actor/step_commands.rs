@@ -17,11 +17,11 @@ use std::time::Duration;
 
 use evidence::history::trace::Role;
 use evidence::history::{NodeId, Source};
+use sandbox::net::{Endpoint, Link};
 
 use super::{Injector, Nemesis, ScheduleAbort};
 use crate::cluster::{Request, StepControl};
 use crate::faults::Needs;
-use crate::net::{Endpoint, Link};
 use crate::script::StepCommand;
 use crate::target::TargetError;
 

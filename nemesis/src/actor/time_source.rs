@@ -6,8 +6,7 @@ use std::time::{Duration, Instant};
 
 use evidence::timeline::CounterValues;
 use parking_lot::{Condvar, Mutex};
-
-use crate::clock::stepped;
+use sandbox::time::stepper;
 
 /// A condition on the counters of a run.
 pub type CounterCondition = Box<dyn Fn(&CounterValues) -> bool + Send>;
@@ -120,7 +119,7 @@ impl TimeSource for RealTime<'_> {
         if has_occurred {
             // The event is part of a step. A fault must not race with the rest of it, or replays would
             // differ.
-            stepped::wait_until_idle();
+            stepper::wait_until_idle();
         }
         WaitEnd::Due
     }

@@ -6,20 +6,20 @@
 //! has made as well.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
 use evidence::history::{FaultEffect, NodeId};
-
-use crate::clock::probe::ClockReading;
-use crate::clock::{Clock, ClockChange, rate_percent, step_ms};
-use crate::cluster::{Answer, VersionChange};
-use crate::disk::{FileId, Pattern, ProbeResults, RuleId};
-use crate::net::{Endpoint, Link, LinkCounters, Rule};
-use crate::os::Throttle;
-use crate::os::proc::Identity;
 use parking_lot::Mutex;
-use std::io;
+use sandbox::disk::{FileId, Pattern, ProbeResults, RuleId};
+use sandbox::net::{Endpoint, Link, LinkCounters, Rule};
+use sandbox::os::Throttle;
+use sandbox::os::proc::Identity;
+use sandbox::time::probe::ClockReading;
+use sandbox::time::{Clock, ClockChange, rate_percent, step_ms};
+
+use crate::cluster::{Answer, VersionChange};
 
 /// The changes of one injection, and the data with which the heal verifies that the fault stayed in force.
 #[derive(Clone, Debug, Default)]

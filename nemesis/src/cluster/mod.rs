@@ -12,15 +12,13 @@ use evidence::history::NodeId;
 use evidence::timeline::CounterValues;
 use nix::sys::signal::Signal;
 use nix::unistd::Pid;
-
-use crate::clock::probe::ProbeProcess;
-use crate::clock::{Clock, ClockChange};
-use crate::disk::FaultyDisk;
-use crate::net::{Link, LinkCounters, Network, Rule, TcpStacks};
-use crate::os::ListPids;
+use sandbox::disk::FaultyDisk;
+use sandbox::net::{Link, LinkCounters, Network, Rule, TcpStacks};
+use sandbox::os::ListPids;
+use sandbox::time::probe::ProbeProcess;
+use sandbox::time::{Clock, ClockChange};
 
 mod active;
-pub mod machine;
 mod maintenance;
 mod steps;
 

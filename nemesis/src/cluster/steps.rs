@@ -8,9 +8,8 @@ use std::time::Duration;
 
 use evidence::history::NodeId;
 use evidence::timeline::NodeState;
-
-use crate::clock::stepped::{ThreadCommand, ThreadReport};
-use crate::net::Link;
+use sandbox::net::Link;
+use sandbox::time::stepper::{ThreadCommand, ThreadReport};
 
 /// A client request that a script can cause.
 #[derive(Clone, Copy, Debug)]

@@ -8,6 +8,7 @@ use std::mem::take;
 
 use evidence::history::NodeId;
 use evidence::history::Source::{File, Nemesis, TcpInfo};
+use sandbox::net::{Link, Resets, Rule};
 
 use super::context::FaultContext;
 use super::error::FaultResult;
@@ -17,7 +18,6 @@ use super::port::PORT;
 use super::{Fault, FaultModel, InjectionParams, Mechanism, Needs, Param};
 use crate::Rng;
 use crate::cluster::{ActiveFault, ClusterError};
-use crate::net::{Link, Resets, Rule};
 use crate::target::Target;
 
 pub(crate) const PARTITION_REFUSE: Fault = Fault {

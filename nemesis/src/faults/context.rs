@@ -119,5 +119,5 @@ impl<'a> FaultContext<'a> {
 /// become rarer.
 fn poll_period(usual: Duration, waited: Duration) -> Duration {
     const STEPPED_MAX: Duration = Duration::from_millis(100);
-    if crate::clock::stepped::is_on() { (waited / 3).min(STEPPED_MAX).max(usual) } else { usual }
+    if sandbox::time::stepper::is_on() { (waited / 3).min(STEPPED_MAX).max(usual) } else { usual }
 }

@@ -8,6 +8,8 @@ use std::collections::BTreeSet;
 
 use evidence::history::Source::{DiskJournal, Nemesis};
 use evidence::history::{NodeId, Outcome, Receipt};
+use sandbox::disk::Pattern;
+use sandbox::net::Rule;
 
 use super::context::FaultContext;
 use super::disk::rules::require_sound;
@@ -19,8 +21,6 @@ use super::process::pause::resume;
 use super::process::{self, running};
 use super::{clock, connections, disk, maintenance, members, packets};
 use crate::cluster::{ActiveFault, Cluster};
-use crate::disk::Pattern;
-use crate::net::Rule;
 
 pub use evidence::history::FINAL_HEAL;
 

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use evidence::history::Source;
+use sandbox::net::{Link, Resets};
 
 use super::context::FaultContext;
 use super::error::FaultResult;
@@ -10,7 +11,6 @@ use super::partitions::all_links;
 use super::{Fault, InjectionParams, Mechanism, Needs, Param, Range};
 use crate::Rng;
 use crate::cluster::{ActiveFault, ClusterError};
-use crate::net::{Link, Resets};
 use crate::target::Target;
 
 pub(super) const HOLD: Fault = Fault {

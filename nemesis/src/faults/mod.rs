@@ -30,11 +30,11 @@ use std::time::Duration;
 
 use evidence::history::{NodeId, Outcome, Receipt};
 use rand::RngExt;
+use sandbox::net::{self, Link};
+use sandbox::time::{Clock, ClockChange};
 
 use crate::Rng;
-use crate::clock::{Clock, ClockChange};
 use crate::cluster::{ActiveFault, Cluster};
-use crate::net::{self, Link};
 use crate::target::{Target, TargetError};
 use context::FaultContext;
 use disk::power::PowerCut;
@@ -170,7 +170,7 @@ enum Mechanism {
     /// Changes these clocks of the targets.
     Skew(fn(&Params) -> Vec<(Clock, ClockChange)>),
     /// Arms this rule on the disks of the targets.
-    DiskRule(fn(&Params) -> crate::disk::DiskRule),
+    DiskRule(fn(&Params) -> sandbox::disk::DiskRule),
     /// Kills the targets, and may discard their unsynced data.
     CutPower(fn(&Params) -> PowerCut),
     /// The fault has its own code, and its own model if the simulation supports it.
@@ -259,7 +259,7 @@ impl Fault {
             Mechanism::Impair(rule) => packets::model(nodes, injection, rule(params)),
             Mechanism::Skew(changes) => FaultModel::Clocks(changes(params)),
             Mechanism::DiskRule(rule) => {
-                FaultModel::Disk(crate::disk::DiskRule { seed: rng.random(), ..rule(params) })
+                FaultModel::Disk(sandbox::disk::DiskRule { seed: rng.random(), ..rule(params) })
             }
             Mechanism::CutPower(cut) => {
                 let PowerCut { freeze, mode, unsynced } = cut(params);

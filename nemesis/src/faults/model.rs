@@ -5,10 +5,9 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use evidence::history::NodeId;
-
-use crate::clock::{Clock, ClockChange};
-use crate::disk::{self, Mode, Pattern, Unsynced};
-use crate::net::{self, Link};
+use sandbox::disk::{self, Mode, Pattern, Unsynced};
+use sandbox::net::{self, Link};
+use sandbox::time::{Clock, ClockChange};
 
 /// What one injection does to its targets.
 #[derive(Clone, Debug)]

@@ -5,12 +5,12 @@
 
 use evidence::history::NodeId;
 use evidence::history::Source::SwitchCounters;
+use sandbox::net::{Endpoint, Link};
 
 use super::context::FaultContext;
 use super::error::FaultResult;
 use super::partitions::{all_links, without_gateways};
 use super::{Needs, Param, Params, Range};
-use crate::net::{Endpoint, Link};
 
 pub(super) const PORT: Param = Param::new("port", Range::Optional(65_535))
     .about("only the packets from or to this TCP or UDP port; 0: all");

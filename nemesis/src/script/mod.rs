@@ -27,8 +27,9 @@ use serde::{Deserialize, Serialize};
 pub use line::{Condition, ConditionSetting, Expectation, Injection, Instruction, Line, StepCommand};
 pub use parse::{SyntaxError, alternatives};
 
+use sandbox::time::ClockLevel;
+
 use crate::Rng;
-use crate::clock::ClockLevel;
 use crate::faults::{self, Needs};
 use crate::target::{Roles, Target, TargetError};
 

@@ -11,10 +11,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use evidence::Topology;
 use evidence::history::NodeId;
+use sandbox::net::{Endpoint, Link};
 
 use super::{Target, TargetError};
 use crate::Rng;
-use crate::net::{Endpoint, Link};
 
 /// The definitions of the roles of a script, by name.
 pub type Roles = BTreeMap<String, Target>;

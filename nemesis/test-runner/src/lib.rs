@@ -39,9 +39,9 @@ use std::time::{Duration, Instant};
 
 use libtest_mimic::{Arguments, Completion, Failed, Trial};
 use nemesis::capability::Capabilities;
-use nemesis::clock::probe;
 pub use nemesis::faults::Needs;
-use nemesis::net::{Request, Sandbox, enter};
+use sandbox::net::{Request, Sandbox, enter};
+use sandbox::time::probe;
 
 #[doc(hidden)]
 pub use inventory;

@@ -4,13 +4,11 @@
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
-use std::env;
-use std::io;
 use std::os::unix::process::ExitStatusExt;
 use std::process::{Child, Command, Stdio};
 use std::sync::Arc;
-use std::thread;
 use std::time::Duration;
+use std::{env, io, thread};
 
 use evidence::history::NodeId;
 use evidence::timeline::CounterValues;
@@ -18,11 +16,11 @@ use nemesis::cluster::{
     ActiveFault, Answer, Clients, Cluster, ClusterError, Disks, Failpoints, Links, Maintenance, Membership,
     Processes, Suffrage,
 };
-use nemesis::disk::FaultyDisk;
-use nemesis::net::{Endpoint, Link, LinkCounters, Rule};
-use nemesis::os::proc;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
+use sandbox::disk::FaultyDisk;
+use sandbox::net::{Endpoint, Link, LinkCounters, Rule};
+use sandbox::os::proc;
 
 use crate::common::eventually;
 use crate::disks::TestDisk;

@@ -7,7 +7,7 @@ use std::sync::{Mutex, MutexGuard};
 use std::time::Duration;
 
 use nemesis::Rng;
-use nemesis::disk::{
+use sandbox::disk::{
     Counts, DiskAction, DiskOperation, DiskRule, FaultyDisk, FileId, FileLoss, FileState, Losses, Mode,
     Pattern, ProbeResults, RuleId, Unsynced,
 };

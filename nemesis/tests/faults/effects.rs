@@ -3,8 +3,8 @@
 use evidence::history::{FaultEffect, NodeId};
 use nemesis::cluster::{Cluster, Links, Processes};
 use nemesis::faults::{FAULTS, Needs};
-use nemesis::net::{Endpoint, Rule};
-use nemesis::os::proc;
+use sandbox::net::{Endpoint, Rule};
+use sandbox::os::proc;
 
 use crate::cluster::TestCluster;
 use crate::common::{healed, in_parallel, injected};

@@ -6,7 +6,7 @@ use std::time::Duration;
 use evidence::history::{NodeId, Outcome};
 use nemesis::cluster::{ActiveFault, Cluster, Links};
 use nemesis::faults::{FAULTS, Fault, heal};
-use nemesis::net::{Link, Rule};
+use sandbox::net::{Link, Rule};
 
 use crate::cluster::{Flaw, TestCluster};
 use crate::common::{assert_outcome, healed, healed_with_others, in_parallel, injected};

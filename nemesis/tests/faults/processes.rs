@@ -5,8 +5,8 @@ use std::time::Duration;
 use evidence::history::{NodeId, Outcome};
 use nemesis::cluster::{ActiveFault, Processes};
 use nemesis::faults::{FaultError, Needs, heal};
-use nemesis::os::proc;
 use nix::sys::signal::Signal;
+use sandbox::os::proc;
 
 use crate::cluster::{Flaw, Program, TestCluster};
 use crate::common::{assert_outcome, eventually, healed, healed_with_others, inject, injected};

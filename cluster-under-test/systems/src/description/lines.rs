@@ -23,13 +23,13 @@ use std::os::unix::process::CommandExt;
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
-use evidence::history::Object;
-use evidence::history::{Completion, Edn, FailureReason, MicroOp, Op, OpKind, Reply};
+use evidence::history::{Completion, Edn, FailureReason, MicroOp, Object, Op, OpKind, Reply};
 use evidence::trace::SecondResponse;
-use nemesis::net::current_address;
 use nix::sys::signal::{Signal, killpg};
 use nix::unistd::Pid;
+use sandbox::net::current_address;
 use serde::{Deserialize, Serialize};
+use serde_json::Value as Json;
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader, Lines};
 use tokio::net::unix::pipe::{Receiver, Sender};
 use tokio::time::timeout;
@@ -37,7 +37,6 @@ use tokio::time::timeout;
 use super::CommandArgument;
 use crate::error::Result;
 use crate::protocol::{BoxFuture, Client, ClientOptions};
-use serde_json::Value as Json;
 
 /// The time within which a client program must report that it is ready.
 const START_LIMIT: Duration = Duration::from_secs(30);
@@ -168,7 +167,7 @@ impl LinesClient {
 
     fn spawn(&self, mut command: Command, address: Ipv4Addr) -> io::Result<Running> {
         command.process_group(0).stdin(Stdio::piped()).stdout(Stdio::piped());
-        let mut child = nemesis::net::foreign::spawn_client(command, self.node)?;
+        let mut child = sandbox::net::foreign::spawn_client(command, self.node)?;
         let input = OwnedFd::from(child.stdin.take().expect("the stream is a pipe"));
         let output = OwnedFd::from(child.stdout.take().expect("the stream is a pipe"));
         let output = BufReader::new(Receiver::from_owned_fd(output)?).lines();
@@ -416,9 +415,9 @@ mod tests {
         let pid = std::fs::read_to_string(&path).expect("the script has written the file");
         let pid = Pid::from_raw(pid.trim().parse().expect("a pid"));
         let deadline = std::time::Instant::now() + MINUTE;
-        while nemesis::os::proc::stat(pid)
+        while sandbox::os::proc::stat(pid)
             .expect("/proc is readable")
-            .is_some_and(nemesis::os::proc::Stat::is_alive)
+            .is_some_and(sandbox::os::proc::Stat::is_alive)
         {
             assert!(std::time::Instant::now() < deadline, "the child still runs");
             tokio::time::sleep(Duration::from_millis(1)).await;

@@ -208,7 +208,7 @@ impl DescriptionFile {
         let mut path = std::env::join_paths(directories).unwrap_or(inherited);
         // The size of the environment moves the stack and the heap of a program, so an exact replay needs the
         // same. The padding only adds the root directory.
-        if nemesis::clock::stepped::is_on() {
+        if sandbox::time::stepper::is_on() {
             path.push(":/");
             path.push("/".repeat(path.len().next_multiple_of(STEPPED_PATH_BYTES) - path.len()));
         }

@@ -4,7 +4,7 @@ use std::net::Ipv4Addr;
 use std::path::Path;
 
 use evidence::history::NodeId;
-use nemesis::net::current_address;
+use sandbox::net::current_address;
 use serde::{Deserialize, Serialize};
 
 use super::action_error::ActionError;

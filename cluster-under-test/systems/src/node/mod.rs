@@ -26,7 +26,7 @@ pub(crate) mod version;
 pub struct NodeSpec {
     /// The ID of the node.
     pub id: NodeId,
-    /// The first IP address of the node in the sandbox; see [`nemesis::net::current_address`].
+    /// The first IP address of the node in the sandbox; see [`sandbox::net::current_address`].
     pub address: Ipv4Addr,
     /// The address at which a system with `node.ports` in its description listens, and from which it
     /// connects.
@@ -107,7 +107,7 @@ impl NodeSpec {
         for word in text.split(|c: char| !c.is_ascii_digit() && c != '.') {
             let Ok(named) = word.parse::<Ipv4Addr>() else { continue };
             for &(id, address) in &self.members {
-                if address == nemesis::net::first_address(named) {
+                if address == sandbox::net::first_address(named) {
                     return Some((id, address));
                 }
             }

@@ -113,7 +113,7 @@ impl Connection {
 
 async fn connect(mut address: SocketAddr, version: Version) -> Result<Sender, String> {
     if let SocketAddr::V4(node) = &mut address {
-        node.set_ip(nemesis::net::current_address(*node.ip()));
+        node.set_ip(sandbox::net::current_address(*node.ip()));
     }
     let stream = crate::protocol::connect(address).await.map_err(|error| error.to_string())?;
     stream.set_nodelay(true).map_err(|error| error.to_string())?;

@@ -172,6 +172,6 @@ impl RequestError {
 /// Opens a connection to a node, and never to another server of this machine.
 async fn connect(address: impl Into<std::net::SocketAddr>) -> std::io::Result<tokio::net::TcpStream> {
     let address = address.into();
-    nemesis::net::foreign::check_port(address)?;
+    sandbox::net::foreign::check_port(address)?;
     tokio::net::TcpStream::connect(address).await
 }

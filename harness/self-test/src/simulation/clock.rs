@@ -1,7 +1,7 @@
 //! A simulated clock, which faults can step, speed up, slow down and stop.
 
 use checkers::history::Time;
-use nemesis::clock::ClockChange;
+use sandbox::time::ClockChange;
 
 use super::agenda::{NEVER, nanos};
 

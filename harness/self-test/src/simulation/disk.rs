@@ -1,4 +1,4 @@
-//! A simulated data directory. It has the rules of the faulty disk of real runs ([`nemesis::disk`]), and a
+//! A simulated data directory. It has the rules of the faulty disk of real runs ([`sandbox::disk`]), and a
 //! power loss discards the data and the names that were not synced.
 //!
 //! Simulated files are small, so pages and sectors are small too. Otherwise, a torn write would rarely split
@@ -10,12 +10,12 @@ use std::ops::Range;
 use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard};
 
-use nemesis::disk::{ArmedRules, DiskAction, DiskOperation, Mode, Pattern, Unsynced};
 use nix::errno::Errno;
 use raft_kv::storage::{Directory, OpenFile};
 use rand::RngExt;
 use rand::seq::IteratorRandom;
 use rand_pcg::Pcg64Mcg;
+use sandbox::disk::{ArmedRules, DiskAction, DiskOperation, Mode, Pattern, Unsynced};
 
 const PAGE_BYTES: usize = 128;
 const SECTOR_BYTES: usize = 16;

@@ -7,11 +7,11 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use checkers::history::{FaultEffect, NodeId, Outcome, Time};
-use nemesis::disk::{self, DiskAction, RuleId};
 use nemesis::faults::FaultModel;
-use nemesis::net::{Endpoint, Link, Rule};
 use raft_kv::failpoint::USUAL;
 use rand::seq::IndexedRandom;
+use sandbox::disk::{self, DiskAction, RuleId};
+use sandbox::net::{Endpoint, Link, Rule};
 
 use super::agenda::{SECOND, nanos};
 use super::clients::ClientAccess;
@@ -125,10 +125,10 @@ impl World {
                     machine.set_clock(clock, Some(change), shared);
                 }
                 effect.only_time_of_day =
-                    changes.iter().all(|&(clock, _)| clock == nemesis::clock::Clock::Realtime);
-                effect.clock_step_ms = nemesis::clock::step_ms(changes.iter().copied());
+                    changes.iter().all(|&(clock, _)| clock == sandbox::time::Clock::Realtime);
+                effect.clock_step_ms = sandbox::time::step_ms(changes.iter().copied());
                 effect.clock_rate_percent =
-                    nemesis::clock::rate_percent(changes.iter().map(|&(_, change)| change));
+                    sandbox::time::rate_percent(changes.iter().map(|&(_, change)| change));
                 &mut effect.skewed
             }
             FaultModel::Remove | FaultModel::Demote | FaultModel::Wipe => &mut effect.removed,
@@ -339,7 +339,7 @@ impl World {
             if effect.skewed.contains(&node)
                 && !self.faults.iter().flatten().any(|other| other.effect.skewed.contains(&node))
             {
-                nemesis::clock::Clock::ALL
+                sandbox::time::Clock::ALL
                     .into_iter()
                     .for_each(|clock| machine.set_clock(clock, None, &mut self.shared));
             }

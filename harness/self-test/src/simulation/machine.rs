@@ -10,7 +10,6 @@ use std::panic::{self, AssertUnwindSafe};
 use std::sync::{Arc, Once};
 
 use checkers::history::{Event, ExitIntent, Time};
-use nemesis::clock::{self, ClockChange};
 use raft_kv::api::{ApiRequest, Gateway, Status};
 use raft_kv::failpoint::{ArmedFailpoints, Crashed};
 use raft_kv::node::{Host, Node, NodeError, RaftKvSettings, STEP_INPUTS_MAX, SnapshotJob, TICK};
@@ -18,6 +17,7 @@ use raft_kv::raft::{Envelope, Input, Members, Raft, Write};
 use raft_kv::storage::{Files, Opened, Storage};
 use raft_kv::trace::TraceEvent;
 use rand::RngExt;
+use sandbox::time::{Clock, ClockChange};
 
 use super::agenda::{Due, MICROSECOND, MILLISECOND, NEVER, SECOND};
 use super::clock::SimClock;
@@ -330,16 +330,11 @@ impl SimMachine {
     }
 
     /// Skews a clock, or restores it if `change` is `None`. The monotonic clock never goes back.
-    pub(super) fn set_clock(
-        &mut self,
-        clock: clock::Clock,
-        change: Option<ClockChange>,
-        shared: &mut SimContext,
-    ) {
+    pub(super) fn set_clock(&mut self, clock: Clock, change: Option<ClockChange>, shared: &mut SimContext) {
         self.adjust(shared, |Self { devices, .. }, now| match (clock, change) {
-            (clock::Clock::Realtime, Some(change)) => devices.realtime.change(change, now),
-            (clock::Clock::Realtime, None) => devices.realtime = SimClock::new(EPOCH),
-            (clock::Clock::Monotonic, _) => {
+            (Clock::Realtime, Some(change)) => devices.realtime.change(change, now),
+            (Clock::Realtime, None) => devices.realtime = SimClock::new(EPOCH),
+            (Clock::Monotonic, _) => {
                 devices.monotonic.change(change.unwrap_or(ClockChange::Rate { percent: 100 }), now);
             }
         });

@@ -1,29 +1,28 @@
 //! A simulated network that carries the frames of raft-kv's transport. The links apply the rules of the real
-//! switch ([`nemesis::net::link`]) to frames instead of packets.
+//! switch ([`sandbox::net::link`]) to frames instead of packets.
 //!
 //! By default, a link behaves like TCP: frames stay in order, a lost frame arrives later, and a cut link
 //! holds its frames until the heal or until the sender gives up the connection. With
 //! [`Environment::datagrams`], faults really lose, duplicate and reorder frames, which Raft must also
 //! tolerate.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use checkers::history::Time;
-use nemesis::net::Rule;
-use nemesis::net::link::{self, PacketAction, Transmission};
+use harness::plan::{Plan, RandomStream};
 use raft_kv::raft::rules::Rules;
 use raft_kv::raft::{Envelope, Message};
 use raft_kv::transport::frame::{Decoder, Encoder};
 use raft_kv::transport::{backoff, unacknowledged_max};
 use rand::{RngExt, SeedableRng};
 use rand_pcg::Pcg64Mcg;
+use sandbox::net::link::{self, PacketAction, Transmission};
+use sandbox::net::{Endpoint, Link, Rule};
 
 use super::Environment;
 use super::agenda::{Due, EventQueue, MICROSECOND, MILLISECOND, SECOND, nanos};
 use super::world::index;
-use harness::plan::{Plan, RandomStream};
-use nemesis::net::{Endpoint, Link};
-use std::collections::BTreeSet;
 
 /// The id of every simulated cluster.
 pub(super) const CLUSTER: u64 = 1;

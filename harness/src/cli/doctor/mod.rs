@@ -46,7 +46,7 @@ pub(super) fn run(args: &DoctorArgs) -> Result<ExitCode> {
     }
     if machine.missing(Needs::Steps).is_none() {
         let name = "exact replays".to_owned();
-        lines.push(match nemesis::clock::stepped::check_exactness() {
+        lines.push(match sandbox::time::stepper::check_exactness() {
             Ok(()) => (true, name, "the threads of a stepped run keep a fixed order".to_owned(), None),
             Err(missing) => (false, name, missing.reason, Some(missing.help)),
         });

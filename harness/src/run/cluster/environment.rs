@@ -1,20 +1,21 @@
 //! The links, clocks and disks of the nodes, on which the nemesis injects faults.
 
 use std::collections::BTreeMap;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::thread;
 use std::time::{Duration, Instant};
 
 use checkers::history::NodeId;
-use nemesis::clock::probe::ProbeProcess;
-use nemesis::clock::{Clock, ClockChange, ClockLevel, NodeClock};
 use nemesis::cluster::{Clocks, ClusterError, Disks, Links, Processes};
-use nemesis::disk::{self, Disk, FaultyDisk};
-use nemesis::mutant;
-use nemesis::net::{Link, LinkCounters, Network, Rule, TcpStacks};
-use nemesis::os::proc::{self, Stat};
 use nix::unistd::Pid;
+use sandbox::disk::{self, Disk, FaultyDisk};
+use sandbox::machine::{PrivateDirectory, TEMPORARY, update_names};
+use sandbox::mutant;
+use sandbox::net::{Link, LinkCounters, Network, Rule, TcpStacks};
+use sandbox::os::proc::{self, Stat};
+use sandbox::time::probe::ProbeProcess;
+use sandbox::time::{Clock, ClockChange, ClockLevel, NodeClock};
 use systems::image::Container;
 use systems::{NodeSpec, System};
 
@@ -24,8 +25,6 @@ use crate::plan::{Plan, RandomStream};
 use crate::results::run_dir::RunDir;
 use crate::run::observer::LogFiles;
 use crate::spec::left_out::{LeftOut, Omitted};
-use nemesis::cluster::machine::{PrivateDirectory, TEMPORARY, update_names};
-use std::path::PathBuf;
 
 /// Maximum time until the hook that skews clocks is active in a newly executed program, even on a busy
 /// machine.
@@ -200,14 +199,14 @@ pub(super) fn clocks(plan: &Plan, nodes: &[NodeId]) -> Result<BTreeMap<NodeId, N
     let Some(mut level) = plan.schedule.clock_level().max(plan.stepped.then_some(ClockLevel::Waits)) else {
         return Ok(BTreeMap::new());
     };
-    if !plan.stepped && plan.described.is_some() && nemesis::clock::test(ClockLevel::Waits).is_ok() {
+    if !plan.stepped && plan.described.is_some() && sandbox::time::test(ClockLevel::Waits).is_ok() {
         // The command of a system description may be a script, which executes other programs. A newly
         // executed program gets the clock hook only if the harness traces its process, as it does with
         // `Level::Waits`.
         level = ClockLevel::Waits;
     }
     if !plan.stepped {
-        nemesis::clock::test(level).map_err(|reason| Error::harness(&reason).help(reason.help()))?;
+        sandbox::time::test(level).map_err(|reason| Error::harness(&reason).help(reason.help()))?;
     }
     let clock = |&node| NodeClock::new(level).map(|clock| (node, clock));
     nodes.iter().map(clock).collect::<std::io::Result<_>>().map_err(|error| {

@@ -12,14 +12,14 @@ use std::sync::{Arc, LazyLock};
 use std::time::{Duration, Instant};
 
 use checkers::history::{Event, ExitIntent, NodeId, Resource};
-use nemesis::clock::{NodeClock, Notice};
 use nemesis::cluster::{ClusterError, Processes};
-use nemesis::disk::FaultyDisk;
-use nemesis::net::SandboxKind;
-use nemesis::os::memory;
 use nix::sys::signal::Signal;
 use parking_lot::MutexGuard;
 use regex::Regex;
+use sandbox::disk::FaultyDisk;
+use sandbox::net::SandboxKind;
+use sandbox::os::memory;
+use sandbox::time::{NodeClock, Notice};
 
 use super::RunningCluster;
 use super::crash_report::Severity;

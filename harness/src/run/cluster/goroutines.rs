@@ -13,10 +13,10 @@ use std::fs::File;
 use std::io::Read;
 use std::os::unix::fs::FileExt;
 
-use nemesis::os::go_functions::{Frame, FunctionTable};
-use nemesis::os::proc;
 use nix::unistd::Pid;
 use regex::bytes::Regex;
+use sandbox::os::go_functions::{Frame, FunctionTable};
+use sandbox::os::proc;
 
 /// The mappings of Go's heap begin and end at multiples of this.
 const CHUNK_BYTES: usize = 2 << 20;

@@ -20,11 +20,11 @@ use std::sync::Arc;
 use std::time::Duration;
 use std::{io, thread};
 
-use nemesis::clock::Child;
-use nemesis::disk::{Disk, FaultyDisk};
-use nemesis::os::{NodeProcesses, proc};
 use nix::unistd::{Pid, getpgid};
 use parking_lot::Mutex;
+use sandbox::disk::{Disk, FaultyDisk};
+use sandbox::os::{NodeProcesses, proc};
+use sandbox::time::Child;
 
 /// Time between two checks whether a killed process has ended. The harness polls only if the process may be
 /// blocked on a disk with injected faults.

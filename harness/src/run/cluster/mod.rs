@@ -11,20 +11,17 @@ use std::time::{Duration, Instant};
 use checkers::history::NodeId;
 use checkers::timeline::CounterValues;
 use checkers::trace::SecondResponse;
-use clients::PausedClients;
-use errors::Errors;
-use machine::RunningNode;
-use members::MemberChanges;
-use nemesis::clock::NodeClock;
 use nemesis::cluster::{
     Clients, Clocks, Disks, Failpoints, Links, Maintenance, Membership, Processes, StepControl,
 };
-use nemesis::disk::{Disk, FaultyDisk};
 use nemesis::faults::Needs;
-use nemesis::net::{Link, Network};
 use parking_lot::{Mutex, MutexGuard};
 use rand::{Rng, SeedableRng};
 use rand_pcg::Pcg64Mcg;
+use sandbox::disk::{Disk, FaultyDisk};
+use sandbox::machine::{Machine, PrivateDirectory};
+use sandbox::net::{Link, Network};
+use sandbox::time::NodeClock;
 use systems::image::Container;
 use systems::{Client, ClientOptions, NodeSpec, System};
 
@@ -35,7 +32,10 @@ use crate::plan::{Plan, RandomStream};
 use crate::results::run_dir::RunDir;
 use crate::run::observer::{NodeLogs, ObservedFiles, Observer};
 use crate::run::step_controller::StepController;
-use nemesis::cluster::machine::{Machine, PrivateDirectory};
+use clients::PausedClients;
+use errors::Errors;
+use machine::RunningNode;
+use members::MemberChanges;
 
 mod audit;
 mod clients;
@@ -149,7 +149,7 @@ impl RunningCluster {
         let nodes = plan.node_ids();
         let members = nodes.iter().map(|&node| (node, network.address(node))).collect::<Vec<_>>();
         if network.kind().has_namespaces()
-            && let Err(error) = nemesis::cluster::machine::publish_names(&members, &run.hosts())
+            && let Err(error) = sandbox::machine::publish_names(&members, &run.hosts())
         {
             tracing::warn!(%error, "failed to replace /etc/hosts in the sandbox; the names of the nodes do not resolve");
         }

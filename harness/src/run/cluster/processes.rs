@@ -1,25 +1,25 @@
 //! Implements [`Processes`] for the nemesis: starts, pauses, kills and wipes nodes.
 
+use std::collections::btree_map::Entry;
 use std::os::unix::process::ExitStatusExt;
 use std::process::{Command, Stdio};
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::os::append_to;
 use checkers::history::NodeId;
-use nemesis::clock::Child;
 use nemesis::cluster::{ClusterError, Processes};
-use nemesis::os::ListPids;
 use nix::sys::signal::Signal;
 use nix::unistd::Pid;
 use parking_lot::Mutex;
+use sandbox::machine::{Machine, run_as};
+use sandbox::net::TcpStacks;
+use sandbox::os::ListPids;
+use sandbox::time::Child;
 use systems::{MAIN_PROCESS, NodeSpec};
 
 use super::exits::describe_status;
 use super::{RunningCluster, RunningNode};
-use nemesis::cluster::machine::{Machine, run_as};
-use nemesis::net::TcpStacks;
-use std::collections::btree_map::Entry;
+use crate::os::append_to;
 
 /// The description of the failed action in error messages, if the processes of a node cannot be listed.
 const LIST_ACTION: &str = "list the processes of";
@@ -185,7 +185,7 @@ impl RunningCluster {
         machine.all.signal(signal).map_err(|source| ClusterError::Os { action, node, source })?;
         // In a stepped run, wait until the signal is delivered: a thread that is stopped for its tracer looks
         // like one that has got SIGSTOP.
-        nemesis::clock::stepped::wait_until_idle();
+        sandbox::time::stepper::wait_until_idle();
         Ok(())
     }
 

@@ -16,7 +16,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 use checkers::history::{Event, NodeId, Resource};
-use nemesis::os::resources;
+use sandbox::os::resources;
 
 use super::RunningCluster;
 use crate::run::recorder::Recorder;

@@ -16,10 +16,10 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use checkers::history::{Event, NodeId, Time};
-use nemesis::clock::FREE_COMPUTING;
 use nemesis::cluster::Processes;
-use nemesis::os::proc;
 use parking_lot::Mutex;
+use sandbox::os::proc;
+use sandbox::time::FREE_COMPUTING;
 
 use super::RunningCluster;
 use crate::error::Result;

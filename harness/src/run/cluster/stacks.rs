@@ -10,9 +10,9 @@ use std::time::{Duration, Instant};
 use checkers::MajorityService;
 use checkers::history::NodeId;
 use nemesis::cluster::Processes;
-use nemesis::os::proc;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
+use sandbox::os::proc;
 use systems::Action;
 
 use super::{RunningCluster, goroutines};

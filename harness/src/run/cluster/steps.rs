@@ -1,16 +1,18 @@
 //! Lets the nemesis control the steps of a stepped run.
 
-use crate::run::RunningCluster;
-use crate::run::step_controller::StepController;
+use std::time::Duration;
+
 use checkers::Observable;
 use checkers::history::NodeId;
 use checkers::timeline::NodeState;
-use nemesis::clock::Clock;
-use nemesis::clock::stepped::{ThreadCommand, ThreadReport};
 use nemesis::cluster::{Request, StepControl};
-use nemesis::net::Link;
-use std::time::Duration;
+use sandbox::net::Link;
+use sandbox::time::Clock;
+use sandbox::time::stepper::{ThreadCommand, ThreadReport};
 use systems::Action;
+
+use crate::run::RunningCluster;
+use crate::run::step_controller::StepController;
 
 impl RunningCluster {
     fn controller(&self) -> &StepController {

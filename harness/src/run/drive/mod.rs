@@ -20,15 +20,16 @@ mod requests;
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::monotonic_ns;
 use checkers::history::RunStage;
 use checkers::timeline::TimelineEvent;
-use nemesis::net::Link;
+use nemesis::actor;
 use nemesis::script::Schedule;
-use nemesis::{actor, mutant};
 use parking_lot::Mutex;
+use sandbox::mutant;
+use sandbox::net::Link;
 use tokio::time::{Instant, sleep};
 
+use super::monotonic_ns;
 use crate::error::{Error, Result};
 use crate::os::stop::StopRequest;
 use crate::plan::Plan;

@@ -4,8 +4,8 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
-use nemesis::clock::stepped;
 use nemesis::cluster::Processes;
+use sandbox::time::stepper;
 
 use super::Driver;
 use crate::error::Result;
@@ -52,7 +52,7 @@ impl Driver {
             paced_ms = if is_outage { paced_ms + driver.plan.settings.election_ms } else { 0 };
             // After the recovery limit, stop waiting: a timer that is longer would also be too late in a run
             // in real time.
-            stepped::limit_to_real_time(is_outage && paced_ms <= driver.plan.recovery_limit_ms);
+            stepper::limit_to_real_time(is_outage && paced_ms <= driver.plan.recovery_limit_ms);
             samples.push_back(progress);
         };
         Periodic::start("monitor", Duration::from_millis(self.plan.settings.election_ms), Box::new(examine))

@@ -8,7 +8,7 @@ use std::net::Ipv4Addr;
 use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::PathBuf;
 
-use nemesis::disk::Pattern;
+use sandbox::disk::Pattern;
 use serde::{Deserialize, Serialize};
 use systems::{NodeSpec, System};
 

@@ -20,8 +20,8 @@ use checkers::trace::{Progress, TraceEvent};
 use checkers::{Topology, Trace};
 pub(crate) use files::{Incarnation, IncarnationLine, LogFiles, NodeLogs};
 use nemesis::actor::NemesisWaker;
-use nemesis::clock::stepped;
 use parking_lot::Mutex;
+use sandbox::time::stepper;
 pub(crate) use source::QUOTED_CHARS;
 use source::TraceSource;
 use systems::Observe;
@@ -163,7 +163,7 @@ impl Observer {
         };
         // In a stepped run, the log of a node is read after each of its steps, so this thread is only a
         // fallback.
-        let period = if stepped::is_on() { STATUS_REPEAT } else { READ_PERIOD };
+        let period = if stepper::is_on() { STATUS_REPEAT } else { READ_PERIOD };
         Ok(Self { traces, threads: Mutex::new(vec![Periodic::start("observer", period, Box::new(read))?]) })
     }
 
@@ -176,7 +176,7 @@ impl Observer {
     ) -> Result<()> {
         let traces = Arc::clone(&self.traces);
         // In a stepped run, each request costs as much as several messages, so poll half as often.
-        let period = if stepped::is_on() { 2 * period } else { period };
+        let period = if stepper::is_on() { 2 * period } else { period };
         let poll = move |is_last: bool| {
             if !is_last {
                 traces.poll(node, &ask);

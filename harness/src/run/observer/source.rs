@@ -21,7 +21,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use checkers::history::NodeId;
 use checkers::log_lines::printable;
 use checkers::trace::{LogSource, TraceEvent, TraceLine};
-use nemesis::clock::stepped;
+use sandbox::time::stepper;
 use systems::{LogLine, Observe, Translator};
 
 use super::files::{Incarnation, NodeLogs};
@@ -169,7 +169,7 @@ impl Translation {
     fn stamp(&mut self, stamp_ns: Option<u64>, now_ns: u64) -> u64 {
         let within = |at_ns: &u64| (self.last_read_ns..=now_ns).contains(at_ns);
         let event_ns =
-            stamp_ns.filter(|_| !stepped::is_on()).and_then(to_monotonic_ns).filter(within).unwrap_or(now_ns);
+            stamp_ns.filter(|_| !stepper::is_on()).and_then(to_monotonic_ns).filter(within).unwrap_or(now_ns);
         self.last_ns = event_ns.max(self.last_ns);
         self.last_ns
     }

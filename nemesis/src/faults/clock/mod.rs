@@ -17,13 +17,13 @@ use std::time::{Duration, Instant};
 
 use evidence::history::NodeId;
 use evidence::history::Source::{ClockProbe, File, Nemesis};
+use sandbox::time::probe::{ClockReading, ProbeProcess};
+use sandbox::time::{Clock, ClockChange};
 
 use super::context::{FaultContext, ReceiptBuilder};
 use super::error::{FaultError, FaultResult};
 use super::process::running_target;
 use super::{InjectionParams, Needs};
-use crate::clock::probe::{ClockReading, ProbeProcess};
-use crate::clock::{Clock, ClockChange};
 use crate::cluster::{ActiveFault, Clocks, SkewedClock};
 
 pub(super) mod skews;

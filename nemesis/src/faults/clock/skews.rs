@@ -1,6 +1,7 @@
 //! The clock faults: their parameters, and the changes of the clocks that result from them.
 
-use crate::clock::{Clock, ClockChange, ClockLevel};
+use sandbox::time::{Clock, ClockChange, ClockLevel};
+
 use crate::faults::{Fault, Mechanism, Needs, Param, Params};
 use crate::target::Target;
 

@@ -13,12 +13,12 @@ use std::time::Duration;
 use evidence::history::NodeId;
 use evidence::history::Source::{DiskJournal, Mount, Nemesis, Processes};
 use rand::RngExt;
+use sandbox::disk::{DiskAction, DiskOperation, DiskRule, Pattern, Unsynced};
 
 use super::power::lose_power;
 use super::{DISK, MODE, PATH, View, always, arm, changes, disk, look, mode};
 use crate::Rng;
 use crate::cluster::Flip;
-use crate::disk::{DiskAction, DiskOperation, DiskRule, Pattern, Unsynced};
 use crate::faults::context::FaultContext;
 use crate::faults::error::{FaultError, FaultResult};
 use crate::faults::process::kill::{kill, start};

@@ -20,6 +20,7 @@ use std::sync::Arc;
 
 use evidence::history::NodeId;
 use evidence::history::Source::{Nemesis, Processes, UnusedDisk};
+use sandbox::disk::{DiskAction, DiskOperation, DiskRule, FaultyDisk, FileState, Mode, Pattern, RuleId};
 
 use super::context::FaultContext;
 use super::error::{FaultError, FaultResult};
@@ -27,7 +28,6 @@ use super::process::kill::start;
 use super::process::running;
 use super::{Fault, Needs, Param, Params, Range};
 use crate::cluster::{ActiveFault, Cluster};
-use crate::disk::{DiskAction, DiskOperation, DiskRule, FaultyDisk, FileState, Mode, Pattern, RuleId};
 use crate::target::Target;
 
 pub(super) mod broken;

@@ -14,23 +14,19 @@ use std::path::Path;
 use std::time::Duration;
 
 use evidence::history::NodeId;
-use evidence::history::Source::{DiskJournal, DiskLoss, Mount};
+use evidence::history::Source::{DiskJournal, DiskLoss, File, Mount};
+use sandbox::disk::{DiskAction, DiskOperation, DiskRule, FaultyDisk, FileId, Losses, Mode, Unsynced};
+use sandbox::net::Resets;
 
 use super::{DISK, MODE, NTH, PATH, View, arm, changes, disk, from_nth, look, mode, operation};
 use crate::Rng;
 use crate::cluster::Cluster;
-use crate::disk::FaultyDisk;
-use crate::disk::FileId;
-use crate::disk::{DiskAction, DiskOperation, DiskRule, Losses, Mode, Unsynced};
 use crate::faults::context::FaultContext;
 use crate::faults::error::FaultResult;
 use crate::faults::process::kill::kill;
 use crate::faults::process::running;
-use crate::faults::{Fault, Mechanism, Param, Params};
-use crate::faults::{FaultError, Needs};
-use crate::net::Resets;
+use crate::faults::{Fault, FaultError, Mechanism, Needs, Param, Params};
 use crate::target::Target;
-use evidence::history::Source::File;
 
 /// The time limit within which the chosen operation must occur. A cluster with clients syncs many times per
 /// second. But files are renamed only with snapshots, which are several seconds apart.

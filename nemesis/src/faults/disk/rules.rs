@@ -6,24 +6,22 @@
 //! writes its own file to the same disk.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use evidence::history::NodeId;
 use evidence::history::Source::{DiskJournal, DiskProbe, Nemesis};
 use nix::errno::Errno;
+use parking_lot::Mutex;
 use rand::RngExt;
+use sandbox::disk::{DiskAction, DiskOperation, DiskRule, FaultyDisk, HANG, Pattern, ProbeResults};
 
 use super::{DISK, NTH, PATH, always, arm, disk, from_nth, operation};
 use crate::Rng;
 use crate::cluster::{ActiveFault, Answer};
-use crate::disk::HANG;
-use crate::disk::{DiskAction, DiskOperation, DiskRule, FaultyDisk, Pattern, ProbeResults};
 use crate::faults::context::{FaultContext, ReceiptBuilder};
 use crate::faults::error::{FaultError, FaultResult};
-use crate::faults::{Fault, Mechanism, Needs, Param, Params};
-use crate::faults::{FaultModel, InjectionParams};
-use parking_lot::Mutex;
-use std::sync::Arc;
+use crate::faults::{Fault, FaultModel, InjectionParams, Mechanism, Needs, Param, Params};
 
 /// The minimum of the parameter `delay_ms`.
 const DELAY_MIN: Duration = Duration::from_millis(10);

@@ -14,6 +14,7 @@ use std::time::Duration;
 use evidence::history::NodeId;
 use evidence::history::Source::{Nemesis, Response, Traces};
 use rand::seq::SliceRandom;
+use sandbox::net::Endpoint;
 
 use super::changes::membership;
 use super::{EXPECT, is_abandoned};
@@ -22,7 +23,6 @@ use crate::cluster::{Answer, Cluster, ClusterError};
 use crate::faults::context::FaultContext;
 use crate::faults::error::FaultResult;
 use crate::faults::{Fault, FaultModel, InjectionParams, Mechanism, Needs};
-use crate::net::Endpoint;
 use crate::target::Target;
 
 pub(crate) const TRANSFER_LEADERSHIP: Fault = Fault {

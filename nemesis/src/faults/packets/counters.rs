@@ -7,12 +7,12 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use evidence::history::Source::{LinkProbe, SwitchCounters, SwitchRules};
+use sandbox::net::{Link, LinkCounters, Rule};
 
 use crate::faults::Needs;
 use crate::faults::context::FaultContext;
 use crate::faults::error::FaultResult;
 use crate::faults::partitions::require_open;
-use crate::net::{Link, LinkCounters, Rule};
 
 /// The number of probes that are sent at once. They fit into the queue of an interface.
 const BURST: u32 = 100;

@@ -1,9 +1,10 @@
 //! The packet faults: their parameters, and the rule for the switch that results from them.
 
+use sandbox::net::{Flap, Rule, Spread};
+
 use super::{DIRECTION, RAMP};
 use crate::faults::port::PORT;
 use crate::faults::{Fault, Mechanism, Needs, Param, Params};
-use crate::net::{Flap, Rule, Spread};
 use crate::target::Target;
 
 /// The defaults of the packet faults.

@@ -12,13 +12,13 @@ use std::time::Duration;
 
 use evidence::history::NodeId;
 use evidence::history::Source::{LinkProbe, Nemesis, SwitchRules};
+use sandbox::net::{Link, Rule};
 
 use super::context::FaultContext;
 use super::error::FaultResult;
 use super::partitions::{all_links, controls, is_among, require_no_bypass, sample};
 use super::{FaultModel, InjectionParams, Needs, Param, Params, Range};
 use crate::cluster::ActiveFault;
-use crate::net::{Link, Rule};
 use counters::{require_clear, require_impaired};
 
 mod counters;

@@ -18,6 +18,7 @@ use std::collections::BTreeSet;
 
 use evidence::history::NodeId;
 use rand::seq::IndexedRandom;
+use sandbox::net::Link;
 
 use super::{ExpectedService, all_links, cut, nodes_outside_core, touches};
 use crate::Rng;
@@ -25,7 +26,6 @@ use crate::cluster::ActiveFault;
 use crate::faults::context::FaultContext;
 use crate::faults::error::FaultResult;
 use crate::faults::{Fault, FaultModel, InjectionParams, Mechanism, Needs, Param};
-use crate::net::Link;
 use crate::target::Target;
 
 pub(crate) const CONSTRAINED_ELECTION: Fault = Fault {

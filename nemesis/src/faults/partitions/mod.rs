@@ -12,13 +12,13 @@ use std::time::{Duration, Instant};
 use evidence::Topology;
 use evidence::history::NodeId;
 use evidence::history::Source::{LinkProbe, Nemesis, Shape, SwitchCounters};
+use sandbox::net::{Endpoint, Link, Rule};
 
 use super::context::{FaultContext, ReceiptBuilder};
 use super::error::FaultResult;
 use super::{Fault, InjectionParams, Needs};
 use crate::Rng;
 use crate::cluster::{ActiveFault, Links};
-use crate::net::{Endpoint, Link, Rule};
 use crate::target::Target;
 
 pub(super) mod constrained_election;
@@ -205,7 +205,7 @@ pub(super) fn require_no_bypass(cx: &mut FaultContext<'_>) -> FaultResult {
     if let Some(link) = all_links(&nodes).find(|&link| links.counters(link).bypassed > 0) {
         cx.proof.require(false, SwitchCounters.saw("UDP or a Unix socket bypasses the relay").of(link));
     }
-    if crate::net::foreign::has_client_bypassed()
+    if sandbox::net::foreign::has_client_bypassed()
         && cx.active.cut.keys().any(|&link| !is_among(&nodes, link.from))
     {
         cx.proof.require(

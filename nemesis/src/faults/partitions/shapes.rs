@@ -7,12 +7,12 @@ use std::collections::BTreeSet;
 
 use evidence::history::NodeId;
 use rand::seq::{IndexedRandom, SliceRandom};
+use sandbox::net::{Endpoint, Link};
 
 use super::{ExpectedService, all_links, both_ways, client_links, is_among};
 use crate::Rng;
 use crate::faults::port::PORT;
 use crate::faults::{Fault, Mechanism, Needs};
-use crate::net::{Endpoint, Link};
 use crate::target::Target;
 
 /// The defaults of the partition faults.

@@ -7,6 +7,7 @@ use evidence::history::NodeId;
 use evidence::history::Source::{Processes, Waitid};
 use nix::sys::signal::Signal;
 use nix::unistd::Pid;
+use sandbox::os::proc::Identity;
 
 use super::named::{self, NAMED_PROCESS};
 use super::{PROCESS, all_running, heal_each, in_stat, require_ended, running, running_target};
@@ -15,7 +16,6 @@ use crate::cluster::{ActiveFault, ClusterError, Storm};
 use crate::faults::context::FaultContext;
 use crate::faults::error::{FaultError, FaultResult};
 use crate::faults::{Fault, FaultModel, InjectionParams, Mechanism, Param, Range};
-use crate::os::proc::Identity;
 use crate::target::Target;
 
 /// Kills nodes with SIGKILL and restarts them.
@@ -93,7 +93,7 @@ pub(crate) const RESTART_STORM: Fault = Fault {
 };
 
 fn kill_targets(cx: &mut FaultContext<'_>, injection: &InjectionParams<'_>, _: &mut Rng) -> FaultResult {
-    if crate::mutant::is("nemesis-only-reports-success") {
+    if sandbox::mutant::is("nemesis-only-reports-success") {
         cx.acts_now();
         return Ok(());
     }

@@ -6,12 +6,12 @@ use std::collections::BTreeMap;
 use evidence::history::Source::{File, Nemesis, Processes};
 use evidence::history::{NodeId, Observation};
 use nix::unistd::Pid;
+use sandbox::os::proc::{self, Identity, Stat};
 
 use super::context::{FaultContext, ReceiptBuilder};
 use super::error::{FaultError, FaultResult};
 use super::{Fault, Needs};
 use crate::cluster::{ActiveFault, Cluster};
-use crate::os::proc::{self, Identity, Stat};
 use crate::target::Target;
 
 pub(super) mod crash_at;

@@ -6,6 +6,7 @@ use std::mem::take;
 use evidence::history::NodeId;
 use evidence::history::Source::{File, Nemesis, Processes};
 use nix::sys::signal::Signal;
+use sandbox::os::proc::{self, Stat};
 
 use super::look;
 use super::pause::eventually;
@@ -13,7 +14,6 @@ use crate::cluster::{ActiveFault, ClusterError};
 use crate::faults::context::FaultContext;
 use crate::faults::error::FaultResult;
 use crate::faults::{Param, Range};
-use crate::os::proc::{self, Stat};
 
 /// The parameter of `kill` and `pause` that selects a process.
 pub const NAMED_PROCESS: Param = Param::new("process", Range::OptionalWord(&[])).about(

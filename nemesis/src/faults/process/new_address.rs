@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use evidence::history::NodeId;
 use evidence::history::Source::{File, LinkProbe, Nemesis};
+use sandbox::net::Rule;
 
 use super::kill::{KILL, kill};
 use crate::Rng;
@@ -18,7 +19,6 @@ use crate::faults::context::FaultContext;
 use crate::faults::error::FaultResult;
 use crate::faults::partitions::{CONTROL_ARRIVAL, all_links, client_links};
 use crate::faults::{Fault, InjectionParams, Mechanism, Needs, Param};
-use crate::net::Rule;
 
 pub(crate) const NEW_ADDRESS: Fault = Fault {
     name: "new-address",

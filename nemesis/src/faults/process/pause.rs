@@ -11,6 +11,7 @@ use evidence::history::NodeId;
 use evidence::history::Source::{File, Processes};
 use nix::sys::signal::Signal;
 use nix::unistd::Pid;
+use sandbox::os::proc::{self, Stat};
 
 use super::named::{self, NAMED_PROCESS};
 use super::{PROCESS, all_running, heal_each, in_stat, running, running_target};
@@ -19,7 +20,6 @@ use crate::cluster::{ActiveFault, Cluster, Paused};
 use crate::faults::context::FaultContext;
 use crate::faults::error::{FaultError, FaultResult};
 use crate::faults::{Fault, FaultModel, InjectionParams, Mechanism, Needs};
-use crate::os::proc::{self, Stat};
 use crate::target::Target;
 
 pub(crate) const PAUSE: Fault = Fault {

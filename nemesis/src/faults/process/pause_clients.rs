@@ -11,13 +11,13 @@ use std::time::Duration;
 
 use evidence::history::NodeId;
 use evidence::history::Source::{Nemesis, SwitchCounters};
+use sandbox::net::{Endpoint, Link};
 
 use crate::Rng;
 use crate::cluster::{ActiveFault, Cluster};
 use crate::faults::context::FaultContext;
 use crate::faults::error::{FaultError, FaultResult};
 use crate::faults::{Fault, FaultModel, InjectionParams, Mechanism, Needs};
-use crate::net::{Endpoint, Link};
 use crate::target::Target;
 
 pub(crate) const PAUSE_CLIENTS: Fault = Fault {

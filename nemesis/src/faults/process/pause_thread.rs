@@ -18,12 +18,12 @@ use std::time::Duration;
 use evidence::history::NodeId;
 use evidence::history::Source::{File, Processes};
 use rand::RngExt;
+use sandbox::time::stepper::{self, ThreadCommand, ThreadReport};
 
 use super::kill::kill;
 use super::pause::{task_source, threads};
 use super::running_target;
 use crate::Rng;
-use crate::clock::stepped::{self, ThreadCommand, ThreadReport};
 use crate::cluster::ActiveFault;
 use crate::faults::context::FaultContext;
 use crate::faults::error::FaultResult;
@@ -74,7 +74,7 @@ fn inject(cx: &mut FaultContext<'_>, injection: &InjectionParams<'_>, rng: &mut 
         };
         cx.proof.note(Processes.saw(format!("a thread is paused at {place}")).on(node));
         // Other threads stop for the tracer too, but never while the run is idle.
-        stepped::wait_until_idle();
+        stepper::wait_until_idle();
         let (pids, all) = threads(cx.cluster, node)?;
         let stopped = all.iter().filter(|thread| thread.is_stopped()).count();
         let seen = format!("{stopped} of {} threads in state t", all.len());

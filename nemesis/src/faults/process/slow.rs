@@ -10,6 +10,7 @@ use std::time::{Duration, Instant};
 
 use evidence::history::NodeId;
 use evidence::history::Source::{File, Nemesis, Processes};
+use sandbox::os::Throttle;
 
 use super::pause::resume;
 use super::{PROCESS, all_running, heal_each, in_stat, running, running_target};
@@ -18,7 +19,6 @@ use crate::cluster::{ActiveFault, ClusterError, Slowed};
 use crate::faults::context::FaultContext;
 use crate::faults::error::FaultResult;
 use crate::faults::{Fault, FaultModel, InjectionParams, Mechanism, Param};
-use crate::os::Throttle;
 
 pub(crate) const SLOW: Fault = Fault {
     name: "slow",

@@ -8,13 +8,13 @@ use std::process::{ExitCode, Stdio};
 use std::time::Duration;
 
 use evidence::history::{FaultEffect, NodeId, Outcome};
-use nemesis::clock::probe::ProbeProcess;
-use nemesis::clock::{Child, Clock, ClockChange, ClockLevel, NodeClock};
 use nemesis::cluster::{Clocks, Cluster, ClusterError, Links, Processes};
 use nemesis::faults::{self, FAULTS, FaultError, Needs};
-use nemesis::os::proc::{self, Stat};
 use nix::sys::signal::Signal;
 use nix::unistd::Pid;
+use sandbox::os::proc::{self, Stat};
+use sandbox::time::probe::ProbeProcess;
+use sandbox::time::{Child, Clock, ClockChange, ClockLevel, NodeClock};
 use test_runner::{again, tests};
 
 use super::waiter;

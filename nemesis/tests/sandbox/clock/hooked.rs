@@ -6,10 +6,10 @@ use std::process::{Command, Stdio};
 use std::thread;
 use std::time::Duration;
 
-use nemesis::clock::probe::ProbeProcess;
-use nemesis::clock::{Clock, ClockChange, ClockLevel, NodeClock, test};
-use nemesis::os::proc;
 use nix::sys::signal::Signal;
+use sandbox::os::proc;
+use sandbox::time::probe::ProbeProcess;
+use sandbox::time::{Clock, ClockChange, ClockLevel, NodeClock, test};
 use test_runner::tests;
 
 use super::waiter::{self, FAST, LENGTH, WAYS, Waiter};

@@ -11,9 +11,9 @@ use std::sync::{Arc, Condvar, Mutex, mpsc};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use nemesis::clock::{Child, ClockChange, NodeClock};
-use nemesis::os::proc;
 use nix::sys::timerfd::{ClockId, Expiration, TimerFd, TimerFlags, TimerSetTimeFlags};
+use sandbox::os::proc;
+use sandbox::time::{Child, ClockChange, NodeClock};
 use test_runner::again;
 
 use crate::common::eventually;

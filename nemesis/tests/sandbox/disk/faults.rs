@@ -13,14 +13,14 @@ use std::time::Duration;
 use evidence::history::{NodeId, Outcome};
 use nemesis::Rng;
 use nemesis::cluster::{ActiveFault, Cluster, ClusterError, Disks, Links, Processes};
-use nemesis::disk::{
+use nemesis::faults::{FAULTS, FaultError, Needs, heal};
+use nix::unistd::Pid;
+use sandbox::disk::{
     Counts, DiskAction, DiskOperation, DiskRule, FaultyDisk, FileId, FileState, Losses, Mode, Pattern,
     ProbeResults, RuleId, Unsynced,
 };
-use nemesis::faults::{FAULTS, FaultError, Needs, heal};
-use nemesis::net::Sandbox;
-use nemesis::os::proc;
-use nix::unistd::Pid;
+use sandbox::net::Sandbox;
+use sandbox::os::proc;
 use test_runner::tests;
 
 use super::program::{HOUR, Mounted, program, rule};

@@ -8,9 +8,9 @@ use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use nemesis::Rng;
-use nemesis::disk::{DiskAction, DiskOperation, DiskRule, FaultyDisk, Mode, Pattern, Unsynced};
-use nemesis::net::Sandbox;
 use nix::errno::Errno;
+use sandbox::disk::{DiskAction, DiskOperation, DiskRule, FaultyDisk, Mode, Pattern, Unsynced};
+use sandbox::net::Sandbox;
 use test_runner::{again, tests};
 
 use super::program::{HOUR, KILLED_HARNESS, Mounted, rule};

@@ -7,8 +7,8 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitCode, Stdio};
 use std::time::Duration;
 
-use nemesis::disk::{DEVICE, Disk, DiskAction, DiskOperation, DiskRule, FaultyDisk, Pattern};
-use nemesis::net::{Request, enter};
+use sandbox::disk::{DEVICE, Disk, DiskAction, DiskOperation, DiskRule, FaultyDisk, Pattern};
+use sandbox::net::{Request, enter};
 use test_runner::{again, tun};
 
 use crate::common::eventually;

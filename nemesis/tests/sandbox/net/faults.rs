@@ -2,23 +2,22 @@
 //! effect and heal completely. A fault without effect must not be reported as installed.
 
 use std::collections::BTreeMap;
-use std::fs;
 use std::io::{self, Read, Write};
-use std::net::{TcpListener, TcpStream};
+use std::net::{TcpListener, TcpStream, UdpSocket};
 use std::process::{Child, Stdio};
-use std::thread;
 use std::time::Duration;
+use std::{fs, thread};
 
 use evidence::history::{NodeId, Outcome};
 use nemesis::cluster::{ActiveFault, Cluster, ClusterError, Links, Processes};
 use nemesis::faults::FAULTS;
-use nemesis::net::{Endpoint, Link, LinkCounters, Network, NetworkOptions, Rule, Sandbox, Tcp, TcpStacks};
+use nix::sys::socket::{getsockopt, sockopt};
+use sandbox::net::{
+    Endpoint, Link, LinkCounters, Network, NetworkOptions, Resets, Rule, Sandbox, Tcp, TcpStacks,
+};
+use test_runner::{again, tests};
 
 use crate::common::{assert_outcome, eventually, healed, healed_with_others, injected};
-use nemesis::net::Resets;
-use nix::sys::socket::{getsockopt, sockopt};
-use std::net::UdpSocket;
-use test_runner::{again, tests};
 
 const N1: NodeId = NodeId(1);
 const N2: NodeId = NodeId(2);

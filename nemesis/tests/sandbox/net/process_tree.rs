@@ -14,11 +14,11 @@ use std::process::{Child, Command, ExitCode, ExitStatus, Stdio};
 use std::time::Duration;
 
 use evidence::history::NodeId;
-use nemesis::net::{NetworkOptions, Request, Sandbox, doctor, enter};
-use nemesis::os::{NodeProcess, NodeProcesses, proc};
 use nix::sys::prctl::set_child_subreaper;
 use nix::sys::signal::{SigHandler, Signal, kill};
 use nix::unistd::Pid;
+use sandbox::net::{NetworkOptions, Request, Sandbox, doctor, enter};
+use sandbox::os::{NodeProcess, NodeProcesses, proc};
 use test_runner::{again, tests, tun};
 
 use crate::common::eventually;

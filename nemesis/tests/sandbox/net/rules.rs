@@ -11,10 +11,10 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use evidence::history::NodeId;
-use nemesis::net::{Endpoint, Flap, Link, LinkCounters, Network, NetworkOptions, Rule, Sandbox};
 use nix::sys::socket::{
     AddressFamily, MsgFlags, SockFlag, SockProtocol, SockType, SockaddrIn, sendto, socket,
 };
+use sandbox::net::{Endpoint, Flap, Link, LinkCounters, Network, NetworkOptions, Rule, Sandbox};
 use test_runner::tests;
 
 use crate::common::eventually;

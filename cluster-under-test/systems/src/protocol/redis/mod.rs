@@ -362,7 +362,7 @@ impl RedisClient {
 
     /// Opens a connection to this port of the client's node.
     async fn connect(&self, port: u16) -> OpResult<RedisConnection> {
-        RedisConnection::open((nemesis::net::current_address(self.node.address), port).into(), self.deadline)
+        RedisConnection::open((sandbox::net::current_address(self.node.address), port).into(), self.deadline)
             .await
             .or_else(fail)
     }

@@ -1,0 +1,258 @@
+//! Holds TCP segments in the switch during a stepped run, until a step delivers them.
+//!
+//! The kernel's TCP timers run in real time, so a stepped run must never depend on one, such as the
+//! retransmission timer. Therefore no segment is dropped: a cut link queues all of them until its heal, as if
+//! they had been retransmitted then. On an open link, handshakes and acknowledgements pass at once, and only
+//! data is queued. The bytes of a connection stay in order, and are lost only if the connection is reset.
+
+use std::collections::VecDeque;
+use std::io;
+use std::sync::atomic::Ordering;
+use std::time::{Duration, Instant};
+
+use parking_lot::Mutex;
+use rand::{RngExt, SeedableRng};
+use rand_pcg::Pcg64Mcg;
+
+use super::packet::{self, Segment};
+use super::{Link, Network};
+use crate::time::stepper;
+
+/// The maximum latency of a message on a link without faults.
+pub const LATENCY_MAX: Duration = Duration::from_millis(3);
+
+/// Draws the latency of the messages that enter a link at `now`. It does not depend on earlier messages, so
+/// an additional message does not change the rest of a replay. It is at least 1 ms, or else time would never
+/// advance while nodes answer each other.
+///
+/// In three of four ticks, all links have the same latency. The messages of a broadcast then arrive together,
+/// and share the cost of their steps. The other ticks vary the order of the responses.
+pub(super) fn latency(seed: u64, link: usize, now: Duration) -> Duration {
+    let mut rng = Pcg64Mcg::seed_from_u64(seed ^ now.as_millis() as u64);
+    if rng.random_ratio(1, 4) {
+        rng = Pcg64Mcg::seed_from_u64(rng.random::<u64>() ^ link as u64);
+    }
+    Duration::from_millis(rng.random_range(1..=LATENCY_MAX.as_millis() as u64))
+}
+
+/// The queues of all links.
+pub(super) struct HeldSegments {
+    links: Mutex<Vec<Queue>>,
+}
+
+#[derive(Default)]
+struct Queue {
+    segments: VecDeque<(Instant, Segment, Vec<u8>)>,
+    /// The number of segments with data so far.
+    sent: u64,
+    /// Whether new segments do not [wake](HeldSegments::notify) the step controller.
+    is_unwatched: bool,
+    stall: Option<HeldConnections>,
+}
+
+impl Queue {
+    /// Its segments, including those of stalled connections.
+    fn all(&self) -> impl Iterator<Item = &Segment> {
+        let stalled = self.stall.iter().flat_map(|stall| &stall.segments);
+        self.segments.iter().chain(stalled).map(|(_, segment, _)| segment)
+    }
+}
+
+/// The connections that `hold:connections=…` has stalled, by their ports, and their segments. The other
+/// connections of the link overtake them. While `ports` is empty, the next connection that sends data is
+/// stalled.
+#[derive(Default)]
+struct HeldConnections {
+    ports: Vec<(u16, u16)>,
+    segments: VecDeque<(Instant, Segment, Vec<u8>)>,
+}
+
+/// The state of the queue of a link.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Waiting {
+    /// The number of segments.
+    pub segments: usize,
+    /// When the first of them arrives; `None` if there is none, or if the link is cut.
+    pub due: Option<Instant>,
+    /// The number of segments with data that have ever waited.
+    pub sent: u64,
+}
+
+impl HeldSegments {
+    pub(super) fn new(links: usize) -> Self {
+        Self { links: Mutex::new((0..links).map(|_| Queue::default()).collect()) }
+    }
+
+    /// Queues a segment if it `must_wait`, or if it would overtake queued data of its connection. Returns
+    /// whether it was taken; otherwise the caller delivers it.
+    pub(super) fn keep(
+        &self,
+        link: usize,
+        segment: Segment,
+        packet: &[u8],
+        due: Instant,
+        must_wait: bool,
+    ) -> bool {
+        let queue = &mut self.links.lock()[link];
+        // Data, SYN, FIN and RST keep their order within a connection. A pure acknowledgement may overtake
+        // them.
+        let is_ordered = segment.is_retransmitted || segment.is_reset;
+        if let Some(stall) = &mut queue.stall {
+            if stall.ports.is_empty() && segment.bytes > 0 {
+                stall.ports.push(segment.ports);
+            }
+            if is_ordered && stall.ports.contains(&segment.ports) {
+                stall.segments.push_back((due, segment, packet.to_vec()));
+                return true;
+            }
+        }
+        let is_behind = is_ordered && queue.segments.iter().any(|(_, other, _)| other.ports == segment.ports);
+        if !must_wait && !is_behind {
+            return false;
+        }
+        queue.sent += u64::from(segment.bytes > 0);
+        queue.segments.push_back((due, segment, packet.to_vec()));
+        if !queue.is_unwatched {
+            self.notify();
+        }
+        true
+    }
+
+    /// Whether the sender's kernel has only sent this segment again because the switch holds the original, or
+    /// the answer to a SYN. `back` is the link in the other direction.
+    pub(super) fn is_repetition(&self, link: usize, back: usize, segment: &Segment) -> bool {
+        let links = self.links.lock();
+        let is_answer = |other: &Segment| other.is_syn && other.ports == (segment.ports.1, segment.ports.0);
+        (segment.is_retransmitted && links[link].all().any(|other| other == segment))
+            || (segment.is_syn && links[back].all().any(is_answer))
+    }
+
+    /// Wakes the step controller, because the result of [`Network::waiting`] may have changed.
+    pub(super) fn notify(&self) {
+        stepper::set_alarm(Instant::now());
+    }
+}
+
+impl Network {
+    /// Returns the state of the queue of a link.
+    pub fn waiting(&self, link: Link) -> Waiting {
+        let mut waiting = Waiting { due: self.next_lane(link).map(|(due, _)| due), ..Waiting::default() };
+        for lane in self.lanes(link) {
+            let queue = &self.table().held.links.lock()[lane];
+            waiting.segments += queue.segments.len();
+            waiting.sent += queue.sent;
+        }
+        waiting
+    }
+
+    /// Each lane of a link has its own queue, so that a fault on one port does not hold up the others.
+    fn lanes(&self, link: Link) -> impl Iterator<Item = usize> {
+        self.table().lanes_of(self.link(link))
+    }
+
+    /// Returns when the next segment of a link arrives, and its lane.
+    fn next_lane(&self, link: Link) -> Option<(Instant, usize)> {
+        let table = self.table();
+        if table.is_off[self.number(link.to)].load(Ordering::SeqCst) {
+            return None;
+        }
+        let first_due = |lane: usize| {
+            let queues = table.held.links.lock();
+            let (due, first, _) = queues[lane].segments.front()?;
+            (!self.waits_for_power(link, first)).then_some((*due, lane))
+        };
+        self.lanes(link).filter(|&lane| !table.rule(lane).block).filter_map(first_due).min()
+    }
+
+    /// Whether a segment is a reset from a node without power, which must wait until the power returns.
+    /// Segments from before the power loss are in flight and do arrive. If they waited too, a heartbeat of a
+    /// crashed leader would arrive long after the crash, without any network fault.
+    fn waits_for_power(&self, link: Link, segment: &Segment) -> bool {
+        segment.is_reset && self.table().is_off[self.number(link.from)].load(Ordering::SeqCst)
+    }
+
+    /// Sets whether new segments on this link set the [alarm](stepper::await_alarm).
+    pub fn set_watched(&self, link: Link, is_watched: bool) {
+        let table = self.table();
+        for lane in self.lanes(link) {
+            table.held.links.lock()[lane].is_unwatched = !is_watched;
+        }
+        table.held.notify();
+    }
+
+    /// Begins or ends a stall of the connections whose segments wait on this link, as after a lost packet.
+    /// Other connections overtake them. Returns the number of their segments.
+    pub fn set_stalled(&self, link: Link, is_stalled: bool) -> usize {
+        self.lanes(link).map(|lane| self.set_lane_stalled(lane, is_stalled)).sum()
+    }
+
+    fn set_lane_stalled(&self, lane: usize, is_stalled: bool) -> usize {
+        let table = self.table();
+        let queue = &mut table.held.links.lock()[lane];
+        let mut stall = queue.stall.take().unwrap_or_default();
+        let released = stall.segments.len();
+        stall.ports.extend(queue.segments.iter().map(|(_, segment, _)| segment.ports));
+        stall.segments.append(&mut queue.segments);
+        if is_stalled {
+            return queue.stall.insert(stall).segments.len();
+        }
+        queue.segments = stall.segments;
+        table.held.notify();
+        released
+    }
+
+    /// Delivers the first segment of a link, and the other ones that are due by this time. Returns the bytes
+    /// of their data.
+    ///
+    /// # Errors
+    ///
+    /// The sandbox has no switch.
+    pub fn deliver(&self, link: Link, due_by: Option<Instant>) -> io::Result<usize> {
+        let table = self.table();
+        let Some((_, number)) = self.next_lane(link) else { return Ok(0) };
+        let tun = &self.switched()?.networks[self.number(link.to)].tun;
+        // The switch takes these locks in the same order.
+        let counted = &mut *table.counted(number);
+        let segments = &mut table.held.links.lock()[number].segments;
+        let mut bytes = 0;
+        while let Some((_, segment, packet)) = segments.pop_front() {
+            super::switch::deliver(tun, counted, &packet);
+            bytes += segment.bytes;
+            if segments
+                .front()
+                .is_some_and(|(due, next, _)| Some(*due) > due_by || self.waits_for_power(link, next))
+            {
+                break;
+            }
+        }
+        Ok(bytes)
+    }
+
+    /// Resets each connection that has segments on the link. Returns the bytes of the lost data.
+    ///
+    /// # Errors
+    ///
+    /// The sandbox has no switch.
+    pub fn lose(&self, link: Link) -> io::Result<usize> {
+        let table = self.table();
+        let [from, to] = [link.from, link.to].map(|end| self.number(end));
+        let networks = &self.switched()?.networks;
+        let mut links = table.held.links.lock();
+        let lost =
+            Vec::from_iter(self.lanes(link).flat_map(|lane| std::mem::take(&mut links[lane].segments)));
+        let mut reset = Vec::new();
+        for (_, Segment { ports, .. }, packet) in &lost {
+            let Some((source, destination)) = packet::ends(packet).filter(|_| !reset.contains(ports)) else {
+                continue;
+            };
+            reset.push(*ports);
+            let back = table.lane(table.link(to, from), &[ports.0, ports.1]);
+            links[back].segments.retain(|(_, other, _)| other.ports != (ports.1, ports.0));
+            // The receiver gets a reset in place of the data. The sender is made to send a challenge ACK (RFC
+            // 5961), to which the receiver's kernel responds with a reset.
+            nix::unistd::write(&networks[to].tun, &packet::reset_instead(packet).unwrap_or_default())?;
+            nix::unistd::write(&networks[from].tun, &packet::challenge(destination, source))?;
+        }
+        Ok(lost.iter().map(|(_, segment, _)| segment.bytes).sum())
+    }
+}

@@ -1,0 +1,208 @@
+//! The registers, the system calls and the hook on aarch64.
+//!
+//! This hook reads the clocks by system calls, and not through the original vDSO. The signal handler of Go
+//! expects the current goroutine in x28, unless the signal has interrupted the page to which a symbol of the
+//! vDSO points (`sigFetchG` in `runtime/signal_unix.go`). That page is now the hook, so Go could crash
+//! wherever the original code uses x28. For the same reason, `getrandom` is switched off.
+//!
+//! The hook needs no landing pads, because its page is not mapped with `PROT_BTI`. The kernel synchronizes
+//! the instruction cache when that page becomes executable. The hook does not know stepped time.
+
+use std::arch::{asm, global_asm};
+
+use super::Registers;
+use crate::time::skew::arguments::SystemCall;
+use crate::time::skew::hook::Label;
+
+pub(crate) const ELF_MACHINE: u16 = libc::EM_AARCH64;
+/// The prefix of the symbols in the vDSO.
+pub(crate) const VDSO_PREFIX: &str = "__kernel_";
+/// The largest page size with which the kernel can be built.
+pub(crate) const PAGE_BYTES_MAX: u64 = 65_536;
+pub(crate) const INSTRUCTION_ALIGNMENT: usize = 4;
+/// The instruction `svc #0`.
+pub(crate) const SYSTEM_CALL: &[u8] = &[0x01, 0, 0, 0xd4];
+/// `ldr x16, .+8; br x16`, which jumps to the address that is stored after it.
+pub(crate) const THUNK: &[u8] = &[0x50, 0, 0, 0x58, 0, 0x02, 0x1f, 0xd6];
+/// The functions of the original vDSO that the hook calls.
+pub(crate) const ORIGINALS: &[&str] = &[];
+/// The kernel prepares the restart of an interrupted system call before the thread stops for the signal, and
+/// keeps the result to itself: see `arch/arm64/kernel/signal.c`. So a tracer can change the result only when
+/// the call returns.
+pub(crate) const REWINDS_BEFORE_STOP: bool = true;
+
+/// The system calls that this architecture lacks. No call has a negative number, so these never match.
+pub(crate) mod legacy {
+    pub(crate) const ALARM: i64 = -2;
+    pub(crate) const EPOLL_WAIT: i64 = -3;
+    pub(crate) const LSTAT: i64 = -4;
+    pub(crate) const POLL: i64 = -5;
+    pub(crate) const RENAME: i64 = -6;
+    pub(crate) const SELECT: i64 = -7;
+    pub(crate) const STAT: i64 = -8;
+    pub(crate) const UNLINK: i64 = -9;
+}
+
+impl Registers {
+    /// The system call that the thread begins.
+    pub(crate) fn call(&self) -> SystemCall {
+        let libc::user_regs_struct { regs: x, pc, sp, .. } = self.0;
+        // The kernel ignores the upper half of the number.
+        SystemCall {
+            number: (x[8] as u32).into(),
+            arguments: [x[0], x[1], x[2], x[3], x[4]],
+            return_address: pc,
+            stack_pointer: sp,
+        }
+    }
+
+    /// Replaces the first arguments of a system call. This overwrites its result.
+    pub(crate) fn set_arguments(&mut self, arguments: &[u64]) {
+        self.0.regs[..arguments.len()].copy_from_slice(arguments);
+    }
+
+    /// Replaces the system call that the thread begins.
+    pub(crate) fn set_number(&mut self, _number: i64) {
+        unreachable!("only `alarm` and stepped runs replace a call, and aarch64 has neither");
+    }
+
+    /// Makes the thread continue with a new system call, by the [`SYSTEM_CALL`] at the address `instruction`.
+    pub(crate) fn prepare_call(&mut self, instruction: u64, number: i64, arguments: &[u64]) {
+        self.0.pc = instruction;
+        self.0.regs[8] = number.cast_unsigned();
+        self.set_arguments(arguments);
+    }
+
+    /// The result of the system call that returns.
+    pub(crate) fn result(&self) -> i64 {
+        self.0.regs[0].cast_signed()
+    }
+
+    pub(crate) fn set_result(&mut self, result: i64) {
+        self.0.regs[0] = result.cast_unsigned();
+    }
+
+    pub(crate) fn instruction_pointer(&self) -> u64 {
+        self.0.pc
+    }
+
+    pub(crate) fn set_instruction_pointer(&mut self, address: u64) {
+        self.0.pc = address;
+    }
+
+    pub(crate) fn stack_pointer(&self) -> u64 {
+        self.0.sp
+    }
+}
+
+/// Makes earlier stores visible to all processors before this thread next reads a clock.
+pub(crate) fn complete_stores() {
+    // An ordinary fence orders only accesses to memory, and the counter of the clocks is a register.
+    // SAFETY: the instruction only waits.
+    unsafe { asm!("dsb ish", options(nostack, preserves_flags)) };
+}
+
+/// Returns the part of the hook that replaces this function of the vDSO.
+pub(crate) fn replacement(function: &str, _is_stepped: bool) -> Option<Label> {
+    match function {
+        "clock_gettime" => Some(nemesis_clock_hook_gettime),
+        "gettimeofday" => Some(nemesis_clock_hook_timeofday),
+        "getrandom" => Some(nemesis_clock_hook_none),
+        _ => None,
+    }
+}
+
+unsafe extern "C" {
+    fn nemesis_clock_hook_gettime();
+    fn nemesis_clock_hook_timeofday();
+    fn nemesis_clock_hook_none();
+}
+
+global_asm!(
+    ".pushsection .text.nemesis_clock_hook, \"ax\", @progbits",
+    ".globl nemesis_clock_hook_start, nemesis_clock_hook_end, nemesis_clock_hook_none",
+    ".globl nemesis_clock_hook_gettime, nemesis_clock_hook_timeofday",
+    ".p2align 6",
+    "nemesis_clock_hook_start:",
+    "40: .quad 0", // address of the control page, which `hook::code` fills in
+    // A system call changes only x0. This function leaves x14 and x15 to its caller below.
+    "nemesis_clock_hook_gettime:", // (id: w0, timespec: x1)
+    "mov w2, w0",
+    "cmp w2, #15",
+    "b.hi 9f",
+    "ldr x3, 40b",
+    "mov w4, #0x100000", // attempts
+    "2:",
+    "ldar x5, [x3]", // sequence number
+    "tbnz x5, #0, 7f",
+    "mov w0, w2",
+    "mov x8, #{clock_gettime}",
+    "svc #0",
+    "cbnz x0, 8f",
+    "ldr w6, [x3, #8]", // mask
+    "add x7, x3, x2, lsl #5",
+    "ldp x9, x10, [x7, #64]", // base_real, base_fake
+    "ldr x11, [x7, #80]", // rate
+    "dmb ishld",
+    "ldr x7, [x3]",
+    "cmp x5, x7",
+    "b.ne 7f",
+    "lsr w6, w6, w2",
+    "tbz w6, #0, 8f",
+    "mov x12, #(1000000000 & 0xffff)",
+    "movk x12, #(1000000000 >> 16), lsl #16",
+    "ldp x5, x6, [x1]",
+    "madd x5, x5, x12, x6",
+    "sub x5, x5, x9",
+    "smulh x6, x5, x11",
+    "mul x5, x5, x11",
+    "extr x5, x6, x5, #32",
+    "add x5, x5, x10",
+    "sdiv x6, x5, x12", // seconds
+    "msub x7, x6, x12, x5", // nanoseconds, which are negative before 1970
+    "tbz x7, #63, 3f",
+    "add x7, x7, x12",
+    "sub x6, x6, #1",
+    "3:",
+    "stp x6, x7, [x1]",
+    "8:",
+    "ret",
+    "7:",
+    "mov x8, #{sched_yield}",
+    "svc #0",
+    "subs w4, w4, #1",
+    "b.ne 2b",
+    "9:",
+    "mov w0, w2",
+    "mov x8, #{clock_gettime}",
+    "svc #0",
+    "ret",
+    "nemesis_clock_hook_timeofday:", // (timeval: x0, timezone: x1), either may be null
+    "mov x14, x0",
+    "mov x0, #0",
+    "cbz x1, 2f",
+    "mov x8, #{gettimeofday}",
+    "svc #0",
+    "2:",
+    "cbz x14, 3f",
+    "mov x15, x30",
+    "mov w0, #0", // CLOCK_REALTIME
+    "mov x1, x14", // a timeval has the layout of a timespec
+    "bl nemesis_clock_hook_gettime",
+    "mov x30, x15",
+    "ldr x2, [x14, #8]",
+    "mov x3, #1000",
+    "udiv x2, x2, x3",
+    "str x2, [x14, #8]",
+    "3:",
+    "ret",
+    // Makes the caller use the system call instead.
+    "nemesis_clock_hook_none:",
+    "mov x0, #-38", // ENOSYS
+    "ret",
+    "nemesis_clock_hook_end:",
+    ".popsection",
+    clock_gettime = const libc::SYS_clock_gettime,
+    gettimeofday = const libc::SYS_gettimeofday,
+    sched_yield = const libc::SYS_sched_yield,
+);

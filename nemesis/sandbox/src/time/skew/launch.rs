@@ -1,0 +1,111 @@
+//! Starts a program with the clock hook. The program is stopped at its first instruction, hooked, and then
+//! continued.
+//!
+//! ```text
+//! fork ─ inherit the page's descriptor ─ PTRACE_TRACEME ─ [filter] ─ exec ⏸ hook ┬─ detach                       Reads
+//!                                                                                └─ detach stopped, seize, trace Waits
+//! ```
+//! With PTRACE_TRACEME, the thread that started the process becomes the tracer of the process. So a single
+//! thread starts, hooks and continues the process. The new process must not stop itself before exec. Until
+//! exec, the tracer only waits for exec, so it could not continue a stopped process.
+
+use std::os::fd::AsRawFd;
+use std::os::unix::process::CommandExt;
+use std::process::Command;
+use std::sync::{Arc, mpsc};
+use std::{io, thread};
+
+use nix::sys::ptrace;
+use nix::sys::signal::Signal;
+use nix::sys::wait::WaitStatus;
+
+use super::page::Page;
+use super::tracee::Tracee;
+use super::{filter, inject, tracer};
+use crate::os::Pidfd;
+use crate::time::ClockLevel;
+use crate::time::child::{Child, SharedExitStatus, WaitRestarter, pid_of};
+
+/// Starts a program whose clocks are controlled by the control page `page`.
+pub(super) fn launch(mut command: Command, level: ClockLevel, page: &Arc<Page>) -> io::Result<Child> {
+    match level {
+        _ if page.is_stepped() => crate::time::stepper::spawn(&mut command, page),
+        ClockLevel::Reads => start(&mut command, level, page).map(Child::untraced),
+        ClockLevel::Waits => traced(command, page),
+    }
+}
+
+/// Starts a program and hooks it at its first instruction. With [`ClockLevel::Reads`], the program then
+/// continues without a tracer.
+pub(super) fn start(
+    command: &mut Command,
+    level: ClockLevel,
+    page: &Arc<Page>,
+) -> io::Result<std::process::Child> {
+    let descriptor = page.descriptor().as_raw_fd();
+    let mut filter = (level == ClockLevel::Waits).then(|| filter::program(&[]));
+    let prepare = move || {
+        // SAFETY: the call takes only integers. This process has inherited the descriptor of the control page
+        // from the harness.
+        let inherited = unsafe { libc::fcntl(descriptor, libc::F_SETFD, 0) };
+        if inherited < 0 {
+            return Err(io::Error::last_os_error());
+        }
+        ptrace::traceme()?;
+        filter.as_mut().map_or(Ok(()), |filter| filter::install(filter))
+    };
+    // SAFETY: the closure makes only system calls and does not allocate.
+    unsafe { command.pre_exec(prepare) };
+    let mut child = command.spawn()?;
+    let tracee = Tracee(pid_of(&child));
+    let hooked = hook(tracee, level, page);
+    if let Err(error) = hooked {
+        // Do not leave a traced process behind. `kill` and `wait` may fail, because the process may already
+        // have ended.
+        let _ = child.kill();
+        let _ = tracee.wait();
+        return Err(io::Error::new(error.kind(), format!("failed to install the clock hook: {error}")));
+    }
+    Ok(child)
+}
+
+fn hook(tracee: Tracee, level: ClockLevel, page: &Page) -> io::Result<()> {
+    match tracee.wait()? {
+        WaitStatus::Stopped(_, Signal::SIGTRAP) => {}
+        other => {
+            return Err(io::Error::other(format!(
+                "expected the program to stop at its first instruction, not: {other:?}"
+            )));
+        }
+    }
+    inject::hook(tracee, page, level == ClockLevel::Reads)?;
+    match level {
+        ClockLevel::Reads => Ok(ptrace::detach(tracee.0, None)?),
+        ClockLevel::Waits => tracer::seize(tracee.0),
+    }
+}
+
+/// Starts a program from a new thread, which then traces the program.
+fn traced(mut command: Command, page: &Arc<Page>) -> io::Result<Child> {
+    let (sender, receiver) = mpsc::sync_channel(1);
+    let page = Arc::clone(page);
+    let exit_status = Arc::new(SharedExitStatus::default());
+    thread::Builder::new().name("clock tracer".into()).spawn({
+        let exit_status = Arc::clone(&exit_status);
+        move || {
+            let child = start(&mut command, ClockLevel::Waits, &page).and_then(|child| {
+                let pidfd = Pidfd::open(pid_of(&child))?;
+                Ok((WaitRestarter::new(pidfd.try_clone()?), pidfd, child))
+            });
+            let leader = child.as_ref().ok().map(|(restarter, _, child)| (restarter.clone(), pid_of(child)));
+            // If the program could not be started or the caller has ended, the tracer thread exits. The
+            // kernel then kills any process that this thread traces.
+            if let (Ok(()), Some((restarter, leader))) = (sender.send(child), leader) {
+                tracer::trace(leader, page, &exit_status, &restarter);
+            }
+        }
+    })?;
+    let (restarter, pidfd, child) =
+        receiver.recv().map_err(|_| io::Error::other("the tracer thread panicked"))??;
+    Ok(Child::traced(child, exit_status, pidfd, restarter))
+}
