@@ -8,8 +8,8 @@
 use std::io::{self, BufWriter, Write};
 use std::process::ExitCode;
 
-use history_checker::history::{Completion, Event, Header, NodeId, Op, ProcessId, RunStage, write_line};
-use history_checker::model::{Register, SequentialSpec};
+use checkers::model::{Register, SequentialSpec};
+use evidence::history::{Completion, Event, Header, NodeId, Op, ProcessId, RunStage, write_line};
 
 /// The parameters of the history.
 struct Run {

@@ -4,7 +4,7 @@
 //! result. `HISTORY.md` specifies the format of a [`History`].
 //!
 //! ```
-//! use history_checker::{Budget, History, Verdict, check_history, verdict};
+//! use checkers::{Budget, History, Verdict, check_history, verdict};
 //!
 //! // One client writes 7, and another then reads it.
 //! let text = r#"{"format":2,"kind":"history","origin_ns":0,"system":"example","workload":"register","seed":1}
@@ -22,7 +22,7 @@
 //! let findings = check_history(history, Budget::default());
 //! assert_eq!(verdict(&findings), Verdict::Invalid);
 //! println!("{}", findings[0]);
-//! # Ok::<(), history_checker::Malformed>(())
+//! # Ok::<(), checkers::Malformed>(())
 //! ```
 //!
 //! # Your own model
@@ -32,7 +32,7 @@
 //! consecutive IDs:
 //!
 //! ```
-//! use history_checker::{Budget, Call, Linearizability, SequentialSpec, check_calls};
+//! use checkers::{Budget, Call, Linearizability, SequentialSpec, check_calls};
 //!
 //! #[derive(Clone, PartialEq, Hash)]
 //! struct IdService {
@@ -61,7 +61,7 @@
 //! // Here, the ID 2 was returned before the ID 1 was requested.
 //! let consecutive = [Call::answered((), 10, 2, 20)?, Call::answered((), 30, 1, 40)?];
 //! assert!(matches!(check(&consecutive), Linearizability::Violated { .. }));
-//! # Ok::<(), history_checker::ReversedTimes>(())
+//! # Ok::<(), checkers::ReversedTimes>(())
 //! ```
 //!
 //! # Stability
@@ -78,13 +78,13 @@ mod liveness;
 pub use calls::{Call, Linearizability, ReversedTimes, check_calls};
 pub use check::check_history;
 #[doc(inline)]
+pub use evidence::history::History;
+#[doc(inline)]
+pub use evidence::history::json::{Malformed, Warning};
+#[doc(inline)]
 pub use finding::{
     Budget, Doubt, Finding, NotChecked, Stop, UnknownReason, Verdict, Violation, ViolationKind, verdict,
 };
-#[doc(inline)]
-pub use history::History;
-#[doc(inline)]
-pub use history::json::{Malformed, Warning};
 pub use stateright::semantics::SequentialSpec;
 
 // Everything below is internal to the harness.
@@ -109,19 +109,10 @@ pub use {
     client::staleness::CHECKER as STALENESS,
     client::transactions::{self, CHECKER as TRANSACTIONS},
     coverage::CHECKER as COVERAGE,
-    evidence::summary::Summary,
-    evidence::text::{self, log_lines, plain},
-    evidence::timeline::{self, COUNTERS, Counter, Timeline},
-    evidence::{
-        Bound, CheckerOutput, Consistency, Evidence, Exception, Expectations, ExpectedFault, MajorityService,
-        NO_LOGS, NodeGroup, Observable, Observables, Quirk, RaftSettings, ServiceTimes, TimeLimit, Tolerance,
-        Topology, disturbance, history, overload,
-    },
     explain::counterexample::Counterexample,
     explain::diagnosis::{Diagnosis, completed_at, diagnose, headline},
     explain::picture,
     finding::Checker,
-    history::trace::{self, Trace},
     linearizable::CHECKER as LINEARIZABLE,
     liveness::STOP_LIMIT,
     liveness::bounds::counters,

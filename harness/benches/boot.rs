@@ -14,8 +14,7 @@ use std::path::Path;
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
-use checkers::history::{Completion, NodeId, Op};
-use checkers::model::Object;
+use evidence::history::{Completion, NodeId, Object, Op};
 use harness::plan::Plan;
 use harness::plan::consent::Admitted;
 use harness::results::run_dir::{Purpose, RunDir};

@@ -12,7 +12,7 @@
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
-use checkers::history::{Completion, NodeId, Op};
+use evidence::history::{Completion, NodeId, Op};
 use harness::os::stop::StopRequest;
 use harness::plan::Plan;
 use harness::results::run_dir::{Purpose, RunDir};

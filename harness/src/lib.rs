@@ -22,7 +22,7 @@
 //! let plan = planner.plan(1)?;
 //! assert_eq!(plan.schedule.injections().next().map(|injection| injection.fault.name), Some("kill"));
 //! assert_eq!(plan, planner.plan(1)?);
-//! # Ok::<(), harness::error::Error>(())
+//! # Ok::<(), systems::error::Error>(())
 //! ```
 
 pub mod cli;
@@ -37,5 +37,3 @@ pub mod search;
 mod series;
 pub mod spec;
 pub mod workload;
-
-pub use systems::error;

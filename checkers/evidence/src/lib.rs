@@ -3,12 +3,12 @@
 //!
 //! This crate is internal to the program `harness`, and its interface may change in any release.
 //!
-//! Nodes, clients and the nemesis write these types, and the crate `history-checker` judges them. This crate
+//! Nodes, clients and the nemesis write these types, and the crate `checkers` judges them. This crate
 //! also derives facts from them, such as the [`connectivity`] of the nodes, but it leaves verdicts to the
 //! checkers.
 //!
 //! ```
-//! use history_evidence::{Evidence, history::History, timeline::Timeline};
+//! use evidence::{Evidence, history::History, timeline::Timeline};
 //!
 //! let text = r#"{"format":2,"kind":"history","origin_ns":0,"system":"example","workload":"register","seed":1}
 //! {"time":1,"type":"invoke","process":0,"node":"n1","f":"write","key":"x","value":7}
@@ -20,7 +20,7 @@
 //!
 //! let timeline = Timeline::of(&Evidence::from(history));
 //! assert_eq!(timeline.counts().get("answers", None), 1);
-//! # Ok::<(), history_evidence::history::json::Malformed>(())
+//! # Ok::<(), evidence::history::json::Malformed>(())
 //! ```
 
 pub mod history;

@@ -3,9 +3,8 @@
 
 #![no_main]
 
-use history_checker::History;
-use history_checker::history::write_line;
-use libfuzzer_sys::fuzz_target;
+use evidence::history::{History, write_line};
+use libfuzzer_sys::{fuzz_target};
 
 fuzz_target!(|text: &str| {
     let Ok((history, _)) = History::parse(text, "history.jsonl") else { return };

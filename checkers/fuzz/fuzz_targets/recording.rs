@@ -3,8 +3,8 @@
 
 #![no_main]
 
-use history_checker::Budget;
-use history_import::{CheckOptions, Recording, judge, to_edn};
+use checkers::Budget;
+use import::{CheckOptions, Recording, judge, to_edn};
 use libfuzzer_sys::fuzz_target;
 
 fuzz_target!(|bytes: &[u8]| {

@@ -2,9 +2,9 @@
 
 #![no_main]
 
-use history_checker::Trace;
-use history_checker::history::NodeId;
-use libfuzzer_sys::fuzz_target;
+use evidence::history::{NodeId};
+use evidence::trace::{Trace};
+use libfuzzer_sys::{fuzz_target};
 
 fuzz_target!(|text: &str| {
     let _ = Trace::parse(text, "trace.jsonl", NodeId(1));

@@ -11,7 +11,7 @@
 
 use std::collections::{HashMap, HashSet};
 
-use checkers::history::{
+use evidence::history::{
     Completion, Edn, Event, FaultAction, History, MicroOp, Op, Operation, ProcessId, Recorded, Reply, Time,
     Value, Values,
 };

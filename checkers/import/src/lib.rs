@@ -1,10 +1,11 @@
-//! Reads the histories that other tools record, and converts them to the [`History`](checkers::History) that
+//! Reads the histories that other tools record, and converts them to the [`History`](evidence::history::History) that
 //! all checkers judge.
 //!
 //! This crate is internal to the program `harness`, and its interface may change in any release.
 //!
 //! ```
-//! use history_import::{CheckOptions, Recording, Verdict, judge};
+//! use checkers::Verdict;
+//! use import::{CheckOptions, Recording, judge};
 //!
 //! let text = "{:process 0, :type :invoke, :f :write, :value 5}
 //!             {:process 0, :type :ok, :f :write, :value 5}
@@ -26,7 +27,6 @@ mod export;
 mod read;
 
 pub use check::{CheckOptions, CheckOutcome, InitialValue, InvalidCheckOptions, judge};
-pub use checkers::Verdict;
 pub use convert::model::{MODELS, ModelName};
 pub use export::to_edn;
 pub use read::{Format, Recording};

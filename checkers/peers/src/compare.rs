@@ -2,9 +2,9 @@
 
 use std::panic::catch_unwind;
 
-use history_checker::Budget;
-use history_checker::linearizable::{ObjectJudgement, judge};
-use history_checker::model::Register;
+use checkers::Budget;
+use checkers::linearizable::{ObjectJudgement, judge};
+use checkers::model::Register;
 
 use crate::histories::draw::draw;
 use crate::others;

@@ -169,7 +169,7 @@ impl Budget {
 ///
 /// ```
 /// use std::sync::atomic::{AtomicBool, Ordering};
-/// use history_checker::{Budget, Stop};
+/// use checkers::{Budget, Stop};
 ///
 /// static INTERRUPTED: AtomicBool = AtomicBool::new(false);
 /// let budget = Budget { stop: Some(Stop(&INTERRUPTED)), ..Budget::default() };

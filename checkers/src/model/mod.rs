@@ -23,7 +23,6 @@ use crate::finding::Budget;
 pub use call::{ModelCall, ObjectJudgement};
 pub(crate) use counter::Counter;
 pub(crate) use election::Election;
-pub use evidence::history::Object;
 pub use list::List;
 pub(crate) use lock::Lock;
 pub(crate) use queue::Queue;

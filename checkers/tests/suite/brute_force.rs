@@ -2,10 +2,9 @@
 
 use std::collections::HashSet;
 
-use history_checker::History;
-use history_checker::history::{Operation, Reply};
-use history_checker::linearizable::ModelCall;
-use history_checker::model::{Register, SequentialSpec};
+use checkers::linearizable::ModelCall;
+use checkers::model::{Register, SequentialSpec};
+use evidence::history::{History, Operation, Reply};
 
 /// Converts the operations of a history to calls, as the checker does for its search.
 pub(crate) fn calls(history: &History) -> Vec<ModelCall<Register>> {

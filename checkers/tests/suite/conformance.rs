@@ -3,8 +3,10 @@
 use std::collections::{BTreeMap, HashSet};
 use std::path::Path;
 
-use history_checker::timeline::{COUNTERS, Counter};
-use history_checker::{Budget, CHECKERS, Evidence, Expectations, History, Verdict};
+use checkers::{Budget, CHECKERS, Verdict};
+use evidence::history::History;
+use evidence::timeline::{COUNTERS, Counter};
+use evidence::{Evidence, Expectations};
 
 fn manifest_dir() -> &'static Path {
     Path::new(env!("CARGO_MANIFEST_DIR"))
@@ -34,7 +36,7 @@ fn every_counter_has_a_name_and_a_description() {
 /// A run without events proves nothing, whatever the expectations are.
 #[test]
 fn nothing_is_valid_for_a_run_without_events() {
-    let header = history_checker::history::Header {
+    let header = evidence::history::Header {
         origin_ns: 0,
         system: "none".into(),
         workload: "register".into(),
@@ -62,7 +64,7 @@ fn the_checkers_depend_on_no_crate_of_the_harness() {
     for (name, allowed) in [
         ("history-evidence", &[][..]),
         ("history-checker", &["history-evidence"]),
-        ("history-import", &["history-checker"]),
+        ("history-import", &["history-checker", "history-evidence"]),
     ] {
         let mut dependencies = members[name].clone();
         dependencies.retain(|dependency| members.contains_key(dependency));
@@ -72,20 +74,17 @@ fn the_checkers_depend_on_no_crate_of_the_harness() {
 
 #[test]
 fn a_checker_that_panics_is_unknown_and_the_others_still_report() {
-    let mut broken = history_checker::linearizable::CHECKER;
+    let mut broken = checkers::linearizable::CHECKER;
     broken.name = "broken";
     broken.applies = |_| panic!("index {} is out of range", 7);
     let story = crate::story::Story::read(
         "a stale read",
         "0 invoke write x 1\n0 ok write x 1\n0 invoke read x\n0 ok read x nil",
     );
-    let findings = history_checker::check(
-        &[&broken, &history_checker::linearizable::CHECKER],
-        &story.evidence,
-        story.budget,
-    );
+    let findings =
+        checkers::check(&[&broken, &checkers::linearizable::CHECKER], &story.evidence, story.budget);
     assert_eq!(
-        findings.iter().map(history_checker::Finding::verdict).collect::<Vec<_>>(),
+        findings.iter().map(checkers::Finding::verdict).collect::<Vec<_>>(),
         [Verdict::Unknown, Verdict::Invalid]
     );
     assert!(findings[0].summary.contains("index 7 is out of range"), "{}", findings[0].summary);

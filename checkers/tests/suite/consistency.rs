@@ -4,14 +4,12 @@
 
 use std::collections::BTreeMap;
 
-use history_checker::history::{
+use checkers::model::{Register, SequentialSpec};
+use checkers::{Budget, Checker, Finding, SEQUENTIAL, STALENESS, TRANSACTIONS, Verdict};
+use evidence::history::{
     Completion, Event, Header, History, MicroOp, Op, Operation, ProcessId, Reply, Value,
 };
-use history_checker::model::{Register, SequentialSpec};
-use history_checker::{
-    Budget, Checker, Consistency, Evidence, Expectations, Finding, SEQUENTIAL, STALENESS, TRANSACTIONS,
-    Verdict,
-};
+use evidence::{Consistency, Evidence, Expectations};
 
 use crate::histories::rng::SeededRng;
 use crate::random::cases;

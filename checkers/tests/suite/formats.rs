@@ -1,11 +1,11 @@
 //! Tests of the file formats. A written file must be read back unchanged, and an error in a damaged file must
 //! name the file, the line and the field.
 
-use history_checker::history::{
-    Completion, Event, FaultAction, FaultEffect, Header, MicroOp, NodeId, Op, Outcome, ProcessId, Receipt,
-    Reply, RunStage, Source, WatchEvent, write_line,
+use evidence::history::{
+    Completion, Event, FaultAction, FaultEffect, Header, History, MicroOp, NodeId, Op, Outcome, ProcessId,
+    Receipt, Reply, RunStage, Source, WatchEvent, write_line,
 };
-use history_checker::{History, Trace};
+use evidence::trace::Trace;
 
 const HEADER: &str =
     r#"{"format":2,"kind":"history","origin_ns":5,"system":"raft-kv","workload":"register","seed":7}"#;
@@ -78,7 +78,7 @@ fn every_event() -> Vec<Event> {
     });
     events.push(Event::UnexpectedExit {
         cause: "no entry at log.rs:7".into(),
-        intent: Some(history_checker::history::ExitIntent::Retry),
+        intent: Some(evidence::history::ExitIntent::Retry),
         time: 24,
         node: NodeId(4),
         status: "signal 6 (SIGABRT)".into(),

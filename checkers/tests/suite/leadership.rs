@@ -5,8 +5,9 @@
 use std::fs;
 use std::path::Path;
 
-use history_checker::history::NodeId;
-use history_checker::{Evidence, Expectations, History, Trace};
+use evidence::history::{History, NodeId};
+use evidence::trace::Trace;
+use evidence::{Evidence, Expectations};
 
 /// For each saved failure, its name, the time without a leader in ms, and the time with two leaders in ms.
 const EXPECTED: [(&str, f64, f64); 8] = [
@@ -27,7 +28,7 @@ fn saved_failures_have_the_leaders_that_their_traces_show() {
     for (name, leaderless_ms, two_leaders_ms) in EXPECTED {
         let evidence =
             read(&Path::new(env!("CARGO_MANIFEST_DIR")).join("../harness/tests/records").join(name));
-        let counters = history_checker::counters(&evidence);
+        let counters = checkers::counters(&evidence);
         assert_eq!(
             [counters["leaderless_ms"], counters["two_leaders_ms"]],
             [leaderless_ms as u64, two_leaders_ms as u64],

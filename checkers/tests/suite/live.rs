@@ -1,8 +1,7 @@
 //! Compares the check during a run with a brute-force search on each prefix of a history.
 
-use history_checker::History;
-use history_checker::history::Event;
-use history_checker::linearizable::LiveCheck;
+use checkers::linearizable::LiveCheck;
+use evidence::history::{Event, History};
 
 use crate::brute_force::{brute_force, calls};
 use crate::random::{Shape, cases, for_all};

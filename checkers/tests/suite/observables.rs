@@ -2,14 +2,12 @@
 //! event must be read back unchanged. A checker must not judge a run if the traces cannot contain the events
 //! that the checker needs.
 
-use history_checker::history::{Event, FaultAction, FaultEffect, Header, NodeId, Outcome, Receipt};
-use history_checker::trace::{
-    Digest, PreVoteAnswer, Role, SnapshotOrigin, TraceEvent, TraceLine, TransferProgress,
+use checkers::{Budget, CHECKERS, Checker, Verdict, check, finding, raft};
+use evidence::history::{Event, FaultAction, FaultEffect, Header, History, NodeId, Outcome, Receipt};
+use evidence::trace::{
+    Digest, PreVoteAnswer, Role, SnapshotOrigin, Trace, TraceEvent, TraceLine, TransferProgress,
 };
-use history_checker::{
-    Budget, CHECKERS, Checker, Evidence, Expectations, History, Observable, Observables, Trace, Verdict,
-    check, finding, raft,
-};
+use evidence::{Evidence, Expectations, Observable, Observables};
 
 const NODE: NodeId = NodeId(2);
 
@@ -100,7 +98,7 @@ fn checkers_without_the_necessary_events_are_left_out() {
 
 #[test]
 fn counters_with_candidates_are_left_out_if_traces_contain_only_leaders() {
-    let seen = |shown| history_checker::counters(&evidence(shown, &[(Role::Leader, 2)]));
+    let seen = |shown| checkers::counters(&evidence(shown, &[(Role::Leader, 2)]));
     let mut with_refusals = Observables::of_raft_log();
     with_refusals.0.insert(Observable::PreVoteRefused);
     let of_leaders = seen(only_leaders());

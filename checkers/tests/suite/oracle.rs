@@ -4,10 +4,11 @@
 use std::cell::Cell;
 use std::collections::BTreeSet;
 
-use history_checker::history::{Completion, Event, Header, History, Op, ProcessId, Reply};
-use history_checker::linearizable::{ModelCall, ObjectJudgement, judge};
-use history_checker::model::{Register, SpecModel};
-use history_checker::{Budget, Evidence, Expectations, LINEARIZABLE, Verdict};
+use checkers::linearizable::{ModelCall, ObjectJudgement, judge};
+use checkers::model::{Register, SpecModel};
+use checkers::{Budget, LINEARIZABLE, Verdict};
+use evidence::history::{Completion, Event, Header, History, Op, ProcessId, Reply};
+use evidence::{Evidence, Expectations};
 use stateright::semantics::register::{Register as PlainRegister, RegisterOp, RegisterRet};
 
 use crate::brute_force::{brute_force, calls, proves};

@@ -1,6 +1,6 @@
 //! How an overloaded machine extends time limits.
 
-use history_checker::overload::{counted_between, was_severe};
+use evidence::overload::{counted_between, was_severe};
 
 use crate::story::Story;
 

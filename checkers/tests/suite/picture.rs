@@ -1,9 +1,11 @@
 //! Tests the picture of a counterexample, including its maximum size, and the core of the counterexample in
 //! `findings.json`.
 
-use history_checker::history::NodeId;
-use history_checker::picture::{BYTES_MAX, draw};
-use history_checker::{Budget, CHECKERS, Evidence, Expectations, Finding, History, Trace, check};
+use checkers::picture::{BYTES_MAX, draw};
+use checkers::{Budget, CHECKERS, Finding, check};
+use evidence::history::{History, NodeId};
+use evidence::trace::Trace;
+use evidence::{Evidence, Expectations};
 
 const HEADER: &str =
     r#"{"format":2,"kind":"history","origin_ns":1000,"system":"s <&> t","workload":"register","seed":7}"#;
@@ -73,8 +75,8 @@ fn assert_entities(text: &str) {
     }
 }
 
-fn draw_first(evidence: &Evidence, findings: &[history_checker::Finding]) -> Option<String> {
-    draw(evidence, &history_checker::diagnose(evidence, findings).first()?[0].finding)
+fn draw_first(evidence: &Evidence, findings: &[checkers::Finding]) -> Option<String> {
+    draw(evidence, &checkers::diagnose(evidence, findings).first()?[0].finding)
 }
 
 #[test]
@@ -133,7 +135,7 @@ fn a_violation_without_client_operations_is_drawn_from_the_traces() {
 fn the_log_of_a_crash_is_readable_and_follows_the_events() {
     let exit = r#"{"time":1,"type":"unexpected-exit","node":"n1","status":"SIGABRT","crash":true,"log":["{\"level\":\"fatal\",\"msg\":\"no WAL\"}"]}"#;
     let evidence = evidence(&format!("{exit}\n"), &[]);
-    let text = history_checker::explain::explain(&[], &evidence, &judged(&evidence), 0);
+    let text = checkers::explain::explain(&[], &evidence, &judged(&evidence), 0);
     assert!(text.contains("Events around") && text.ends_with("n1: FATAL no WAL\n"), "{text}");
 }
 
@@ -176,7 +178,7 @@ fn a_long_history_does_not_make_a_large_picture() {
 #[test]
 fn findings_contain_the_core_of_a_violation() {
     let evidence = evidence(STALE_READ, &[N1, N2]);
-    let text = history_checker::explain::to_json(&judged(&evidence), &evidence);
+    let text = checkers::explain::to_json(&judged(&evidence), &evidence);
     let file: serde_json::Value = serde_json::from_str(&text).expect("findings are JSON");
     let findings = file["findings"].as_array().expect("findings are a list");
     let linearizable = findings.iter().find(|finding| finding["checker"] == "linearizable");

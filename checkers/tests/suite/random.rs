@@ -6,9 +6,8 @@
 
 use std::collections::BTreeMap;
 
-use history_checker::History;
-use history_checker::history::{Completion, Event, Header, Op, ProcessId, Reply};
-use history_checker::model::{Register, SequentialSpec};
+use checkers::model::{Register, SequentialSpec};
+use evidence::history::{Completion, Event, Header, History, Op, ProcessId, Reply};
 use proptest::prelude::*;
 use proptest::test_runner::{Config, RngAlgorithm, TestRng, TestRunner};
 

@@ -4,8 +4,8 @@
 
 use std::path::{Path, PathBuf};
 
-use history_checker::explain::narrative;
-use history_checker::{CHECKERS, Finding, Verdict};
+use checkers::explain::narrative;
+use checkers::{CHECKERS, Finding, Verdict};
 
 use crate::story::Story;
 
@@ -32,7 +32,7 @@ fn every_story_has_its_expected_result() {
         let story = Story::read(&path.to_string_lossy(), &text);
         let actual = match CHECKERS.iter().find(|checker| checker.name == story.subject) {
             Some(checker) if story.evidence.by_workload().len() > 1 => {
-                render(&history_checker::check(&[checker], &story.evidence, story.budget)[0])
+                render(&checkers::check(&[checker], &story.evidence, story.budget)[0])
             }
             Some(checker) => render(&checker.check(&story.evidence, story.budget)),
             None if story.subject == "narrative" => narratives(&story),
@@ -57,9 +57,7 @@ fn every_checker_accepts_a_story_and_rejects_one() {
         let mut verdicts = Vec::new();
         for story in stories.iter().filter(|story| story.subject == checker.name) {
             verdicts.extend(
-                history_checker::check(&[checker], &story.evidence, story.budget)
-                    .iter()
-                    .map(Finding::verdict),
+                checkers::check(&[checker], &story.evidence, story.budget).iter().map(Finding::verdict),
             );
         }
         // `coverage` only reports what a run did not exercise.
@@ -73,9 +71,9 @@ fn every_checker_accepts_a_story_and_rejects_one() {
 fn failures(story: &Story) -> String {
     let mut checkers = CHECKERS.to_vec();
     checkers.retain(|checker| story.subject.split(' ').any(|name| name == checker.name));
-    let findings = history_checker::check(&checkers, &story.evidence, story.budget);
+    let findings = checkers::check(&checkers, &story.evidence, story.budget);
     let mut text = String::new();
-    for failure in history_checker::diagnose(&story.evidence, &findings) {
+    for failure in checkers::diagnose(&story.evidence, &findings) {
         text += &format!("{}\n", failure[0].heading());
         text.extend(failure[0].sentences().skip(1).map(|sentence| format!("  {sentence}\n")));
         text.extend(failure[1..].iter().map(|symptom| format!("  then {}\n", symptom.heading())));
@@ -93,7 +91,7 @@ fn narratives(story: &Story) -> String {
 }
 
 fn count(story: &Story) -> String {
-    let value = history_checker::counters(&story.evidence).remove(&story.subject);
+    let value = checkers::counters(&story.evidence).remove(&story.subject);
     format!(
         "{}\n",
         value.unwrap_or_else(|| panic!("{}: no such checker, and no such counter with a value", story.name))

@@ -59,21 +59,21 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use history_checker::history::trace::Progress;
-use history_checker::history::trace::{
-    Digest, LogIndex, Members, ReportedSettings, Role, SecondResponse, Term, TraceEvent, TraceLine,
+use checkers::Budget;
+use evidence::history::trace::{
+    Digest, LogIndex, Members, Progress, ReportedSettings, Role, SecondResponse, Term, TraceEvent, TraceLine,
 };
-use history_checker::history::{
-    Completion, Event, FailureReason, FaultAction, FaultEffect, Header, MicroOp, NodeId, Op, ProcessId,
-    Receipt, Reply, Resource, Source, WatchEvent,
+use evidence::history::{
+    Completion, Event, FailureReason, FaultAction, FaultEffect, Header, History, MicroOp, NodeId, Op,
+    ProcessId, Receipt, Reply, Resource, Source, WatchEvent,
+};
+use evidence::trace::Trace;
+use evidence::{
+    Bound, CheckerOutput, Evidence, Expectations, ExpectedFault, MajorityService, NodeGroup, Observable,
+    Observables, RaftSettings, ServiceTimes,
 };
 use serde::de::value::Error;
 use serde::de::{DeserializeOwned, IntoDeserializer};
-
-use history_checker::{
-    Bound, Budget, CheckerOutput, Evidence, Expectations, ExpectedFault, History, MajorityService, NodeGroup,
-    Observable, Observables, RaftSettings, ServiceTimes, Trace,
-};
 
 /// The input of a story.
 #[derive(Debug)]
@@ -256,7 +256,7 @@ impl<'a> StoryLine<'a> {
                 expectations.unavailable_max_ms =
                     expectations.unavailable_max_ms.or((what == "unavailable").then_some(limit_ms));
                 let times = ServiceTimes {
-                    limit: history_checker::TimeLimit::stated(limit_ms),
+                    limit: evidence::TimeLimit::stated(limit_ms),
                     answer_ms: 1000,
                     operation_timeout_ms: 2000,
                 };

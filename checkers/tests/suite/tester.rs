@@ -1,7 +1,7 @@
 //! Runs stateright's tester on the calls of one register, for the tests and for the package `checkers/peers`.
 
-use history_checker::linearizable::ModelCall;
-use history_checker::model::Register;
+use checkers::linearizable::ModelCall;
+use checkers::model::Register;
 use stateright::semantics::{ConsistencyTester, LinearizabilityTester};
 
 /// Returns true if stateright's tester finds the calls linearizable. The tester does not remember the states

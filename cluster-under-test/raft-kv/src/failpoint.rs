@@ -32,7 +32,9 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 
-use crate::trace::{TraceEvent, TraceWriter};
+use evidence::trace::TraceEvent;
+
+use crate::trace::TraceWriter;
 
 /// The exit status of a node that crashed at a failpoint.
 pub const EXIT_FAILPOINT: i32 = 86;

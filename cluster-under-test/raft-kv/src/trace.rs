@@ -19,10 +19,9 @@ use std::fs::{File, OpenOptions};
 use std::io::{self, Read, Seek, SeekFrom, Write};
 use std::path::Path;
 
-use evidence::trace::TraceLine;
+use evidence::trace::{TraceEvent, TraceLine};
 
 use crate::raft::events::traced;
-pub use crate::raft::events::{Digest, PreVoteAnswer, SnapshotOrigin, TraceEvent, TransferProgress};
 use crate::raft::{NodeId, Recovered};
 
 /// Writes the trace of one node.
@@ -115,6 +114,8 @@ pub(crate) fn boot(recovered: &Recovered, torn_bytes: u64) -> TraceEvent {
 
 #[cfg(test)]
 mod tests {
+    use evidence::trace::Digest;
+
     use super::*;
 
     #[test]

@@ -6,7 +6,7 @@ use std::fs::File;
 use std::net::Ipv4Addr;
 use std::process::{Child, Command, Stdio};
 
-use checkers::history::NodeId;
+use evidence::history::NodeId;
 use harness::plan::{Plan, RandomStream};
 use harness::results::run_dir::RunDir;
 use rand::{Rng, SeedableRng};

@@ -10,7 +10,7 @@
 //! let options = "--bug forget-vote --faults kill:all --nodes 3 --time-limit 5 --rate 30";
 //! let findings = self_test::Simulator::from_words(options)?.draw(1)?.run()?.judge();
 //! assert_eq!(checkers::verdict(&findings), checkers::Verdict::Invalid);
-//! # Ok::<(), harness::error::Error>(())
+//! # Ok::<(), systems::error::Error>(())
 //! ```
 
 pub mod matrix;

@@ -4,16 +4,16 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
-use checkers::text::count;
 use checkers::{Finding, UnknownReason, Verdict};
 use clap::Parser;
-use harness::error::{Error, Result};
+use evidence::text::count;
 use harness::os::pool::sweep;
 use harness::report::{Task, print_progress};
 use harness::spec::RunSpec;
 use raft_kv::bugs::{BUGS, Bug};
 use self_test::Simulator;
 use self_test::matrix::{self, Outcome, Row, Search};
+use systems::error::{Error, Result};
 
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;

@@ -4,14 +4,14 @@
 //! A [`Row`] says how one bug is sought. It can be simulated here, or written as an entry of a suite, which
 //! `harness suite` runs on real processes.
 
-use checkers::history::RunStage;
 use checkers::{Finding, UnknownReason, Verdict};
-use harness::error::Result;
+use evidence::history::RunStage;
 use harness::report::statistics;
 use harness::spec::RunSpec;
 use raft_kv::bugs::Bug;
 use raft_kv::hash::Hasher;
 use serde_json::json;
+use systems::error::Result;
 
 use crate::simulation::SimulatedRun;
 use crate::simulator::{BLACK_BOX, Simulator};

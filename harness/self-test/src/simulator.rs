@@ -1,16 +1,15 @@
 //! Draws the simulation of a seed: a plan from the planner of real runs, and the speed of the simulated
 //! machines.
 
-use checkers::{Observable, Tolerance};
-use harness::error::{Error, Result};
-use harness::plan::consent::Admitted;
-
+use evidence::{Observable, Tolerance};
 use harness::plan::Planner;
+use harness::plan::consent::Admitted;
 use harness::search::{self, Batch, Search};
 use harness::spec::{Mode, RunKind, RunSpec, Searching};
 use nemesis::faults::{BEFORE, Fault, Params};
 use rand::{RngExt, SeedableRng};
 use rand_pcg::Pcg64Mcg;
+use systems::error::{Error, Result};
 
 use crate::simulation::{Environment, Simulation};
 

@@ -7,11 +7,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::process::Command;
 
-use checkers::disturbance::until_healed;
 use checkers::explain::narrative::{self, Line, Topic};
-use checkers::history::{NodeId, RunStage};
-use checkers::timeline::{COUNTERS, Counter, leadership_intervals};
-use checkers::{Evidence, Finding, Verdict};
+use checkers::{Finding, Verdict};
+use evidence::Evidence;
+use evidence::disturbance::until_healed;
+use evidence::history::{NodeId, RunStage};
+use evidence::timeline::{COUNTERS, Counter, leadership_intervals};
 use harness::os::pool::sweep;
 use harness::plan::Plan;
 use harness::report::files::judge_run;

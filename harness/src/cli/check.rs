@@ -8,13 +8,14 @@ use std::time::{Duration, Instant};
 // Unlike the standard macro, this one does not panic if the pipe is closed.
 use anstream::eprintln;
 use checkers::finding::Doubt;
-use checkers::history::RunStage;
-use checkers::transactions::Level;
-use checkers::{Budget, Finding, UnknownReason, Verdict, plain};
-use history_import::{CheckOptions, InitialValue, ModelName};
+use checkers::{Budget, Finding, UnknownReason, Verdict};
+use evidence::history::RunStage;
+use evidence::level::Level;
+use evidence::text::plain;
+use import::{CheckOptions, InitialValue, ModelName};
+use systems::error::{Error, Result};
 
 use crate::cli::limits::{self, CheckLimits};
-use crate::error::{Error, Result};
 use crate::os::output::write_named;
 use crate::os::stop::StopRequest;
 use crate::plan::Plan;
@@ -219,7 +220,7 @@ fn show(judged: &Judged, path: &Path, args: &Args) -> Result<()> {
             )
             .help("record a run with a single --workload"));
         }
-        let edn = history_import::to_edn(&record.evidence.history);
+        let edn = import::to_edn(&record.evidence.history);
         write_named("--export-edn", out, &edn, |_| false)?;
     }
     printed

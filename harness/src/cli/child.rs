@@ -6,9 +6,10 @@
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
+use systems::error::Result;
+
 use super::locations::Locations;
 use super::single_run::{SingleRun, with_current_programs, with_derived_expectations};
-use crate::error::Result;
 use crate::plan::Plan;
 use crate::plan::consent::Admitted;
 use crate::results::symptom::Symptom;

@@ -3,9 +3,9 @@
 use std::path::PathBuf;
 use std::process::ExitCode;
 
-use checkers::text::count;
+use evidence::text::count;
+use systems::error::Result;
 
-use crate::error::Result;
 use crate::report::index;
 
 #[derive(clap::Args)]

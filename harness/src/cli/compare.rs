@@ -2,7 +2,8 @@
 
 use std::process::ExitCode;
 
-use crate::error::Result;
+use systems::error::Result;
+
 use crate::series::suite::{Suite, SuiteEntry};
 use crate::series::{DECISIVE, SeriesOptions, Shard};
 use crate::spec::{self, RunSpec};

@@ -4,9 +4,9 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use clap::Parser;
+use systems::error::{Error, Result};
 
 use super::{Cli, Command};
-use crate::error::{Error, Result};
 use crate::failures::Saved;
 use crate::plan::Planner;
 use crate::plan::consent::Admitted;
@@ -111,7 +111,7 @@ fn check_spec(mut spec: RunSpec) -> Result<()> {
         let spec = Admitted::spec(spec, true)?;
         let planner = selection::planner(&spec, &spec.kind(Searching::ByDefault)?, this_machine);
         return match planner.and_then(|planner| planner.plan(1)) {
-            Err(error) if error.origin == crate::error::ErrorOrigin::Usage => Err(error),
+            Err(error) if error.origin == systems::error::ErrorOrigin::Usage => Err(error),
             _ => Ok(()),
         };
     }

@@ -6,10 +6,10 @@ use std::process::ExitCode;
 
 use checkers::Budget;
 use checkers::explain::explain;
-use checkers::plain::one_line;
-use history_import::CheckOptions;
+use evidence::text::plain::one_line;
+use import::CheckOptions;
+use systems::error::{Error, Result};
 
-use crate::error::{Error, Result};
 use crate::os::wrap;
 use crate::report::WITHOUT_LOGS;
 use crate::results::record::{LATEST, Record};

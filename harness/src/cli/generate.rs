@@ -5,8 +5,7 @@ use std::process::ExitCode;
 
 use clap::CommandFactory;
 use clap_complete::Shell;
-
-use crate::error::{Error, Result};
+use systems::error::{Error, Result};
 
 #[derive(clap::Args)]
 pub(super) struct Completions {

@@ -15,7 +15,7 @@ use std::time::{Duration, Instant};
 
 use checkers::Budget;
 use checkers::finding::Stop;
-use checkers::text::ParseError;
+use evidence::text::ParseError;
 use sandbox::os::proc::resident_bytes;
 
 use crate::spec::Span;

@@ -3,19 +3,19 @@
 
 use std::process::ExitCode;
 
-use checkers::transactions::Level;
 use clap::ValueEnum;
 use clap::builder::NonEmptyStringValueParser;
-use history_import::MODELS;
+use evidence::level::Level;
+use import::MODELS;
 use nemesis::faults::FAULTS;
 use nemesis::faults::selection::GROUPS;
 use systems::System;
+use systems::error::{Error, Result};
 use systems::parameters::Parameter;
 
-use crate::error::{Error, Result};
 use crate::series::suite::Suite;
 use crate::spec::faults::{check_machine, check_support, machine, opt_in_reason};
-use crate::spec::scenario::{self};
+use crate::spec::scenario;
 use crate::workload::WORKLOADS;
 
 #[derive(clap::Args)]
@@ -125,7 +125,7 @@ fn items(kind: ListKind, system: &System) -> Vec<(String, String)> {
             checkers::CHECKERS.iter().map(|checker| item(checker.name, checker.about)).collect()
         }
         ListKind::Counters => {
-            checkers::COUNTERS.iter().map(|counter| item(counter.name, counter.about)).collect()
+            evidence::timeline::COUNTERS.iter().map(|counter| item(counter.name, counter.about)).collect()
         }
         ListKind::Systems => systems::all().map(|system| item(&system.name, &about(system))).collect(),
         ListKind::Versions => versions(),

@@ -8,11 +8,11 @@ use std::sync::Arc;
 use nemesis::faults::Needs;
 use sandbox::net::{self, Request, Sandbox};
 use sandbox::time::stepper;
+use systems::error::{Error, Result};
 use tracing_subscriber::filter::Targets;
 use tracing_subscriber::fmt::MakeWriter;
 use tracing_subscriber::prelude::*;
 
-use crate::error::{Error, Result};
 use crate::plan::Plan;
 use crate::plan::consent::Admitted;
 use crate::results::locate::{failure_name, find_failure, ignore_in_git};

@@ -7,11 +7,12 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use anstream::{AutoStream, ColorChoice};
-use checkers::{Verdict, plain};
+use checkers::Verdict;
 use clap::{CommandFactory, Parser, Subcommand};
+use evidence::text::plain;
+use systems::error::{Error, Result};
 use systems::shell::quoted;
 
-use crate::error::{Error, Result};
 use crate::os::wrap;
 use crate::plan::Plan;
 use crate::report::{NextSteps, live};

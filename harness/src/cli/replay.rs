@@ -5,11 +5,11 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use checkers::Verdict;
-use checkers::text::count;
+use evidence::text::count;
 use serde_json::json;
+use systems::error::{Error, Result};
 
 use super::locations::Locations;
-use crate::error::{Error, Result};
 use crate::failures::{Occurrence, Rate};
 use crate::os::stop::StopRequest;
 use crate::plan::Plan;
@@ -422,8 +422,8 @@ fn print_results(
             add(command, &[format!("{} {command} {run}", super::program())]);
         }
     }
-    let text =
-        plans.local.as_ref().map(LocalSystem::to_text).unwrap_or_default() + &checkers::plain::lines(&text);
+    let text = plans.local.as_ref().map(LocalSystem::to_text).unwrap_or_default()
+        + &evidence::text::plain::lines(&text);
 
     let reproduced = replays.0.iter().filter(|replay| replay.outcome == ReplayOutcome::Recurred).count();
     let object = json!({

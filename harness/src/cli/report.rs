@@ -3,9 +3,9 @@
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
-use history_import::CheckOptions;
+use import::CheckOptions;
+use systems::error::{Error, Result};
 
-use crate::error::{Error, Result};
 use crate::report::files::write_page;
 use crate::report::index;
 use crate::reproduce::saved;

@@ -2,10 +2,10 @@
 
 use std::process::ExitCode;
 
+use systems::error::{Error, Result};
 use tracing_subscriber::util::SubscriberInitExt;
 
 use super::locations::{Locations, logger};
-use crate::error::{Error, Result};
 use crate::series::suite::{Suite, SuiteCase, cases};
 use crate::series::{self, NightlyOptions, SeriesOptions, SeriesOutput, Shard};
 use crate::spec::Span;

@@ -3,9 +3,10 @@
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
+use systems::error::{Error, Result};
+
 use super::locations::Locations;
 use super::path_argument;
-use crate::error::{Error, Result};
 use crate::failures::{self, Occurrence, Saved, SavedSymptom};
 use crate::report::labelled;
 use crate::reproduce::listing::{Listing, is_in_checkout};

@@ -6,10 +6,10 @@ use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 use serde_json::json;
+use systems::error::{Error, Result};
 use systems::program::sha256_of;
 
 use super::locations::Locations;
-use crate::error::{Error, Result};
 use crate::failures::SavedSymptom;
 use crate::report::{labelled, print_progress};
 use crate::reproduce::failure::RunFailure;
@@ -84,7 +84,7 @@ pub(super) fn run(args: &ShrinkArgs) -> Result<ExitCode> {
             format!("{reason}, so the recorded run is still the smallest that has failed"),
             "The same command continues, and `harness replay` repeats that run.".to_owned(),
         ];
-        super::print(&checkers::plain::lines(&(others + &labelled("UNKNOWN", 9, &lines))))?;
+        super::print(&evidence::text::plain::lines(&(others + &labelled("UNKNOWN", 9, &lines))))?;
         return Ok(ExitCode::from(2));
     };
     smallest.apply(&mut occurrence);
@@ -112,7 +112,7 @@ pub(super) fn run(args: &ShrinkArgs) -> Result<ExitCode> {
         ("replay", vec![command("replay", &directory)]),
     ];
     let text: String = sections.iter().map(|(label, lines)| labelled(label, 9, lines)).collect();
-    super::print(&checkers::plain::lines(&(text + &others))).map(|()| ExitCode::SUCCESS)
+    super::print(&evidence::text::plain::lines(&(text + &others))).map(|()| ExitCode::SUCCESS)
 }
 
 /// Describes the violations that the runs of the shrinker have had instead of the sought one, each with a
@@ -164,7 +164,7 @@ fn failure_in(named: &Named, path: &Path, args: &ShrinkArgs) -> Result<RunFailur
         Ok(failed.is_none())
     })?;
     let Some((failure, run)) = failed else {
-        let runs = checkers::text::count(runs, "run");
+        let runs = evidence::text::count(runs, "run");
         return Err(Error::usage(format!(
             "{} has no failed run, and its plan did not fail in {runs}",
             path.display()

@@ -2,9 +2,9 @@
 
 use checkers::Verdict;
 use sandbox::net::Sandbox;
+use systems::error::{Error, Result};
 
 use super::locations::Locations;
-use crate::error::{Error, Result};
 use crate::os::stop::StopRequest;
 use crate::plan::Plan;
 use crate::plan::consent::Admitted;

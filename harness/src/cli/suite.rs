@@ -10,8 +10,8 @@ use std::process::ExitCode;
 use std::time::SystemTime;
 
 use clap::builder::NonEmptyStringValueParser;
+use systems::error::{Error, Result};
 
-use crate::error::{Error, Result};
 use crate::results::run_dir::date;
 use crate::series::suite::{NIGHTLY, Suite, cases};
 use crate::series::{NightlyOptions, SeriesOptions, Shard};

@@ -3,12 +3,13 @@
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
-use checkers::text::count;
-use checkers::{Consistency, Verdict};
+use checkers::Verdict;
+use evidence::Consistency;
+use evidence::text::count;
 use systems::Reads;
+use systems::error::Result;
 
 use super::single_run::{SingleRun, with_current_programs, with_derived_expectations};
-use crate::error::Result;
 use crate::plan::Plan;
 use crate::plan::consent::Admitted;
 use crate::report::{self, JudgedRun, files, print_labelled};

@@ -8,10 +8,10 @@ use std::net::{IpAddr, SocketAddr};
 use std::process::ExitCode;
 use std::time::Duration;
 
-use checkers::plain;
+use evidence::text::plain;
+use systems::error::{Error, Result};
 
 use super::locations::Locations;
-use crate::error::{Error, Result};
 use crate::os::stop::StopRequest;
 use crate::plan::Planner;
 use crate::plan::consent::Admitted;

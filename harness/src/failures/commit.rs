@@ -3,12 +3,13 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use systems::error::{Error, Result};
+
 use super::occurrence::Occurrence;
 use super::regression::Regression;
 use super::rule::Acceptance;
 use super::saved::{Saved, SavedFile, State};
 use super::signature::Signature;
-use crate::error::{Error, Result};
 
 /// Writes rules that match all violations of a failure, whose example is the first of its `occurrences`.
 /// Returns their file and their text.

@@ -9,8 +9,8 @@ use std::path::PathBuf;
 
 use checkers::Verdict;
 use checkers::finding::{Harm, ViolationKind};
-use checkers::history::NodeId;
-use checkers::text::joined;
+use evidence::history::NodeId;
+use evidence::text::joined;
 use serde::{Deserialize, Serialize};
 use systems::names::is_plain_name;
 use systems::program::sha256_of;

@@ -5,11 +5,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 use serde::{Deserialize, Serialize};
+use systems::error::{Error, Result};
 
 use super::occurrence::{Occurrence, SavedViolation};
 use super::regression::{self, Regression};
 use super::rule::Acceptance;
-use crate::error::{Error, Result};
 use crate::os::record;
 
 /// The default directory. It belongs to the checkout, so `--results` does not move it.

@@ -36,7 +36,7 @@ const ALIKE: [&[ViolationKind]; 4] = [
 pub(crate) struct SavedSymptom {
     /// A kind of violation such as `lost-write`, or a reason for doubt such as `unexpected-exit`.
     pub kind: String,
-    /// The message and place of a crash, [without numbers and directories](checkers::text::identity), the
+    /// The message and place of a crash, [without numbers and directories](evidence::text::identity), the
     /// counter of an assertion, or what a doubt is about. Otherwise empty.
     pub message: String,
 }

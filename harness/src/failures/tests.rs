@@ -39,7 +39,7 @@ fn recorded(name: &str) -> Occurrence {
 }
 
 /// Returns what a directory has after its only file was written.
-fn committed<T>(write: impl FnOnce(&Path) -> crate::error::Result<T>) -> crate::error::Result<Saved> {
+fn committed<T>(write: impl FnOnce(&Path) -> systems::error::Result<T>) -> systems::error::Result<Saved> {
     let directory = tempfile::tempdir().expect("a temporary directory");
     write(directory.path())?;
     Saved::read(directory.path())
@@ -54,11 +54,11 @@ fn closed(example: &Occurrence) -> Saved {
     committed(|directory| close(directory, example, "fixed")).expect("a new file")
 }
 
-fn file(text: &str) -> crate::error::Result<Saved> {
+fn file(text: &str) -> systems::error::Result<Saved> {
     committed(|directory| crate::os::write(&directory.join("one.toml"), text))
 }
 
-fn rule(fields: &str) -> crate::error::Result<Saved> {
+fn rule(fields: &str) -> systems::error::Result<Saved> {
     file(&format!("[[accept]]\nsystem = 'mykv'\nreason = 'x'\n{fields}"))
 }
 

@@ -13,11 +13,10 @@ use std::fs::{self, File};
 use std::io::{self, Read, Seek, SeekFrom};
 use std::path::{Path, PathBuf};
 
-use checkers::log_lines::without_colours;
+use evidence::text::log_lines::without_colours;
 use nix::fcntl::{FallocateFlags, fallocate};
 
 use super::record;
-
 use crate::os::clock::monotonic_ns;
 
 /// Number of bytes that are kept at the beginning of a log.

@@ -17,8 +17,7 @@ use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use nix::sys::stat::{Mode, umask};
 use sandbox::os::resources;
 use sandbox::time::stepper;
-
-use crate::error::{Error, Result};
+use systems::error::{Error, Result};
 
 /// The runtime for clients and signals. A run must call this inside the sandbox, because a process with
 /// several threads cannot enter a sandbox.

@@ -5,9 +5,8 @@ use std::io::{self, ErrorKind, Write};
 use std::os::unix::fs::{FileTypeExt, MetadataExt};
 use std::path::Path;
 
+use systems::error::{Error, Result};
 use systems::file::replace;
-
-use crate::error::{Error, Result};
 
 /// Writes the output of an option, such as `--picture`, to the file that the option names. Devices and pipes,
 /// such as `/dev/stdout`, are written to directly. An existing file is replaced only if it is empty, already

@@ -5,8 +5,7 @@ use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
 use sandbox::time::stepper;
-
-use crate::error::{Error, Result};
+use systems::error::{Error, Result};
 
 /// In a stepped run, waiting costs nothing, but each end of a wait does.
 const STEPPED_PERIOD_MIN: Duration = Duration::from_millis(100);

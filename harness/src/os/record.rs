@@ -9,14 +9,13 @@ use std::io::{self, ErrorKind, Read};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Component, Path};
 
-use checkers::history::json::check_format;
+use evidence::history::json::check_format;
 use flate2::Compression;
 use flate2::read::{GzDecoder, GzEncoder};
 use nix::fcntl::{self, AtFlags, OFlag};
 use nix::sys::stat::{Mode, fstatat};
 use serde::Deserialize;
-
-use crate::error::{Error, Result};
+use systems::error::{Error, Result};
 
 /// The version of a recorded file. It is read first, because the other fields depend on it.
 #[derive(Deserialize)]

@@ -9,12 +9,12 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
+use systems::error::{Error, Result};
 use tokio::runtime::Runtime;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::watch;
 
 use super::clock::monotonic_ns;
-use crate::error::{Error, Result};
 
 /// Two signals within this time are treated as one request.
 const SAME_REQUEST: Duration = Duration::from_secs(1);

@@ -5,9 +5,10 @@
 
 use std::path::Path;
 
+use systems::error::Result;
+
 use super::Plan;
 use super::options::{FaultSource, resolve};
-use crate::error::Result;
 use crate::spec::RunSpec;
 use crate::spec::left_out::Omitted;
 

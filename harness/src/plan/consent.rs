@@ -19,10 +19,10 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
 use serde_json::json;
+use systems::error::{Error, Result};
 use systems::program::{Program, sha256_of};
 use systems::{DescriptionFile, System, fetch};
 
-use crate::error::{Error, Result};
 use crate::plan::Plan;
 use crate::spec::RunSpec;
 
@@ -233,7 +233,7 @@ fn replace_by_download(system: &System, program: &mut Program) -> Result<bool> {
         && wanted != found
     {
         let warning = format!("warning: the plan was made with {wanted}, but this run uses {found}");
-        let _ = writeln!(std::io::stderr(), "{}", checkers::plain::one_line(&warning));
+        let _ = writeln!(std::io::stderr(), "{}", evidence::text::plain::one_line(&warning));
     }
     *program = fetched;
     Ok(true)

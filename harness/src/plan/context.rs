@@ -5,16 +5,16 @@
 //! [`ScheduleContext::allows`] before it uses a fault, and the answer depends on whether the user has asked
 //! for it ([`ChosenBy`]).
 
-use checkers::{NodeGroup, Observable};
+use evidence::{NodeGroup, Observable};
 use nemesis::faults::{Fault, Needs, Params};
 use nemesis::script::{Condition, Injection, Instruction, alternatives};
 use nemesis::target::Target;
 use rand::RngExt;
 use rand::seq::IndexedRandom;
+use systems::error::{Error, Result};
 use systems::{Reads, System};
 
 use super::{Plan, RandomStream};
-use crate::error::{Error, Result};
 use crate::spec::faults::{check_support, opt_in_reason};
 use crate::spec::left_out::LeftOut;
 

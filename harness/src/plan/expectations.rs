@@ -8,15 +8,16 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use crate::spec::left_out::Omitted;
-use crate::spec::scenario::Scenario;
-use checkers::{Bound, Counter, ExpectedFault, MajorityService, Quirk, ServiceTimes, TimeLimit};
+use evidence::timeline::Counter;
+use evidence::{Bound, ExpectedFault, MajorityService, Quirk, ServiceTimes, TimeLimit};
 use nemesis::faults::BASIC_FAULTS;
 use nemesis::script::{ConditionSetting, Expectation, Instruction, Line, Schedule, Script, StepCommand};
 use systems::Reads;
 
 use super::Plan;
 use super::options::FaultSource;
+use crate::spec::left_out::Omitted;
+use crate::spec::scenario::Scenario;
 
 impl Plan {
     /// Stores the schedule in a plan whose options are resolved, and derives the expectations.

@@ -4,9 +4,9 @@ use nemesis::faults::Needs;
 use nemesis::script::Injection;
 use sandbox::net::SandboxKind;
 use sandbox::os::MissingCapability;
+use systems::error::{Error, Result};
 
 use super::Plan;
-use crate::error::{Error, Result};
 use crate::spec::faults::machine;
 
 impl Plan {

@@ -7,9 +7,9 @@ use nemesis::faults::Needs;
 use nemesis::script::{Injection, Instruction, Schedule};
 use nemesis::target::Target;
 use systems::System;
+use systems::error::{Error, Result};
 
 use super::Plan;
-use crate::error::{Error, Result};
 
 /// Checks the changes of version in a schedule.
 ///

@@ -10,18 +10,18 @@
 
 use std::sync::Arc;
 
-use checkers::Expectations;
+use evidence::Expectations;
 use nemesis::faults::Needs;
 use nemesis::faults::selection::Choice;
 use nemesis::script::Line;
 use sandbox::net::Tcp;
 use serde_json::json;
 use systems::System;
+use systems::error::{Error, Result};
 use systems::parameters::{Assignments, Value};
 
 use super::scenarios::TOUR;
 use super::{FORMAT, Plan};
-use crate::error::{Error, Result};
 use crate::spec::scenario::Scenario;
 use crate::spec::syntax::plain;
 use crate::spec::{ClientTimeouts, ClusterSpec, Mode, OnOff, RunSpec, Span};

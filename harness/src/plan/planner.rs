@@ -7,10 +7,11 @@
 //! The same options, calibration, date and seed give the same plan, byte for byte, whatever has run before. A
 //! planted bug does not change the schedule, so a run and its control get the same faults.
 
-use checkers::Observable;
-use checkers::text::joined;
+use evidence::Observable;
+use evidence::text::joined;
 use nemesis::faults::{FAULTS, Needs, Params};
 use nemesis::script::Schedule;
+use systems::error::{Error, Result};
 use systems::{Action, Settings, fetch};
 
 use super::consent::Admitted;
@@ -18,7 +19,6 @@ use super::context::{ChosenBy, FaultSupport, ScheduleContext};
 use super::options::{FaultSource, RATE_PER_ELECTION, resolve};
 use super::validate::check_script;
 use super::{Calibration, Plan, Trial, maintenance};
-use crate::error::{Error, Result};
 use crate::spec::faults::this_machine;
 use crate::spec::left_out::{LeftOut, Omitted};
 use crate::spec::{Mode, RunSpec, Span};

@@ -7,11 +7,11 @@
 use nemesis::faults::{FAULTS, Fault};
 use nemesis::script::{Injection, Instruction, Line, Schedule, Script};
 use nemesis::target::{ANY_GROUP, Target};
+use systems::error::{Error, Result};
 
 use super::context::{ChosenBy, ScheduleContext};
 use super::validate::check_targets;
 use super::{crash_points, maintenance};
-use crate::error::{Error, Result};
 use crate::spec::scenario::Scenario;
 
 impl ScheduleContext<'_> {

@@ -21,9 +21,9 @@ use nemesis::script::{Condition, Instruction, Schedule, Script};
 use nemesis::target::Target;
 use rand::RngExt;
 use rand::seq::{IndexedRandom, SliceRandom};
+use systems::error::{Error, Result};
 
 use super::context::{ChosenBy, ScheduleContext};
-use crate::error::{Error, Result};
 use crate::spec::left_out::Omitted;
 
 /// The probability of a second fault, and the probability that it hits the same nodes as the first. For

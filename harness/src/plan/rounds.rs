@@ -12,13 +12,13 @@
 //! The commands are drawn without knowing the logs, so a chosen candidate may be unable to win. Therefore all
 //! are optional.
 
-use super::context::ScheduleContext;
-use checkers::history::NodeId;
-
+use evidence::history::NodeId;
 use nemesis::script::{Instruction, Script, StepCommand};
 use nemesis::target::Target;
 use rand::RngExt;
 use rand::seq::SliceRandom;
+
+use super::context::ScheduleContext;
 
 /// The time allowed for a fault to take effect or a node to restart, in milliseconds. It is far below any
 /// election timeout.

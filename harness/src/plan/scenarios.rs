@@ -7,19 +7,18 @@
 
 use std::sync::{Arc, LazyLock};
 
-use checkers::Observable;
-use checkers::timeline::Counter;
+use evidence::Observable;
+use evidence::timeline::Counter;
 use nemesis::faults::{FAULTS, Fault, Needs, Params};
 use nemesis::script::{Condition, Injection, Instruction, Line, Schedule, Script, StepCommand};
 use nemesis::target::Target;
-
 use rand::seq::{IndexedRandom, SliceRandom};
+use systems::error::{Error, Result};
 
 use super::context::{ChosenBy, ScheduleContext};
 use super::crash_points;
 use super::possible::set_group;
 use super::validate::check_script;
-use crate::error::{Error, Result};
 use crate::spec::left_out::Omitted;
 use crate::spec::scenario::{self, Scenario};
 

@@ -3,11 +3,11 @@
 use nemesis::script::Instruction;
 use rand::seq::SliceRandom;
 use rand::{RngExt, SeedableRng};
+use systems::error::Result;
 use systems::program::Program;
 
 use super::consent::Admitted;
 use super::{Calibration, FaultSource, Kept, Plan, Planner, Trial};
-use crate::error::Result;
 use crate::search::{self, Search};
 use crate::spec::{RunKind, RunSpec, Searching, scenario};
 

@@ -4,19 +4,18 @@
 
 use std::path::Path;
 
-use checkers::history::OpKind;
-use checkers::model::Object;
-use checkers::{Consistency, Topology};
+use evidence::history::{Object, OpKind};
+use evidence::{Consistency, Topology};
 use nemesis::faults::{BEFORE, Fault, NAMED_PROCESS, Needs, Params};
 use nemesis::script::{Injection, Instruction, Script};
 use nemesis::target::{Target, TargetError};
 use raft_kv::bugs::BUGS;
 use raft_kv::raft::rules::{PAPER, Rules};
+use systems::error::{Error, Result};
 use systems::names::is_plain_name;
 use systems::{Action, Guard, MAIN_PROCESS, NODES_MAX, TIMEOUT_MAX_MS};
 
 use super::{Plan, maintenance};
-use crate::error::{Error, Result};
 use crate::spec::{Span, refuse_unused};
 use crate::workload::{self, Workload};
 

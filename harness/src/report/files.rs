@@ -7,9 +7,9 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use checkers::{Budget, CHECKERS, Verdict};
+use systems::error::{Error, Result};
 
 use super::page::RunPage;
-use crate::error::{Error, Result};
 use crate::os::output::write_named;
 use crate::results::earlier::EarlierJudgement;
 use crate::results::judgement::{Judgement, judge};

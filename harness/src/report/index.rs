@@ -8,12 +8,12 @@ use std::io::{BufRead, BufReader, Read};
 use std::path::{Path, PathBuf};
 
 use checkers::Verdict;
-use checkers::plain::one_line;
+use evidence::text::plain::one_line;
 use maud::{Markup, html};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::Deserialize;
+use systems::error::{Error, Result};
 
-use crate::error::{Error, Result};
 use crate::os::record;
 use crate::report::page::frame::{page, table_head};
 use crate::results::findings::{SavedFindings, read_findings};

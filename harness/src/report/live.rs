@@ -16,8 +16,8 @@ use std::io::{IsTerminal, Write, stderr};
 use std::sync::LazyLock;
 use std::time::{Duration, SystemTime};
 
-use checkers::plain::one_line;
-use checkers::text::{count, identity, joined};
+use evidence::text::plain::one_line;
+use evidence::text::{count, identity, joined};
 use parking_lot::Mutex;
 
 use crate::os::wrap;

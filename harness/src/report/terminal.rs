@@ -2,10 +2,10 @@
 
 use std::fmt::Write;
 
-use checkers::plain::one_line;
-use checkers::text::count;
-use checkers::timeline::COUNTERS;
 use checkers::{Diagnosis, Finding, NotChecked, Verdict};
+use evidence::text::count;
+use evidence::text::plain::one_line;
+use evidence::timeline::COUNTERS;
 
 use crate::os::wrap;
 use crate::results::judgement::Judgement;

@@ -4,16 +4,17 @@
 use std::collections::BTreeMap;
 use std::time::SystemTime;
 
-use checkers::history::{Event, ExitIntent, FaultAction, NodeId, Outcome, RunStage, Time};
-use checkers::timeline::leadership_intervals;
-use checkers::{Evidence, Finding, LINEARIZABLE, Topology, UnknownReason, Verdict};
+use checkers::{Finding, LINEARIZABLE, UnknownReason, Verdict};
+use evidence::history::{Event, ExitIntent, FaultAction, NodeId, Outcome, RunStage, Time};
+use evidence::timeline::leadership_intervals;
+use evidence::{Evidence, Topology};
 use nemesis::faults::Fault;
 use nemesis::script::{Injection, Instruction, Schedule, Script};
 use nemesis::target::Target;
+use systems::error::{Error, Result};
 use systems::program::sha256_of;
 
 use super::scenario::Candidate;
-use crate::error::{Error, Result};
 use crate::failures::{FaultNames, Occurrence, SavedSymptom, SavedViolation};
 use crate::plan::Plan;
 use crate::results::findings::read_findings;
@@ -342,7 +343,7 @@ fn target_of(nodes: &[NodeId], leader: Option<NodeId>, topology: &Topology) -> O
 
 #[cfg(test)]
 mod tests {
-    use checkers::NodeGroup;
+    use evidence::NodeGroup;
 
     use super::*;
 

@@ -3,10 +3,10 @@
 use std::path::{Component, Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
+use systems::error::{Error, Result};
 use systems::names::is_plain_name;
 
 use super::named;
-use crate::error::{Error, Result};
 use crate::failures::{Failure, Occurrence, Reproduction, State};
 use crate::os::record;
 use crate::results::locate::{EXAMPLES, SUMMARY};

@@ -16,10 +16,10 @@ use std::sync::LazyLock;
 
 use serde::Serialize;
 use serde_json::json;
+use systems::error::{Error, Result};
 use systems::program::{Program, sha256, sha256_of};
 use systems::{System, fetch, shell};
 
-use crate::error::{Error, Result};
 use crate::failures::{Occurrence, is_toml};
 use crate::plan::consent::{self, Admitted};
 use crate::plan::{Plan, Planner};
@@ -399,7 +399,7 @@ impl LocalSystem {
             }
         }
         lines.extend(self.differences.iter().map(|difference| format!("differs  {difference}")));
-        lines.iter().map(|line| format!("  {}\n", checkers::plain::one_line(line))).collect()
+        lines.iter().map(|line| format!("  {}\n", evidence::text::plain::one_line(line))).collect()
     }
 }
 

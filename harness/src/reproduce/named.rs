@@ -8,10 +8,10 @@
 
 use std::path::Path;
 
-use history_import::CheckOptions;
+use import::CheckOptions;
+use systems::error::{Error, Result};
 
 use super::failure::RunFailure;
-use crate::error::{Error, Result};
 use crate::failures::{Occurrence, Regression, SavedSymptom, SavedViolation, is_toml};
 use crate::os::record::{Versioned, read_text};
 use crate::results::findings::example_of;

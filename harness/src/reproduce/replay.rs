@@ -8,14 +8,14 @@ use std::collections::BTreeSet;
 use std::path::PathBuf;
 
 use checkers::finding::ViolationKind;
-use checkers::history::{OpKind, RunStage, Time};
 use checkers::{Budget, COVERAGE, UnknownReason};
+use evidence::history::{OpKind, RunStage, Time};
 use nemesis::faults::Needs;
 use nemesis::script::Instruction;
 use serde::{Deserialize, Serialize};
+use systems::error::Result;
 
 use super::failure::{faults_before, has_ordinal, of_error};
-use crate::error::Result;
 use crate::failures::{FaultNames, Occurrence, Rate, SavedSymptom};
 use crate::plan::Plan;
 use crate::results::evidence::read_evidence;

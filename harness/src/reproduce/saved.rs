@@ -8,8 +8,8 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use checkers::{Budget, CHECKERS, Verdict};
+use systems::error::{Error, Result};
 
-use crate::error::{Error, Result};
 use crate::os::record;
 use crate::report::files::judge_run;
 use crate::results::earlier::EarlierJudgement;

@@ -5,14 +5,14 @@
 
 use std::path::Path;
 
-use checkers::Bound;
+use evidence::Bound;
 use nemesis::faults::Needs;
 use nemesis::script::{Instruction, Schedule, Script};
 use serde::{Deserialize, Serialize};
+use systems::error::{Error, Result};
 use systems::program::Program;
 
 use super::local::was_given;
-use crate::error::{Error, Result};
 use crate::failures::{FaultNames, Reproduction};
 use crate::plan::consent::Admitted;
 use crate::plan::{FaultSource, Plan, Planner};
@@ -170,7 +170,7 @@ pub(crate) fn plan(reproduction: &Reproduction, programs: &Admitted<Plan>) -> Re
 /// that command.
 pub(crate) fn write(directory: &Path, reproduction: &Reproduction) -> Result<String> {
     let options = format!("{} --seed {}", reproduction.programs.to_options(), reproduction.seed);
-    let options = checkers::plain::one_line(options.trim_start()).into_owned();
+    let options = evidence::text::plain::one_line(options.trim_start()).into_owned();
     let text = format!("# harness test --scenario {FILE} {options}\n{}", reproduction.scenario);
     crate::os::write(&directory.join(FILE), &text).map(|()| options)
 }

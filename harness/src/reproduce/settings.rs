@@ -1,10 +1,10 @@
 //! The options that make a replay differ from the recorded run.
 
 use checkers::finding::ViolationKind;
+use systems::error::Result;
 
 use super::local::Replacements;
 use super::replay::Sought;
-use crate::error::Result;
 use crate::plan::consent::Admitted;
 use crate::plan::{Kept, Plan};
 use crate::spec::{RunSpec, refuse_unused};

@@ -8,15 +8,16 @@ use std::io::{self, Write};
 use std::os::unix::fs::FileExt;
 
 use checkers::finding::{Doubt, Extent, Violation, ViolationKind};
-use checkers::history::{Appendix, RecordedSymptom};
-use checkers::{CHECKERS, Evidence, Finding, History, UnknownReason, Verdict};
+use checkers::{CHECKERS, Finding, UnknownReason, Verdict};
+use evidence::Evidence;
+use evidence::history::{Appendix, History, RecordedSymptom};
 use serde::Deserialize;
 use serde::de::IntoDeserializer;
 use serde::de::value::{Error as NameError, StrDeserializer};
+use systems::error::{Error, Result};
 
 use super::run_dir::RunDir;
 use super::symptom::{Symptom, SymptomKind, failures, symptoms};
-use crate::error::{Error, Result};
 
 /// Completes the history of a run that has just ended and has been judged.
 ///

@@ -5,7 +5,9 @@
 
 use std::collections::BTreeMap;
 
-use checkers::{Budget, CHECKERS, Evidence, Finding, UnknownReason, Verdict, Warning};
+use checkers::{Budget, CHECKERS, Finding, UnknownReason, Verdict};
+use evidence::Evidence;
+use evidence::history::json::Warning;
 use serde::Deserialize;
 
 use super::judgement::{Judgement, judgement};
@@ -44,7 +46,7 @@ impl EarlierJudgement {
         for (file, &judged) in &self.judged_events {
             let present = sizes.get(file).copied().unwrap_or(0);
             if present < judged {
-                let file = checkers::plain::one_line(file).into_owned();
+                let file = evidence::text::plain::one_line(file).into_owned();
                 let text = format!(
                     "this copy has {present} of {judged} events, so the violations are those in findings.json, which was not changed"
                 );

@@ -3,10 +3,12 @@
 use std::io::{self, BufRead, BufReader, Read};
 use std::path::Path;
 
-use checkers::history::{Event, HistoryReader, NodeId};
-use checkers::{CheckerOutput, Evidence, History, Malformed, Trace, Warning};
+use evidence::history::json::{Malformed, Warning};
+use evidence::history::{Event, History, HistoryReader, NodeId};
+use evidence::trace::Trace;
+use evidence::{CheckerOutput, Evidence};
+use systems::error::{Error, Result};
 
-use crate::error::{Error, Result};
 use crate::os::record::{self, unreadable};
 use crate::plan::Plan;
 use crate::results::recorded;

@@ -9,15 +9,15 @@
 
 use std::fmt;
 
-use checkers::history::{Event, Stepping, Time, write_line};
-use checkers::log_lines::printable;
-use checkers::text::{count, joined};
+use evidence::history::{Event, Stepping, Time, write_line};
+use evidence::text::log_lines::printable;
+use evidence::text::{count, joined};
 use serde::Serialize;
+use systems::error::Result;
 
 use super::record::Record;
 use super::steps::{self, StepRecord};
 use super::symptom::Symptom;
-use crate::error::Result;
 
 /// A difference is quoted with this many characters before and after its first one.
 const CONTEXT_CHARS: usize = 50;

@@ -6,9 +6,9 @@ use checkers::explain::FINDINGS_FORMAT;
 use checkers::finding::ViolationKind;
 use checkers::{Finding, NotChecked, Verdict};
 use serde::Deserialize;
+use systems::error::{Error, Result};
 
 use super::symptom::{Symptom, symptoms};
-use crate::error::{Error, Result};
 use crate::os::record::{self, Versioned};
 
 /// The findings that were saved with a failure.

@@ -3,13 +3,15 @@
 use std::io::{self, BufRead, BufReader, Read};
 use std::path::Path;
 
-use checkers::{Evidence, History, Warning};
-use history_import::{CheckOptions, CheckOutcome, Format, Recording};
+use evidence::Evidence;
+use evidence::history::History;
+use evidence::history::json::Warning;
+use import::{CheckOptions, CheckOutcome, Format, Recording};
+use systems::error::{Error, Result};
 
 use super::evidence::{check_belongs, damaged, read_history};
 use super::record::{Imported, Record};
 use super::recorded::{HistoryInput, HistorySource, STDIN};
-use crate::error::{Error, Result};
 use crate::os::record::unreadable;
 use crate::plan::Plan;
 
@@ -43,7 +45,7 @@ pub(super) fn read(source: &HistorySource, options: &CheckOptions) -> Result<Rec
                 .and_then(|path| io::read_to_string(HistoryInput::open(path).ok()?).ok());
             results.inspect(|text| recording.add_results(text));
             let CheckOutcome { evidence, findings, judged_as, open_options, reported, warnings, .. } =
-                history_import::judge(*recording, options).map_err(Error::usage)?;
+                import::judge(*recording, options).map_err(Error::usage)?;
             let imported = Some(Imported { findings, judged_as: (judged_as, open_options), reported });
             Ok(Record {
                 path,

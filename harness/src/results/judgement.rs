@@ -1,17 +1,19 @@
 //! The result of the checkers for a run or a history, with what the reports show beside it.
 
-use checkers::explain::narrative;
-use checkers::history::{Header, History, RunStage};
-use checkers::transactions::{self, Boundary};
-use checkers::{
-    Budget, Checker, Diagnosis, Evidence, Finding, Summary, UnknownReason, Verdict, Warning, picture,
-};
 use std::collections::BTreeMap;
+
+use checkers::explain::narrative;
+use checkers::transactions::{self, Boundary};
+use checkers::{Budget, Checker, Diagnosis, Finding, UnknownReason, Verdict, picture};
+use evidence::Evidence;
+use evidence::history::json::Warning;
+use evidence::history::{Header, History, RunStage};
+use evidence::summary::Summary;
+use systems::error::Error;
 
 use super::findings::example_of;
 use super::run_dir::RunDir;
 use super::symptom::Symptom;
-use crate::error::Error;
 
 /// The result of the checkers for a run.
 pub struct Judgement {

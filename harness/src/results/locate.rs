@@ -13,10 +13,10 @@ use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
 
 use serde::Deserialize;
+use systems::error::{Error, Result};
 use systems::names::is_plain_name;
 
 use super::findings::{EXAMPLE_OF, read_findings};
-use crate::error::{Error, Result};
 use crate::os::record;
 
 /// The file of an occurrence, in an example and beside a shrunk scenario.

@@ -11,9 +11,12 @@
 
 use std::path::{Path, PathBuf};
 
-use checkers::history::RunStage;
-use checkers::{Budget, CHECKERS, Evidence, Finding, UnknownReason, Warning};
-use history_import::CheckOptions;
+use checkers::{Budget, CHECKERS, Finding, UnknownReason};
+use evidence::Evidence;
+use evidence::history::RunStage;
+use evidence::history::json::Warning;
+use import::CheckOptions;
+use systems::error::{Error, Result};
 
 use super::earlier::EarlierJudgement;
 use super::evidence::read_evidence;
@@ -23,7 +26,6 @@ use super::locate::{is_run, locate};
 use super::recorded::{HistorySource, STDIN};
 use super::run_dir::RunDir;
 use super::{appendix, history_file};
-use crate::error::{Error, Result};
 use crate::plan::Plan;
 
 /// The record that commands open by default.

@@ -6,8 +6,9 @@ use std::io::{self, Cursor, Read};
 use std::os::unix::fs::FileTypeExt;
 use std::path::{Path, PathBuf};
 
+use systems::error::{Error, Result};
+
 use super::locate::is_run;
-use crate::error::{Error, Result};
 
 /// The path that stands for standard input.
 pub(crate) const STDIN: &str = "-";

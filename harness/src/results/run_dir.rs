@@ -20,11 +20,11 @@ use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
-use checkers::history::NodeId;
+use evidence::history::NodeId;
 use serde_json::json;
+use systems::error::{Error, Result};
 
 use super::locate::FAILURE;
-use crate::error::{Error, Result};
 use crate::os::logs::times_path;
 use crate::os::record;
 use crate::plan::Plan;

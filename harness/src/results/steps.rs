@@ -1,14 +1,16 @@
 //! The record of a stepped run, `steps.jsonl`. Each line is one step, and the number of a step is that of its
 //! line.
 
-use crate::error::{Error, Result};
-use crate::os::record;
-use crate::results::run_dir::RunDir;
-use checkers::history::NodeId;
-use checkers::history::trace::Role;
-use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::io::BufReader;
+
+use evidence::history::NodeId;
+use evidence::history::trace::Role;
+use serde::{Deserialize, Serialize};
+use systems::error::{Error, Result};
+
+use crate::os::record;
+use crate::results::run_dir::RunDir;
 
 /// One input of a node, and what it has caused there.
 #[derive(Clone, Debug, Serialize, Deserialize)]

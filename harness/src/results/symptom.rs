@@ -10,8 +10,9 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 use checkers::finding::{Violation, ViolationKind};
-use checkers::history::{NodeId, Time};
-use checkers::{Evidence, Finding, UnknownReason, Verdict};
+use checkers::{Finding, UnknownReason, Verdict};
+use evidence::Evidence;
+use evidence::history::{NodeId, Time};
 use serde::{Deserialize, Serialize};
 
 use crate::plan::Plan;

@@ -9,16 +9,16 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use checkers::Consistency;
-use checkers::history::{Completion, ExitIntent, NodeId, Object, Op, OpKind, Reply, Value};
-use checkers::log_lines::{is_logged_error, printable, readable};
+use evidence::Consistency;
+use evidence::history::{Completion, ExitIntent, NodeId, Object, Op, OpKind, Reply, Value};
+use evidence::text::log_lines::{is_logged_error, printable, readable};
 use nemesis::cluster::Processes;
 use sandbox::net::{Endpoint, SandboxKind, foreign};
 use sandbox::os::memory;
+use systems::error::{Error, ErrorOrigin, Result};
 use systems::{Action, Client, NodeSpec};
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::error::{Error, ErrorOrigin, Result};
 use crate::os::logs;
 use crate::os::stop::StopRequest;
 use crate::plan::Plan;

@@ -19,14 +19,15 @@ use std::io::Write;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use checkers::{UnknownReason, Verdict, overload};
+use checkers::{UnknownReason, Verdict};
+use evidence::overload;
 use nemesis::faults::Needs;
 use sandbox::os::resources::used_by_descendants;
 use serde::{Deserialize, Serialize};
+use systems::error::{ErrorOrigin, Result};
 use systems::program::sha256_of;
 
 use super::child::{RunResult, Runner};
-use crate::error::{ErrorOrigin, Result};
 use crate::os::pool::cores;
 use crate::plan::consent::Admitted;
 use crate::plan::{Calibration, Plan, Planner, Trial};

@@ -21,8 +21,8 @@ use nix::sys::prctl::set_pdeathsig;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use parking_lot::Mutex;
+use systems::error::{Error, ErrorOrigin, Result};
 
-use crate::error::{Error, ErrorOrigin, Result};
 use crate::os::pool;
 use crate::os::stop::StopRequest;
 use crate::plan::Plan;

@@ -7,11 +7,10 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use checkers::history::NodeId;
+use evidence::history::NodeId;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
-
-use crate::error::Result;
+use systems::error::Result;
 
 static LISTENER: Mutex<fn(RunEvent)> = Mutex::new(drop);
 

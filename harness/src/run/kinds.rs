@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use checkers::history::{Completion, NodeId, Op, OpKind, is_answer};
+use evidence::history::{Completion, NodeId, Op, OpKind, is_answer};
 
 /// The position of a workload in the plan, and a node.
 type Endpoint = (usize, NodeId);

@@ -8,11 +8,10 @@
 use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash, Hasher};
 
-use checkers::History;
-use checkers::history::{Completion, NodeId, Op, ProcessId};
+use evidence::history::{Completion, History, NodeId, Op, ProcessId};
 use parking_lot::Mutex;
+use systems::error::{Error, Result};
 
-use crate::error::{Error, Result};
 use crate::os::clock::monotonic_ns;
 
 /// The invocations and completions of each process, in order.
@@ -91,7 +90,7 @@ fn digest(content: impl Hash) -> u64 {
 
 #[cfg(test)]
 mod tests {
-    use checkers::history::{Event, Header, write_line};
+    use evidence::history::{Event, Header, write_line};
 
     use super::*;
 

@@ -29,13 +29,12 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
 
-use checkers::Consistency;
-use checkers::history::Header;
-use checkers::model::Object;
+use evidence::Consistency;
+use evidence::history::{Header, Object};
 use sandbox::net::{Network, NetworkOptions, Sandbox, Tcp};
 use sandbox::os::DEFECT_HELP;
+use systems::error::{Error, Result};
 
-use crate::error::{Error, Result};
 use crate::os::clock::monotonic_ns;
 use crate::os::stop::StopRequest;
 use crate::plan::consent::Admitted;

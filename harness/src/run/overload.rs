@@ -12,12 +12,12 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use checkers::history::{Event, Time};
-use checkers::overload::{SLOWDOWN, counted};
+use evidence::history::{Event, Time};
+use evidence::overload::{SLOWDOWN, counted};
 use nix::time::{ClockId, clock_gettime};
 use parking_lot::Mutex;
+use systems::error::{Error, Result};
 
-use crate::error::{Error, Result};
 use crate::os::periodic::Periodic;
 use crate::run::recorder::Recorder;
 

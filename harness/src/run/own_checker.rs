@@ -10,13 +10,13 @@ use std::os::unix::process::CommandExt;
 use std::process::Command;
 use std::time::{Duration, Instant};
 
-use checkers::history::{Completion, Object, Op, Operation, Reply, RunStage};
-use checkers::{CheckerOutput, History};
+use evidence::CheckerOutput;
+use evidence::history::{Completion, History, Object, Op, Operation, Reply, RunStage};
 use nix::sys::signal::{Signal, killpg};
 use nix::unistd::Pid;
 use serde_json::json;
+use systems::error::{Error, Result};
 
-use crate::error::{Error, Result};
 use crate::os::record;
 use crate::plan::Plan;
 use crate::plan::consent::Admitted;

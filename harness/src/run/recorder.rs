@@ -13,19 +13,18 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 use std::time::Duration;
 
-use checkers::history::{
-    Completion, Event, FaultAction, Header, NodeId, Op, Outcome, ProcessId, RunStage, Stepping, Time,
-    write_line,
-};
 use checkers::linearizable::LiveCheck;
+use evidence::history::{
+    Completion, Event, FINAL_HEAL, FaultAction, Header, NodeId, Op, Outcome, ProcessId, RunStage, Stepping,
+    Time, write_line,
+};
 use nemesis::actor::FaultRecord;
-use nemesis::faults::heal::FINAL_HEAL;
 use nix::fcntl::{FallocateFlags, fallocate};
 use parking_lot::Mutex;
 use sandbox::mutant;
 use sandbox::time::stepper;
+use systems::error::{Error, Result};
 
-use crate::error::{Error, Result};
 use crate::os::clock::monotonic_ns;
 use crate::os::stop::StopRequest;
 use crate::plan::Plan;

@@ -3,16 +3,15 @@
 
 use std::path::Path;
 
-use checkers::history::{NodeId, write_line};
-use checkers::log_lines::printable;
-use checkers::trace::{LogSource, TraceEvent, TraceLine};
 use checkers::{Budget, CHECKERS};
+use evidence::history::{NodeId, write_line};
+use evidence::text::log_lines::printable;
+use evidence::trace::{LogSource, TraceEvent, TraceLine};
+use systems::error::{Error, Result};
 use systems::{LogLine, NodeSpec, Observe, System, Translator};
 
 use super::observer::{Incarnation, IncarnationLine, QUOTED_CHARS, READ_PERIOD};
-use crate::error::{Error, Result};
-use crate::os::logs;
-use crate::os::record;
+use crate::os::{logs, record};
 use crate::plan::Plan;
 use crate::results::appendix;
 use crate::results::evidence::read_evidence;

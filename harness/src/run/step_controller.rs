@@ -19,19 +19,19 @@ use std::sync::Arc;
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-use checkers::history::NodeId;
-use checkers::log_lines::printable;
-use checkers::timeline::NodeState;
+use evidence::history::NodeId;
+use evidence::text::log_lines::printable;
+use evidence::timeline::NodeState;
 use nemesis::cluster::Request;
 use parking_lot::Mutex;
 use sandbox::disk::{Disk, FaultyDisk};
 use sandbox::net::{Endpoint, LATENCY_MAX, Link, Network};
 use sandbox::time::{NodeClock, stepper};
+use systems::error::Result;
 use systems::program::sha256_of;
 use tokio::sync::Notify;
 
 use super::{Error, RunDir, monotonic_ns};
-use crate::error::Result;
 use crate::results::steps::{Cause, StepRecord};
 use crate::run::observer::{Observer, Tail};
 

@@ -2,14 +2,14 @@
 
 use std::path::Path;
 
-use checkers::history::{Stepping, Time};
+use evidence::history::{Stepping, Time};
 use sandbox::machine::mount_at;
 use sandbox::net::Sandbox;
 use sandbox::time::stepper;
+use systems::error::Error;
 use systems::program::{sha256, sha256_of};
 
 use super::RunOptions;
-use crate::error::Error;
 use crate::results::run_dir::RunDir;
 
 /// Does the work of a run on a new thread if it is stepped. The calling thread has drawn the keys of its hash

@@ -11,9 +11,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use checkers::{Budget, CHECKERS};
+use systems::error::Result;
 
 use super::recorder::Recorder;
-use crate::error::Result;
 use crate::os::periodic::Periodic;
 use crate::results::evidence::read_evidence;
 use crate::results::run_dir::RunDir;

@@ -12,10 +12,10 @@ use nemesis::script::{Schedule, Script};
 use parking_lot::Mutex;
 use rand::{RngExt, SeedableRng};
 use rand_pcg::Pcg64Mcg;
+use systems::error::{Error, Result};
 
 use super::capabilities::{Capabilities, Placement, USUAL_NODES, check_visit};
 use super::{Batch, Coverage, Grid, Queue, RunRequirements, Visit, options};
-use crate::error::{Error, Result};
 use crate::plan::{
     ChosenBy, CoverageGoal, FaultSource, OMITTED, Plan, Planner, RATE_PER_ELECTION, ScheduleContext,
 };

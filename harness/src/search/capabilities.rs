@@ -7,14 +7,14 @@
 
 use std::collections::BTreeSet;
 
-use checkers::timeline::Counter;
+use evidence::timeline::Counter;
 use nemesis::script::{Line, StepCommand};
 use rand::SeedableRng;
 use rand::seq::SliceRandom;
 use rand_pcg::Pcg64Mcg;
+use systems::error::{Error, Result};
 
 use super::{Combination, Visit, combinations, options};
-use crate::error::{Error, Result};
 use crate::plan::{ChosenBy, Plan, Planner, ScheduleContext, Trial};
 use crate::spec::left_out::{LeftOut, Omitted};
 use crate::spec::scenario::Scenario;

@@ -14,10 +14,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use checkers::Evidence;
-use checkers::history::{Event, FaultAction, Outcome, Receipt, RunStage, Source, Time};
-use checkers::log_lines::printable;
-use checkers::timeline::Timeline;
+use evidence::Evidence;
+use evidence::history::{Event, FaultAction, Outcome, Receipt, RunStage, Source, Time};
+use evidence::text::log_lines::printable;
+use evidence::timeline::Timeline;
 use nemesis::faults::Needs;
 use nemesis::script::{Injection, Instruction, Schedule, Script};
 use serde::{Deserialize, Serialize};
@@ -130,7 +130,7 @@ impl Coverage {
             let receipts = &records[position].receipts;
             let is_installed = goal.is_installed(receipts);
             let has_risen = |counter: &String| {
-                checkers::Counter::find(counter).is_some_and(|counter| {
+                evidence::timeline::Counter::find(counter).is_some_and(|counter| {
                     counts[until].get(counter.name, None) > counts[from].get(counter.name, None)
                 })
             };

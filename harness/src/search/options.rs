@@ -7,7 +7,7 @@
 //! Only values that a correct system must tolerate are drawn, so that every failure is a bug. The planner
 //! drops each value that the system or a fault of the run does not allow.
 
-use checkers::model::Object;
+use evidence::history::Object;
 use rand::RngExt;
 use rand::seq::{IndexedRandom, SliceRandom};
 use rand_pcg::Pcg64Mcg;

@@ -4,9 +4,9 @@
 //! planner receives them as ordinary scenarios.
 
 use nemesis::faults::selection;
+use systems::error::{Error, Result};
 
 use super::{Combination, select};
-use crate::error::{Error, Result};
 use crate::plan::consent::Admitted;
 use crate::plan::{FaultSource, FaultSupport, Planner};
 use crate::spec::faults::this_machine;

@@ -18,9 +18,9 @@ use nemesis::faults::{self, Fault};
 use nemesis::target::Target;
 use rand::seq::IndexedRandom;
 use serde::{Deserialize, Serialize};
+use systems::error::Result;
 use systems::{System, names};
 
-use crate::error::Result;
 use crate::spec::RunSpec;
 use crate::spec::scenario::{self, RoleChoice, Scenario};
 
@@ -309,7 +309,9 @@ impl Combination {
         let Source::Named(scenario) = &self.source else {
             return Vec::from_iter(self.phase().and_then(|phase| phase.counter.clone()));
         };
-        let is_live = |name: &String| checkers::Counter::find(name).is_some_and(checkers::Counter::is_live);
+        let is_live = |name: &String| {
+            evidence::timeline::Counter::find(name).is_some_and(evidence::timeline::Counter::is_live)
+        };
         let expected = scenario
             .expectations
             .iter()

@@ -13,12 +13,12 @@ use std::os::unix::fs::MetadataExt;
 use std::path::PathBuf;
 
 use sandbox::os::resources::free_memory;
+use systems::error::{self, Error, Result};
 use systems::program::sha256;
 
 use super::rules::{Uncheckable, why_inapplicable};
 use super::suite::{SuiteCase, SuiteEntry, cases};
 use super::{SeriesOptions, digest};
-use crate::error::{self, Error, Result};
 use crate::os::pool::cores;
 use crate::plan::consent::Admitted;
 use crate::plan::{FaultSource, Plan, Planner, Trial};

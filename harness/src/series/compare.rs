@@ -3,7 +3,7 @@
 //! One run cannot show whether a setting such as PreVote helps, because elections are random. The sign test
 //! over the pairs is sequential, so an entry can end as soon as it shows a difference.
 
-use checkers::text::count;
+use evidence::text::count;
 use serde::Serialize;
 
 use super::suite::SuiteEntry;

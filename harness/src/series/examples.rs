@@ -5,7 +5,8 @@
 
 use std::path::{Path, PathBuf};
 
-use crate::error::Result;
+use systems::error::Result;
+
 use crate::failures::{Failure, SavedSymptom};
 use crate::os::record;
 use crate::reproduce::{named, saved, scenario};

@@ -7,15 +7,17 @@
 //! violation counts as another bug.
 
 use checkers::finding::ViolationKind;
-use checkers::history::{Event, FaultAction, Outcome, Time};
-use checkers::{CHECKERS, Evidence, Finding, Observable};
+use checkers::{CHECKERS, Finding};
+use evidence::history::{Event, FaultAction, Outcome, Time};
+use evidence::{Evidence, Observable};
 use raft_kv::bugs::Bug;
 use serde::{Deserialize, Serialize};
+use systems::error::{Error, Result};
 use systems::names;
 
-use crate::error::{Error, Result};
 use crate::os::record;
-use crate::results::{run_dir::RunDir, symptom::Symptom};
+use crate::results::run_dir::RunDir;
+use crate::results::symptom::Symptom;
 use crate::spec::refuse_unused;
 
 /// What the runs of a case must show. By default, all must be valid.

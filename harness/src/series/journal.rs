@@ -20,16 +20,16 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Component, Path, PathBuf};
 use std::time::Duration;
 
-use checkers::text::ParseError;
+use evidence::text::ParseError;
 use parking_lot::{Mutex, MutexGuard};
 use serde::{Deserialize, Serialize};
+use systems::error::{Error, Result};
 use systems::names::is_plain_name;
 
 use super::missing_faults::MissingFaults;
 use super::observations::{Observation, Observations};
 use super::suite::{SuiteEntry, cases};
 use super::tally::Tally;
-use crate::error::{Error, Result};
 use crate::failures::Occurrence;
 use crate::os::record::{self, Versioned};
 use crate::report::print_progress;

@@ -4,8 +4,8 @@
 use std::collections::BTreeSet;
 use std::io::{BufRead, BufReader};
 
-use checkers::log_lines::printable;
-use checkers::text::identity;
+use evidence::text::identity;
+use evidence::text::log_lines::printable;
 
 use crate::failures::Saved;
 use crate::os::record;

@@ -74,8 +74,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::time::{Duration, Instant};
 
+use evidence::text::{count, joined};
+
 use case::PreparedCase;
-use checkers::text::{count, joined};
 pub(crate) use compare::DECISIVE;
 pub(crate) use journal::Shard;
 use journal::{JournalLine, SeriesEnd, SeriesHeader, SeriesJournal};
@@ -85,24 +86,23 @@ use nightly_state::NightlyState;
 use observations::Observation;
 pub(crate) use options::{NightlyOptions, SeriesOptions};
 pub(crate) use report::{SeriesOutput, write as write_report};
-use runner::SeriesRunner;
-use suite::Suite;
+use systems::error::{Error, Result};
 use systems::program::sha256;
-use triage::Triage;
 
-use crate::error::{Error, Result};
 use crate::failures::{self, Saved, State};
 use crate::os::record;
 use crate::report::{print_labelled, print_progress};
 use crate::reproduce::saved;
-use crate::results::locate::ignore_in_git;
-use crate::results::locate::make_latest;
+use crate::results::locate::{ignore_in_git, make_latest};
 use crate::run::calibrate::Calibrator;
 use crate::run::child::{RunResult, cancel_on_signals, is_interrupted};
 use crate::search::Queue;
 use crate::series::encode::digest;
 use crate::series::work::{RunJob, Worker};
 use crate::spec::faults::{check_machine, machine};
+use runner::SeriesRunner;
+use suite::Suite;
+use triage::Triage;
 
 /// The default time budget, which applies if some suite entry has neither a number of runs nor a budget of
 /// its own.

@@ -17,9 +17,9 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
+use systems::error::{Error, Result};
 
 use super::encode::{digest, json};
-use crate::error::{Error, Result};
 use crate::failures::{
     Failure, FaultNames, Occurrence, Reproduction, SavedSymptom, SavedViolation, State, is_toml,
 };

@@ -3,10 +3,11 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use systems::error::Result;
+
 use super::journal::Shard;
 use super::nightly_state::NightlyState;
 use super::suite::NIGHTLY;
-use crate::error::Result;
 
 /// How a series runs, and where it writes.
 pub(crate) struct SeriesOptions {

@@ -7,10 +7,11 @@ use std::fs;
 use std::io::Write;
 use std::path::{Path, PathBuf};
 
+use systems::error::{Error, Result};
+
 use super::examples;
 use super::journal::{REPORTS, Shard};
 use super::summary::SeriesSummary;
-use crate::error::{Error, Result};
 use crate::failures::{Failure, State};
 use crate::results::locate::make_latest;
 use crate::series::NightlyOptions;

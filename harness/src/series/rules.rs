@@ -14,9 +14,10 @@
 
 use std::collections::BTreeMap;
 
-use checkers::text::count;
-use checkers::timeline::Counter;
-use checkers::{CHECKERS, Exception, Expectations, Observable};
+use checkers::CHECKERS;
+use evidence::text::count;
+use evidence::timeline::Counter;
+use evidence::{Exception, Expectations, Observable};
 use nemesis::script::Line;
 use serde::Serialize;
 

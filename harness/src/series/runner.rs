@@ -19,6 +19,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::time::{Duration, Instant};
 
 use parking_lot::{Condvar, Mutex, MutexGuard};
+use systems::error::{Error, Result};
 
 use super::case::PreparedCase;
 use super::compare;
@@ -26,7 +27,6 @@ use super::journal::{JournalLine, Record, SeriesEnd};
 use super::tally::Tally;
 use super::triage::Triage;
 use super::work::{RunJob, Worker};
-use crate::error::{Error, Result};
 use crate::os::pool::{cores, measure_idle_cores};
 use crate::plan::consent::Admitted;
 use crate::plan::{CoverageGoal, Plan};

@@ -7,10 +7,10 @@ use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value as Json, json};
+use systems::error::{Error, Result};
 use systems::{file, names};
 
 use super::expect::{Expect, ProtocolRule};
-use crate::error::{Error, Result};
 use crate::spec::syntax::merge;
 use crate::spec::{RunKind, RunSpec, Searching, Span};
 
@@ -247,7 +247,7 @@ impl SuiteEntry {
 
     fn check(&self) -> Result<()> {
         for name in self.counters.iter().chain(&self.compare) {
-            names::find("counter", name, checkers::COUNTERS.iter(), |counter| counter.name)?;
+            names::find("counter", name, evidence::timeline::COUNTERS.iter(), |counter| counter.name)?;
         }
         self.expect.iter().try_for_each(Expect::check)?;
         self.rules.iter().try_for_each(ProtocolRule::check)?;

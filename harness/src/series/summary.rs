@@ -22,6 +22,7 @@ use std::path::{Path, PathBuf};
 use checkers::Verdict;
 use serde::Serialize;
 use serde_json::json;
+use systems::error::{Error, Result};
 
 use super::compare::{self, PairCounts};
 use super::journal::{self, JournalLine, SeriesHeader, Shard};
@@ -31,7 +32,6 @@ use super::observations::{Observation, Observations, regression_name};
 use super::rules::{self, RuleResult, Uncheckable};
 use super::suite::{SuiteCase, cases};
 use super::tally::Tally;
-use crate::error::{Error, Result};
 use crate::failures::{
     self, Acceptance, Facts, Failure, FaultNames, Occurrence, SeriesVerdict, Source, State,
 };

@@ -12,11 +12,11 @@ use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
+use systems::error::{Error, Result};
 
 use super::encode::digest;
 use super::observations::{Observation, regression_name};
 use super::work::{TRIAGE_RUNS, Worker};
-use crate::error::{Error, Result};
 use crate::failures::{Failure, Occurrence, Regression, Reproduction, Signature, Source, State};
 use crate::os::pool::cores;
 use crate::plan::Plan;

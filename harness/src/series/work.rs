@@ -14,13 +14,16 @@ use std::path::{Path, PathBuf};
 use std::time::Instant;
 
 use checkers::explain::narrative::{self, Topic};
-use checkers::history::RunStage;
-use checkers::{Evidence, Summary, UnknownReason, Verdict};
+use checkers::{UnknownReason, Verdict};
+use evidence::Evidence;
+use evidence::history::RunStage;
+use evidence::summary::Summary;
 use journal::SeriesJournal;
 use nemesis::faults::{FAULTS, Fault};
 use parking_lot::Mutex;
 use rand::RngExt;
 use rand::seq::IteratorRandom;
+use systems::error::{Error, ErrorOrigin, Result};
 
 use super::covered::{CoverageCounts, Dimension};
 use super::journal::{self, JournalLine, Record};
@@ -29,7 +32,6 @@ use super::observations::Observation;
 use super::suite::PACKETS;
 use super::tally::{FailureGroup, Sample, Tally};
 use super::{PreparedCase, examples, log_sample};
-use crate::error::{Error, ErrorOrigin, Result};
 use crate::failures::{Occurrence, Saved, Source, State};
 use crate::plan::consent::Admitted;
 use crate::plan::{Plan, RandomStream};
@@ -527,7 +529,7 @@ fn covered(plan: &Plan, summary: &Summary, values: &BTreeMap<String, f64>) -> Co
     for fault in &summary.faults {
         covered.add(Dimension::Faults, &fault.name, fault.installed);
     }
-    for counter in checkers::COUNTERS.iter().filter(|counter| counter.is_live()) {
+    for counter in evidence::timeline::COUNTERS.iter().filter(|counter| counter.is_live()) {
         if let Some(&times) = values.get(counter.name) {
             covered.add(Dimension::Counters, counter.name, times as u64);
         }

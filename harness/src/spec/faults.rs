@@ -6,9 +6,8 @@ use std::sync::OnceLock;
 use nemesis::capability::Capabilities;
 use nemesis::faults::{Fault, Needs, Params};
 use sandbox::os::{DEFECT_HELP, Defect, check_kernel};
+use systems::error::{Error, Result};
 use systems::{Action, System};
-
-use crate::error::{Error, Result};
 
 /// The TUN device. `HARNESS_TUN` names another one than the usual.
 pub(crate) fn tun() -> PathBuf {

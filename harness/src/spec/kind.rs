@@ -1,7 +1,8 @@
 //! Decides where the faults of a run come from. Every command and every suite entry asks [`RunSpec::kind`].
 
+use systems::error::{Error, Result};
+
 use super::RunSpec;
-use crate::error::{Error, Result};
 
 /// Where the faults of a run come from.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -6,10 +6,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use checkers::plain::one_line;
+use evidence::text::plain::one_line;
 use serde::{Deserialize, Serialize};
-
-use crate::error::Error;
+use systems::error::Error;
 
 /// The maximum number of scenarios that one line names.
 const SCENARIOS_SHOWN: usize = 8;

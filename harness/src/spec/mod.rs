@@ -5,17 +5,16 @@
 //! from the scenario, the workload, the system or a general default. The module `plan` sets these fields and
 //! checks the result.
 
-use checkers::text::ParseError;
 use clap::ValueEnum;
 use clap::builder::NonEmptyStringValueParser;
+use evidence::text::ParseError;
 pub use kind::{RunKind, Searching};
 use serde::{Deserialize, Serialize};
 pub(crate) use span::Timeout;
 pub use span::{ClientTimeouts, Span};
+use systems::error::{Error, Result};
 use systems::parameters::Assignments;
 use systems::{Reads, Settings, System};
-
-use crate::error::{Error, Result};
 
 pub(crate) mod faults;
 mod kind;

@@ -8,17 +8,16 @@ use std::fmt::Display;
 use std::path::Path;
 use std::sync::{Arc, LazyLock};
 
-use nemesis::faults::BEFORE;
-use nemesis::faults::Needs;
+use nemesis::faults::{BEFORE, Needs};
 use nemesis::script::{Expectation, Line, Script, alternatives};
 use nemesis::target::{Target, TargetError};
 use serde::Deserialize;
+use systems::error::{Error, Result};
 use systems::names;
 use systems::program::sha256_of;
 use toml::Spanned;
 
 use super::RunSpec;
-use crate::error::{Error, Result};
 use crate::spec::Mode;
 
 /// The built-in scenarios, in the order of their file.

@@ -6,11 +6,11 @@ use std::sync::OnceLock;
 use clap::Arg;
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 use serde_json::{Map, Value as Json, json};
+use systems::error::{Error, Result};
 use systems::parameters::Assignments;
 use systems::{names, shell};
 
 use super::{RunSpec, list};
-use crate::error::{Error, Result};
 
 /// Writes only the options that are set.
 impl Serialize for RunSpec {

@@ -1,6 +1,6 @@
 //! Counters, which clients increment and read.
 
-use checkers::history::{Completion, Object, Op, OpKind, Value};
+use evidence::history::{Completion, Object, Op, OpKind, Value};
 use rand::RngExt;
 use rand_pcg::Pcg64Mcg;
 use systems::Guard;

@@ -18,17 +18,17 @@ use std::process::{Child, Stdio};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, sync_channel};
 use std::time::Duration;
 
-use checkers::history::{Edn, Object, Op, OpKind, OtherOp};
-use checkers::log_lines::printable;
+use evidence::history::{Edn, Object, Op, OpKind, OtherOp};
+use evidence::text::log_lines::printable;
 use nix::sys::signal::{Signal, killpg};
 use nix::unistd::Pid;
 use rand_pcg::Pcg64Mcg;
 use serde::Deserialize;
 use systems::System;
+use systems::error::{Error, Result};
 use systems::program::Program;
 
 use super::{ClientSlot, DEFAULTS, Generator, Part, Workload};
-use crate::error::{Error, Result};
 
 /// The workload of the programs in a description.
 pub(crate) const CUSTOM: Workload = Workload {

@@ -12,7 +12,7 @@
 use std::collections::HashMap;
 use std::time::Duration;
 
-use checkers::history::{Completion, Object, Op, OpKind};
+use evidence::history::{Completion, Object, Op, OpKind};
 use rand_pcg::Pcg64Mcg;
 
 use super::keys::Keys;

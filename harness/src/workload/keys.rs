@@ -4,7 +4,7 @@
 //! Keys are replaced for two reasons. First, the time to check a key grows with the number of its concurrent
 //! operations. Second, a key may become unusable, for example a lock whose owner is unknown.
 
-use checkers::history::Op;
+use evidence::history::Op;
 use rand::RngExt;
 use rand_pcg::Pcg64Mcg;
 

@@ -4,7 +4,7 @@
 
 use std::collections::HashMap;
 
-use checkers::history::{Completion, Object, Op, OpKind, Reply};
+use evidence::history::{Completion, Object, Op, OpKind, Reply};
 use rand_pcg::Pcg64Mcg;
 
 use super::{ClientSlot, DEFAULTS, Generator, Load, Workload};

@@ -11,7 +11,7 @@
 
 use std::collections::HashMap;
 
-use checkers::history::{Completion, Object, Op, OpKind};
+use evidence::history::{Completion, Object, Op, OpKind};
 use rand::RngExt;
 use rand_pcg::Pcg64Mcg;
 

@@ -4,13 +4,12 @@
 
 use std::time::Duration;
 
-use checkers::Consistency;
-use checkers::history::{Completion, MicroOp, NodeId, Object, Op, OpKind, Reply};
+use evidence::Consistency;
+use evidence::history::{Completion, MicroOp, NodeId, Object, Op, OpKind, Reply};
 use rand_pcg::Pcg64Mcg;
+use systems::error::{Error, Result};
 use systems::program::Program;
 use systems::{Guard, Lease, System, names};
-
-use crate::error::{Error, Result};
 
 mod counter;
 mod custom;

@@ -5,7 +5,7 @@
 //! old data may report that a queue is empty although it contains an element. The checkers detect this
 //! violation.
 
-use checkers::history::{Completion, Object, Op, OpKind, Reply, Value};
+use evidence::history::{Completion, Object, Op, OpKind, Reply, Value};
 use rand::RngExt;
 use rand_pcg::Pcg64Mcg;
 

@@ -9,8 +9,8 @@
 
 use std::collections::VecDeque;
 
-use checkers::Consistency;
-use checkers::history::{Completion, Object, Op, OpKind, Reply, Value};
+use evidence::Consistency;
+use evidence::history::{Completion, Object, Op, OpKind, Reply, Value};
 use rand::RngExt;
 use rand_pcg::Pcg64Mcg;
 use systems::Guard;

@@ -2,9 +2,9 @@
 
 use std::collections::{BTreeSet, HashMap};
 
-use checkers::history::{Event, Header, ProcessId, Value};
-use checkers::model::Object;
-use checkers::{Budget, Evidence, Expectations, History, LINEARIZABLE, Verdict};
+use checkers::{Budget, LINEARIZABLE, Verdict};
+use evidence::history::{Event, Header, History, Object, ProcessId, Value};
+use evidence::{Evidence, Expectations};
 use proptest::prelude::*;
 use rand::{RngExt, SeedableRng};
 

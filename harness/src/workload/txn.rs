@@ -4,7 +4,7 @@
 //! dependencies, as Elle does. A transaction that appends fails if another client changes one of its lists at
 //! the same time. A failed transaction has no effect, so no read may return its elements.
 
-use checkers::history::{MicroOp, Object, Op, OpKind, Value};
+use evidence::history::{MicroOp, Object, Op, OpKind, Value};
 use rand::RngExt;
 use rand_pcg::Pcg64Mcg;
 

@@ -1,7 +1,7 @@
 //! Workloads whose clients either read a key or update it with a value that is unique in the run. So a read
 //! identifies the updates that it shows.
 
-use checkers::history::{Object, Op, OpKind, Value};
+use evidence::history::{Object, Op, OpKind, Value};
 use rand::RngExt;
 use rand_pcg::Pcg64Mcg;
 use systems::{Guard, Lease};

@@ -10,7 +10,7 @@
 
 use std::collections::BTreeMap;
 
-use checkers::history::{Completion, Op, OpKind, Reply, Revision, Value};
+use evidence::history::{Completion, Op, OpKind, Reply, Revision, Value};
 use rand::RngExt;
 use rand_pcg::Pcg64Mcg;
 

@@ -6,8 +6,8 @@
 
 use std::collections::BTreeMap;
 
-use checkers::Consistency;
-use checkers::history::{Completion, Object, Op, OpKind, Reply, Value};
+use evidence::Consistency;
+use evidence::history::{Completion, Object, Op, OpKind, Reply, Value};
 use rand::RngExt;
 use rand_pcg::Pcg64Mcg;
 

@@ -1,7 +1,7 @@
 //! Writes without any read, for a system that commits requests but has nothing to read back. The consistency
 //! checkers then have nothing to judge, but leaders, crashes, availability and recovery are still checked.
 
-use checkers::history::{Op, OpKind};
+use evidence::history::{Op, OpKind};
 use rand_pcg::Pcg64Mcg;
 
 use super::{ClientSlot, DEFAULTS, Generator, Workload};

@@ -1,6 +1,7 @@
 //! Nodes that return with their names at new addresses.
 
-use test_runner::{Needs, require, require_program};
+use nemesis::faults::Needs;
+use test_runner::{require, require_program};
 
 use crate::support::{Checkout, with_bundled};
 

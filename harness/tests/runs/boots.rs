@@ -1,6 +1,7 @@
 //! A boot that fails, and crashes during the first boot of a node.
 
-use test_runner::{Needs, require};
+use nemesis::faults::Needs;
+use test_runner::require;
 
 use crate::support::{STEPPED_ALONE, assert_contains, with_store, with_toy};
 

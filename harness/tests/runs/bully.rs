@@ -1,7 +1,8 @@
 //! Tests the Bully algorithm on real processes. The algorithm is correct only if every node that does not
 //! respond is dead.
 
-use test_runner::{Needs, require};
+use nemesis::faults::Needs;
+use test_runner::require;
 
 use crate::support::{Checkout, QUICK, assert_contains};
 

@@ -1,6 +1,7 @@
 //! What the calibration measures and reports, and what `doctor` says about patterns.
 
-use test_runner::{Needs, require};
+use nemesis::faults::Needs;
+use test_runner::require;
 
 use crate::support::{Checkout, run_command, with_toy};
 

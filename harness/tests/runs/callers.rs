@@ -4,9 +4,10 @@ use std::fs;
 use std::os::unix::fs::chown;
 use std::process::{Command, Stdio};
 
+use nemesis::faults::Needs;
 use nix::sys::signal::{SigSet, Signal, kill};
 use nix::unistd::{Pid, geteuid};
-use test_runner::{Needs, ignore, require, require_program};
+use test_runner::{ignore, require, require_program};
 
 use crate::support::{Checkout, assert_contains, finish, printed, run_command, send, wait_for};
 

@@ -1,8 +1,8 @@
 //! The command line: its help, its lists, and errors that name the mistake and the solution.
 
-use checkers::timeline::COUNTERS;
+use evidence::timeline::COUNTERS;
+use nemesis::faults::Needs;
 use regex::Regex;
-use test_runner::Needs;
 
 use crate::support::{Checkout, assert_contains, finish, printed};
 

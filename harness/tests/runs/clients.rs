@@ -1,7 +1,8 @@
 //! The clients of described systems: how they find the leader, client programs, and what their responses
 //! mean.
 
-use test_runner::{Needs, require};
+use nemesis::faults::Needs;
+use test_runner::require;
 
 use crate::support::{Checkout, STEPPED_ALONE, assert_contains, with_toy};
 

@@ -1,7 +1,8 @@
 //! Clusters under clock faults.
 
+use nemesis::faults::Needs;
 use serde_json::Value as Json;
-use test_runner::{Needs, require};
+use test_runner::require;
 
 use crate::support::{Checkout, QUICK, assert_contains};
 

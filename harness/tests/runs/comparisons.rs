@@ -3,7 +3,8 @@
 
 use std::collections::BTreeSet;
 
-use test_runner::{Needs, require};
+use nemesis::faults::Needs;
+use test_runner::require;
 
 use crate::support::{Checkout, assert_contains, column};
 

@@ -1,6 +1,7 @@
 //! Nodes that panic, die or stop on purpose.
 
-use test_runner::{Needs, require};
+use nemesis::faults::Needs;
+use test_runner::require;
 
 use crate::support::{Checkout, assert_contains, with_store};
 

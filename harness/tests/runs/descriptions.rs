@@ -1,7 +1,8 @@
 //! Description files: the least that one needs, its steps and processes, and the commands that help to write
 //! it.
 
-use test_runner::{Needs, require};
+use nemesis::faults::Needs;
+use test_runner::require;
 
 use crate::support::{
     Checkout, STEPPED_ALONE, assert_contains, harness_path, repository, run_command, with_toy,

@@ -2,8 +2,9 @@
 
 use std::fs;
 
+use nemesis::faults::Needs;
 use serde_json::Value as Json;
-use test_runner::{Needs, require};
+use test_runner::require;
 
 use crate::support::{Checkout, QUICK, assert_contains, with_toy};
 

@@ -4,12 +4,13 @@
 use std::fs;
 use std::path::Path;
 
-use checkers::timeline::COUNTERS;
-use checkers::transactions::Level;
-use checkers::{CHECKERS, Exception, Quirk};
+use checkers::CHECKERS;
+use evidence::level::Level;
+use evidence::timeline::COUNTERS;
+use evidence::{Exception, Quirk};
 use harness::spec::scenario::by_topic;
 use harness::workload::WORKLOADS;
-use history_import::MODELS;
+use import::MODELS;
 use nemesis::faults::FAULTS;
 use raft_kv::bugs::BUGS;
 use regex::Regex;

@@ -2,7 +2,8 @@
 
 use std::fs;
 
-use test_runner::{Needs, require};
+use nemesis::faults::Needs;
+use test_runner::require;
 
 use crate::support::{Checkout, assert_contains, repository, run_command, with_bundled};
 

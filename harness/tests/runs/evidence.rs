@@ -5,9 +5,10 @@
 
 use std::collections::BTreeSet;
 
-use checkers::history::NodeId;
-use checkers::trace::{Role, TraceEvent, TraceLine};
-use checkers::{Budget, CHECKERS, Evidence, History, MajorityService, Trace, Verdict};
+use checkers::{Budget, CHECKERS, Verdict};
+use evidence::history::{History, NodeId};
+use evidence::trace::{Role, Trace, TraceEvent, TraceLine};
+use evidence::{Evidence, MajorityService};
 use harness::plan::Plan;
 use harness::plan::consent::Admitted;
 use harness::spec::RunSpec;

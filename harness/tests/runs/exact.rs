@@ -2,10 +2,11 @@
 
 use std::process::Stdio;
 
+use nemesis::faults::Needs;
 use nix::sys::signal::Signal;
 use sandbox::time::stepper::check_exactness;
 use serde_json::Value as Json;
-use test_runner::{Needs, require};
+use test_runner::require;
 
 use crate::support::{
     Checkout, QUICK, STEPPED_ALONE, assert_contains, container, finish, harness_path, run_command, send,

@@ -3,9 +3,10 @@
 
 use std::collections::BTreeSet;
 
+use nemesis::faults::Needs;
 use nix::sys::signal::Signal;
 use serde_json::{Value as Json, json};
-use test_runner::{Needs, require};
+use test_runner::require;
 
 use crate::support::{Checkout, assert_contains, column, copy, finish, run_command, send, with_journal};
 

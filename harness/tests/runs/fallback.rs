@@ -5,10 +5,10 @@ use std::net::{SocketAddr, TcpListener};
 use std::os::unix::process::CommandExt;
 use std::process::Stdio;
 
+use nemesis::faults::Needs;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use sandbox::net::{SandboxKind, doctor};
-use test_runner::Needs;
 
 use crate::support::container::{CONTAINER, refuse};
 use crate::support::{Checkout, assert_contains, run_command, wait_for};

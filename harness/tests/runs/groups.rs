@@ -1,7 +1,8 @@
 //! Clusters with several kinds of nodes.
 
+use nemesis::faults::Needs;
 use serde_json::json;
-use test_runner::{Needs, require};
+use test_runner::require;
 
 use crate::support::Checkout;
 

@@ -7,9 +7,10 @@ use checkers::Verdict;
 use flate2::Compression;
 use flate2::write::GzEncoder;
 use harness::results::findings::read_findings;
+use nemesis::faults::Needs;
 use self_test::Simulator;
 use serde_json::json;
-use test_runner::{Needs, require};
+use test_runner::require;
 
 use crate::support::{Checkout, assert_contains};
 

@@ -2,8 +2,9 @@
 
 use std::time::UNIX_EPOCH;
 
+use nemesis::faults::Needs;
 use serde_json::Value as Json;
-use test_runner::{Needs, require};
+use test_runner::require;
 
 use crate::support::{Checkout, STEPPED_ALONE, run_command, with_script};
 

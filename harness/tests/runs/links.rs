@@ -1,7 +1,8 @@
 //! Network faults on one port, on the links of the clients, and on top of each other.
 
+use nemesis::faults::Needs;
 use serde_json::json;
-use test_runner::{Needs, require, require_program};
+use test_runner::{require, require_program};
 
 use crate::support::{Checkout, QUICK, assert_contains, with_bundled};
 

@@ -1,7 +1,8 @@
 //! Outages and late timers, which a heal must not hide, and which a fault excuses only if it can cause them.
 
+use nemesis::faults::Needs;
 use serde_json::Value as Json;
-use test_runner::{Needs, require};
+use test_runner::require;
 
 use crate::support::{Checkout, QUICK, assert_contains, with_store};
 

@@ -1,6 +1,7 @@
 //! Logs that are late, silent, rotated, coloured or unfinished, and the patterns that read them.
 
-use test_runner::{Needs, require};
+use nemesis::faults::Needs;
+use test_runner::require;
 
 use crate::support::{Checkout, assert_contains, with_store, with_toy};
 

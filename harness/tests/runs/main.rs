@@ -4,8 +4,6 @@
 //! All tests are in one test program, so that they run in parallel, each in a process and a directory of its
 //! own. `CONTRIBUTING.md` says which kind of run a test should use, and when it belongs to the second tier.
 
-// The module `story` knows this crate by the name of its package.
-extern crate checkers as history_checker;
 #[macro_use]
 extern crate test_runner;
 

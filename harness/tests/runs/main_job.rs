@@ -9,15 +9,16 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::path::Path;
 
-use checkers::Evidence;
-use checkers::history::{Event, FaultAction, NodeId, Outcome, Time};
-use checkers::trace::{Role, Term, TraceEvent};
+use evidence::Evidence;
+use evidence::history::{Event, FaultAction, NodeId, Outcome, Time};
+use evidence::trace::{Role, Term, TraceEvent};
 use harness::plan::Plan;
 use harness::results::evidence::read_evidence;
 use harness::results::run_dir::RunDir;
 use harness::workload::has_written;
+use nemesis::faults::Needs;
 use serde_json::{Value as Json, json};
-use test_runner::{Needs, has, require};
+use test_runner::{has, require};
 
 use crate::support::{Checkout, QUICK, assert_contains, wait_for};
 

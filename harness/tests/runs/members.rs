@@ -1,6 +1,7 @@
 //! Changes of the members and transfers of the leadership, through the actions of a description.
 
-use test_runner::{Needs, require};
+use nemesis::faults::Needs;
+use test_runner::require;
 
 use crate::support::{Checkout, QUICK, assert_contains, column, with_bundled};
 

@@ -1,6 +1,7 @@
 //! Tests a correct cluster with a harness that has a deliberate defect. Each run must blame the harness.
 
-use test_runner::{Needs, require};
+use nemesis::faults::Needs;
+use test_runner::require;
 
 use crate::support::{Checkout, run_command};
 

@@ -2,7 +2,8 @@
 
 use std::process::Stdio;
 
-use test_runner::{Needs, require};
+use nemesis::faults::Needs;
+use test_runner::require;
 
 use crate::support::{Checkout, assert_contains};
 

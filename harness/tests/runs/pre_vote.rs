@@ -1,6 +1,7 @@
 //! The suite `pre-vote`, which decides for each rule of PreVote and CheckQuorum whether a system keeps it.
 
-use test_runner::{Needs, require};
+use nemesis::faults::Needs;
+use test_runner::require;
 
 use crate::support::{Checkout, assert_contains, column, with_bundled};
 

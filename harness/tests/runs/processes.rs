@@ -1,6 +1,7 @@
 //! Tests nodes that consist of several processes. A fault must affect all processes of its target node.
 
-use test_runner::{Needs, require};
+use nemesis::faults::Needs;
+use test_runner::require;
 
 use crate::support::{Checkout, assert_contains, with_store};
 

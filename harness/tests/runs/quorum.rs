@@ -1,6 +1,7 @@
 //! The bundled store without a leader, whose reads and writes wait for quorums.
 
-use test_runner::{Needs, require};
+use nemesis::faults::Needs;
+use test_runner::require;
 
 use crate::support::Checkout;
 

@@ -3,9 +3,10 @@
 
 use std::process::Stdio;
 
+use nemesis::faults::Needs;
 use nix::sys::signal::{Signal, killpg};
 use nix::unistd::Pid;
-use test_runner::{Needs, require};
+use test_runner::require;
 
 use crate::support::{Checkout, finish, wait_for};
 

@@ -11,7 +11,8 @@ use harness::reproduce::saved;
 use harness::results::evidence::read_evidence;
 use harness::results::findings::{SavedFindings, read_findings};
 use harness::results::run_dir::RunDir;
-use test_runner::{Needs, require};
+use nemesis::faults::Needs;
+use test_runner::require;
 
 use crate::support::{Checkout, assert_contains, copy, printed, repository};
 

@@ -1,6 +1,7 @@
 //! `harness replay` and `harness shrink`.
 
-use test_runner::{Needs, require};
+use nemesis::faults::Needs;
+use test_runner::require;
 
 use crate::support::{Checkout, assert_contains, wait_for, with_journal, with_store};
 

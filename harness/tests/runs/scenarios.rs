@@ -6,9 +6,10 @@ use checkers::Verdict;
 use harness::os::pool::sweep;
 use harness::spec::RunSpec;
 use harness::spec::scenario::{REPRODUCTIONS, SCENARIOS};
+use nemesis::faults::Needs;
 use self_test::Simulator;
 use serde_json::Value as Json;
-use test_runner::{Needs, require};
+use test_runner::require;
 
 use crate::support::{Checkout, assert_contains};
 

@@ -3,8 +3,9 @@
 use std::collections::BTreeMap;
 
 use harness::plan::Plan;
+use nemesis::faults::Needs;
 use serde_json::Value as Json;
-use test_runner::{Needs, require};
+use test_runner::require;
 
 use crate::support::{Checkout, assert_contains, with_bundled, with_toy};
 

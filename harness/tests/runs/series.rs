@@ -4,7 +4,8 @@
 use std::fs;
 use std::process::Stdio;
 
-use test_runner::{Needs, require};
+use nemesis::faults::Needs;
+use test_runner::require;
 
 use crate::support::{Checkout, assert_contains, column, finish, harness_path, run_command, wait_for};
 

@@ -1,8 +1,9 @@
 //! A series that is divided into shards, interrupted, resumed and merged has the result of an undivided one.
 
+use nemesis::faults::Needs;
 use nix::sys::signal::Signal;
 use serde_json::{Value as Json, json};
-use test_runner::{Needs, require};
+use test_runner::require;
 
 use crate::series::{FAILING, NIGHT, PASSING};
 use crate::support::{Checkout, assert_contains, column, copy, finish, repository, send, wait_for};

@@ -1,6 +1,7 @@
 //! A machine that runs out of a resource, and nodes that use one up themselves.
 
-use test_runner::{Needs, require, require_program};
+use nemesis::faults::Needs;
+use test_runner::{require, require_program};
 
 use crate::support::{Checkout, assert_contains, run_command, with_toy};
 

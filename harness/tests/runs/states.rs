@@ -1,7 +1,8 @@
 //! The states of the nodes, as their digests and their statuses show them.
 
+use nemesis::faults::Needs;
 use serde_json::Value as Json;
-use test_runner::{Needs, require};
+use test_runner::require;
 
 use crate::support::{Checkout, assert_contains, with_toy};
 

@@ -1,6 +1,7 @@
 //! Ordinary stores: deletes, local reads, and what a restart can break without an outage.
 
-use test_runner::{Needs, require};
+use nemesis::faults::Needs;
+use test_runner::require;
 
 use crate::support::{Checkout, assert_contains, with_toy};
 

@@ -129,16 +129,20 @@ fn workspace_members_have_only_allowed_dependencies() {
     let members = [
         ("evidence", "checkers/evidence", &[][..]),
         ("checkers", "checkers", &["evidence"]),
-        ("history-import", "checkers/import", &["checkers"]),
+        ("import", "checkers/import", &["checkers", "evidence"]),
         ("raft-kv", "cluster-under-test/raft-kv", &["evidence"]),
         ("sandbox", "nemesis/sandbox", &["evidence"]),
         ("nemesis", "nemesis", &["evidence", "sandbox"]),
         ("systems", "cluster-under-test/systems", &["evidence", "nemesis", "raft-kv", "sandbox"]),
-        ("harness", "harness", &["checkers", "history-import", "nemesis", "raft-kv", "sandbox", "systems"]),
+        (
+            "harness",
+            "harness",
+            &["checkers", "evidence", "import", "nemesis", "raft-kv", "sandbox", "systems"],
+        ),
         (
             "self-test",
             "harness/self-test",
-            &["checkers", "harness", "nemesis", "raft-kv", "sandbox", "systems"],
+            &["checkers", "evidence", "harness", "nemesis", "raft-kv", "sandbox", "systems"],
         ),
     ];
     let workspace = Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("the workspace");

@@ -1,6 +1,7 @@
 //! The fault `pause-thread`, which stops one thread of a node at a function or at a system call.
 
-use test_runner::{Needs, require, require_program};
+use nemesis::faults::Needs;
+use test_runner::{require, require_program};
 
 use crate::support::{Checkout, QUICK, assert_contains, run_command, with_toy};
 

@@ -1,6 +1,7 @@
 //! Programs and timers follow clock faults, or the result says that they do not.
 
-use test_runner::{Needs, require, require_program};
+use nemesis::faults::Needs;
+use test_runner::{require, require_program};
 
 use crate::support::{Checkout, run_command, with_script};
 

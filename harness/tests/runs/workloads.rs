@@ -1,6 +1,7 @@
 //! Workloads, and the verdicts for the same cluster under different consistency requirements.
 
-use test_runner::{Needs, require};
+use nemesis::faults::Needs;
+use test_runner::require;
 
 use crate::support::{Checkout, assert_contains};
 

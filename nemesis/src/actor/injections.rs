@@ -21,7 +21,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use evidence::history::{FaultAction, FaultEffect, NodeId, Outcome, Receipt, Source};
+use evidence::history::{FINAL_HEAL, FaultAction, FaultEffect, NodeId, Outcome, Receipt, Source};
 use sandbox::net::Link;
 
 use super::NemesisError;
@@ -29,7 +29,7 @@ use super::injector::{Changes, Ended, Injector, Task, TaskState};
 use super::record::{FaultRecord, Records, delayed_by, skipped};
 use super::time_source::TimeSource;
 use crate::Rng;
-use crate::faults::{Fault, FaultError, InjectionParams, Needs, Params, heal};
+use crate::faults::{Fault, FaultError, InjectionParams, Needs, Params};
 use crate::script::{Injection, Script};
 use crate::target::roles::{Assigned, Resolver};
 use crate::target::{Roles, Target, TargetError};
@@ -480,9 +480,9 @@ impl<'a, I: Injector> Injections<'a, I> {
         let began = self.time_source.now();
         let state = self.injector.heal_everything(std::mem::take(&mut self.removed));
         let (healed, _) = self.finish(state);
-        let record = FaultRecord::new(FaultAction::Heal, None, heal::FINAL_HEAL, &self.injector.nodes());
+        let record = FaultRecord::new(FaultAction::Heal, None, FINAL_HEAL, &self.injector.nodes());
         match self.records.add(record, began, healed, None) {
-            Some(source) => result.and(Err(NemesisError { action: "heal", fault: heal::FINAL_HEAL, source })),
+            Some(source) => result.and(Err(NemesisError { action: "heal", fault: FINAL_HEAL, source })),
             None => result,
         }
     }

@@ -24,7 +24,7 @@ pub struct FaultRecord {
     /// The position of the injection in the schedule, which its heal has too. `None` for the final heal,
     /// which undoes all faults at the end of the schedule.
     pub injection: Option<usize>,
-    /// The fault's name, or [`FINAL_HEAL`](crate::faults::heal::FINAL_HEAL).
+    /// The fault's name, or [`FINAL_HEAL`](evidence::history::FINAL_HEAL).
     pub fault: String,
     /// Whether the record describes an injection or a heal.
     pub action: FaultAction,

@@ -22,8 +22,6 @@ use super::process::{self, running};
 use super::{clock, connections, disk, maintenance, members, packets};
 use crate::cluster::{ActiveFault, Cluster};
 
-pub use evidence::history::FINAL_HEAL;
-
 /// Undoes the changes in `active`, and removes them from `active`. `others` contains the changes of all other
 /// faults in force. A change that is in both `active` and `others` is not undone.
 ///

@@ -39,7 +39,7 @@ use std::time::{Duration, Instant};
 
 use libtest_mimic::{Arguments, Completion, Failed, Trial};
 use nemesis::capability::Capabilities;
-pub use nemesis::faults::Needs;
+use nemesis::faults::Needs;
 use sandbox::net::{Request, Sandbox, enter};
 use sandbox::time::probe;
 
@@ -107,7 +107,7 @@ macro_rules! tests {
     (@ $test:ident, $needs:ident, $ignored:expr, $($body:tt)+) => {
         $crate::inventory::submit!($crate::Test {
             path: concat!(module_path!(), "::", stringify!($test)),
-            needs: $crate::Needs::$needs,
+            needs: ::nemesis::faults::Needs::$needs,
             ignored: $ignored,
             body: $crate::Body::$($body)+,
         });

@@ -9,7 +9,7 @@ const LAST_WORDS: usize = 4;
 /// directories.
 ///
 /// ```
-/// use history_evidence::text::identity;
+/// use evidence::text::identity;
 ///
 /// assert_eq!(identity("n2 lacks entries [7 8] at /ci/src/log.rs:12:5"), "N lacks entries [N] at log.rs:N");
 /// ```

@@ -30,7 +30,7 @@ pub fn is_error(line: &str) -> bool {
 /// Like [`is_error`] for a line of a log, unless its level is below a warning.
 ///
 /// ```
-/// use history_evidence::text::log_lines::is_logged_error;
+/// use evidence::text::log_lines::is_logged_error;
 ///
 /// assert!(is_logged_error("[ERROR] no info about n2") && is_logged_error("failed to load the cluster info"));
 /// for line in ["12:00 [INFO] failover done", r#"{"msg":"no error","level":"info"}"#, "I1228 failover", "12:00 I | raft: failed"] {

@@ -9,9 +9,9 @@ use std::fmt;
 use std::str::FromStr;
 
 use checkers::finding::UnknownReason;
-use checkers::history::{Edn, EventIndex, Op, Operation, Reply, Value};
-use checkers::text::ParseError;
-use checkers::{Finding, History, Verdict};
+use checkers::{Finding, Verdict};
+use evidence::history::{Edn, EventIndex, History, Op, Operation, Reply, Value};
+use evidence::text::ParseError;
 use rustc_hash::FxHashMap;
 
 use crate::convert::model::ModelName;

@@ -6,9 +6,11 @@ mod unchecked;
 
 use checkers::client::{DELIVERY, eventual_set, unordered_queue};
 use checkers::finding::UnknownReason;
-use checkers::history::Edn;
-use checkers::transactions::Level;
-use checkers::{Budget, Evidence, Finding, LINEARIZABLE, TRANSACTIONS, Verdict, Warning};
+use checkers::{Budget, Finding, LINEARIZABLE, TRANSACTIONS, Verdict};
+use evidence::Evidence;
+use evidence::history::Edn;
+use evidence::history::json::Warning;
+use evidence::level::Level;
 
 use crate::convert::foreign::{ForeignWorkload, REGISTER_TRANSACTIONS};
 use crate::convert::model::ModelName;

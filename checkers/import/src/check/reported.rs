@@ -1,6 +1,6 @@
 //! The results that Jepsen's own checkers reported for a history.
 
-use checkers::history::Edn;
+use evidence::history::Edn;
 
 /// Summarizes the results of Jepsen's checkers in one line: `invalid: workload (G-single), exceptions`.
 /// Returns `None` if the results contain no verdict.

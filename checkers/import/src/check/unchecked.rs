@@ -1,9 +1,9 @@
 //! Names the parts of a valid recording that its model does not judge.
 
 use checkers::client::unless_unobserved;
-use checkers::history::{Operation, by_key};
-use checkers::text::count;
-use checkers::{Finding, History, Verdict};
+use checkers::{Finding, Verdict};
+use evidence::history::{History, Operation, by_key};
+use evidence::text::count;
 
 use crate::convert::model::ModelName;
 

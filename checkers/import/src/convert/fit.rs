@@ -3,7 +3,7 @@
 //! A model that skips an operation can accept a wrong result or reject a correct one. So these checks come
 //! before every model, and the models see only operations that they know.
 
-use checkers::history::Edn;
+use evidence::history::Edn;
 
 use super::model::{MODELS, ModelName};
 use crate::read::RecordedOperation;

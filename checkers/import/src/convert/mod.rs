@@ -10,10 +10,9 @@ mod strings;
 use std::collections::BTreeMap;
 use std::mem::{Discriminant, discriminant};
 
-use checkers::History;
-use checkers::history::{
-    Completion, Edn, Event, FailureReason, Header, HistoryBuilder, MicroOp, ONLY_KEY, Object, Op, OtherOp,
-    ProcessId, Reply, Value, Values,
+use evidence::history::{
+    Completion, Edn, Event, FailureReason, Header, History, HistoryBuilder, MicroOp, ONLY_KEY, Object, Op,
+    OtherOp, ProcessId, Reply, Value, Values,
 };
 use rustc_hash::FxHashMap;
 

@@ -3,8 +3,8 @@
 use std::fmt;
 use std::str::FromStr;
 
-use checkers::history::Object;
-use checkers::text::ParseError;
+use evidence::history::Object;
+use evidence::text::ParseError;
 
 use super::foreign::ForeignWorkload;
 use super::stats::{OperationStats, Shape};

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use checkers::history::Edn;
+use evidence::history::Edn;
 use rustc_hash::FxHashMap;
 
 use super::strings::Pieces;

@@ -9,7 +9,7 @@
 
 use std::borrow::Cow;
 
-use checkers::history::Edn;
+use evidence::history::Edn;
 
 /// The error for a text that is not valid EDN.
 #[derive(Clone, Debug, PartialEq, Eq)]

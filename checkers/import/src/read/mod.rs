@@ -8,8 +8,8 @@ mod rows;
 
 use std::io::{BufRead, Read};
 
-use checkers::Malformed;
-use checkers::history::Edn;
+use evidence::history::Edn;
+use evidence::history::json::Malformed;
 
 use edn::{EdnReader, Notation};
 pub use recording::Recording;

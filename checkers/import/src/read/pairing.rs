@@ -4,8 +4,8 @@
 //! compatible tools write an event when it happens. So each event gets a later timestamp than the previous
 //! event. With equal timestamps, two ordered operations would count as concurrent.
 
-use checkers::Warning;
-use checkers::history::{Edn, Time};
+use evidence::history::json::Warning;
+use evidence::history::{Edn, Time};
 use rustc_hash::{FxHashMap, FxHashSet};
 
 use super::recording::{EventPosition, Pair, Recording, TextStore};

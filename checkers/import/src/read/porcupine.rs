@@ -10,8 +10,8 @@
 //! Porcupine's example, a key-value store. Any other field could change what an operation means, so it is an
 //! error.
 
-use checkers::Malformed;
-use checkers::history::Edn;
+use evidence::history::Edn;
+use evidence::history::json::Malformed;
 use rustc_hash::FxHashMap;
 
 use super::edn::{EdnReader, Notation, Unreadable};

@@ -7,8 +7,8 @@
 use std::sync::mpsc;
 use std::thread;
 
-use checkers::Warning;
-use checkers::history::{Edn, Time};
+use evidence::history::json::Warning;
+use evidence::history::{Edn, Time};
 use rustc_hash::FxHashMap;
 
 use super::edn::{EdnReader, Notation};

@@ -4,8 +4,8 @@
 //! Tools write only the fields that they need, so a row can lack its process, its time or the name of its
 //! operation. The module [`super::pairing`] combines the rows to operations.
 
-use checkers::history::Edn;
-use checkers::{Malformed, Warning};
+use evidence::history::Edn;
+use evidence::history::json::{Malformed, Warning};
 use rustc_hash::FxHashMap;
 
 use super::edn::{EdnReader, Notation, Unreadable};

@@ -1,11 +1,10 @@
 //! Tests how histories in other formats are read and which errors are reported. Also tests that an exported
 //! history has the same verdict.
 
-use checkers::history::{Completion, MicroOp, Reply};
-use checkers::{Budget, Evidence, Expectations, History, LINEARIZABLE, Verdict};
-use history_import::Format;
-use history_import::Recording;
-use history_import::{CheckOptions, judge};
+use checkers::{Budget, LINEARIZABLE, Verdict};
+use evidence::history::{Completion, History, MicroOp, Reply};
+use evidence::{Evidence, Expectations};
+use import::{CheckOptions, Format, Recording, judge};
 
 use crate::registers::{Shape, cases, for_all};
 
@@ -186,7 +185,7 @@ fn porcupine_strings_are_split_into_the_written_values() {
         let (history, warnings) = crate::parse(&text(read), "history").expect(read);
         assert_eq!(warnings, []);
         assert_eq!(verdict(&history), expected, "{read}");
-        assert_eq!(verdict(&crate::parse(&history_import::to_edn(&history), "edn").expect(read).0), expected);
+        assert_eq!(verdict(&crate::parse(&import::to_edn(&history), "edn").expect(read).0), expected);
     }
     let ambiguous = text("\"cab\"").replace("\"c\"", "\"a\"").replacen("\"ab\"", "\"b\"", 2);
     let ambiguous = ambiguous.replace("\"cab\"", "\"abab\"");
@@ -237,16 +236,16 @@ fn a_truncated_last_line_is_a_warning() {
 /// Exports a history and reads the export back. The history that was read back must have the same number of
 /// operations and the same verdict.
 fn export_has_the_same_verdict(history: &History) {
-    let exported = history_import::to_edn(history);
+    let exported = import::to_edn(history);
     let (again, warnings) =
         crate::parse(&exported, "export").unwrap_or_else(|error| panic!("{error}\n{exported}"));
     assert_eq!(warnings, []);
     assert_eq!(again.operations().len(), history.operations().len());
     assert_eq!(verdict(&again), verdict(history), "{exported}");
     // The imported history has no equal times, so exporting it again changes nothing.
-    let exported_again = history_import::to_edn(&again);
+    let exported_again = import::to_edn(&again);
     let (third, _) = crate::parse(&exported_again, "export").expect("our export can be read");
-    assert_eq!(history_import::to_edn(&third), exported_again);
+    assert_eq!(import::to_edn(&third), exported_again);
 }
 
 #[test]
@@ -262,8 +261,7 @@ fn an_election_is_exported_with_its_tokens_and_ends() {
 {"time":8,"type":"ok","process":1,"reply":"resigned"}
 "#;
     let (history, _) = History::parse(text, "history.jsonl").expect("it is well-formed");
-    let (again, _) =
-        crate::parse(&history_import::to_edn(&history), "export").expect("our export can be read");
+    let (again, _) = crate::parse(&import::to_edn(&history), "export").expect("our export can be read");
     let replies =
         |history: &History| history.operations().iter().map(|op| op.reply().cloned()).collect::<Vec<_>>();
     assert_eq!(replies(&again), replies(&history));
@@ -292,7 +290,7 @@ fn an_export_of_unique_values_read_back_has_the_same_verdict() {
 fn processes_are_paired_and_renumbered() {
     let paired = |text: &str| {
         let (history, warnings) = crate::parse(text, "h").expect("a history");
-        let shown = |operation: &checkers::history::Operation| {
+        let shown = |operation: &evidence::history::Operation| {
             let completed = operation.complete_event.map_or(0, |event| history.line(event));
             (operation.process.0, history.line(operation.invoke_event), completed)
         };
@@ -338,8 +336,8 @@ fn a_counter_that_is_nil_after_additions_has_lost_them() {
     let text = "{:type :invoke, :process 0, :f :add, :value 3} {:type :ok, :process 0, :f :add, :value 3}
         {:type :invoke, :process 0, :f :add, :value 2} {:type :ok, :process 0, :f :add, :value 5}
         {:type :invoke, :process 0, :f :read} {:type :ok, :process 0, :f :read, :value nil}";
-    let recording = history_import::Recording::parse(text, "counter.edn").expect("well-formed");
-    let outcome = history_import::judge(recording, &Default::default()).expect("a counter");
+    let recording = import::Recording::parse(text, "counter.edn").expect("well-formed");
+    let outcome = import::judge(recording, &Default::default()).expect("a counter");
     assert_eq!(outcome.verdict(), checkers::Verdict::Invalid);
 }
 
@@ -347,5 +345,5 @@ fn a_counter_that_is_nil_after_additions_has_lost_them() {
 fn the_first_event_of_a_log_may_follow_megabytes_of_other_lines() {
     let setup = format!("INFO {}\n", "setup ".repeat(200)).repeat(4_000);
     let log = setup + "INFO  jepsen.util - 0\t:invoke\t:read\tnil\n";
-    assert_eq!(history_import::Recording::parse(&log, "jepsen.log").expect("a log").operation_count(), 1);
+    assert_eq!(import::Recording::parse(&log, "jepsen.log").expect("a log").operation_count(), 1);
 }

@@ -1,8 +1,5 @@
 //! Tests of the readers, the models and the export, through the public interface.
 
-// The generator of histories is shared with the tests of the checkers, which know the crate by this name.
-extern crate checkers as history_checker;
-
 mod imports;
 #[path = "../../../tests/suite/histories/rng.rs"]
 #[allow(unreachable_pub, dead_code, reason = "shared with the tests of the checkers")]
@@ -18,8 +15,9 @@ mod registers;
 mod transactions;
 mod unwritten;
 
-use checkers::{History, Malformed, Warning};
-use history_import::Recording;
+use evidence::history::History;
+use evidence::history::json::{Malformed, Warning};
+use import::Recording;
 
 fn parse(text: &str, name: &str) -> Result<(History, Vec<Warning>), Malformed> {
     Recording::parse(text, name).map(|recording| (recording.to_history(), recording.warnings))

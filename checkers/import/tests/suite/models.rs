@@ -1,7 +1,7 @@
 //! Small histories for each rule of each model.
 
 use checkers::{Finding, Verdict};
-use history_import::{CheckOptions, MODELS, ModelName, Recording, judge};
+use import::{CheckOptions, MODELS, ModelName, Recording, judge};
 
 /// Reads a history in which each line is a process, the type of an event, and an operation with its value:
 /// `0 ok read [1 2]`. Several events can share a line if they are separated by `|`.

@@ -1,12 +1,13 @@
 //! Random small histories. The tests compare the fast checks of the models with the general search on these
 //! histories.
 
-use crate::rng::SeededRng;
-use checkers::history::{Edn, Event};
 use checkers::linearizable::{ModelCall, has_order};
 use checkers::model::{SequentialSpec, SpecModel};
-use checkers::{Budget, History, LINEARIZABLE, Verdict};
-use history_import::{CheckOptions, MODELS, ModelName, Recording, judge};
+use checkers::{Budget, LINEARIZABLE, Verdict};
+use evidence::history::{Edn, Event, History};
+use import::{CheckOptions, MODELS, ModelName, Recording, judge};
+
+use crate::rng::SeededRng;
 
 #[derive(Debug, PartialEq)]
 enum Outcome {

@@ -1,8 +1,10 @@
 //! Tests the linearizability checker with histories that other projects recorded and whose verdicts are
 //! known.
 
-use checkers::{Budget, Evidence, Expectations, History, LINEARIZABLE, Verdict};
-use history_import::Format;
+use checkers::{Budget, LINEARIZABLE, Verdict};
+use evidence::history::History;
+use evidence::{Evidence, Expectations};
+use import::Format;
 
 use crate::porcupine::{self, KnownHistory};
 
@@ -24,8 +26,7 @@ fn the_histories_of_porcupine_and_their_exports_have_their_known_verdicts() {
         assert!(warnings.len() <= 1, "{warnings:?}");
         assert_eq!(history.operations().len(), text.matches(":invoke").count(), "{name}");
 
-        let (exported, _) =
-            crate::parse(&history_import::to_edn(&history), &name).expect("our export can be read");
+        let (exported, _) = crate::parse(&import::to_edn(&history), &name).expect("our export can be read");
         let expected = if is_linearizable { Verdict::Valid } else { Verdict::Invalid };
         assert_eq!([verdict(history), verdict(exported)], [expected, expected], "{name}");
     }

@@ -2,8 +2,8 @@
 //! files.
 
 use checkers::Verdict;
-use history_import::Recording;
-use history_import::{CheckOptions, CheckOutcome, MODELS, ModelName, judge};
+use import::Recording;
+use import::{CheckOptions, CheckOutcome, MODELS, ModelName, judge};
 
 fn judged(text: &str, options: &CheckOptions) -> CheckOutcome {
     let recording = Recording::parse(text, "h").unwrap_or_else(|error| panic!("{error}\n{text}"));
@@ -299,8 +299,8 @@ fn no_combination_of_values_and_models_panics() {
                 .expect("the options fit");
             assert!(!outcome.findings[0].summary.contains("panicked"), "{text}");
         }
-        let again = Recording::parse(&history_import::to_edn(&recording.to_history()), "h")
-            .expect("the export can be read");
+        let again =
+            Recording::parse(&import::to_edn(&recording.to_history()), "h").expect("the export can be read");
         assert_eq!(again.operation_count(), recording.operation_count(), "{text}");
     }
 }

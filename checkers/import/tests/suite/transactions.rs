@@ -1,8 +1,9 @@
 //! Small histories with the levels that they satisfy and refute.
 
-use checkers::transactions::{Level, boundary};
+use checkers::transactions::boundary;
 use checkers::{Budget, Finding, Verdict};
-use history_import::{CheckOptions, CheckOutcome, ModelName, Recording};
+use evidence::level::Level;
+use import::{CheckOptions, CheckOutcome, ModelName, Recording};
 
 /// Reads a history in which each line contains a process and a transaction. The transactions follow each
 /// other, except that those on the same line overlap.
@@ -24,7 +25,7 @@ fn recording(lines: &[&[(u32, &str)]]) -> String {
 fn assess(text: &str, level: Level) -> CheckOutcome {
     let (model, level) = (Some(ModelName::ListAppend), Some(level));
     let recording = Recording::parse(text, "history").expect("a history");
-    history_import::judge(recording, &CheckOptions { model, level, ..CheckOptions::default() })
+    import::judge(recording, &CheckOptions { model, level, ..CheckOptions::default() })
         .expect("the options fit")
 }
 

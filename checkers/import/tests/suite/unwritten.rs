@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use checkers::Verdict;
-use history_import::Recording;
-use history_import::{CheckOptions, ModelName, judge};
+use import::Recording;
+use import::{CheckOptions, ModelName, judge};
 
 use crate::rng::SeededRng;
 

@@ -1,15 +1,15 @@
 //! The rows of the benchmark table with their histories, and the measurement of one checker on one row.
 
-use std::fs;
-use std::path::Path;
+use std::{fs};
+use std::path::{Path};
 use std::time::{Duration, Instant};
 
+use checkers::{Budget};
+use checkers::linearizable::{ModelCall, ObjectJudgement, has_order, judge};
+use checkers::model::{Register};
 use checkers_peers::histories::load::{Load, perform};
 use checkers_peers::{others, tester};
-use history_checker::history::Operation;
-use history_checker::linearizable::{ModelCall, ObjectJudgement, has_order, judge};
-use history_checker::model::Register;
-use history_checker::{Budget, History};
+use evidence::history::{History, Operation};
 use nix::time::{ClockId, clock_gettime};
 
 use crate::{heap, porcupine};
@@ -159,7 +159,7 @@ fn etcd() -> Vec<(Vec<ModelCall<Register>>, bool)> {
     for known in porcupine::histories() {
         if known.name.starts_with("etcd") {
             let recording =
-                history_import::Recording::parse(&known.text, &known.name).expect("it is well-formed");
+                import::Recording::parse(&known.text, &known.name).expect("it is well-formed");
             histories.push((calls(&recording.to_history()), known.is_linearizable));
         }
     }

@@ -11,16 +11,17 @@
 
 mod porcupine_rs_models;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap};
+use std::{env, fs};
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode, Stdio};
-use std::time::Duration;
-use std::{env, fs};
+use std::time::{Duration};
 
-use history_checker::history::{Op, Operation, Reply};
-use history_checker::linearizable::{ModelCall, has_order};
-use history_checker::model::{List, Model, Object, Register};
-use history_checker::{Budget, Evidence, Expectations, History, LINEARIZABLE, Verdict};
+use checkers::{Budget, LINEARIZABLE, Verdict};
+use checkers::linearizable::{ModelCall, has_order};
+use checkers::model::{List, Model, Register};
+use evidence::{Evidence, Expectations};
+use evidence::history::{History, Object, Op, Operation, Reply};
 use nix::time::{ClockId, clock_gettime};
 
 /// The result of one checker for one history.
@@ -53,7 +54,7 @@ fn main() -> ExitCode {
             continue;
         }
         let text = fs::read_to_string(&file).expect("the history can be read");
-        let history = history_import::Recording::parse(&text, &name).expect("the history can be read").to_history();
+        let history = import::Recording::parse(&text, &name).expect("the history can be read").to_history();
         let operations = history.operations().len();
         // One of the files is empty, because the cluster had failed to start.
         if operations == 0 {

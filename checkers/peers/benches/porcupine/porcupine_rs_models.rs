@@ -1,15 +1,14 @@
 //! Runs `porcupine-rs` on a parsed history of registers or lists.
 
-use std::time::Duration;
+use std::time::{Duration};
 
-use checkers_peers::others;
-use history_checker::History;
-use history_checker::history::{Op, Operation, Reply};
-use history_checker::linearizable::ModelCall;
-use history_checker::model::{Object, Register};
-use porcupine_rs::CheckResult;
+use checkers::linearizable::{ModelCall};
+use checkers::model::{Register};
+use checkers_peers::{others};
+use evidence::history::{History, Object, Op, Operation, Reply};
+use porcupine_rs::{CheckResult};
 
-use crate::by_key;
+use crate::{by_key};
 
 #[derive(Clone)]
 struct PorcupineList;

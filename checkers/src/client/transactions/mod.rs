@@ -38,7 +38,7 @@ use rustc_hash::FxHashSet;
 use crate::finding::{Budget, Checker, Finding, Opportunities, UnknownReason, Verdict, Workloads};
 
 pub use boundary::Boundary;
-pub use evidence::level::Level;
+use evidence::level::Level;
 use transaction::Transactions;
 
 /// The checker of transactions. It treats a single operation on a list as a transaction.

@@ -5,9 +5,9 @@
 //! that never return. They also contain refused compare-and-sets with and without the current value in the
 //! reply.
 
-use history_checker::history::{Op, Reply};
-use history_checker::linearizable::ModelCall;
-use history_checker::model::Register;
+use checkers::linearizable::ModelCall;
+use checkers::model::Register;
+use evidence::history::{Op, Reply};
 
 use super::load::{Load, perform};
 use super::rng::SeededRng;

@@ -10,9 +10,9 @@
 use std::cmp::Reverse;
 use std::collections::{BinaryHeap, HashMap};
 
-use history_checker::history::{Completion, Event, Op, ProcessId, Reply, Time};
-use history_checker::linearizable::ModelCall;
-use history_checker::model::{Register, SequentialSpec};
+use checkers::linearizable::ModelCall;
+use checkers::model::{Register, SequentialSpec};
+use evidence::history::{Completion, Event, Op, ProcessId, Reply, Time};
 
 use super::rng::SeededRng;
 

@@ -3,13 +3,14 @@
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
+use evidence::trace::Role;
 use hyper::StatusCode;
 use serde_json::{Map, Value, json};
 
 use super::fields::Invalid;
 use super::{HeaderIds, Response, Status};
 use crate::kv::{KeyValue, OpResult, Pair, TxnOutcome};
-use crate::raft::{NodeId, RejectReason, Role};
+use crate::raft::{NodeId, RejectReason};
 
 /// The version in status replies, from which clients select the version of etcd's API.
 const VERSION: &str = "3.4.0-raft-kv";

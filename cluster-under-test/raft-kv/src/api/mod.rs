@@ -30,8 +30,10 @@ use tokio::sync::oneshot;
 
 pub use self::gateway::{Gateway, PendingReply, Response};
 pub(crate) use self::http::serve;
+use evidence::trace::Role;
+
 use crate::kv::{Txn, TxnOutcome};
-use crate::raft::{Index, MemberChange, Members, NodeId, RejectReason, Role, Term};
+use crate::raft::{Index, MemberChange, Members, NodeId, RejectReason, Term};
 
 /// The maximum number of client requests that wait for the node's main loop. The API rejects further
 /// requests.

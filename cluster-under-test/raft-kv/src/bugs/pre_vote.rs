@@ -1,7 +1,8 @@
 //! Planted bugs in PreVote and CheckQuorum.
 
+use evidence::trace::Role;
+
 use super::{BASE, Bug};
-use crate::raft::Role;
 use crate::raft::rules::Rules;
 
 pub(super) const BUGS: &[Bug] = &[

@@ -2,11 +2,12 @@
 
 use std::collections::BTreeSet;
 
+use evidence::trace::Role;
 use tokio::time::{MissedTickBehavior, interval};
 
 use super::group::{BullyNode, GroupStatus, PeerReply, PeerRequest};
 use crate::kv::Kv;
-use crate::raft::{NodeId, Role};
+use crate::raft::NodeId;
 
 /// Checks the node's group periodically and starts an election if the group is not intact.
 pub(super) async fn run_elections(node: &BullyNode) {

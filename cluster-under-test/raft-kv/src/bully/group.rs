@@ -8,13 +8,14 @@
 use std::collections::BTreeSet;
 use std::sync::{Mutex, MutexGuard};
 
+use evidence::trace::{Role, TraceEvent};
 use serde::{Deserialize, Serialize};
 
 use super::BullySettings;
 use super::peers::Peers;
 use crate::kv::{Kv, Txn, TxnOutcome};
-use crate::raft::{NodeId, Recovered, Role};
-use crate::trace::{TraceEvent, TraceWriter};
+use crate::raft::{NodeId, Recovered};
+use crate::trace::TraceWriter;
 
 /// A request from one node to another.
 #[derive(Clone, Debug, Serialize, Deserialize)]

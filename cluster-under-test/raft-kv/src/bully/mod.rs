@@ -42,13 +42,14 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use evidence::trace::Role;
 use tokio::net::TcpListener;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::mpsc;
 
 use crate::api::{self, API_REQUESTS_MAX, ApiRequest, Done, HeaderIds, KnownMembers, Status};
 use crate::raft::rules::PAPER;
-use crate::raft::{Member, Members, NodeId, RejectReason, Role, Suffrage};
+use crate::raft::{Member, Members, NodeId, RejectReason, Suffrage};
 use crate::trace::TraceWriter;
 use election::run_elections;
 use group::{BullyNode, RequestResult};

@@ -18,11 +18,11 @@ use std::cmp::Ordering;
 use std::collections::BTreeMap;
 use std::ops::Bound;
 
+use evidence::trace::Digest;
 use serde::{Deserialize, Serialize};
 
 use crate::hash::Hasher;
 use crate::raft::RequestId;
-use crate::trace::Digest;
 use pieces::SharedPieces;
 use sessions::Sessions;
 

@@ -1,14 +1,14 @@
 //! The node's use of its store: applying committed entries, and taking and restoring snapshots.
 
+use evidence::trace::{Role, TraceEvent};
+
 use super::{Host, Node, NodeEffect, NodeError, Waiting};
 use crate::api::Done;
 use crate::failpoint;
 use crate::kv::{Kv, Txn};
-use crate::raft::events::entry_digest;
-use crate::raft::events::request_digest;
-use crate::raft::{Entry, Input, Payload, RequestId, Role, Snapshot};
+use crate::raft::events::{entry_digest, request_digest};
+use crate::raft::{Entry, Input, Payload, RequestId, Snapshot};
 use crate::storage::{self, Files, StorageError};
-use crate::trace::TraceEvent;
 
 /// A copy of the store that must be encoded and written as a snapshot.
 pub struct SnapshotJob {

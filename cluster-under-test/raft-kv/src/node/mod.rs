@@ -18,6 +18,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use evidence::trace::{Role, TraceEvent};
 use tokio::sync::oneshot;
 
 use crate::api::{Done, KnownMembers};
@@ -26,9 +27,9 @@ use crate::kv::{Kv, Txn};
 use crate::raft::rules::{LeaseClock, Rules};
 use crate::raft::{
     AppendOutcome, Entry, Envelope, Index, Input, Members, Message, NodeId, Output, Payload, Raft, Recovered,
-    RejectReason, RequestId, Role, Term, Write,
+    RejectReason, RequestId, Term, Write,
 };
-use crate::trace::{TraceEvent, boot};
+use crate::trace::boot;
 
 pub use self::apply::SnapshotJob;
 pub use self::error::NodeError;

@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant, UNIX_EPOCH};
 
+use evidence::trace::TraceEvent;
 use rand::SeedableRng;
 use rand_pcg::Pcg64;
 use tokio::net::TcpListener;
@@ -18,7 +19,7 @@ use crate::api::{self, API_REQUESTS_MAX};
 use crate::failpoint::ArmedFailpoints;
 use crate::raft::{Envelope, Input, Members, Write};
 use crate::storage::{Files, Opened, OsDirectory, Storage, StorageError, Writer};
-use crate::trace::{TraceEvent, TraceWriter, monotonic_ns};
+use crate::trace::{TraceWriter, monotonic_ns};
 use crate::transport::Transport;
 
 /// The files of a node.

@@ -40,7 +40,7 @@ impl Node {
                     && (self.applied_index < self.recovered_index && !self.rules.reads_wait_for_replay
                         || self.is_refused_by_all
                             && self.rules.refusal_proves_death
-                            && self.raft.role() == crate::raft::Role::Leader) =>
+                            && self.raft.role() == evidence::trace::Role::Leader) =>
             {
                 return self.accept(ApiRequest::Local { txn, reply });
             }

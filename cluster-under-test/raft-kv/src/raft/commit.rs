@@ -5,7 +5,8 @@
 //! committed. Followers receive the commit index with the leader's next message. A node applies the committed
 //! entries in order, and applies each entry only once until it restarts.
 
-use super::events::TraceEvent;
+use evidence::trace::TraceEvent;
+
 use super::{Index, NodeId, Output, Raft, RoleState};
 
 impl Raft {

@@ -11,7 +11,8 @@
 
 use std::collections::VecDeque;
 
-use super::events::TraceEvent;
+use evidence::trace::TraceEvent;
+
 use super::{Entry, Envelope, HardState, Index, NodeId, Output, Raft, Snapshot, Term, Write};
 
 /// An action that is performed when a write is durable.

@@ -9,14 +9,15 @@
 //! stickiness, thesis §4.2.3). With CheckQuorum, a leader also steps down when it receives no replies from a
 //! majority.
 
+use evidence::trace::{Role, TraceEvent};
 use rand::Rng;
 use rand_pcg::Pcg32;
 
 use super::durability::AfterSync;
-use super::events::{TraceEvent, traced};
+use super::events::traced;
 use super::replication::LeaderState;
 use super::rules::LogEnd;
-use super::{HardState, Members, Message, NodeId, Raft, RejectReason, Role, RoleState, Term};
+use super::{HardState, Members, Message, NodeId, Raft, RejectReason, RoleState, Term};
 
 /// The timer that determines when this node campaigns.
 #[derive(Debug)]

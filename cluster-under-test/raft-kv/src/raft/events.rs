@@ -1,8 +1,6 @@
-//! The events that a node reports in its [trace](crate::trace). The checkers define them, because they
-//! specify the format.
+//! Converts the types of the protocol to those of the [trace](crate::trace), which the crate `evidence` defines.
 
-pub(crate) use evidence::trace::Members as MemberIds;
-pub use evidence::trace::{Digest, PreVoteAnswer, SnapshotOrigin, TraceEvent, TransferProgress};
+use evidence::trace::{Digest, Members as MemberIds};
 
 use super::{Entry, Member, NodeId, Payload, RequestId, Suffrage};
 use crate::hash::Hasher;

@@ -21,9 +21,10 @@
 
 use std::collections::BTreeMap;
 
+use evidence::trace::{Members as MemberIds, TraceEvent};
 use serde::{Deserialize, Serialize};
 
-use super::events::{MemberIds, TraceEvent, member_ids};
+use super::events::member_ids;
 use super::progress::FollowerProgress;
 use super::{Index, NodeId, Output, Payload, Raft, RejectReason, RequestId, RoleState};
 

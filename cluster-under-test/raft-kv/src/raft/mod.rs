@@ -73,12 +73,12 @@ mod types;
 
 use std::fmt;
 
+use evidence::trace::{Role, TraceEvent};
 use rand::SeedableRng;
 use rand_pcg::Pcg32;
 
 use self::durability::PendingWrites;
 use self::election::{ElectionTimer, Votes};
-use self::events::TraceEvent;
 use self::events::entry_digest;
 use self::log::MemoryLog;
 use self::membership::Configurations;

@@ -12,8 +12,10 @@
 //! sender adopts this term. Otherwise, a node with a longer log and a node with a newer term could refuse
 //! each other forever.
 
+use evidence::trace::{PreVoteAnswer, TraceEvent};
+
 use super::election::Votes;
-use super::events::{PreVoteAnswer, TraceEvent, traced};
+use super::events::traced;
 use super::rules::LogEnd;
 use super::{Envelope, Message, NodeId, Output, Raft, RoleState, Term};
 

@@ -18,7 +18,8 @@
 
 use std::collections::BTreeMap;
 
-use super::events::TraceEvent;
+use evidence::trace::TraceEvent;
+
 use super::{Index, Message, NodeId, Output, Raft, RejectReason, RequestId, RoleState};
 
 /// The maximum number of reads that wait at a leader, and also of forwarded reads that wait at a follower.

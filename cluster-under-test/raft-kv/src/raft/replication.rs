@@ -12,8 +12,10 @@
 
 use std::collections::BTreeMap;
 
+use evidence::trace::TraceEvent;
+
 use super::durability::AfterSync;
-use super::events::{TraceEvent, traced};
+use super::events::traced;
 use super::lease::ReadLease;
 use super::progress::{FollowerProgress, ReplicationMode};
 use super::read::Rounds;

@@ -9,7 +9,9 @@
 //! Ousterhout 2014), cited by section (§5.1) and figure. "Thesis" is "Consensus: Bridging Theory and
 //! Practice" (Ongaro 2014).
 
-use crate::raft::{Index, NodeId, Role, Term};
+use evidence::trace::Role;
+
+use crate::raft::{Index, NodeId, Term};
 
 /// The last entry of a log. Elections compare logs by the term first, then by the index (§5.4.1).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]

@@ -9,8 +9,10 @@
 //! A snapshot never reverts the state of a node, because a node installs only snapshots that end after its
 //! commit index.
 
+use evidence::trace::{SnapshotOrigin, TraceEvent};
+
 use super::durability::AfterSync;
-use super::events::{SnapshotOrigin, TraceEvent, member_ids, traced};
+use super::events::{member_ids, traced};
 use super::membership::Configurations;
 use super::progress::{FollowerProgress, ReplicationMode};
 use super::rules::LogEnd;

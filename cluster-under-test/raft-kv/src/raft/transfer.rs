@@ -10,7 +10,9 @@
 //! a transfer, these followers do vote, so the leader's lease ends when a client requests the transfer. The
 //! leader gets no new lease in this term, because `TimeoutNow` may arrive late.
 
-use super::events::{TraceEvent, TransferProgress, traced};
+use evidence::trace::{TraceEvent, TransferProgress};
+
+use super::events::traced;
 use super::{Message, NodeId, Output, Raft, RejectReason, RequestId, RoleState, Term};
 
 /// A transfer that is in progress and whose client still waits for the reply.

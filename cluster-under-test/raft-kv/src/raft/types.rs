@@ -5,12 +5,11 @@
 
 use std::sync::Arc;
 
+use evidence::trace::{Digest, TraceEvent};
 use serde::{Deserialize, Serialize};
 
 use super::events::bytes_digest;
-use super::events::{Digest, TraceEvent};
 use super::{MemberChange, Members};
-pub use evidence::trace::Role;
 
 /// The id of a node, counted from 1 and printed as `n1`, `n2`, ….
 pub type NodeId = u64;

@@ -4,7 +4,7 @@ use std::cmp::Reverse;
 use std::collections::BinaryHeap;
 use std::time::Duration;
 
-use checkers::history::Time;
+use evidence::history::Time;
 
 pub(super) const MICROSECOND: Time = 1000;
 pub(super) const MILLISECOND: Time = 1000 * MICROSECOND;

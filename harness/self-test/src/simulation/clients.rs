@@ -7,8 +7,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll, Wake, Waker};
 
-use checkers::history::{Completion, Event, NodeId, Op, ProcessId, Time};
-use checkers::timeline::TimelineEvent;
+use evidence::history::{Completion, Event, NodeId, Op, ProcessId, Time};
+use evidence::timeline::TimelineEvent;
+use harness::plan::Plan;
+use harness::run::{PROBE_PERIOD, RETRY_DELAY};
+use harness::workload::{ClientSlot, TimeoutPolicy, has_written};
 use raft_kv::api::{PendingReply, Response};
 use rand::RngExt;
 use rand_pcg::Pcg64Mcg;
@@ -19,9 +22,6 @@ use tokio::sync::{mpsc, oneshot};
 use super::agenda::{Due, MILLISECOND, NEVER, SECOND, nanos};
 use super::machine::SimMachine;
 use super::world::{SimContext, index};
-use harness::plan::Plan;
-use harness::run::{PROBE_PERIOD, RETRY_DELAY};
-use harness::workload::{ClientSlot, TimeoutPolicy, has_written};
 
 /// What a client does.
 pub(super) enum Job {

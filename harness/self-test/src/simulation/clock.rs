@@ -1,6 +1,6 @@
 //! A simulated clock, which faults can step, speed up, slow down and stop.
 
-use checkers::history::Time;
+use evidence::history::Time;
 use sandbox::time::ClockChange;
 
 use super::agenda::{NEVER, nanos};

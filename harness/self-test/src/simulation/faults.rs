@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use checkers::history::{FaultEffect, NodeId, Outcome, Time};
+use evidence::history::{FaultEffect, NodeId, Outcome, Time};
 use nemesis::faults::FaultModel;
 use raft_kv::failpoint::USUAL;
 use rand::seq::IndexedRandom;

@@ -4,8 +4,8 @@ use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use checkers::history::{FaultEffect, NodeId, Outcome, Receipt, Source, Time};
-use checkers::timeline::CounterValues;
+use evidence::history::{FaultEffect, NodeId, Outcome, Receipt, Source, Time};
+use evidence::timeline::CounterValues;
 use nemesis::Rng;
 use nemesis::actor::{Changes, Injector, Task, TaskState, TimeSource, WaitEnd};
 use nemesis::faults::{Fault, FaultError, FaultModel, InjectionParams};

@@ -9,13 +9,13 @@ use std::collections::VecDeque;
 use std::panic::{self, AssertUnwindSafe};
 use std::sync::{Arc, Once};
 
-use checkers::history::{Event, ExitIntent, Time};
+use evidence::history::{Event, ExitIntent, Time};
+use evidence::trace::TraceEvent;
 use raft_kv::api::{ApiRequest, Gateway, Status};
 use raft_kv::failpoint::{ArmedFailpoints, Crashed};
 use raft_kv::node::{Host, Node, NodeError, RaftKvSettings, STEP_INPUTS_MAX, SnapshotJob, TICK};
 use raft_kv::raft::{Envelope, Input, Members, Raft, Write};
 use raft_kv::storage::{Files, Opened, Storage};
-use raft_kv::trace::TraceEvent;
 use rand::RngExt;
 use sandbox::time::{Clock, ClockChange};
 

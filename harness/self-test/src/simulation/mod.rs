@@ -21,12 +21,13 @@ mod world;
 
 use std::path::Path;
 
-use checkers::{Budget, CHECKERS, Evidence, Finding};
-use harness::error::Result;
+use checkers::{Budget, CHECKERS, Finding};
+use evidence::Evidence;
 use harness::plan::Plan;
 use harness::report::files::judge_run;
 use harness::results::appendix;
 use harness::results::run_dir::{RunDir, dated_directory};
+use systems::error::Result;
 
 /// Everything that determines a simulated run.
 #[derive(Clone, Debug)]

@@ -9,7 +9,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use checkers::history::Time;
+use evidence::history::Time;
 use harness::plan::{Plan, RandomStream};
 use raft_kv::raft::rules::Rules;
 use raft_kv::raft::{Envelope, Message};

@@ -4,7 +4,7 @@
 //! Each function returns whether the change is complete, and otherwise sends one more request. As in real
 //! runs, the state of the nodes counts, and the responses are ignored.
 
-use checkers::history::NodeId;
+use evidence::history::NodeId;
 use raft_kv::raft::{Raft, Suffrage};
 use rand::seq::IteratorRandom;
 use serde_json::{Value, json};

@@ -1,8 +1,8 @@
 //! The trace of a simulated node. The checkers get its events directly, without the text of a trace file.
 
-use checkers::history::{NodeId, Time};
-use checkers::timeline::{Timeline, TimelineEvent};
-use checkers::trace::{Role, TraceEvent, TraceLine};
+use evidence::history::{NodeId, Time};
+use evidence::timeline::{Timeline, TimelineEvent};
+use evidence::trace::{Role, TraceEvent, TraceLine};
 use systems::Translator;
 
 pub(super) struct SimTracer {

@@ -5,17 +5,20 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use checkers::history::{Event, Header, NodeId, ProcessId, RunStage, Time, write_line};
-use checkers::timeline::{Timeline, TimelineEvent};
-use checkers::trace::{Digest, Members, Progress, ReportedSettings, TraceEvent};
-use checkers::{Evidence, History, Trace};
+use evidence::Evidence;
+use evidence::history::{Event, Header, History, NodeId, ProcessId, RunStage, Time, write_line};
+use evidence::timeline::{Timeline, TimelineEvent};
+use evidence::trace::{Digest, Members, Progress, ReportedSettings, Role, Trace, TraceEvent};
+use harness::plan::{Plan, RandomStream};
+use harness::workload::{self, ClientSlot, Generator};
 use nemesis::actor::{self, FaultRecord};
 use raft_kv::api::Status;
 use raft_kv::node::{RaftKvSettings, Tuning};
-use raft_kv::raft::{Raft, Role};
+use raft_kv::raft::Raft;
 use raft_kv::transport::PeerAddresses;
 use rand::SeedableRng;
 use rand_pcg::Pcg64Mcg;
+use systems::error::{Error, Result};
 use systems::{NodeSpec, Observe, Reads};
 
 use super::agenda::{Due, EventQueue, MILLISECOND, NEVER, SECOND};
@@ -26,9 +29,6 @@ use super::machine::SimMachine;
 use super::network::{CLUSTER, SimNetwork};
 use super::tracer::SimTracer;
 use super::{Environment, SimulatedRun, Simulation};
-use harness::error::{Error, Result};
-use harness::plan::{Plan, RandomStream};
-use harness::workload::{self, ClientSlot, Generator};
 
 /// The interval at which the end of a stage is checked.
 const STAGE_POLL: Time = 50 * MILLISECOND;

@@ -5,10 +5,10 @@ use std::collections::BTreeSet;
 use std::process::ExitCode;
 
 use nemesis::faults::{FAULTS, Needs};
+use systems::error::{Error, Result};
 use systems::fetch::{self, Package};
 
 use super::locations::Locations;
-use crate::error::{Error, Result};
 
 mod system;
 

@@ -3,15 +3,17 @@
 use std::collections::BTreeMap;
 use std::process::ExitCode;
 
-use checkers::log_lines::printable;
-use checkers::text::count;
-use checkers::{CHECKERS, Checker, Observable, Verdict};
+use checkers::{CHECKERS, Checker, Verdict};
+use evidence::Observable;
+use evidence::history::OpKind;
+use evidence::text::count;
+use evidence::text::log_lines::printable;
 use nemesis::faults::FAULTS;
+use systems::error::Result;
 use systems::{Action, NodeSpec, Observe, System};
 
 use crate::cli::locations::Locations;
 use crate::cli::{print_wrapped, short_path};
-use crate::error::Result;
 use crate::plan::consent::Admitted;
 use crate::plan::{FaultSource, Plan, Planner, Trial};
 use crate::results::evidence::read_evidence;
@@ -22,9 +24,7 @@ use crate::run::child::{RunResult, Runner};
 use crate::search::Search;
 use crate::spec::faults::{check_machine, check_support, machine};
 use crate::spec::left_out::Omitted;
-use crate::spec::scenario;
-use crate::spec::{ClusterSpec, Mode, RunSpec};
-use checkers::history::OpKind;
+use crate::spec::{ClusterSpec, Mode, RunSpec, scenario};
 
 /// The checkers that judge only workloads with a certain operation.
 const OPERATIONS: [(&str, OpKind); 5] = [

@@ -5,18 +5,19 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use checkers::disturbance::{Disturbance, until_healed};
 use checkers::explain::narrative::{self, Topic};
 use checkers::explain::{Moments, describe};
 use checkers::finding::ViolationKind;
-use checkers::history::trace::{Role, Trace, TraceEvent};
-use checkers::history::{
+use checkers::{Counterexample, Diagnosis};
+use evidence::disturbance::{Disturbance, until_healed};
+use evidence::history::trace::{Role, Trace, TraceEvent};
+use evidence::history::{
     Completion, Event, FaultAction, NodeId, Observation, Operation, Outcome, Receipt, RunStage, Source, Time,
 };
-use checkers::plain::one_line;
-use checkers::text::{joined, seconds};
-use checkers::timeline::{Timeline, leadership_intervals};
-use checkers::{Counterexample, Diagnosis, Evidence, Observable};
+use evidence::text::plain::one_line;
+use evidence::text::{joined, seconds};
+use evidence::timeline::{Timeline, leadership_intervals};
+use evidence::{Evidence, Observable};
 use serde::Serialize;
 
 /// The maximum number of characters of a text. Values from a history can be megabytes long.

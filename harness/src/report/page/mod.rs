@@ -12,9 +12,10 @@ mod nodes;
 mod sequence;
 mod stacks;
 
-use checkers::plain::one_line;
-use checkers::text::{count, joined};
-use checkers::{Diagnosis, Evidence, Finding, Verdict};
+use checkers::{Diagnosis, Finding, Verdict};
+use evidence::Evidence;
+use evidence::text::plain::one_line;
+use evidence::text::{count, joined};
 use maud::{Markup, PreEscaped, html};
 use nemesis::script::Injection;
 use nemesis::target::Target;

@@ -6,18 +6,17 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use checkers::finding::Stall;
-use checkers::history::{NodeId, Time};
-use checkers::log_lines::{is_logged_error, printable, readable};
-use checkers::plain::one_line;
-use checkers::text::{count, identity, seconds};
 use checkers::{Diagnosis, Finding, Verdict};
+use evidence::history::{NodeId, Time};
+use evidence::text::log_lines::{is_logged_error, printable, readable};
+use evidence::text::plain::one_line;
+use evidence::text::{count, identity, seconds};
 use maud::{Markup, html};
 
 use super::RunPage;
 use super::chart::{Chart, Span, ns};
 use super::stacks::{self, Code, StackGroup};
-use crate::os::logs;
-use crate::os::record;
+use crate::os::{logs, record};
 use crate::plan::Plan;
 use crate::results::run_dir::RunDir;
 

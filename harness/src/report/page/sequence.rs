@@ -4,14 +4,15 @@
 //! A run has thousands of steps, mostly heartbeats. So equal steps share a row, and long uneventful stretches
 //! are left out.
 
-use crate::results::steps::{Cause, StepRecord};
-use checkers::history::NodeId;
-use checkers::history::trace::Role;
-use checkers::plain::one_line;
-use checkers::text::count;
-use checkers::text::seconds;
-use maud::{Markup, html};
 use std::collections::BTreeMap;
+
+use evidence::history::NodeId;
+use evidence::history::trace::Role;
+use evidence::text::plain::one_line;
+use evidence::text::{count, seconds};
+use maud::{Markup, html};
+
+use crate::results::steps::{Cause, StepRecord};
 
 const ROWS_MAX: usize = 400;
 /// The number of rows without news that stay before and after each one with news.
@@ -135,7 +136,7 @@ impl Row<'_> {
                     @if self.times > 1 { span { (self.times) " times" } }
                     @if self.syncs > 0 { span { "▤ " (count(self.syncs as usize, "sync")) } }
                     @if let (true, Some(state)) = (self.has_changed, step.state()) { b { (step.node) " is " (state) } }
-                    @if !step.log.is_empty() { pre { (checkers::plain::lines(&step.log.join("\n"))) } }
+                    @if !step.log.is_empty() { pre { (evidence::text::plain::lines(&step.log.join("\n"))) } }
                 }
             }
         }

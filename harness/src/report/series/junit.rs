@@ -2,7 +2,7 @@
 
 use std::cmp::Reverse;
 
-use checkers::plain::{self, one_line};
+use evidence::text::plain::{self, one_line};
 use maud::{Markup, html};
 
 use super::{SeriesReport, TestCase};

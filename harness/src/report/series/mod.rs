@@ -9,7 +9,7 @@ mod junit;
 mod page;
 mod text;
 
-use checkers::Evidence;
+use evidence::Evidence;
 
 use crate::failures::SeriesVerdict;
 use crate::search::{Coverage, Grid};

@@ -1,7 +1,7 @@
 //! The page of a series: the failures, the timelines of a comparison, the grid of each search, and folded
 //! details.
 
-use checkers::plain::{lines, one_line};
+use evidence::text::plain::{lines, one_line};
 use maud::{Markup, html};
 
 use super::{Item, SearchGrid, SeriesReport, Table};

@@ -2,7 +2,7 @@
 
 use std::io::stdout;
 
-use checkers::plain::one_line;
+use evidence::text::plain::one_line;
 
 use super::{Item, Labelled, SeriesReport, Table};
 use crate::os::wrap;

@@ -4,7 +4,7 @@
 //! cluster and what a search draws, never what the system promises, so a violation in a smaller candidate is
 //! still a bug.
 
-use checkers::text::joined;
+use evidence::text::joined;
 use nemesis::faults::FAULTS;
 use nemesis::script::{Condition, Injection, Instruction, Schedule, Script, StepCommand};
 use nemesis::target::Target;

@@ -24,15 +24,15 @@ mod trial;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-use checkers::text::count;
+use evidence::text::count;
+
 use edit::Edit;
 pub(crate) use edit::includes;
 use serde::{Deserialize, Serialize};
-use trial::{Goal, Hit, Question, Round, Trial};
+use systems::error::{Error, Result};
 
 use super::failure::RunFailure;
 use super::replay::REPLAYS;
-use crate::error::{Error, Result};
 use crate::failures::{FaultNames, Occurrence, Rate, Reproduction, SavedViolation, Shrunk};
 use crate::os::pool::cores;
 use crate::plan::Plan;
@@ -40,6 +40,7 @@ use crate::plan::consent::Admitted;
 use crate::report::{Task, print_progress};
 use crate::results::run_dir::RunDir;
 use crate::run::child::{RunResult, is_interrupted};
+use trial::{Goal, Hit, Question, Round, Trial};
 
 /// A rate counts as measured once the failure has recurred this many times.
 const HITS_FOR_RATE: u32 = 4;

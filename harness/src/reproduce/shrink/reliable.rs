@@ -5,11 +5,11 @@
 //! run, so such a scenario would pass without a fix.
 
 use nemesis::script::{Schedule, Script};
+use systems::error::Result;
 
 use super::edit::Edit;
 use super::trial::{Goal, Hit, Question, Trial};
 use super::{HITS_FOR_RATE, Shrinker};
-use crate::error::Result;
 use crate::plan::Plan;
 use crate::reproduce::replay::REPLAYS;
 use crate::reproduce::scenario::Candidate;

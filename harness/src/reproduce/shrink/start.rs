@@ -1,10 +1,10 @@
 //! Converts the plan of a failure to the first candidates.
 
 use nemesis::script::{Instruction, Schedule, Script};
+use systems::error::{Error, Result};
 
 use super::ShrinkOptions;
 use super::edit::{Edit, only_last_fault};
-use crate::error::{Error, Result};
 use crate::plan::Plan;
 use crate::plan::consent::Admitted;
 use crate::reproduce::scenario::{self, Candidate};

@@ -9,10 +9,10 @@ use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
+use systems::error::Result;
 
 use super::ShrinkOptions;
 use super::edit::Edit;
-use crate::error::Result;
 use crate::failures::{FaultNames, Rate};
 use crate::os::pool;
 use crate::report::{Task, print_progress};

@@ -4,11 +4,11 @@
 use std::fs::File;
 use std::io::Write;
 
-use checkers::history::NodeId;
-use checkers::trace::{SecondResponse, TraceEvent, TraceLine};
+use evidence::history::NodeId;
+use evidence::trace::{SecondResponse, TraceEvent, TraceLine};
+use systems::error::{Error, Result};
 
 use super::RunningCluster;
-use crate::error::{Error, Result};
 use crate::os::clock::monotonic_ns;
 use crate::run::event;
 

@@ -7,7 +7,7 @@
 use std::collections::BTreeSet;
 use std::future::Future;
 
-use checkers::history::NodeId;
+use evidence::history::NodeId;
 use nemesis::cluster::Clients;
 use tokio::sync::watch;
 

@@ -1,12 +1,12 @@
 //! Recognizes the report of a crash in a log, and extracts its message and place.
 //!
 //! As in the triage of fuzzers, the place is the first frame of the stack that belongs to the program, and
-//! not to its runtime or its logger. [`checkers::text::identity`] later removes the numbers.
+//! not to its runtime or its logger. [`evidence::text::identity`] later removes the numbers.
 //! [`super::errors`] decides whether a report counts as a crash.
 
 use std::sync::{LazyLock, OnceLock};
 
-use checkers::log_lines::{is_error, printable};
+use evidence::text::log_lines::{is_error, printable};
 use regex::{Regex, RegexSet};
 
 /// The limit of a message. It is so high that only dumps reach it: where a message is truncated depends on

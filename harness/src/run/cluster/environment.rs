@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use checkers::history::NodeId;
+use evidence::history::NodeId;
 use nemesis::cluster::{Clocks, ClusterError, Disks, Links, Processes};
 use nix::unistd::Pid;
 use sandbox::disk::{self, Disk, FaultyDisk};
@@ -16,11 +16,11 @@ use sandbox::net::{Link, LinkCounters, Network, Rule, TcpStacks};
 use sandbox::os::proc::{self, Stat};
 use sandbox::time::probe::ProbeProcess;
 use sandbox::time::{Clock, ClockChange, ClockLevel, NodeClock};
+use systems::error::{Error, Result};
 use systems::image::Container;
 use systems::{NodeSpec, System};
 
 use super::RunningCluster;
-use crate::error::{Error, Result};
 use crate::plan::{Plan, RandomStream};
 use crate::results::run_dir::RunDir;
 use crate::run::observer::LogFiles;

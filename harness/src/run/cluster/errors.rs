@@ -7,9 +7,9 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::{Duration, Instant};
 
-use checkers::history::Resource;
-use checkers::log_lines::{is_logged_error, printable};
-use checkers::text::identity;
+use evidence::history::Resource;
+use evidence::text::identity;
+use evidence::text::log_lines::{is_logged_error, printable};
 use nix::sys::signal::Signal;
 use systems::{NodeSpec, System};
 

@@ -11,7 +11,7 @@ use std::process::ExitStatus;
 use std::sync::{Arc, LazyLock};
 use std::time::{Duration, Instant};
 
-use checkers::history::{Event, ExitIntent, NodeId, Resource};
+use evidence::history::{Event, ExitIntent, NodeId, Resource};
 use nemesis::cluster::{ClusterError, Processes};
 use nix::sys::signal::Signal;
 use parking_lot::MutexGuard;
@@ -20,12 +20,12 @@ use sandbox::disk::FaultyDisk;
 use sandbox::net::SandboxKind;
 use sandbox::os::memory;
 use sandbox::time::{NodeClock, Notice};
+use systems::error::Result;
 
 use super::RunningCluster;
 use super::crash_report::Severity;
 use super::errors::{Errors, LoggedEnd, is_crash_signal};
 use super::machine::{NodeEnd, RunningNode};
-use crate::error::Result;
 use crate::os::periodic::Periodic;
 use crate::run::recorder::Recorder;
 

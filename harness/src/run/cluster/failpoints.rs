@@ -1,7 +1,7 @@
 //! Failpoints: named places in the code of a node at which the harness can make the node exit. Each node
 //! reads its armed failpoints from a file.
 
-use checkers::history::NodeId;
+use evidence::history::NodeId;
 use nemesis::cluster::{ClusterError, Failpoints};
 
 use super::RunningCluster;

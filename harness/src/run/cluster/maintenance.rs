@@ -4,8 +4,8 @@
 use std::thread;
 use std::time::{Duration, Instant};
 
-use checkers::history::NodeId;
-use checkers::trace::{Members, ReportedSettings, TraceEvent};
+use evidence::history::NodeId;
+use evidence::trace::{Members, ReportedSettings, TraceEvent};
 use nemesis::cluster::{Answer, ClusterError, Compacted, Maintenance, Suffrage, VersionChange};
 use systems::program::Program;
 use systems::{Action, ActionError, DescriptionFile, NodeSpec};
@@ -66,7 +66,7 @@ impl RunningCluster {
     ///
     /// Fails if a trace cannot be written. A node that does not respond causes no error, and its trace
     /// contains no report.
-    pub(crate) fn record_configurations(&self) -> crate::error::Result<()> {
+    pub(crate) fn record_configurations(&self) -> systems::error::Result<()> {
         let began = Instant::now();
         let limit = Duration::from_millis(self.shared.plan.recovery_limit_ms);
         let reports = loop {

@@ -11,7 +11,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use checkers::history::NodeId;
+use evidence::history::NodeId;
 use nemesis::cluster::{Answer, ClusterError, Membership, Processes, Suffrage};
 use parking_lot::{Condvar, Mutex};
 use systems::{Action, DescriptionFile};

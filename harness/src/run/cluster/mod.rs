@@ -8,9 +8,9 @@ use std::net::Ipv4Addr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use checkers::history::NodeId;
-use checkers::timeline::CounterValues;
-use checkers::trace::SecondResponse;
+use evidence::history::NodeId;
+use evidence::timeline::CounterValues;
+use evidence::trace::SecondResponse;
 use nemesis::cluster::{
     Clients, Clocks, Disks, Failpoints, Links, Maintenance, Membership, Processes, StepControl,
 };
@@ -22,10 +22,10 @@ use sandbox::disk::{Disk, FaultyDisk};
 use sandbox::machine::{Machine, PrivateDirectory};
 use sandbox::net::{Link, Network};
 use sandbox::time::NodeClock;
+use systems::error::{Error, Result};
 use systems::image::Container;
 use systems::{Client, ClientOptions, NodeSpec, System};
 
-use crate::error::{Error, Result};
 use crate::os::forward::{ConnectionLimits, forward};
 use crate::plan::consent::Admitted;
 use crate::plan::{Plan, RandomStream};
@@ -371,7 +371,7 @@ impl nemesis::cluster::Cluster for RunningCluster {
         self.node_ids()
     }
 
-    fn topology(&self) -> checkers::Topology {
+    fn topology(&self) -> evidence::Topology {
         self.shared.plan.topology()
     }
 

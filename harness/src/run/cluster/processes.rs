@@ -6,7 +6,7 @@ use std::process::{Command, Stdio};
 use std::sync::Arc;
 use std::time::Duration;
 
-use checkers::history::NodeId;
+use evidence::history::NodeId;
 use nemesis::cluster::{ClusterError, Processes};
 use nix::sys::signal::Signal;
 use nix::unistd::Pid;

@@ -6,12 +6,12 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use checkers::trace::TraceEvent;
+use evidence::trace::TraceEvent;
 use nemesis::cluster::Processes;
 use systems::Action;
+use systems::error::Result;
 
 use super::RunningCluster;
-use crate::error::Result;
 use crate::os::stop::StopRequest;
 use crate::run::overload;
 

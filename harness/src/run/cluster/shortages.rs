@@ -15,7 +15,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
-use checkers::history::{Event, NodeId, Resource};
+use evidence::history::{Event, NodeId, Resource};
 use sandbox::os::resources;
 
 use super::RunningCluster;

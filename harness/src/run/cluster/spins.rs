@@ -15,14 +15,14 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use checkers::history::{Event, NodeId, Time};
+use evidence::history::{Event, NodeId, Time};
 use nemesis::cluster::Processes;
 use parking_lot::Mutex;
 use sandbox::os::proc;
 use sandbox::time::FREE_COMPUTING;
+use systems::error::Result;
 
 use super::RunningCluster;
-use crate::error::Result;
 use crate::os::periodic::Periodic;
 use crate::os::stop::StopRequest;
 use crate::run::recorder::Recorder;
@@ -93,7 +93,7 @@ impl SpinWatch {
         // The wait needs a deadline: a node that keeps starting short-lived processes neither sleeps nor
         // accumulates CPU time.
         let limit = Duration::from_millis(detector.cluster.shared.plan.recovery_limit_ms).max(FREE_COMPUTING);
-        let deadline = Instant::now() + limit * checkers::overload::SLOWDOWN;
+        let deadline = Instant::now() + limit * evidence::overload::SLOWDOWN;
         loop {
             let is_last = stop.requested() || Instant::now() > deadline;
             detector.sample(is_last);

@@ -7,16 +7,16 @@ use std::io::Read;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
-use checkers::MajorityService;
-use checkers::history::NodeId;
+use evidence::MajorityService;
+use evidence::history::NodeId;
 use nemesis::cluster::Processes;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use sandbox::os::proc;
 use systems::Action;
+use systems::error::Result;
 
 use super::{RunningCluster, goroutines};
-use crate::error::Result;
 use crate::os::logs::read_range;
 use crate::os::periodic::Periodic;
 

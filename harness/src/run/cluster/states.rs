@@ -6,13 +6,13 @@
 
 use std::time::Duration;
 
-use checkers::Observable;
-use checkers::trace::TraceEvent;
+use evidence::Observable;
+use evidence::trace::TraceEvent;
 use nemesis::faults::Needs;
+use systems::error::Result;
 use systems::{Action, NodeSpec, StateComparison, StateDigest};
 
 use super::RunningCluster;
-use crate::error::Result;
 use crate::run::overload;
 
 /// The time within which the nodes must report comparable digests at the end. A node may reject requests for

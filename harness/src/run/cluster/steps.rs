@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use checkers::Observable;
-use checkers::history::NodeId;
-use checkers::timeline::NodeState;
+use evidence::Observable;
+use evidence::history::NodeId;
+use evidence::timeline::NodeState;
 use nemesis::cluster::{Request, StepControl};
 use sandbox::net::Link;
 use sandbox::time::Clock;

@@ -8,8 +8,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use checkers::history::{Completion, NodeId, Op};
-use checkers::timeline::TimelineEvent;
+use evidence::history::{Completion, NodeId, Op};
+use evidence::timeline::TimelineEvent;
 use rand::{RngExt, SeedableRng};
 use rand_pcg::Pcg64Mcg;
 use systems::ClientOptions;
@@ -35,7 +35,7 @@ const FURTHER_PERIOD: Duration = Duration::from_millis(1300);
 
 /// A logical client that is connected to one node.
 pub(super) struct ClientProcess {
-    id: checkers::history::ProcessId,
+    id: evidence::history::ProcessId,
     /// The position of its workload in the plan.
     pub workload: usize,
     pub node: NodeId,

@@ -20,17 +20,17 @@ mod requests;
 use std::sync::Arc;
 use std::time::Duration;
 
-use checkers::history::RunStage;
-use checkers::timeline::TimelineEvent;
+use evidence::history::RunStage;
+use evidence::timeline::TimelineEvent;
 use nemesis::actor;
 use nemesis::script::Schedule;
 use parking_lot::Mutex;
 use sandbox::mutant;
 use sandbox::net::Link;
+use systems::error::{Error, Result};
 use tokio::time::{Instant, sleep};
 
 use super::monotonic_ns;
-use crate::error::{Error, Result};
 use crate::os::stop::StopRequest;
 use crate::plan::Plan;
 use crate::results::run_dir::RunDir;

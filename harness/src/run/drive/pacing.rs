@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use nemesis::cluster::Processes;
 use sandbox::time::stepper;
+use systems::error::Result;
 
 use super::Driver;
-use crate::error::Result;
 use crate::os::periodic::Periodic;
 
 /// An outage counts as long after this many election timeouts, which are enough for a normal election.

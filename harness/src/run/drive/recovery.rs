@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use checkers::final_reads_lack_writes;
-use checkers::history::{Completion, NodeId, Op, OpKind, RunStage};
+use evidence::history::{Completion, NodeId, Op, OpKind, RunStage};
 use rand::SeedableRng;
 use rand_pcg::Pcg64Mcg;
 use systems::Action;

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use checkers::history::{Completion, NodeId, Op, Reply};
+use evidence::history::{Completion, NodeId, Op, Reply};
 use nemesis::cluster::Request;
 use parking_lot::Mutex;
 use rand::{RngExt, SeedableRng};

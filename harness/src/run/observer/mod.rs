@@ -14,10 +14,10 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use checkers::history::{NodeId, Time};
-use checkers::timeline::{CounterValues, NodeState, Timeline, TimelineEvent};
-use checkers::trace::{Progress, TraceEvent};
-use checkers::{Topology, Trace};
+use evidence::Topology;
+use evidence::history::{NodeId, Time};
+use evidence::timeline::{CounterValues, NodeState, Timeline, TimelineEvent};
+use evidence::trace::{Progress, Trace, TraceEvent};
 pub(crate) use files::{Incarnation, IncarnationLine, LogFiles, NodeLogs};
 use nemesis::actor::NemesisWaker;
 use parking_lot::Mutex;
@@ -25,10 +25,10 @@ use sandbox::time::stepper;
 pub(crate) use source::QUOTED_CHARS;
 use source::TraceSource;
 use systems::Observe;
+use systems::error::{Error, Result};
 pub(crate) use tail::Tail;
 use tokio::sync::Notify;
 
-use crate::error::{Error, Result};
 use crate::os::periodic::Periodic;
 use crate::run::monotonic_ns;
 
@@ -290,7 +290,7 @@ fn update_view(node: NodeId, lines: &[u8], view: &Mutex<ObservedCluster>) {
         view.nodes.entry(node).or_default().lines += 1;
         for line in parsed.iter().flat_map(|(trace, _)| trace.lines()) {
             view.follow(monotonic_ns(), TimelineEvent::Traced(node, &line.event));
-            if let TraceEvent::Role { role: checkers::history::trace::Role::Leader, .. } = line.event {
+            if let TraceEvent::Role { role: evidence::history::trace::Role::Leader, .. } = line.event {
                 view.elected.notify_one();
             }
         }
@@ -304,7 +304,7 @@ mod tests {
     use std::thread;
     use std::time::Instant;
 
-    use checkers::trace::{Role, TraceLine};
+    use evidence::trace::{Role, TraceLine};
 
     use super::*;
 

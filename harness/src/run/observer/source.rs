@@ -18,9 +18,9 @@ use std::io::{self, Write};
 use std::path::PathBuf;
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use checkers::history::NodeId;
-use checkers::log_lines::printable;
-use checkers::trace::{LogSource, TraceEvent, TraceLine};
+use evidence::history::NodeId;
+use evidence::text::log_lines::printable;
+use evidence::trace::{LogSource, TraceEvent, TraceLine};
 use sandbox::time::stepper;
 use systems::{LogLine, Observe, Translator};
 
@@ -185,8 +185,7 @@ fn to_monotonic_ns(stamp_ns: u64) -> Option<u64> {
 
 #[cfg(test)]
 mod tests {
-    use checkers::Trace;
-    use checkers::trace::{Role, TraceEvent};
+    use evidence::trace::{Role, Trace, TraceEvent};
 
     use super::*;
 

@@ -5,7 +5,7 @@ use std::io::{self, Read, Seek, SeekFrom, Write};
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
-use checkers::log_lines::without_colours;
+use evidence::text::log_lines::without_colours;
 
 /// A line without a newline counts as finished when nothing has been added to it for this time.
 const FINISHED_AFTER: Duration = Duration::from_millis(100);

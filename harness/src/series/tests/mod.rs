@@ -10,8 +10,9 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use checkers::finding::{Doubt, Opportunities, Violation, ViolationKind};
-use checkers::history::Header;
-use checkers::{Evidence, Finding, History, UnknownReason, Verdict};
+use checkers::{Finding, UnknownReason, Verdict};
+use evidence::Evidence;
+use evidence::history::{Header, History};
 use rand::seq::IndexedRandom;
 use rand::{RngExt, SeedableRng};
 use rand_pcg::Pcg64Mcg;

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::path::Path;
 
-use checkers::text::count;
+use evidence::text::count;
 
 use crate::failures::SeriesVerdict;
 use crate::report::series::{Item, Section, Table, TypicalRun};

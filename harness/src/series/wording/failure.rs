@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::path::Path;
 
 use checkers::Verdict;
-use checkers::text::{count, joined};
+use evidence::text::{count, joined};
 use systems::shell::quoted;
 
 use crate::failures::{Failure, Mismatch, SavedSymptom, SeriesVerdict, Source, State};

@@ -15,7 +15,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::time::Duration;
 
-use checkers::text::{count, joined};
+use evidence::text::{count, joined};
 
 use super::compare;
 use super::covered::Dimension;

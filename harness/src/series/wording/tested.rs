@@ -3,9 +3,9 @@
 use std::collections::BTreeSet;
 use std::path::Path;
 
-use checkers::Exception;
-use checkers::text::count;
-use checkers::timeline::Counter;
+use evidence::Exception;
+use evidence::text::count;
+use evidence::timeline::Counter;
 use systems::shell::quoted;
 
 use crate::failures::{Failure, SeriesVerdict};

@@ -1,6 +1,7 @@
 //! Checkouts with a small system, to which a test adds the behaviour that it is about.
 
-use test_runner::{Needs, require};
+use nemesis::faults::Needs;
+use test_runner::require;
 
 use super::{Checkout, copy, repository};
 

@@ -5,8 +5,9 @@ use std::io::{BufRead, BufReader};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
+use nemesis::faults::Needs;
 use sandbox::time::{Clock, ClockChange, ClockLevel, NodeClock};
-use test_runner::{Needs, apply, case, ignore, require, require_program, tests};
+use test_runner::{apply, case, ignore, require, require_program, tests};
 
 tests!(Clocks, OnHost: c_dynamic, c_static, rust_static, python);
 

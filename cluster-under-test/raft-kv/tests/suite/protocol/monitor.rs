@@ -6,8 +6,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use raft_kv::raft::{Entry, Index, NodeId, Output, Payload, Raft, RequestId, Role, Term};
-use raft_kv::trace::TraceEvent;
+use evidence::trace::{Role, TraceEvent};
+use raft_kv::raft::{Entry, Index, NodeId, Output, Payload, Raft, RequestId, Term};
 
 use super::network::Node;
 

@@ -5,10 +5,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use evidence::trace::{Role, SnapshotOrigin, TraceEvent, TransferProgress};
 use raft_kv::raft::{
-    AppendOutcome, Envelope, Message, NodeId, Output, Payload, RejectReason, RequestId, Role, Term,
+    AppendOutcome, Envelope, Message, NodeId, Output, Payload, RejectReason, RequestId, Term,
 };
-use raft_kv::trace::{SnapshotOrigin, TraceEvent, TransferProgress};
 
 use super::monitor::name;
 use super::network::{Event, Network};
