@@ -12,7 +12,7 @@ use systems::error::{Error, Result};
 
 use crate::os::wrap;
 use crate::report::WITHOUT_LOGS;
-use crate::results::record::{LATEST, Record};
+use crate::results::argument::{LATEST, Record};
 
 #[derive(clap::Args)]
 pub(super) struct ExplainArgs {

@@ -21,8 +21,8 @@ use crate::reproduce::replay::{
     REPLAYS, Replay, ReplayOutcome, Replays, Sought, neighbours, nth_replay, real_time_control,
 };
 use crate::reproduce::{scenario, settings};
+use crate::results::argument::Record;
 use crate::results::exact::Exactness;
-use crate::results::record::Record;
 use crate::results::run_dir::{Purpose, RunDir};
 use crate::results::steps;
 use crate::run::RunOptions;

@@ -9,9 +9,9 @@ use systems::error::{Error, Result};
 use crate::report::files::write_page;
 use crate::report::index;
 use crate::reproduce::saved;
+use crate::results::argument::Record;
+use crate::results::history_source::HistorySource;
 use crate::results::locate::{JOURNAL, ignore_in_git};
-use crate::results::record::Record;
-use crate::results::recorded::HistorySource;
 use crate::results::run_dir::RunDir;
 use crate::series::{self, NightlyOptions};
 

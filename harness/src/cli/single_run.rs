@@ -10,9 +10,9 @@ use crate::plan::Plan;
 use crate::plan::consent::Admitted;
 use crate::report::{files, print_labelled};
 use crate::results::appendix;
+use crate::results::argument::Record;
 use crate::results::judgement::Judgement;
 use crate::results::locate::make_latest;
-use crate::results::record::Record;
 use crate::results::run_dir::{Purpose, RunDir};
 use crate::run::{self, EndedRun, RunOptions, event};
 

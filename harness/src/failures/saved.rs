@@ -10,7 +10,7 @@ use systems::error::{Error, Result};
 use super::occurrence::{Occurrence, SavedViolation};
 use super::regression::{self, Regression};
 use super::rule::Acceptance;
-use crate::os::record;
+use crate::os::untrusted;
 
 /// The default directory. It belongs to the checkout, so `--results` does not move it.
 pub(crate) const DIRECTORY: &str = "results/saved";
@@ -52,7 +52,7 @@ impl Saved {
     /// Reads all TOML files in a directory, which need not exist. Fails if one has a mistake.
     pub(crate) fn read(directory: &Path) -> Result<Self> {
         let mut saved = Self::default();
-        for path in record::list(directory)? {
+        for path in untrusted::list(directory)? {
             let name = path.file_name().unwrap_or_default().to_string_lossy().into_owned();
             let is_saved_run = path.join("plan.json").exists();
             if is_toml(&path) {
@@ -106,7 +106,7 @@ impl SavedFile {
             Error::usage(format!("{}: {reason}", path.display()))
                 .help("correct or delete it; docs/nightly.md describes the format")
         };
-        let text = record::read_text(&path.with_file_name(""), path)?;
+        let text = untrusted::read_text(&path.with_file_name(""), path)?;
         let mut file: Self = toml::from_str(&text).map_err(|error| refuse(&error.to_string()))?;
         let tables: toml::Table = text.parse().unwrap_or_default();
         // A file whose last rule was deleted has no table, which is fine.

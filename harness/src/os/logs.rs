@@ -16,7 +16,7 @@ use std::path::{Path, PathBuf};
 use evidence::text::log_lines::without_colours;
 use nix::fcntl::{FallocateFlags, fallocate};
 
-use super::record;
+use super::untrusted;
 use crate::os::clock::monotonic_ns;
 
 /// Number of bytes that are kept at the beginning of a log.
@@ -135,7 +135,7 @@ pub(crate) fn times_path(log: &Path) -> PathBuf {
 
 /// The recorded lengths of a log. Empty if there are none.
 fn read_growth(run: &Path, log: &Path) -> Vec<Growth> {
-    let times = record::read_text(run, &times_path(log)).unwrap_or_default();
+    let times = untrusted::read_text(run, &times_path(log)).unwrap_or_default();
     let growth = times.lines().filter_map(|line| {
         let (at, length) = line.split_once(' ')?;
         Some((at.parse().ok()?, length.parse().ok()?))
@@ -150,7 +150,7 @@ pub(crate) fn timed_lines(run: &Path, log: &Path) -> Vec<(u64, String)> {
     let Some(&(_, length)) = growth.last() else { return Vec::new() };
     let mut start = 0;
     let mut lines = Vec::new();
-    let mut bytes = record::read(run, log).unwrap_or_default();
+    let mut bytes = untrusted::read(run, log).unwrap_or_default();
     bytes.truncate(length as usize);
     for line in bytes.split_inclusive(|&byte| byte == b'\n') {
         let (noticed, _) =

@@ -6,9 +6,9 @@ pub(crate) mod logs;
 pub mod output;
 pub(crate) mod periodic;
 pub mod pool;
-pub(crate) mod record;
 pub(crate) mod sparse;
 pub mod stop;
+pub(crate) mod untrusted;
 pub(crate) mod wrap;
 
 use std::path::Path;

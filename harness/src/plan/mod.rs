@@ -68,7 +68,7 @@ use systems::error::{Error, Result};
 use systems::program::Program;
 use systems::{ClientOptions, DescriptionFile, Padding, Settings, System, file, shell};
 
-use crate::os::record::Versioned;
+use crate::os::untrusted::Versioned;
 use crate::spec::left_out::LeftOut;
 use crate::spec::{Mode, RunSpec};
 use crate::workload::{self, TimeoutPolicy, Workload};

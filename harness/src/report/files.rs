@@ -11,10 +11,10 @@ use systems::error::{Error, Result};
 
 use super::page::RunPage;
 use crate::os::output::write_named;
+use crate::results::argument::Record;
 use crate::results::earlier::EarlierJudgement;
+use crate::results::history_source::STDIN;
 use crate::results::judgement::{Judgement, judge};
-use crate::results::record::Record;
-use crate::results::recorded::STDIN;
 use crate::results::run_dir::RunDir;
 
 /// Judges a run directory and writes `findings.json`. Also writes `counterexample.svg` if there is a

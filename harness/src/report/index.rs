@@ -14,7 +14,7 @@ use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::Deserialize;
 use systems::error::{Error, Result};
 
-use crate::os::record;
+use crate::os::untrusted;
 use crate::report::page::frame::{page, table_head};
 use crate::results::findings::{SavedFindings, read_findings};
 use crate::results::locate::SUMMARY;
@@ -87,7 +87,7 @@ fn directories(parent: &Path, depth: u32) -> Result<Vec<PathBuf>> {
 fn entry(run: &Path) -> Option<IndexedRun> {
     let mut header = String::new();
     let directory = RunDir::open(run).ok()?;
-    let history = record::open(directory.path(), &directory.history()).ok()?;
+    let history = untrusted::open(directory.path(), &directory.history()).ok()?;
     BufReader::new(history.take(HEADER_BYTES_MAX)).read_line(&mut header).ok()?;
     let HistoryStart { system, workload, seed } = serde_json::from_str(&header).ok()?;
     let judged = read_findings(run).ok();

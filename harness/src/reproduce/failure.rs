@@ -17,8 +17,8 @@ use systems::program::sha256_of;
 use super::scenario::Candidate;
 use crate::failures::{FaultNames, Occurrence, SavedSymptom, SavedViolation};
 use crate::plan::Plan;
+use crate::results::argument::Record;
 use crate::results::findings::read_findings;
-use crate::results::record::Record;
 use crate::results::run_dir::{RunDir, date};
 use crate::results::symptom::{
     Background, ObservedSymptom, Symptom, SymptomKind, backgrounds, failures, system_of,

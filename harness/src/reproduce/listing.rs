@@ -8,7 +8,7 @@ use systems::names::is_plain_name;
 
 use super::named;
 use crate::failures::{Failure, Occurrence, Reproduction, State};
-use crate::os::record;
+use crate::os::untrusted;
 use crate::results::locate::{EXAMPLES, SUMMARY};
 
 /// The part of `summary.json` that commands read. The file may come from anyone.
@@ -53,7 +53,7 @@ impl Listing {
     /// Reads the report in the directory of a series.
     pub(crate) fn read(directory: &Path) -> Result<Self> {
         let path = directory.join(SUMMARY);
-        let mut listing: Self = serde_json::from_str(&record::read_text(directory, &path)?)
+        let mut listing: Self = serde_json::from_str(&untrusted::read_text(directory, &path)?)
             .map_err(|error| Error::usage(error).within(path.display()))?;
         listing.failures.retain(|failure| failure.state != State::Closed && is_plain_name(&failure.name));
         for failure in &mut listing.failures {

@@ -13,10 +13,10 @@ use systems::error::{Error, Result};
 
 use super::failure::RunFailure;
 use crate::failures::{Occurrence, Regression, SavedSymptom, SavedViolation, is_toml};
-use crate::os::record::{Versioned, read_text};
+use crate::os::untrusted::{Versioned, read_text};
+use crate::results::argument::Record;
 use crate::results::findings::example_of;
 use crate::results::locate::FAILURE;
-use crate::results::record::Record;
 use crate::results::run_dir::RunDir;
 use crate::results::symptom::Symptom;
 

@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 use checkers::{Budget, CHECKERS, Verdict};
 use systems::error::{Error, Result};
 
-use crate::os::record;
+use crate::os::untrusted;
 use crate::report::files::judge_run;
 use crate::results::earlier::EarlierJudgement;
 use crate::results::evidence::read_evidence;
@@ -62,7 +62,7 @@ pub(crate) fn copy(run: &RunDir, place: &Path, compresses: bool) -> Result<()> {
         if compresses && to.extension() == Some("jsonl".as_ref()) {
             to.add_extension("gz");
         }
-        record::copy(run.path(), &from, &to)
+        untrusted::copy(run.path(), &from, &to)
     };
     for file in [run.plan(), run.history()] {
         copy(file)?;
@@ -83,7 +83,7 @@ pub(crate) fn copy(run: &RunDir, place: &Path, compresses: bool) -> Result<()> {
 ///
 /// Fails if the directory cannot be read.
 pub fn all(directory: &Path) -> Result<Vec<PathBuf>> {
-    let mut places = record::list(directory)?;
+    let mut places = untrusted::list(directory)?;
     places.retain(|path| path.join("plan.json").is_file());
     Ok(places)
 }

@@ -12,7 +12,7 @@ use serde::Deserialize;
 
 use super::judgement::{Judgement, judgement};
 use super::run_dir::RunDir;
-use crate::os::record;
+use crate::os::untrusted;
 
 /// The content of an existing `findings.json`.
 #[derive(Default, Deserialize)]
@@ -27,7 +27,7 @@ pub(crate) struct EarlierJudgement {
 
 impl EarlierJudgement {
     pub(crate) fn read(run: &RunDir) -> Self {
-        let text = record::read_text(run.path(), &run.findings()).unwrap_or_default();
+        let text = untrusted::read_text(run.path(), &run.findings()).unwrap_or_default();
         let parsed = serde_json::from_str(&text).unwrap_or_default();
         Self { text, ..parsed }
     }

@@ -9,9 +9,9 @@ use evidence::trace::Trace;
 use evidence::{CheckerOutput, Evidence};
 use systems::error::{Error, Result};
 
-use crate::os::record::{self, unreadable};
+use crate::os::untrusted::{self, unreadable};
 use crate::plan::Plan;
-use crate::results::recorded;
+use crate::results::history_source;
 use crate::results::run_dir::RunDir;
 
 /// Reads the evidence of a run for the checkers. The warnings report defects in the files that do not prevent
@@ -25,7 +25,7 @@ pub fn read_evidence(run: &RunDir) -> Result<(Evidence, Vec<Warning>)> {
     // A report does without a log that it cannot read. But it links to these files, so a forged one must not
     // go unnoticed.
     for path in run.diagnostics(&plan).into_iter().chain([run.steps(), run.pcap()]) {
-        if let Err(error) = record::open(run.path(), &path)
+        if let Err(error) = untrusted::open(run.path(), &path)
             && error.kind() == io::ErrorKind::InvalidInput
         {
             return Err(unreadable(&path, &error));
@@ -37,7 +37,7 @@ pub fn read_evidence(run: &RunDir) -> Result<(Evidence, Vec<Warning>)> {
 pub(crate) fn read_plan_and_history(run: &RunDir) -> Result<(Plan, History, Vec<Warning>)> {
     let plan = run.read_plan()?;
     let path = run.history();
-    let file = record::open(run.path(), &path).map_err(|error| unreadable(&path, &error))?;
+    let file = untrusted::open(run.path(), &path).map_err(|error| unreadable(&path, &error))?;
     let (history, warnings) = read_history(&mut BufReader::new(file), &path, "history.jsonl")?;
     check_belongs(&plan, &history).map_err(|difference| {
         let (run, difference) = (run.path().display(), difference.message);
@@ -70,7 +70,7 @@ fn read_checker_output(run: &RunDir) -> Result<Option<CheckerOutput>> {
     if !path.exists() {
         return Ok(None);
     }
-    serde_json::from_str(&record::read_text(run.path(), &path)?).map_err(|error| {
+    serde_json::from_str(&untrusted::read_text(run.path(), &path)?).map_err(|error| {
         Error::usage(format!("{}: {error}", path.display()))
             .help("remove the file; `harness check` then writes it anew")
     })
@@ -141,7 +141,8 @@ fn read_trace(run: &RunDir, node: NodeId) -> Result<Option<(Trace, Vec<Warning>)
     if !path.exists() {
         return Ok(None);
     }
-    let text = text(record::read(run.path(), &path).map_err(|error| unreadable(&path, &error))?, &path, 0)?;
+    let text =
+        text(untrusted::read(run.path(), &path).map_err(|error| unreadable(&path, &error))?, &path, 0)?;
     let name = format!("nodes/{node}/trace.jsonl");
     Trace::parse(&text, &name, node).map(Some).map_err(|malformed| damaged(&path, &malformed))
 }
@@ -159,7 +160,7 @@ fn text(bytes: Vec<u8>, path: &Path, lines_before: usize) -> Result<String> {
 
 pub(crate) fn damaged(path: &Path, malformed: &Malformed) -> Error {
     let error = Error::usage(malformed.to_string());
-    if path == Path::new(recorded::STDIN) {
+    if path == Path::new(history_source::STDIN) {
         return error;
     }
     error.help(format!("{} was not changed", path.display()))

@@ -15,7 +15,7 @@ use evidence::text::{count, joined};
 use serde::Serialize;
 use systems::error::Result;
 
-use super::record::Record;
+use super::argument::Record;
 use super::steps::{self, StepRecord};
 use super::symptom::Symptom;
 

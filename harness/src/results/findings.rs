@@ -9,7 +9,7 @@ use serde::Deserialize;
 use systems::error::{Error, Result};
 
 use super::symptom::{Symptom, symptoms};
-use crate::os::record::{self, Versioned};
+use crate::os::untrusted::{self, Versioned};
 
 /// The findings that were saved with a failure.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
@@ -30,7 +30,7 @@ pub struct SavedFindings {
 /// Fails if `findings.json` does not exist or has an invalid format.
 pub fn read_findings(place: &Path) -> Result<SavedFindings> {
     let path = place.join("findings.json");
-    let text = record::read_text(place, &path)?;
+    let text = untrusted::read_text(place, &path)?;
     let damaged = |error| Error::usage(format!("{}: {error}", path.display()));
     serde_json::from_str::<Versioned>(&text).map_err(damaged)?.require(FINDINGS_FORMAT, &path)?;
     serde_json::from_str(&text).map_err(damaged)
@@ -41,7 +41,7 @@ pub(crate) const EXAMPLE_OF: &str = "symptom.json";
 
 /// Returns the symptom that a run stands for, if it is the example of a series.
 pub(crate) fn example_of(run: &Path) -> Option<Symptom> {
-    serde_json::from_str(&record::read_text(run, &run.join(EXAMPLE_OF)).ok()?).ok()
+    serde_json::from_str(&untrusted::read_text(run, &run.join(EXAMPLE_OF)).ok()?).ok()
 }
 
 impl From<Vec<Finding>> for SavedFindings {

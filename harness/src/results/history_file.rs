@@ -9,10 +9,10 @@ use evidence::history::json::Warning;
 use import::{CheckOptions, CheckOutcome, Format, Recording};
 use systems::error::{Error, Result};
 
+use super::argument::{Imported, Record};
 use super::evidence::{check_belongs, damaged, read_history};
-use super::record::{Imported, Record};
-use super::recorded::{HistoryInput, HistorySource, STDIN};
-use crate::os::record::unreadable;
+use super::history_source::{HistoryInput, HistorySource, STDIN};
+use crate::os::untrusted::unreadable;
 use crate::plan::Plan;
 
 /// The content of a file.

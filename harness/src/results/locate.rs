@@ -17,7 +17,7 @@ use systems::error::{Error, Result};
 use systems::names::is_plain_name;
 
 use super::findings::{EXAMPLE_OF, read_findings};
-use crate::os::record;
+use crate::os::untrusted;
 
 /// The file of an occurrence, in an example and beside a shrunk scenario.
 pub(crate) const FAILURE: &str = "failure.toml";
@@ -161,12 +161,12 @@ fn first_failure(series: &Path) -> Result<PathBuf> {
     struct Listed {
         name: String,
     }
-    let text = record::read_text(series, &series.join(SUMMARY)).unwrap_or_default();
+    let text = untrusted::read_text(series, &series.join(SUMMARY)).unwrap_or_default();
     let summary: Summary = serde_json::from_str(&text).unwrap_or_default();
     let examples = series.join(EXAMPLES);
     // A series may come from anyone, so neither a name nor a link may lead out of it. A closed failure has no
     // example.
-    let has = |example: &Path, file| record::open(series, &example.join(file)).is_ok();
+    let has = |example: &Path, file| untrusted::open(series, &example.join(file)).is_ok();
     for Listed { name } in summary.failures {
         if is_plain_name(&name) && has(&examples.join(&name), FAILURE) {
             return Ok(examples.join(name));
@@ -175,7 +175,7 @@ fn first_failure(series: &Path) -> Result<PathBuf> {
     let shown = series.canonicalize().unwrap_or(series.to_owned());
     let is_reported_night = night_of(&shown).is_some() && !text.is_empty();
     if !is_reported_night {
-        for example in record::list(&examples)? {
+        for example in untrusted::list(&examples)? {
             if has(&example, "findings.json")
                 && read_findings(&example).is_ok_and(|found| found.has_failure())
             {
@@ -217,12 +217,12 @@ pub(crate) fn ignore_in_git(results: &Path) {
         /*\n!/*/\n/*/*\n!/*/*.toml\n!/*/.gitkeep\n!/saved/*\n/saved/*/report.html\n";
     // CI restores the history into a fresh checkout.
     let is_ours = |path: &PathBuf| {
-        let has_rules = record::list(path).is_ok_and(|files| {
+        let has_rules = untrusted::list(path).is_ok_and(|files| {
             files.iter().all(|file| file.extension() == Some("toml".as_ref()) || file.ends_with(".gitkeep"))
         });
         has_rules || ["saved", "nightly", "README.md", ".gitkeep"].iter().any(|name| path.ends_with(name))
     };
-    if record::list(results).is_ok_and(|paths| paths.iter().all(is_ours)) {
+    if untrusted::list(results).is_ok_and(|paths| paths.iter().all(is_ours)) {
         // If the directory is not writable, the command reports that when it writes its results.
         let _ = crate::os::write(&results.join(".gitignore"), PATTERNS);
     }

@@ -26,7 +26,7 @@ use systems::error::{Error, Result};
 
 use super::locate::FAILURE;
 use crate::os::logs::times_path;
-use crate::os::record;
+use crate::os::untrusted;
 use crate::plan::Plan;
 
 /// The purpose of a run directory.
@@ -134,7 +134,7 @@ impl RunDir {
     pub(crate) fn share(&self, files: impl IntoIterator<Item = PathBuf>, place: &Path) -> Result<()> {
         for from in files.into_iter().filter(|file| file.exists()) {
             let to = place.join(from.strip_prefix(&self.path).expect("these files are in the run directory"));
-            record::copy(&self.path, &from, &to)?;
+            untrusted::copy(&self.path, &from, &to)?;
         }
         Ok(())
     }
@@ -148,13 +148,13 @@ impl RunDir {
     /// A field of `traffic.json`: `packets` or `nodes_cpu_s`. `None` if the run ended before it could count
     /// them.
     pub(crate) fn read_traffic(&self, field: &str) -> Option<f64> {
-        let text = record::read_text(&self.path, &self.path.join("traffic.json")).ok()?;
+        let text = untrusted::read_text(&self.path, &self.path.join("traffic.json")).ok()?;
         serde_json::from_str::<serde_json::Value>(&text).ok()?[field].as_f64()
     }
 
     /// Reads the plan of the run.
     pub fn read_plan(&self) -> Result<Plan> {
-        Plan::parse(&record::read_text(&self.path, &self.plan())?, &self.plan())
+        Plan::parse(&untrusted::read_text(&self.path, &self.plan())?, &self.plan())
     }
 
     /// The path of the run directory.

@@ -9,7 +9,7 @@ use evidence::history::trace::Role;
 use serde::{Deserialize, Serialize};
 use systems::error::{Error, Result};
 
-use crate::os::record;
+use crate::os::untrusted;
 use crate::results::run_dir::RunDir;
 
 /// One input of a node, and what it has caused there.
@@ -77,7 +77,7 @@ pub(crate) fn read(run: &RunDir) -> Result<Vec<StepRecord>> {
     if !path.exists() {
         return Ok(Vec::new());
     }
-    let file = record::open(run.path(), &path).map_err(|error| record::unreadable(&path, &error))?;
+    let file = untrusted::open(run.path(), &path).map_err(|error| untrusted::unreadable(&path, &error))?;
     let steps = serde_json::Deserializer::from_reader(BufReader::new(file)).into_iter();
     steps
         .take_while(|step| !step.as_ref().is_err_and(serde_json::Error::is_eof))

@@ -19,7 +19,7 @@ use parking_lot::Mutex;
 use systems::error::{Error, Result};
 
 use crate::os::periodic::Periodic;
-use crate::run::recorder::Recorder;
+use crate::run::history_writer::Recorder;
 
 const PERIOD: Duration = Duration::from_secs(1);
 /// This is several time slices long, because the scheduler prefers a thread that has just woken up.

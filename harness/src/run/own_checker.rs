@@ -17,7 +17,7 @@ use nix::unistd::Pid;
 use serde_json::json;
 use systems::error::{Error, Result};
 
-use crate::os::record;
+use crate::os::untrusted;
 use crate::plan::Plan;
 use crate::plan::consent::Admitted;
 use crate::results::run_dir::RunDir;
@@ -58,7 +58,7 @@ fn save(run: &RunDir, output: &CheckerOutput) -> Result<()> {
     let path = run.checker_output();
     let text = serde_json::to_string_pretty(output).map_err(Error::harness)? + "\n";
     let earlier = path.with_extension("earlier.json");
-    match record::read_text(run.path(), &path) {
+    match untrusted::read_text(run.path(), &path) {
         Ok(old) if old == text => return Ok(()),
         Ok(old) if !earlier.exists() => crate::os::write(&earlier, &old)?,
         _ => {}

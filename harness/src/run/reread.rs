@@ -11,7 +11,7 @@ use systems::error::{Error, Result};
 use systems::{LogLine, NodeSpec, Observe, System, Translator};
 
 use super::observer::{Incarnation, IncarnationLine, QUOTED_CHARS, READ_PERIOD};
-use crate::os::{logs, record};
+use crate::os::{logs, untrusted};
 use crate::plan::Plan;
 use crate::results::appendix;
 use crate::results::evidence::read_evidence;
@@ -38,7 +38,7 @@ pub(crate) fn reread(run: &RunDir, system: &System) -> Result<RunDir> {
     let mut members = Vec::new();
     for node in plan.node_ids() {
         let path = run.lives(node);
-        for line in record::read_text(run.path(), &path).map_err(|_| incomplete(&path))?.lines() {
+        for line in untrusted::read_text(run.path(), &path).map_err(|_| incomplete(&path))?.lines() {
             let IncarnationLine { at, event, address } =
                 serde_json::from_str(line).map_err(|_| incomplete(&path))?;
             seen.push((at, node, Seen::Incarnation(event)));

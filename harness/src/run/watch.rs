@@ -13,7 +13,7 @@ use std::time::Duration;
 use checkers::{Budget, CHECKERS};
 use systems::error::Result;
 
-use super::recorder::Recorder;
+use super::history_writer::Recorder;
 use crate::os::periodic::Periodic;
 use crate::results::evidence::read_evidence;
 use crate::results::run_dir::RunDir;

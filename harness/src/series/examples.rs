@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use systems::error::Result;
 
 use crate::failures::{Failure, SavedSymptom};
-use crate::os::record;
+use crate::os::untrusted;
 use crate::reproduce::{named, saved, scenario};
 use crate::results::findings::{EXAMPLE_OF, read_findings};
 use crate::results::locate::EXAMPLES;
@@ -55,7 +55,8 @@ pub(super) fn gather(shards: &[PathBuf], source: &Path, sought: &SavedSymptom, p
     // Shards are untrusted input. This refuses a `source` that leads outside the shard, for example through a
     // symbolic link, which would copy private files into the report.
     let run = shard.join(source);
-    record::open(shard, &run.join("findings.json")).map_err(|error| record::unreadable(&run, &error))?;
+    untrusted::open(shard, &run.join("findings.json"))
+        .map_err(|error| untrusted::unreadable(&run, &error))?;
     copy(&RunDir::open(&run)?, sought, place)
 }
 

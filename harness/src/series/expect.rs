@@ -15,7 +15,7 @@ use serde::{Deserialize, Serialize};
 use systems::error::{Error, Result};
 use systems::names;
 
-use crate::os::record;
+use crate::os::untrusted;
 use crate::results::run_dir::RunDir;
 use crate::results::symptom::Symptom;
 use crate::spec::refuse_unused;
@@ -180,7 +180,7 @@ fn check_kinds(kinds: &[String]) -> Result<()> {
 /// Whether a node has written this text to its standard error.
 fn has_logged(evidence: &Evidence, run: &RunDir, text: &str) -> bool {
     for &node in &evidence.expectations.nodes {
-        if let Ok(log) = record::read(run.path(), &run.node(node).join("stderr.log"))
+        if let Ok(log) = untrusted::read(run.path(), &run.node(node).join("stderr.log"))
             && String::from_utf8_lossy(&log).contains(text)
         {
             return true;

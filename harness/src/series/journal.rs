@@ -31,7 +31,7 @@ use super::observations::{Observation, Observations};
 use super::suite::{SuiteEntry, cases};
 use super::tally::Tally;
 use crate::failures::Occurrence;
-use crate::os::record::{self, Versioned};
+use crate::os::untrusted::{self, Versioned};
 use crate::report::print_progress;
 use crate::results::locate;
 use crate::results::run_dir::{fresh_directory, start_of_day};
@@ -246,7 +246,7 @@ impl SeriesJournal {
             let is_idle = |file: File| !matches!(file.try_lock(), Err(TryLockError::WouldBlock));
             if is_earlier
                 && !is_reported(&entry.path())
-                && record::open(&entry.path(), &entry.path().join(FILE)).is_ok()
+                && untrusted::open(&entry.path(), &entry.path().join(FILE)).is_ok()
                 && File::open(entry.path().join(FILE)).is_ok_and(is_idle)
             {
                 killed.push(entry.path());
@@ -266,7 +266,7 @@ impl SeriesJournal {
         }
         // The journal may be damaged or come from another build of the harness, so use whichever lines can be
         // parsed.
-        let bytes = record::read(replaced, &replaced.join(FILE)).unwrap_or_default();
+        let bytes = untrusted::read(replaced, &replaced.join(FILE)).unwrap_or_default();
         let lines = Vec::from_iter(
             bytes.split(|byte| *byte == b'\n').flat_map(serde_json::from_slice::<JournalLine>),
         );
@@ -343,13 +343,13 @@ fn move_away(directory: &Path) -> Result<PathBuf> {
     Ok(place)
 }
 
-/// Reads and validates a journal, which is untrusted input: `record::read` refuses a path that leads outside
+/// Reads and validates a journal, which is untrusted input: `untrusted::read` refuses a path that leads outside
 /// the directory. Returns its header, its other complete lines, and the byte offset of their end. A last line
 /// without a newline is a torn write, and is ignored.
 pub(super) fn read(directory: &Path) -> Result<(SeriesHeader, Vec<JournalLine>, u64)> {
     let path = directory.join(FILE);
     let refuse = |reason: String| Error::usage(format!("{}: {reason}", path.display()));
-    let bytes = record::read(directory, &path).map_err(|error| refuse(error.to_string()))?;
+    let bytes = untrusted::read(directory, &path).map_err(|error| refuse(error.to_string()))?;
     let mut lines = Vec::<JournalLine>::new();
     let mut end = 0;
     for text in bytes.split_inclusive(|byte| *byte == b'\n') {

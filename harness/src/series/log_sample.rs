@@ -8,7 +8,7 @@ use evidence::text::identity;
 use evidence::text::log_lines::printable;
 
 use crate::failures::Saved;
-use crate::os::record;
+use crate::os::untrusted;
 use crate::results::run_dir::RunDir;
 
 const LINES_MAX: usize = 300;
@@ -21,7 +21,7 @@ pub(super) fn of_run(run: &RunDir, saved: &Saved) -> Vec<String> {
     let mut forms = BTreeSet::new();
     let mut sample = Vec::new();
     for node in run.read_plan().map(|plan| plan.node_ids()).unwrap_or_default() {
-        for log in run.logs(node).iter().flat_map(|path| record::open(run.path(), path)) {
+        for log in run.logs(node).iter().flat_map(|path| untrusted::open(run.path(), path)) {
             for line in BufReader::new(log).split(b'\n').map_while(Result::ok) {
                 let line = String::from_utf8_lossy(&line);
                 if unmatched.extract_if(.., |pattern| pattern.0.is_match(&line)).count() > 0 {

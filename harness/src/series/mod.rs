@@ -90,7 +90,7 @@ use systems::error::{Error, Result};
 use systems::program::sha256;
 
 use crate::failures::{self, Saved, State};
-use crate::os::record;
+use crate::os::untrusted;
 use crate::report::{print_labelled, print_progress};
 use crate::reproduce::saved;
 use crate::results::locate::{ignore_in_git, make_latest};
@@ -259,7 +259,7 @@ fn read_committed(suite: &Suite, options: &SeriesOptions) -> Result<Saved> {
     // Files stay behind there when `saved` is added to a suite.
     let former = options.results.join("saved");
     if former.canonicalize().ok() != directory.canonicalize().ok() {
-        let files = record::list(&former)?.into_iter().filter(|path| failures::is_toml(path));
+        let files = untrusted::list(&former)?.into_iter().filter(|path| failures::is_toml(path));
         saved.ignored.extend(files.map(|path| path.display().to_string()));
     }
     Ok(saved)

@@ -23,7 +23,7 @@ use super::encode::{digest, json};
 use crate::failures::{
     Failure, FaultNames, Occurrence, Reproduction, SavedSymptom, SavedViolation, State, is_toml,
 };
-use crate::os::record;
+use crate::os::untrusted;
 use crate::reproduce::listing::Listing;
 use crate::reproduce::named;
 use crate::results::locate::reports_in;
@@ -74,7 +74,7 @@ impl NightlyState {
         for folder in [directory, &directory.join("failures")] {
             let help =
                 "make it a directory that this user can read and write, or choose another with --history";
-            for path in record::list(folder).map_err(|error| error.help(help))? {
+            for path in untrusted::list(folder).map_err(|error| error.help(help))? {
                 if state.add_file(&path).is_err() {
                     state.losses.insert(path.clone(), format!("{} is damaged or unreadable", path.display()));
                 }
@@ -108,7 +108,7 @@ impl NightlyState {
             let occurrence = named::read(path)?;
             self.occurrences.insert(occurrence.id.clone(), Occurrence { run: None, ..occurrence });
         } else if path.extension() == Some("json".as_ref()) {
-            let night = serde_json::from_str(&record::read_text(&self.directory, path)?);
+            let night = serde_json::from_str(&untrusted::read_text(&self.directory, path)?);
             self.nights.push(night.map_err(|error| Error::usage(error).within(path.display()))?);
         }
         Ok(())

@@ -28,8 +28,8 @@ use crate::reproduce::replay::{
 };
 use crate::reproduce::scenario::{self, programs_of};
 use crate::reproduce::shrink::ShrinkOptions;
+use crate::results::argument::Record;
 use crate::results::exact::Exactness;
-use crate::results::record::Record;
 use crate::results::run_dir::RunDir;
 use crate::results::symptom::system_of;
 use crate::run::child::{RunResult, is_interrupted};

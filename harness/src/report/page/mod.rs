@@ -26,8 +26,8 @@ use self::chart::{Chart, ShownFault, Span};
 use self::frame::table_head;
 use self::nodes::NodeSections;
 use crate::plan::Plan;
+use crate::results::argument::Record;
 use crate::results::judgement::Judgement;
-use crate::results::record::Record;
 use crate::results::run_dir::date_of;
 
 /// The maximum size of a report, in bytes.

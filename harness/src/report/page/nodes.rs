@@ -16,7 +16,7 @@ use maud::{Markup, html};
 use super::RunPage;
 use super::chart::{Chart, Span, ns};
 use super::stacks::{self, Code, StackGroup};
-use crate::os::{logs, record};
+use crate::os::{logs, untrusted};
 use crate::plan::Plan;
 use crate::results::run_dir::RunDir;
 
@@ -62,7 +62,8 @@ impl<'a> NodeSections<'a> {
         let involved = page.diagnosis.map_or(&[][..], |shown| &shown.nodes);
         let mut nodes = Vec::new();
         for id in record.plan.iter().flat_map(Plan::node_ids) {
-            let stacks = stacks::group(&record::read_text(run.path(), &run.stacks(id)).unwrap_or_default());
+            let stacks =
+                stacks::group(&untrusted::read_text(run.path(), &run.stacks(id)).unwrap_or_default());
             let mut lines =
                 Vec::from_iter(run.logs(id)[..2].iter().flat_map(|log| logs::timed_lines(run.path(), log)));
             for (at, _) in &mut lines {

@@ -158,7 +158,7 @@ impl ShrinkOptions<'_> {
 
 impl Shrinker<'_> {
     fn resume(&mut self) -> Result<()> {
-        let text = crate::os::record::read_text(self.task.directory, &self.file)?;
+        let text = crate::os::untrusted::read_text(self.task.directory, &self.file)?;
         let damaged = |reason: &dyn std::fmt::Display| {
             Error::usage(format!("{}: {reason}", self.file.display()))
                 .help("delete the file to start shrinking again")

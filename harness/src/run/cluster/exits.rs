@@ -27,7 +27,7 @@ use super::crash_report::Severity;
 use super::errors::{Errors, LoggedEnd, is_crash_signal};
 use super::machine::{NodeEnd, RunningNode};
 use crate::os::periodic::Periodic;
-use crate::run::recorder::Recorder;
+use crate::run::history_writer::Recorder;
 
 /// Time between two checks for nodes that ended by themselves.
 const SUPERVISION_PERIOD: Duration = Duration::from_millis(50);

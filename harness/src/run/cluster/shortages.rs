@@ -19,7 +19,7 @@ use evidence::history::{Event, NodeId, Resource};
 use sandbox::os::resources;
 
 use super::RunningCluster;
-use crate::run::recorder::Recorder;
+use crate::run::history_writer::Recorder;
 
 const MIB: u64 = 1 << 20;
 /// The time between two measurements while no node reports a problem.

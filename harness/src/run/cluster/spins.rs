@@ -25,7 +25,7 @@ use systems::error::Result;
 use super::RunningCluster;
 use crate::os::periodic::Periodic;
 use crate::os::stop::StopRequest;
-use crate::run::recorder::Recorder;
+use crate::run::history_writer::Recorder;
 
 /// The time between two samples of the nodes during a run.
 const PERIOD: Duration = Duration::from_millis(250);

@@ -36,8 +36,8 @@ use crate::plan::Plan;
 use crate::results::run_dir::RunDir;
 use crate::run::cluster::RunningCluster;
 use crate::run::event::{self, DriveState, Stage};
+use crate::run::history_writer::Recorder;
 use crate::run::kinds::AnsweredKinds;
-use crate::run::recorder::Recorder;
 use crate::workload::Generator;
 
 /// Delay of a client after a failed operation. If a node is down, operations fail at once. Without the delay,

@@ -261,7 +261,7 @@ fn no_series_stays_green_after_one_more_violation_or_exit() {
         let status = if added.verdict() == Verdict::Invalid { 1 } else { 2 };
 
         let (_, first) = series.night(&results, "2027-01-01", None);
-        for example in crate::os::record::list(&first.join("examples")).expect("our own files") {
+        for example in crate::os::untrusted::list(&first.join("examples")).expect("our own files") {
             failures::accept(&results.join("saved"), &[nights::example(&example)], "as usual", false)
                 .expect(&context);
         }
@@ -288,7 +288,7 @@ fn no_night_passes_after_the_record_of_an_open_failure_is_lost_until_a_commit_cl
     let (SeriesOutput { text, status, .. }, second) = series.night(results, "2027-01-02", None);
     assert!(status == 2 && text.contains("was open on 2027-01-01, but its record is missing"), "{text}");
     assert_eq!(series.night(results, "2027-01-03", None).0.status, 2);
-    let examples = crate::os::record::list(&second.join("examples")).expect("our own files");
+    let examples = crate::os::untrusted::list(&second.join("examples")).expect("our own files");
     failures::close(&results.join("saved"), &nights::example(&examples[0]), "seen").expect("a new file");
     assert_eq!(series.night(results, "2027-01-04", None).0.status, 0);
 }

@@ -16,7 +16,7 @@ use rand_pcg::Pcg64Mcg;
 
 use crate::failures::tests::occurrence;
 use crate::failures::{self, Occurrence, Saved, Shrunk, State};
-use crate::os::record;
+use crate::os::untrusted;
 use crate::reproduce::listing::{Listed, Listing};
 use crate::reproduce::named::Named;
 use crate::reproduce::replay::{Replay, ReplayOutcome};
@@ -165,7 +165,7 @@ impl World {
                 self.forget_settled();
             }
             (11, _) => {
-                let files = record::list(&history.join("failures")).expect("our own files");
+                let files = untrusted::list(&history.join("failures")).expect("our own files");
                 if let Some(file) = files.choose(&mut self.rng) {
                     fs::write(file, "").expect("our own file");
                     self.forget_settled();
