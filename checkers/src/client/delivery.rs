@@ -11,7 +11,7 @@ use evidence::text::count;
 use evidence::{Consistency, Evidence};
 
 use crate::finding::{Budget, Checker, Finding, FindingBuilder, Opportunities, ViolationKind};
-use crate::linearizable::queue::{Duplicates, QueueCalls};
+use crate::linearizable::shortcuts::queue::{Duplicates, QueueCalls};
 
 /// The maximum number of lost elements whose enqueues a violation lists.
 const LISTED_MAX: usize = 5;

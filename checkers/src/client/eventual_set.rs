@@ -21,7 +21,7 @@ use evidence::history::{History, Time, Value, Values, by_key};
 use evidence::text::{count, seconds};
 
 use crate::finding::{Finding, FindingBuilder, Opportunities, ViolationKind};
-use crate::linearizable::set::{Elements, SetRead};
+use crate::linearizable::shortcuts::set::{Elements, SetRead};
 /// Checks that the sets of a history lose no element.
 pub fn eventual_set(history: &History) -> Finding {
     let mut report = FindingBuilder::new(history);

@@ -1,18 +1,18 @@
-//! Judges the calls of one object: with a fast check (`lists` or `zones`) if it applies, otherwise with the
+//! Judges the calls of one object: with a shortcut (`lists` or `zones`) if it applies, otherwise with the
 //! search.
 //!
 //! The judgement uses one thread and no clock, and its budget limits work instead of time. So the same calls
 //! and the same budget always give the same judgement.
 
-use super::reductions::Reductions;
 use super::replay::replay;
+use super::search::reductions::Reductions;
 use super::search::{Engine, SearchOutcome, SearchResult, search, search_by};
+use super::shortcuts::zones::{Zones, zones};
 use super::shrink::{shrink, shrink_from};
-use super::zones::{Zones, zones};
 use crate::finding::Budget;
 use crate::model::{Model, ModelCall, ObjectJudgement};
 
-/// The maximum size of a core of the fast check that [`judge`] tries to reduce further, in calls. Larger
+/// The maximum size of a core of the shortcut that [`judge`] tries to reduce further, in calls. Larger
 /// cores are long chains of compare-and-sets. A chain cannot be reduced, because each compare-and-set depends
 /// on the one before it.
 const SHRUNK_MAX: usize = 64;

@@ -2,10 +2,9 @@
 //! completion.
 //!
 //! Linearizability is local: a history is linearizable if the history of each key is linearizable. So the
-//! keys are checked independently and in parallel. `zones` checks the registers to which clients write each
-//! value only once, and `lists` checks the lists whose elements are unique. `set`, `counter` and `queue`
-//! check these objects by rules. The engines of `search` check all other keys. During a run, `live` repeats
-//! the check.
+//! keys are checked independently and in parallel. For each key, the checker first tries the `shortcuts`,
+//! which decide common kinds of histories without a search. All other keys go to the `search`, whose file
+//! `porcupine.rs` is the port of Porcupine. During a run, `live` repeats the check.
 //!
 //! The checker verifies its own results. For a valid verdict, the checker replays the order that it found
 //! against the model. For an invalid verdict, the checker reports a *core*: a small set of operations that
@@ -13,31 +12,17 @@
 //! compare-and-set operations. If the replay or the second search contradicts the first result, the checker
 //! panics instead of reporting a wrong verdict.
 
-mod breadth_first;
-mod counter;
 mod decide;
-mod delayed;
-mod dense;
-mod depth_first;
-#[cfg(test)]
-mod effort;
 mod explain;
-mod future;
-#[cfg(test)]
-mod fuzz;
 mod hash;
-mod layer;
-mod lists;
 mod live;
 mod objects;
-mod overwritten;
-pub(crate) mod queue;
-mod reductions;
 mod replay;
 mod search;
-pub(crate) mod set;
+pub(crate) mod shortcuts;
 mod shrink;
-mod zones;
+#[cfg(test)]
+mod tests;
 
 pub use crate::model::{ModelCall, ObjectJudgement};
 pub use decide::{has_order, judge};
@@ -48,6 +33,7 @@ use evidence::history::{History, Object, Op, Operation, Reply, RunStage, by_key}
 use evidence::text::{count, seconds};
 use evidence::{Consistency, Evidence};
 
+use self::shortcuts::{counter, queue, set};
 use crate::finding::{
     Budget, Checker, Finding, FindingBuilder, Opportunities, UnknownReason, Violation, ViolationKind,
     Workloads,

@@ -5,9 +5,9 @@
 
 use std::collections::HashSet;
 
-use super::reductions::Reductions;
+use super::search::reductions::Reductions;
 use super::search::{SearchOutcome, SearchResult, search};
-use super::zones::{Zones, zones};
+use super::shortcuts::zones::{Zones, zones};
 use crate::finding::Budget;
 use crate::model::{Held, Model, ModelCall, RegisterView};
 

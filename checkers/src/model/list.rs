@@ -6,8 +6,8 @@ use stateright::semantics::SequentialSpec;
 
 use super::{ObjectModel, unsupported};
 
-/// One list. Its [`Model`](super::Model) is in `linearizable::lists`, because it has a check without a
-/// search.
+/// One list. Its [`Model`](super::Model) is in `linearizable::shortcuts::lists`, because it has a check
+/// without a search.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct List {
     /// The elements of the list, the oldest first.

@@ -1,7 +1,7 @@
 //! The search engine that delays the writes of a register. It finds valid orders of long histories in which
 //! many clients write few different values. It cannot prove that no valid order exists.
 //!
-//! Like the engine in [`sets`](super::breadth_first), this engine processes invocations and returns in time
+//! Like the engine in [`super::breadth_first`], this engine processes invocations and returns in time
 //! order, and keeps a set of configurations. There are two differences:
 //!
 //! - The set is small. If it has too many configurations, the engine drops the configurations in which the
@@ -17,14 +17,14 @@
 use std::collections::HashSet;
 use std::hash::Hasher;
 
+use rustc_hash::{FxBuildHasher, FxHasher};
+
 use super::breadth_first::OrderTree;
 use super::dense::{Dense, DenseCall, INITIAL, RegisterEffect};
-use super::depth_first::TurnResult;
 use super::future::FutureNeeds;
+use super::porcupine::TurnResult;
 use crate::finding::Budget;
 use crate::model::Model;
-use rustc_hash::FxBuildHasher;
-use rustc_hash::FxHasher;
 
 const NONE: u32 = u32::MAX;
 

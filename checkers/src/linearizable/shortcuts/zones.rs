@@ -1,4 +1,4 @@
-//! The fast check for registers. If each value is written only once, this check decides in O(n log n) whether
+//! The shortcut for registers. If each value is written only once, this check decides in O(n log n) whether
 //! a history is linearizable. If values repeat, the check reports only the violations that
 //! [`overwritten`](super::overwritten) finds. The slower search then judges the histories for which the fast
 //! check has no verdict.
@@ -36,11 +36,11 @@
 use std::collections::HashMap;
 
 use super::overwritten::overwritten;
-use super::replay::replay;
 use crate::linearizable::hash::BuildSequentialHasher;
+use crate::linearizable::replay::replay;
 use crate::model::{Held, Model, ModelCall, RegisterView};
 
-/// The result of the fast check.
+/// The result of the shortcut.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Zones {
     /// The history is linearizable. The variant contains a valid order, given as positions in the list of
@@ -53,7 +53,7 @@ pub(crate) enum Zones {
     /// that needs the value. These one or two calls are a core that cannot be reduced further. The core does
     /// not contain the writers of the needed value.
     Overwritten(Vec<usize>),
-    /// The fast check has no verdict, because values repeat, the object is not a register, or failed
+    /// The shortcut has no verdict, because values repeat, the object is not a register, or failed
     /// compare-and-sets did not return the current value.
     NotApplicable,
 }
@@ -83,7 +83,7 @@ pub(crate) fn zones<M: Model>(initial: &M, calls: &[ModelCall<M>]) -> Zones {
 
 /// The maximum number of times that a core is replaced by an earlier core. After each replacement, the
 /// history that remains to be searched is usually much shorter, so few replacements are needed. This limit
-/// ensures that the fast check takes O(n log n) even in the worst case.
+/// ensures that the shortcut takes O(n log n) even in the worst case.
 const EARLIER_MAX: usize = 24;
 
 /// Searches for a core that ends as early as possible in the history, because later contradictions often

@@ -29,7 +29,7 @@ use evidence::history::Operation;
 use crate::finding::{Budget, FindingBuilder, ViolationKind};
 pub(crate) use elements::{Elements, SetRead};
 /// Checks the operations of one set.
-pub(super) fn check(operations: &[&Operation], _: Budget, report: &mut FindingBuilder<'_>) {
+pub(crate) fn check(operations: &[&Operation], _: Budget, report: &mut FindingBuilder<'_>) {
     let set = Elements::of(report.history, operations);
     set.check_origins(report);
     let before = report.total();

@@ -1,4 +1,4 @@
-//! The fast check for lists. If each element is appended or written only once, this check decides in nearly
+//! The shortcut for lists. If each element is appended or written only once, this check decides in nearly
 //! linear time whether a history is linearizable. If elements repeat, [`repeated`] distinguishes their
 //! occurrences. If this is not possible, the check has no verdict, and the search judges the list.
 //!
@@ -21,16 +21,17 @@ mod repeated;
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 
-use super::reductions::Reductions;
-use super::replay::replay;
-use super::search::{SearchOutcome, search};
-use super::zones::{Zones, zones};
-use crate::finding::Budget;
-use crate::model::{List, Model, ModelCall, ObjectJudgement, Register};
 use evidence::history::{Op, Reply, Value, Values};
 use rustc_hash::FxBuildHasher;
 
-/// Judges the calls of a list that is empty at the beginning. Returns `None` if the fast check has no
+use super::zones::{Zones, zones};
+use crate::finding::Budget;
+use crate::linearizable::replay::replay;
+use crate::linearizable::search::reductions::Reductions;
+use crate::linearizable::search::{SearchOutcome, search};
+use crate::model::{List, Model, ModelCall, ObjectJudgement, Register};
+
+/// Judges the calls of a list that is empty at the beginning. Returns `None` if the shortcut has no
 /// verdict.
 ///
 /// The replies in a core contain only the elements that the violation concerns. If `budget` is `None`, the
@@ -265,7 +266,7 @@ fn reduce(calls: &[ModelCall<List>], proof: &[usize], budget: Budget) -> Vec<Mod
     }
 }
 
-/// If the fast check has no verdict for a part of a proof, the search judges the part. These are the maximum
+/// If the shortcut has no verdict for a part of a proof, the search judges the part. These are the maximum
 /// number of calls and the maximum number of configurations of this search.
 const SEARCHED_MAX: usize = 20;
 const CONFIGURATIONS_MAX: u64 = 300;
@@ -364,7 +365,7 @@ mod tests {
     use stateright::semantics::SequentialSpec;
 
     use super::*;
-    use crate::linearizable::fuzz::{SeededRng, brute_force};
+    use crate::linearizable::tests::fuzz::{SeededRng, brute_force};
     use crate::model::Model;
 
     /// Generates a random history of concurrent clients. The function first generates a linearizable history
@@ -433,8 +434,8 @@ mod tests {
         }
     }
 
-    /// Compares the verdict of the fast check with the verdicts of brute force and of the search. Returns the
-    /// number of histories that the fast check found linearizable and not linearizable.
+    /// Compares the verdict of the shortcut with the verdicts of brute force and of the search. Returns the
+    /// number of histories that the shortcut found linearizable and not linearizable.
     fn compare(histories: u64, repeats: bool) -> (u32, u32) {
         let (mut legal, mut illegal) = (0, 0);
         for seed in 0..histories {
@@ -453,7 +454,7 @@ mod tests {
                     assert!(repeats || core.len() <= 6, "{seed}: {core:#?} of {calls:#?}");
                     illegal += 1;
                 }
-                Some(ObjectJudgement::Unknown { .. }) => panic!("the fast check always has a verdict"),
+                Some(ObjectJudgement::Unknown { .. }) => panic!("the shortcut always has a verdict"),
                 None => assert!(repeats, "{seed}: {calls:#?}"),
             }
         }

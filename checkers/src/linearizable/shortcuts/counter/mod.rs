@@ -19,7 +19,7 @@ use evidence::history::{History, Op, Operation, Reply, Value};
 use crate::finding::{Budget, FindingBuilder, ViolationKind};
 
 /// Checks the operations of one counter.
-pub(super) fn check(operations: &[&Operation], budget: Budget, report: &mut FindingBuilder<'_>) {
+pub(crate) fn check(operations: &[&Operation], budget: Budget, report: &mut FindingBuilder<'_>) {
     CounterCalls::of(report.history, operations).check(budget, report);
 }
 

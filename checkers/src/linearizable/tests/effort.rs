@@ -4,10 +4,10 @@
 use evidence::history::{Op, Reply};
 use stateright::semantics::SequentialSpec;
 
-use super::reductions::Reductions;
-use super::search::{SearchOutcome, search};
-use super::{ModelCall, ObjectJudgement, judge};
 use crate::finding::Budget;
+use crate::linearizable::search::reductions::Reductions;
+use crate::linearizable::search::{SearchOutcome, search};
+use crate::linearizable::{ModelCall, ObjectJudgement, judge};
 use crate::model::Register;
 
 /// The pseudo-random number generator SplitMix64.
@@ -132,7 +132,7 @@ fn a_violation_in_a_hot_key_has_a_small_core() {
 fn an_engine_without_budget_gets_no_further_turn() {
     let mut calls = key_load(1, 3_000, 25, 2, None);
     plant_stale_read(&mut calls, 95);
-    for &reduction in super::reductions::REDUCTIONS {
+    for &reduction in crate::linearizable::search::reductions::REDUCTIONS {
         let budget = Budget { configurations: 20_000, ..Budget::default() };
         let searched = search(&Register::default(), &calls, budget, Reductions::ALL.without(reduction));
         assert!(!matches!(searched.outcome, SearchOutcome::Linearizable(_)), "{reduction:?}");
@@ -144,10 +144,10 @@ fn an_engine_without_budget_gets_no_further_turn() {
 #[test]
 #[ignore = "second tier"]
 fn every_engine_and_reduction_halves_the_work_on_some_history() {
-    use super::reductions::Reduction::{
+    use crate::linearizable::search::reductions::Reduction::{
         Antichain, DeadStores, EagerPure, Identical, LastWriter, Unobservable,
     };
-    use super::search::{Engine, search_by};
+    use crate::linearizable::search::{Engine, search_by};
     let stale = |operations, clients, info_percent, values| {
         let mut calls = key_load(1, operations, clients, info_percent, values);
         plant_stale_read(&mut calls, 95);

@@ -13,9 +13,9 @@
 //! So a hash collision cannot hide a valid order.
 
 use super::dense::{Dense, INITIAL, RegisterEffect};
-use super::depth_first::TurnResult;
 use super::future::FutureNeeds;
 use super::layer::{Layer, Masks, head, state_of, trail_of};
+use super::porcupine::TurnResult;
 use super::reductions::{Reduction, Reductions};
 use crate::finding::Budget;
 use crate::model::Model;

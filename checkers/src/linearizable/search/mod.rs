@@ -1,16 +1,29 @@
 //! Searches for an order of the calls of one object that respects real time and the model.
 //!
-//! Three engines run in turns. If a valid order exists, depth-first search finds it quickly for most objects,
-//! and the engine that delays writes finds it quickly for registers. If no valid order exists, the engine
-//! with configuration sets proves this quickly. The length of a turn is measured in work, not in time, and
-//! all engines run on one thread. So the result is the same on every machine. Each engine may use half of the
-//! budget.
+//! Three engines run in turns:
+//!
+//! | engine | what it does quickly |
+//! |---|---|
+//! | [`porcupine`], a depth-first search | finds a valid order for most objects |
+//! | [`delayed`], which delays writes | finds a valid order for a register |
+//! | [`breadth_first`], with sets of configurations | proves that there is no valid order |
+//!
+//! The length of a turn is measured in work, not in time, and all engines run on one thread. So the result is
+//! the same on every machine. Each engine may use half of the budget.
 
-use super::breadth_first::Sets;
-use super::delayed::Delayed;
-use super::dense::Dense;
-use super::depth_first::{DepthFirst, TurnResult};
-use super::reductions::Reductions;
+mod breadth_first;
+mod delayed;
+mod dense;
+mod future;
+mod layer;
+mod porcupine;
+pub(super) mod reductions;
+
+use self::breadth_first::Sets;
+use self::delayed::Delayed;
+use self::dense::Dense;
+use self::porcupine::{DepthFirst, TurnResult};
+use self::reductions::Reductions;
 use crate::finding::Budget;
 use crate::model::{Model, ModelCall};
 

@@ -30,7 +30,7 @@ pub(crate) use elements::{Duplicates, QueueCalls, QueueElement};
 use std::collections::HashMap;
 
 /// Checks the operations of one queue.
-pub(super) fn check(operations: &[&Operation], budget: Budget, report: &mut FindingBuilder<'_>) {
+pub(crate) fn check(operations: &[&Operation], budget: Budget, report: &mut FindingBuilder<'_>) {
     let queue = QueueCalls::of(operations);
     let before = report.total();
     queue.check_sources(Duplicates::Forbidden, report);
@@ -51,7 +51,11 @@ pub(super) fn check(operations: &[&Operation], budget: Budget, report: &mut Find
             Some(drain) => {
                 report.undecided_at(drain, "this queue needs the search, which does not support `drain`");
             }
-            None => report.add(super::objects::judge_key::<model::Queue>(report.history, operations, budget)),
+            None => report.add(crate::linearizable::objects::judge_key::<model::Queue>(
+                report.history,
+                operations,
+                budget,
+            )),
         }
     }
 }

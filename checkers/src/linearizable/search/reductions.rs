@@ -59,18 +59,18 @@ impl Reductions {
         broken: None,
     };
 
-    pub(super) fn has(self, reduction: Reduction) -> bool {
+    pub(crate) fn has(self, reduction: Reduction) -> bool {
         self.on & 1 << reduction as u8 != 0
     }
 
     #[cfg(test)]
-    pub(super) fn breaks(self, reduction: Reduction) -> bool {
+    pub(crate) fn breaks(self, reduction: Reduction) -> bool {
         self.broken == Some(reduction)
     }
 
     #[cfg(not(test))]
     #[expect(clippy::unused_self, reason = "only tests break reductions")]
-    pub(super) fn breaks(self, _: Reduction) -> bool {
+    pub(crate) fn breaks(self, _: Reduction) -> bool {
         false
     }
 }
@@ -78,16 +78,16 @@ impl Reductions {
 #[cfg(test)]
 impl Reductions {
     /// Returns this set with one more reduction.
-    pub(super) fn with(self, reduction: Reduction) -> Reductions {
+    pub(crate) fn with(self, reduction: Reduction) -> Reductions {
         Reductions { on: self.on | 1 << reduction as u8, ..self }
     }
 
     /// Returns this set without one reduction.
-    pub(super) fn without(self, reduction: Reduction) -> Reductions {
+    pub(crate) fn without(self, reduction: Reduction) -> Reductions {
         Reductions { on: self.on & !(1 << reduction as u8), ..self }
     }
 
-    pub(super) fn breaking(self, reduction: Reduction) -> Reductions {
+    pub(crate) fn breaking(self, reduction: Reduction) -> Reductions {
         Reductions { broken: Some(reduction), ..self }
     }
 }

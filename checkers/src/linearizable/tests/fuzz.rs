@@ -4,13 +4,13 @@
 
 use stateright::semantics::SequentialSpec;
 
-use super::reductions::{REDUCTIONS, Reduction, Reductions};
-use super::replay::replay;
-use super::search::{Engine, SearchOutcome, search_by};
-use super::zones::{Zones, zones};
-use super::{ModelCall, ObjectJudgement, judge};
 use crate::finding::Budget;
 use crate::linearizable::hash::scatter;
+use crate::linearizable::replay::replay;
+use crate::linearizable::search::reductions::{REDUCTIONS, Reduction, Reductions};
+use crate::linearizable::search::{Engine, SearchOutcome, search_by};
+use crate::linearizable::shortcuts::zones::{Zones, zones};
+use crate::linearizable::{ModelCall, ObjectJudgement, judge};
 use crate::model::{Held, Model, RegisterView};
 
 /// A register that supports every operation of [`RegisterView`], including deletes and compare-and-sets that
@@ -78,10 +78,10 @@ impl Model for Cell {
     }
 }
 
-pub(super) struct SeededRng(pub(super) u64);
+pub(crate) struct SeededRng(pub(crate) u64);
 
 impl SeededRng {
-    pub(super) fn below(&mut self, limit: u64) -> u64 {
+    pub(crate) fn below(&mut self, limit: u64) -> u64 {
         self.0 += 1;
         (scatter(self.0) >> 64) as u64 % limit
     }
@@ -174,7 +174,7 @@ fn falsify(calls: &mut [ModelCall<Cell>], rng: &mut SeededRng, returns_value: bo
 }
 
 /// Returns whether the calls have a valid order that starts in the given state. Tries every order.
-pub(super) fn brute_force<M: Model>(state: &M, left: &[ModelCall<M>]) -> bool {
+pub(crate) fn brute_force<M: Model>(state: &M, left: &[ModelCall<M>]) -> bool {
     let may_be_next = |call: &ModelCall<M>| {
         left.iter().all(|other| other.returned.is_none_or(|returned| returned >= call.invoked))
     };
