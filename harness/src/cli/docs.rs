@@ -25,7 +25,7 @@ fn in_repository(path: &str) -> String {
 
 /// Whether a word names a suite or a scenario in the repository, and not a file of the reader.
 fn is_ours(word: &str) -> bool {
-    word.starts_with("suites/") || word.starts_with("docs/")
+    word.starts_with("harness/suites/") || word.starts_with("docs/")
 }
 
 /// The files with this extension in a directory of the repository.
@@ -155,10 +155,10 @@ fn every_built_in_suite_is_valid() {
 
 #[test]
 fn every_suite_file_and_every_scenario_of_a_find_is_valid() {
-    let mut suites = files("suites", "toml");
+    let mut suites = files("harness/suites", "toml");
     assert!(!suites.is_empty());
     for path in FINDS.into_iter().flat_map(|directory| files(directory, "toml")) {
-        if path.ends_with("suite.toml") {
+        if path.ends_with("finds.toml") {
             suites.push(path);
         } else {
             crate::spec::scenario::select(&path.to_string_lossy()).expect("a scenario");
@@ -175,7 +175,7 @@ fn every_suite_file_and_every_scenario_of_a_find_is_valid() {
 #[test]
 fn every_find_has_a_listed_page_with_the_command_of_its_suite() {
     let read = |path: &str| fs::read_to_string(in_repository(path)).expect(path);
-    for entry in Suite::find(&in_repository("suites/finds.toml")).expect("a suite").entries {
+    for entry in Suite::find(&in_repository("docs/finds/finds.toml")).expect("a suite").entries {
         let link = format!("finds/{}.md", entry.name);
         let page = read(&format!("docs/{link}"));
         let shown = RunSpec::from_words(&commands(&page)[0][1..].join(" ")).expect(&link);
@@ -206,7 +206,7 @@ fn wrong_names_and_values_are_noticed() {
         "test --system redis --param nonsense=1",
         "test --bug nonsense",
         "compare --a pre-vote=maybe --b pre-vote=on",
-        "suite suites/finds.toml nonsense",
+        "suite docs/finds/finds.toml nonsense",
         "test --system etcd --scenario docs/finds/nonsense.toml",
         "test --system nats --scenario docs/finds/etcd-forgotten-promotion.toml",
         "suite nonsense",

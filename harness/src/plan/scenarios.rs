@@ -35,8 +35,10 @@ const SCRIPTS_MAX: usize = 100_000;
 /// The count of passes wraps around at this number, so that its product with the repetitions cannot overflow.
 const TURNS: u64 = 1 << 40;
 
-pub(super) static TOUR: LazyLock<Vec<Arc<Scenario>>> =
-    LazyLock::new(|| scenario::read("tour.toml", include_str!("tour.toml")).expect("a test plans the tour"));
+pub(super) static TOUR: LazyLock<Vec<Arc<Scenario>>> = LazyLock::new(|| {
+    scenario::read("tour.toml", include_str!("../../suites/scenarios/tour.toml"))
+        .expect("a test plans the tour")
+});
 
 impl ScheduleContext<'_> {
     /// Draws the parts of the tour that are possible, and records why the others are not.

@@ -71,9 +71,10 @@ fn pairs(values: &[Value]) -> Vec<[Value; 2]> {
     pairs
 }
 
-/// Derives the possible pairs from `space.toml`, without the code that draws them.
+/// Derives the possible pairs from `search.toml`, without the code that draws them.
 fn possible_pairs() -> BTreeSet<[Value; 2]> {
-    let space: toml::Table = toml::from_str(include_str!("space.toml")).expect("it is TOML");
+    let space: toml::Table =
+        toml::from_str(include_str!("../../suites/scenarios/search.toml")).expect("it is TOML");
     let mut possible = BTreeSet::new();
     for phase in space["phases"].as_array().expect("a list") {
         let list = |field| Some(phase.get(field)?.to_string().replace(['[', ']', '"', ','], ""));

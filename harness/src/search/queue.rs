@@ -1,4 +1,4 @@
-//! Chooses the visits of the next run: first the basics (see `space.toml`), then those that have waited
+//! Chooses the visits of the next run: first the basics (see `search.toml`), then those that have waited
 //! longest.
 //!
 //! The *basics* are a few cheap combinations that expose most bugs of new implementations.
@@ -18,7 +18,7 @@
 //! ```
 //!
 //! For example, a family of four faults with two turns visits each of them every second round. The position,
-//! from 0 to 1, comes from the order of the rows and families in `space.toml`, and only orders the visits
+//! from 0 to 1, comes from the order of the rows and families in `search.toml`, and only orders the visits
 //! within a round.
 //!
 //! The queue stores no list of pending work: the due times follow from the number of visits whose script has

@@ -3,7 +3,7 @@
 //! The [queue](super::queue) works in *rounds*, and *turns* are the visits that a family of faults gets in
 //! one row per round.
 //!
-//! Hand-written scenarios for every phase and fault would number about a thousand. Instead, `space.toml` has
+//! Hand-written scenarios for every phase and fault would number about a thousand. Instead, `search.toml` has
 //! one script template per phase, and [`Combination::scenario`] fills in the fault and its victim. The result
 //! is an ordinary scenario, which is planned, executed and shrunk like any other.
 //!
@@ -30,10 +30,11 @@ const OVERLAPPING_TURNS: f64 = 12.0;
 /// A named scenario gets one visit per round of the queue for each of its repetitions, but at most this many.
 const SCENARIO_TURNS_MAX: u64 = 3;
 
-static SPACE: LazyLock<Space> =
-    LazyLock::new(|| toml::from_str(include_str!("space.toml")).expect("a test generates every script"));
+static SPACE: LazyLock<Space> = LazyLock::new(|| {
+    toml::from_str(include_str!("../../suites/scenarios/search.toml")).expect("a test generates every script")
+});
 
-/// The content of `space.toml`, whose comments explain the fields.
+/// The content of `search.toml`, whose comments explain the fields.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Space {
@@ -46,7 +47,7 @@ struct Space {
     phases: Vec<Phase>,
 }
 
-/// How much client load a script applies to provoke a snapshot: an element of `load_levels` in `space.toml`.
+/// How much client load a script applies to provoke a snapshot: an element of `load_levels` in `search.toml`.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct LoadLevel {
@@ -134,7 +135,7 @@ pub(crate) struct Combination {
     pub name: String,
     /// The name of its row, which is the part of `name` before the `+`.
     pub(crate) row: String,
-    /// The mean of the relative positions of its row and its family in `space.toml`, from 0 to 1. It orders
+    /// The mean of the relative positions of its row and its family in `search.toml`, from 0 to 1. It orders
     /// the visits within a round of the queue, so what is listed first runs first.
     pub(super) position: f64,
     source: Source,
@@ -367,7 +368,7 @@ impl Combination {
     }
 
     /// Returns the scenario of a visit; `None` for random faults. Without a seed, it has the first element of
-    /// each list in `space.toml`. `load_level` is an index into `load_levels`, and matters only for a phase
+    /// each list in `search.toml`. `load_level` is an index into `load_levels`, and matters only for a phase
     /// with a `LOAD` line.
     pub(crate) fn scenario(&self, seed: Option<u64>, load_level: usize) -> Option<Arc<Scenario>> {
         let Source::Generated { phase, family, fault } = self.source else { return self.named().cloned() };

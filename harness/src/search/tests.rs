@@ -66,7 +66,7 @@ fn every_fault_is_in_the_space_and_every_script_can_be_generated() {
     for fault in FAULTS {
         assert!(
             all.iter().any(|own| own.fault() == Some(fault)),
-            "add {} to a family in space.toml",
+            "add {} to a family in search.toml",
             fault.name
         );
     }

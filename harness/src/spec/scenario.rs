@@ -1,7 +1,8 @@
 //! Reads scenarios: scripts with choices, and with optional expectations. `docs/scenarios.md` describes the
 //! notation.
 //!
-//! A file has one table per scenario. To add a built-in one, add a table to `scenarios.toml`.
+//! A file has one table per scenario. To add a built-in one, add a table to
+//! `harness/suites/scenarios/common.toml`.
 
 use std::collections::BTreeMap;
 use std::fmt::Display;
@@ -22,14 +23,15 @@ use crate::spec::Mode;
 
 /// The built-in scenarios, in the order of their file.
 pub static SCENARIOS: LazyLock<Vec<Arc<Scenario>>> = LazyLock::new(|| {
-    read("scenarios.toml", include_str!("scenarios.toml")).expect("a test parses the built-in scenarios")
+    read("common.toml", include_str!("../../suites/scenarios/common.toml"))
+        .expect("a test parses the built-in scenarios")
 });
 
-/// The scenarios that reproduce one planted bug, or test one rule. Each file lies beside what uses it.
+/// The scenarios that reproduce one planted bug, or test one rule.
 pub static REPRODUCTIONS: LazyLock<Vec<Arc<Scenario>>> = LazyLock::new(|| {
     let files = [
         ("bugs/scenarios.toml", raft_kv::bugs::SCENARIOS),
-        ("suites/scenarios.toml", include_str!("../series/suites/scenarios.toml")),
+        ("properties.toml", include_str!("../../suites/scenarios/properties.toml")),
     ];
     files
         .into_iter()

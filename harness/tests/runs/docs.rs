@@ -221,7 +221,7 @@ fn every_relative_link_leads_to_a_file_and_a_heading() {
     // Links with a colon lead to other sites.
     let link = Regex::new(r"\]\(([^):#\s]*)(?:#([^)\s]+))?\)").expect("a pattern");
     let mut broken = Vec::new();
-    for name in ["", "docs", "docs/finds", "results", "checkers"] {
+    for name in ["", "docs", "docs/finds", "results", "checkers", "harness/suites"] {
         let directory = repository().join(name);
         let files = fs::read_dir(&directory).expect(name).map(|entry| entry.expect("an entry").path());
         for page in files.filter(|path| path.extension() == Some("md".as_ref())) {
