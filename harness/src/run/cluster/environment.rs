@@ -279,13 +279,15 @@ pub(super) fn os(action: &'static str, node: NodeId, source: std::io::Error) -> 
 }
 
 /// Returns the temporary directories that the nodes do not share. An entry stays visible if the run, a
-/// program or the description is in it, or if the description names it.
+/// program, the cache or the description is in it, or if the description names it.
 pub(super) fn private_directories(plan: &Plan, run: &RunDir) -> Vec<PrivateDirectory> {
     let file = plan.described.as_ref();
     let here = file.and_then(|file| file.path.parent());
     let programs = plan.program.iter().chain(&plan.other_program);
     let mut paths =
         Vec::from_iter(programs.flat_map(|program| program.others.keys().chain([&program.path])).cloned());
+    // The scripts of bundled systems are in the cache.
+    paths.extend(systems::fetch::cache().ok());
     paths.extend(std::env::split_paths(&std::env::var_os("PATH").unwrap_or_default()));
     paths.extend(
         std::env::current_exe()
