@@ -104,7 +104,7 @@ fn with_download() -> Checkout {
     checkout.write("mine.toml", &checkout.edited("correct.toml", "\"python3\"", "'{program}'"));
     checkout.append("mine.toml", "[[download]]\nversion = '1.0'\nprogram = 'server'");
     checkout.append("mine.toml", &format!("archive = {{ url = '{url}', sha256 = '{hash}' }}"));
-    checkout.own_cache()
+    checkout
 }
 
 const FETCH: &str = "doctor --fetch ./mine.toml";

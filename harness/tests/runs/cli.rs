@@ -35,7 +35,7 @@ fn mistyped_names_and_the_words_of_jepsen_get_a_hint() {
         ("test --faults skew", "`clock`"),
         ("test --faults bridge", "`partition-bridge`"),
         ("test --bug two-leaders", "`half-quorum`"),
-        ("check /nonexistent/run", "results/latest"),
+        ("check missing/run", "results/latest"),
     ];
     assert_refused(&Checkout::new(), &cases);
 }
@@ -84,7 +84,7 @@ fn usage_errors_come_before_downloads() {
         ("test --system zookeeper --workload unguarded-append", "guards every update"),
     ];
     // Without its tools, a download fails with another error.
-    assert_refused(&Checkout::new().own_cache().env("PATH", ""), &cases);
+    assert_refused(&Checkout::new().env("PATH", ""), &cases);
 }
 
 #[apply(case)]

@@ -17,7 +17,7 @@ fn write_marker(checkout: &Checkout, comment: &str) {
 
 #[apply(case)]
 fn a_suite_starts_no_program_without_consent() {
-    let checkout = Checkout::new().own_cache();
+    let checkout = Checkout::new();
     write_marker(&checkout, "");
     let etcd = |option| format!("system = 'etcd@3.5.1', faults = 'change-version', {option} = './marker.sh'");
     let runs = [
@@ -46,7 +46,7 @@ fn a_suite_starts_no_program_without_consent() {
 
 #[apply(case)]
 fn the_file_of_a_failure_starts_no_other_program() {
-    let checkout = Checkout::new().own_cache();
+    let checkout = Checkout::new();
     write_marker(&checkout, "");
     let header =
         "system = 'foreign'\nviolations = ['lost-write']\nfailure = 'lost-write-3fa2c1'\nreason = 'x'";
@@ -64,7 +64,7 @@ fn the_file_of_a_failure_starts_no_other_program() {
 /// harness remembers the user's consent.
 #[apply(case)]
 fn programs_of_foreign_plans_need_consent() {
-    let checkout = Checkout::new().own_cache().env("HARNESS_TUN", "/nonexistent/tun");
+    let checkout = Checkout::new().env("HARNESS_TUN", "missing/tun");
     checkout.simulate(0, "--faults none --time-limit 2 --rate 10");
     let mut plan = checkout.read_json("results/latest/plan.json");
     let program = checkout.path("server");
@@ -81,7 +81,7 @@ fn programs_of_foreign_plans_need_consent() {
     assert_contains(&checkout.run(254, test), &["server --steal", "--allow-programs"]);
 
     // A command that has the consent fails later, for lack of a network.
-    let assert_allowed = |command: &str| assert_contains(&checkout.run(255, command), &["/nonexistent/tun"]);
+    let assert_allowed = |command: &str| assert_contains(&checkout.run(255, command), &["missing/tun"]);
     assert_allowed(&format!("{test} --allow-programs"));
     assert_allowed(test);
     checkout.write("server", "#!/bin/sh\necho rebuilt\n");
@@ -108,7 +108,7 @@ fn forge(checkout: &Checkout, change: impl FnOnce(&mut Json)) {
 
 #[apply(case)]
 fn a_record_makes_the_harness_read_no_file_and_download_nothing() {
-    let checkout = Checkout::new().own_cache();
+    let checkout = Checkout::new();
     checkout.simulate(0, "--faults none --time-limit 2 --rate 10");
     checkout.write("private.toml", "password = 'DUMMY'");
     let require_consent = |command: &str| {
@@ -148,7 +148,7 @@ fn a_record_makes_the_harness_read_no_file_and_download_nothing() {
 
 #[apply(case)]
 fn naming_a_binary_is_consent_for_it_but_not_for_an_unknown_description() {
-    let checkout = Checkout::new().own_cache().env("HARNESS_TUN", "/nonexistent/tun");
+    let checkout = Checkout::new().env("HARNESS_TUN", "missing/tun");
     checkout.simulate(0, "--faults none --time-limit 2 --rate 10");
     write_marker(&checkout, "");
     checkout.write_script("fixed", "");
@@ -171,6 +171,6 @@ fn naming_a_binary_is_consent_for_it_but_not_for_an_unknown_description() {
     // A command that has the consent fails later, for lack of a network.
     checkout.run(255, "test --system ./foreign.toml --faults none");
     for command in replays {
-        assert_contains(&checkout.output(command), &["/nonexistent/tun"]);
+        assert_contains(&checkout.output(command), &["missing/tun"]);
     }
 }

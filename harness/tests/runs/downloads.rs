@@ -42,7 +42,7 @@ fn versions(checkout: &Checkout) -> Vec<PathBuf> {
 #[apply(case)]
 fn an_archive_is_unpacked_only_with_its_checksum() {
     require_program("curl");
-    let checkout = Checkout::new().own_cache();
+    let checkout = Checkout::new();
 
     checkout.write_script("mine-1.0/server", "");
     run_command(0, &mut checkout.program("tar", "-czf mine.tar.gz mine-1.0"));
@@ -73,7 +73,7 @@ fn an_archive_is_unpacked_only_with_its_checksum() {
 
 #[apply(case)]
 fn pins_refuse_changed_and_additional_files() {
-    let checkout = Checkout::new().own_cache();
+    let checkout = Checkout::new();
     let source = "program = 'lib/a.jar'\nmaven = ['g:a:1']";
     let maven = |text: &str| {
         let _ = fs::remove_dir_all(checkout.path("cache"));
@@ -94,7 +94,7 @@ fn pins_refuse_changed_and_additional_files() {
 
 #[apply(case)]
 fn a_killed_download_leaves_neither_files_nor_processes() {
-    let checkout = Checkout::new().own_cache();
+    let checkout = Checkout::new();
     let pid = checkout.path("pid");
     checkout.write_script(
         "tools/mvn",

@@ -10,7 +10,7 @@ use crate::support::{Checkout, assert_contains, repository, run_command, with_bu
 #[apply(case)]
 #[ignore = "downloads a system"]
 fn etcd_survives_the_loss_of_its_leader() {
-    let checkout = Checkout::new();
+    let checkout = Checkout::new().with_downloads();
     let report = checkout
         .json(0, "test --system etcd --nodes 3 --faults kill:leader --time-limit 8 --seed 1 --rate 100");
     checkout.assert_verdicts("valid", &["linearizable", "election-safety", "monotone", "same-states"]);
@@ -23,7 +23,7 @@ fn etcd_survives_the_loss_of_its_leader() {
 #[apply(case)]
 #[ignore = "downloads a system"]
 fn etcd_survives_compactions_and_changes_of_version() {
-    let checkout = Checkout::new();
+    let checkout = Checkout::new().with_downloads();
     for (options, checker) in [
         ("--workload watch --faults compact,kill", "watch"),
         ("--scenario rolling-downgrade --other-version 3.5.16", "same-configuration"),
@@ -37,7 +37,7 @@ fn etcd_survives_compactions_and_changes_of_version() {
 #[ignore = "downloads a system"]
 fn etcd_with_host_names_survives_new_addresses() {
     require(Needs::Packets);
-    let checkout = with_bundled("etcd");
+    let checkout = with_bundled("etcd").with_downloads();
     checkout.edit(
         "etcd.toml",
         r#"advertise-peer-urls", "http://{address}"#,
@@ -57,6 +57,7 @@ fn etcd_with_host_names_survives_new_addresses() {
 #[ignore = "downloads a system"]
 fn the_stale_read_of_etcd_is_found_through_grpc() {
     let text = with_bundled("etcd")
+        .with_downloads()
         .with_file("docs/finds/etcd-stale-read.toml")
         .output("test --system ./grpc.toml --scenario docs/finds/etcd-stale-read.toml --runs 5");
     assert_contains(&text, &["INVALID", "stale read"]);
@@ -74,7 +75,7 @@ fn the_commands_of_the_tutorial_find_the_bug_and_prove_its_fix() {
         let statuses = statuses.matches(char::is_numeric).collect::<Vec<_>>().join("|");
         script.push_str(&format!("{command}\ncase $? in {statuses}) ;; *) exit 1 ;; esac\n"));
     }
-    let checkout = Checkout::new();
+    let checkout = Checkout::new().with_downloads();
     let directory = checkout.path("examples/tutorial");
     fs::create_dir_all(&directory).expect("a temporary directory");
     // A reader may have left results beside these files.

@@ -79,7 +79,7 @@ const CALLS: &[Call] = &[
     (&["test", "--faults", "delay:delay_ms=9223372036854775807"], USAGE, "delay_ms"),
     (&["suite", "pre-vote", "--print-spec"], USAGE, "--mode"),
     (&["test", "--time-limit", MAX], USAGE, "--time-limit"),
-    (&["test", "--time-limit", "86400"], ERROR, "/nonexistent/tun"),
+    (&["test", "--time-limit", "86400"], ERROR, "missing/tun"),
     (&["test", "--recovery-limit", MAX], USAGE, "--recovery-limit"),
     (&["test", "--operation-timeout", MAX], USAGE, "--operation-timeout"),
     (&["test", "--unavailable-max", MAX], USAGE, "--unavailable-max"),
@@ -89,7 +89,7 @@ const CALLS: &[Call] = &[
     (&["test", "--rate", "4294967295"], USAGE, "--rate"),
     (&["test", "--concurrency", "4294967295"], USAGE, "--concurrency"),
     (&["test", "--nodes", "65535"], USAGE, "--nodes"),
-    (&["test", "--seed", MAX], ERROR, "/nonexistent/tun"),
+    (&["test", "--seed", MAX], ERROR, "missing/tun"),
     (&["test", "--seed", "-1"], USAGE, "'-1'"),
     (&["up", "--nodes", "65535"], USAGE, "--nodes"),
     (&["up", "--listen", "127.0.0.1:65535"], USAGE, "--listen"),
@@ -152,7 +152,7 @@ const CALLS: &[Call] = &[
     (&["check", "invalid", "--picture", "link.svg"], INVALID, "symbolic link"),
     (&["check", "invalid", "--picture", "/dev/full"], INVALID, "the disk is full"),
     (&["check", "valid", "--export-edn", "/dev/full"], ERROR, "VALID"),
-    (&["check", "valid", "--export-edn", "/nonexistent/out.edn"], ERROR, "/nonexistent/out.edn"),
+    (&["check", "valid", "--export-edn", "missing/out.edn"], ERROR, "missing/out.edn"),
     (&["check", "valid", "invalid", "--picture", "out.svg"], USAGE, "--picture"),
     (&["check", "blocked"], INVALID, "failed to write"),
 ];
@@ -258,7 +258,7 @@ fn call(checkout: &Checkout, arguments: &[&str], status: i32, expected: &str) {
 
 /// Creates the runs, histories and other files that the calls use.
 fn with_hostile_files() -> Checkout {
-    let checkout = Checkout::new().own_cache().env("HARNESS_TUN", "/nonexistent/tun");
+    let checkout = Checkout::new().env("HARNESS_TUN", "missing/tun");
     write_run(&checkout.path("valid"));
     checkout.copy_record("leader-without-what-was-committed", "invalid");
     for run in ["damaged", "truncated", "foreign", "piped"] {

@@ -66,7 +66,7 @@ fn a_damaged_image_is_refused() {
 #[track_caller]
 fn run_image(checkout: &Checkout, status: i32, options: &str, limit_mib: &str) -> String {
     let mut command = checkout.command(&format!("{IMAGE} {options}"));
-    command.env("HARNESS_CACHE", checkout.path("cache")).env("HARNESS_IMAGE_LIMIT_MIB", limit_mib);
+    command.env("HARNESS_IMAGE_LIMIT_MIB", limit_mib);
     run_command(status, &mut command)
 }
 

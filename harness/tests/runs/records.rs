@@ -102,7 +102,7 @@ fn a_replay_runs_this_checkout_and_names_the_differences() {
     // Without a network, these commands end after they have named their programs.
     for command in ["shrink lost", "test --plan lost/plan.json"] {
         let mut command = laptop.command(&format!("{command} --system ./renamed.toml"));
-        let text = printed(&command.env("HARNESS_TUN", "/nonexistent").output().expect("the harness starts"));
+        let text = printed(&command.env("HARNESS_TUN", "missing").output().expect("the harness starts"));
         assert!(text.contains("renamed.toml") && text.contains("store.py has changed"), "{text}");
     }
 }

@@ -7,7 +7,7 @@ use crate::support::Checkout;
 #[apply(case)]
 #[ignore = "downloads a system"]
 fn redis_loses_acknowledged_writes_only_if_its_master_is_isolated() {
-    let checkout = Checkout::new();
+    let checkout = Checkout::new().with_downloads();
     let test = "test --system redis --nodes 3 --workload set --seed 1";
     checkout.run(0, &format!("{test} --faults none --time-limit 4"));
     checkout.assert_verdicts("valid", &["linearizable", "lost-writes"]);
@@ -23,7 +23,7 @@ fn redis_loses_acknowledged_writes_only_if_its_master_is_isolated() {
 #[apply(case)]
 #[ignore = "downloads a system"]
 fn a_rolling_change_of_version_loses_writes_only_without_the_append_only_file() {
-    let checkout = Checkout::new();
+    let checkout = Checkout::new().with_downloads();
     for scenario in crate::scenarios::WITH_TWO_VERSIONS {
         for (parameter, verdict) in [("", "valid"), ("--param appendonly=no", "invalid")] {
             let words = format!(

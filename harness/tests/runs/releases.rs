@@ -29,7 +29,7 @@ fn every_version_and_every_example_is_valid_without_faults() {
     let descriptions = paths.filter(|path| path.extension().is_some_and(|extension| extension == "toml"));
     names.extend(descriptions.map(|path| path.display().to_string()));
 
-    let checkout = Checkout::new();
+    let checkout = Checkout::new().with_downloads();
     let failures = names.iter().filter_map(|name| failure(&checkout, name)).collect::<String>();
     assert!(failures.is_empty(), "{failures}");
 }
@@ -37,10 +37,11 @@ fn every_version_and_every_example_is_valid_without_faults() {
 #[apply(case)]
 #[ignore = "downloads a system"]
 fn a_bundled_description_needs_no_consent_on_another_machine_and_its_recorded_copy_never_runs() {
-    let checkout = Checkout::new();
+    let checkout = Checkout::new().with_downloads();
     assert_eq!(failure(&checkout, "dqlite"), None);
     checkout.write("plan.json", &checkout.edited("results/latest/plan.json", "go-dqlite", "untrusted"));
-    let text = checkout.own_cache().run(0, "test --plan plan.json");
+    let empty_cache = checkout.path("cache");
+    let text = checkout.env("HARNESS_CACHE", empty_cache).run(0, "test --plan plan.json");
     assert_contains(&text, &["`download` in the description has changed"]);
     assert!(text.contains("go-dqlite/sid") && !text.contains("untrusted"), "{text}");
 }

@@ -21,7 +21,8 @@ fn the_value_of_an_option_is_no_filter() {
 #[apply(case)]
 fn a_missing_python_is_reported_in_the_last_line() {
     let mut tests = Command::new(std::env::current_exe().expect("a test knows its binary"));
-    let text = run_command(0, tests.arg("own_workloads::a_generator").env("PATH", "/nonexistent"));
+    let empty = tempfile::tempdir().expect("a temporary directory");
+    let text = run_command(0, tests.arg("own_workloads::a_generator").env("PATH", empty.path()));
     assert_eq!(
         text.trim_end().lines().last(),
         Some("warning: 1 test did not run: this machine has no python3")

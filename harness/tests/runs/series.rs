@@ -39,7 +39,7 @@ fn an_entry_without_a_run_is_not_green() {
     let summary = checkout.json(2, "nightly --jobs 1");
     assert_eq!(column(&summary["cases"], "outcome"), ["untested", "as-expected"]);
     checkout.write_suite("faults = 'kill'");
-    let text = run_command(2, checkout.command("nightly --runs 1").env("HARNESS_TUN", "/nonexistent/tun"));
+    let text = run_command(2, checkout.command("nightly --runs 1").env("HARNESS_TUN", "missing/tun"));
     assert_contains(&text, &["failed to open the TUN device"]);
 }
 

@@ -13,7 +13,7 @@ const TEST: &str = "test --system zookeeper --nodes 3 --seed 1 --recovery-limit 
 #[apply(case)]
 #[ignore = "downloads a system"]
 fn zookeeper_survives_the_loss_of_its_leader() {
-    let checkout = Checkout::new();
+    let checkout = Checkout::new().with_downloads();
     // The time limit allows only one kill: version 3.8.0 loses acknowledged writes if a second kill occurs
     // while a follower is being synchronized.
     let report = checkout.json(0, &format!("{TEST} --faults kill:leader --time-limit 5 --rate 50"));
@@ -26,7 +26,7 @@ fn zookeeper_survives_the_loss_of_its_leader() {
 #[apply(case)]
 #[ignore = "downloads a system"]
 fn client_elections_are_valid_although_a_deposed_client_may_still_believe_it_leads() {
-    let checkout = Checkout::new();
+    let checkout = Checkout::new().with_downloads();
     checkout.run(0, &format!("{TEST} --workload election --faults none --time-limit 12"));
     assert!(checkout.events("ok").iter().any(|event| event["reply"] == "deposed"));
 }
@@ -34,7 +34,7 @@ fn client_elections_are_valid_although_a_deposed_client_may_still_believe_it_lea
 #[apply(case)]
 #[ignore = "downloads a system"]
 fn nodes_of_harness_up_answer_the_zookeeper_protocol() {
-    let checkout = Checkout::new();
+    let checkout = Checkout::new().with_downloads();
     // Use a loopback address that no other process uses, so that all ports of this address are free.
     let pid = std::process::id();
     let listen = format!("127.{}.{}.{}:12379", 1 + pid / 62500 % 250, 1 + pid / 250 % 250, 1 + pid % 250);
@@ -58,7 +58,7 @@ fn nodes_of_harness_up_answer_the_zookeeper_protocol() {
 #[ignore = "downloads a system"]
 fn another_file_is_not_taken_for_zookeeper() {
     assert_contains(
-        &Checkout::new().run(254, "test --system zookeeper --binary toy.py"),
+        &Checkout::new().with_downloads().run(254, "test --system zookeeper --binary toy.py"),
         &["is not zookeeper"],
     );
 }

@@ -38,7 +38,9 @@ impl Checkout {
         let harness = harness_path();
         let programs = Path::new(&harness).parent().expect("a directory").display();
         let path = format!("{programs}:{}", std::env::var("PATH").unwrap_or_default());
-        Self { directory, environment: vec![("PATH", path.into())] }
+        // With the user's cache, a test would depend on the consent and the calibrations of earlier ones.
+        let cache = directory.path().join("cache");
+        Self { directory, environment: vec![("PATH", path.into()), ("HARNESS_CACHE", cache.into())] }
     }
 
     /// For a test that starts Python scripts. It is ignored on a machine without Python.
@@ -53,10 +55,10 @@ impl Checkout {
         self
     }
 
-    /// Gives the commands an empty cache, without downloads, calibrations or consent.
-    pub(crate) fn own_cache(self) -> Self {
-        let cache = self.path("cache");
-        self.env("HARNESS_CACHE", cache)
+    /// Lets the commands use the user's cache, so that a released system is downloaded only once.
+    pub(crate) fn with_downloads(mut self) -> Self {
+        self.environment.retain(|(name, _)| *name != "HARNESS_CACHE");
+        self
     }
 
     /// Adds a file of the repository, under the same path.

@@ -276,7 +276,9 @@ fn exit_statuses_are_reported() {
     assert_eq!(child.wait().expect("it is our child").signal(), Some(Signal::SIGKILL as i32));
     child.kill().expect("killing twice is no error");
     assert!(proc::stat(child.pid()).expect("readable").is_none(), "it is reaped");
-    let missing = clock.spawn(Command::new("/nonexistent")).expect_err("there is no such program");
+    let empty = tempfile::tempdir().expect("a temporary directory");
+    let missing =
+        clock.spawn(Command::new(empty.path().join("program"))).expect_err("there is no such program");
     assert_eq!(missing.kind(), std::io::ErrorKind::NotFound);
 }
 

@@ -381,10 +381,12 @@ fn an_address_in_use_is_reported_before_anything_starts() {
 }
 
 fn a_missing_device_is_reported_with_help() {
-    let (status, text) = Started::with_tun("exit", "0", "/nonexistent/tun".into()).end();
+    let empty = tempfile::tempdir().expect("a temporary directory");
+    let tun = empty.path().join("tun");
+    let (status, text) = Started::with_tun("exit", "0", tun.clone().into()).end();
     assert_eq!(status.code(), Some(255));
     assert!(
-        text.contains("failed to open the TUN device /nonexistent/tun: No such file")
+        text.contains(&format!("failed to open the TUN device {}: No such file", tun.display()))
             && text.contains("HARNESS_TUN"),
         "{text}"
     );
@@ -416,7 +418,8 @@ fn the_doctor_reports_a_working_sandbox() {
 }
 
 fn the_doctor_reports_what_is_missing() {
-    let report = doctor::probe("/nonexistent/tun".as_ref());
+    let empty = tempfile::tempdir().expect("a temporary directory");
+    let report = doctor::probe(&empty.path().join("tun"));
     let missing = report.kind.expect_err("a device that the user names must work");
     assert!(missing.reason.contains("TUN device") && missing.help.contains("HARNESS_TUN"), "{missing:?}");
 }
