@@ -56,8 +56,8 @@ fn check_missing(set: &Elements<'_>, report: &mut FindingBuilder<'_>) {
             let missed: Vec<usize> = missed.copied().collect();
             let Some(&first) = missed.first() else { continue };
             let element = &set.elements[first];
-            let proof: Vec<_> =
-                element.proof().into_iter().chain([read.operation]).chain(last_seen(first)).collect();
+            // Reports blame the last read of a proof, so the later read, which is correct, is no part of it.
+            let proof: Vec<_> = element.proof().into_iter().chain([read.operation]).collect();
             let kind = if is_lost { ViolationKind::LostElement } else { ViolationKind::StaleRead };
             report.violation(kind, &proof, &|| {
                 let (read, first) = (read.operation.label(), values.show(element.value));
