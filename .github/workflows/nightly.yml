@@ -1,4 +1,4 @@
-# Each job is one script. CONTRIBUTING.md shows how to run them on your machine.
+# Each job is one command. CONTRIBUTING.md shows how to run them on your machine.
 name: nightly
 on:
   schedule:
@@ -14,8 +14,8 @@ jobs:
       matrix:
         include:
           - { name: runs, script: .ci/nightly/runs }
-          # The scheduler tests need cgroup v1, which GitHub's runners lack.
-          - { name: tests, script: env WITHOUT_SCHEDULERS=1 .ci/second-tier }
+          - { name: second-tier, script: .ci/second-tier }
+          - { name: released, script: cargo test --release --locked --test released }
           - { name: finds, script: .ci/nightly/finds }
           - { name: conformance, script: .ci/nightly/conformance }
           - { name: simulation, script: .ci/nightly/simulation }

@@ -4,23 +4,13 @@ use std::process::Stdio;
 
 use nemesis::faults::Needs;
 use nix::sys::signal::Signal;
-use sandbox::time::stepper::check_exactness;
 use serde_json::Value as Json;
 use test_runner::require;
 
 use crate::support::{
-    Checkout, QUICK, STEPPED_ALONE, assert_contains, container, finish, harness_path, run_command, send,
-    with_journal, with_toy,
+    Checkout, QUICK, STEPPED_ALONE, assert_contains, container, finish, harness_path, require_exactness,
+    run_command, send, with_journal, with_toy,
 };
-
-fn require_exactness() {
-    require(Needs::Steps);
-    if let Err(missing) = check_exactness() {
-        let required = std::env::var("HARNESS_TESTS_REQUIRE").unwrap_or_default();
-        assert!(!required.contains("exact"), "exact runs are required, but {missing}");
-        test_runner::ignore(&format!("needs exact runs: {missing}"));
-    }
-}
 
 /// `mine.toml` is a correct store with this shell script as a second process.
 fn with_shell(script: &str) -> Checkout {

@@ -1,8 +1,8 @@
-//! Tests that run the harness program, on recorded or simulated runs or on real processes. Each module has
-//! one subject.
+//! Tests that run the harness program, mostly on real processes. Each module has one subject.
 //!
-//! All tests are in one test program, so that they run in parallel, each in a process and a directory of its
-//! own. `CONTRIBUTING.md` says which kind of run a test should use, and when it belongs to the second tier.
+//! Together they take many minutes, so plain `cargo test` leaves them to the gate. Run one module with
+//! `cargo test --test runs nights::`. `CONTRIBUTING.md` says which kind of run a test should use, and when it
+//! belongs to the second tier.
 
 #[macro_use]
 extern crate test_runner;
@@ -10,6 +10,7 @@ extern crate test_runner;
 #[allow(dead_code, reason = "the tests of the checkers use the rest")]
 #[path = "../../../checkers/tests/suite/story.rs"]
 mod story;
+#[path = "../support/mod.rs"]
 mod support;
 
 // A run from its start to its end.
@@ -17,11 +18,9 @@ mod boots;
 mod fallback;
 mod lifecycle;
 mod like_linux;
-mod main_job;
 mod mutants;
 mod readme;
 mod scenarios;
-mod scripts;
 mod stepped;
 
 // Faults.
@@ -42,6 +41,7 @@ mod logs;
 mod shortages;
 mod spins;
 mod states;
+mod stores;
 mod workloads;
 
 // Systems and their descriptions.
@@ -56,7 +56,6 @@ mod own_workloads;
 mod quorum;
 
 // The record of a run.
-mod check;
 mod exact;
 mod histories;
 mod pages;
@@ -68,31 +67,15 @@ mod comparisons;
 mod failures;
 mod nights;
 mod pre_vote;
-mod reports;
+mod random_faults;
 mod search;
 mod series;
 mod shards;
 
-// The command line and the repository.
+// The command line.
 mod callers;
-mod cli;
-mod consent;
-mod docs;
-mod hostile;
 mod runner;
-mod stores;
-mod structure;
-
-// Released systems. Only these modules download anything; `.ci/second-tier` lists them too.
-mod etcd;
-mod redis;
-mod releases;
-mod zookeeper;
 
 fn main() -> std::process::ExitCode {
-    test_runner::main(|role, arguments| match role {
-        // `.ci/unprivileged` starts the tests through this role.
-        "container" => support::container::exec(arguments),
-        _ => panic!("there is no role {role}"),
-    })
+    test_runner::main(support::run_role)
 }

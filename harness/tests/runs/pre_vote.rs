@@ -70,13 +70,12 @@ fn all_rules_are_decided_before_a_failure_is_shrunk() {
     assert!(position("asked-leader, seed 1") < position("shrink"), "{progress}");
 }
 
-/// The `[leader]` tables with the least that a description can show: three patterns, or a status.
-const TERMS_AND_LEADERS: [&str; 2] = [
-    r"leader = { term = 'became \S+ at term (\d+)', leader = 'became leader', follower = 'became follower' }",
-    r#"leader.status = { request = "POST /v3/maintenance/status", body = "{}" }
+// The two `[leader]` tables with the least that a description can show.
+const THREE_PATTERNS: &str =
+    r"leader = { term = 'became \S+ at term (\d+)', leader = 'became leader', follower = 'became follower' }";
+const STATUS: &str = r#"leader.status = { request = "POST /v3/maintenance/status", body = "{}" }
 leader.term = "/raftTerm"
-leader.leader = { "/leader" = '(?<a>\d+)', "/header/member_id" = '(?<b>\d+)', where = "a == b" }"#,
-];
+leader.leader = { "/leader" = '(?<a>\d+)', "/header/member_id" = '(?<b>\d+)', where = "a == b" }"#;
 
 /// `mine.toml` is raft-kv with this table `[leader]`.
 fn with_leader_table(table: &str) -> Checkout {
@@ -91,7 +90,7 @@ const ON_MINE: &str = "--system mine.toml --mode stepped --jobs 1 --shrink-budge
 #[apply(case)]
 fn a_status_shows_outcomes_and_a_rule_about_messages_is_left_out_before_the_runs() {
     require(Needs::Steps);
-    let checkout = with_leader_table(TERMS_AND_LEADERS[1]);
+    let checkout = with_leader_table(STATUS);
     let suite = format!("suite pre-vote isolated-node former-leader {ON_MINE} --vary election-timeout=300ms");
     let output = checkout.output(&suite).split_whitespace().collect::<Vec<_>>().join(" ");
     let position = |text| output.find(text).unwrap_or_else(|| panic!("{text}: {output}"));
@@ -102,7 +101,7 @@ fn a_status_shows_outcomes_and_a_rule_about_messages_is_left_out_before_the_runs
 #[apply(case)]
 fn the_suite_does_not_pass_without_the_rules_on_outcomes() {
     require(Needs::Steps);
-    let checkout = with_leader_table(TERMS_AND_LEADERS[0]);
+    let checkout = with_leader_table(THREE_PATTERNS);
     let summary = checkout.json(2, &format!("suite pre-vote former-leader {ON_MINE}"));
     assert_eq!(summary["cases"][0]["rules"][0]["state"], "not-checked", "{summary}");
     // The description no longer says whether the system has PreVote.
@@ -112,35 +111,56 @@ fn the_suite_does_not_pass_without_the_rules_on_outcomes() {
     assert_eq!(summary["cases"][0]["rules"][0]["state"], "not-checked", "{summary}");
 }
 
+/// The bugs that terms and leaders are enough to find, each after the entry of the suite that finds it.
+const VISIBLE_BUGS: [(&str, &str); 13] = [
+    ("isolated-node", "skip-pre-vote"),
+    ("isolated-node", "raise-term-on-pre-vote"),
+    ("isolated-node", "pre-vote-despite-leader"),
+    ("minority", "pre-vote-resets-timer"),
+    ("newer-term", "silent-pre-vote-refusal"),
+    ("newer-term", "ignore-refusal-term"),
+    ("failed-round", "pre-candidate-keeps-leader"),
+    ("earlier-rounds", "keep-old-pre-votes"),
+    ("late-grant", "late-pre-vote-campaigns"),
+    ("higher-term", "candidate-skips-pre-vote"),
+    ("higher-term", "ignore-older-leader"),
+    ("returned-node", "no-timeout-after-pre-vote"),
+    ("check-quorum", "no-check-quorum"),
+];
+
 #[apply(case)]
 #[ignore = "many runs"]
-fn terms_and_leaders_are_enough_to_find_most_bugs() {
+fn a_correct_store_passes_the_whole_suite_with_three_patterns() {
     require(Needs::Steps);
-    for table in TERMS_AND_LEADERS {
-        let checkout = with_leader_table(table);
-        checkout.run(0, &format!("suite pre-vote {ON_MINE}"));
-        for (entry, bug) in [
-            ("isolated-node", "skip-pre-vote"),
-            ("isolated-node", "raise-term-on-pre-vote"),
-            ("isolated-node", "pre-vote-despite-leader"),
-            ("minority", "pre-vote-resets-timer"),
-            ("newer-term", "silent-pre-vote-refusal"),
-            ("newer-term", "ignore-refusal-term"),
-            ("failed-round", "pre-candidate-keeps-leader"),
-            ("earlier-rounds", "keep-old-pre-votes"),
-            ("late-grant", "late-pre-vote-campaigns"),
-            ("higher-term", "candidate-skips-pre-vote"),
-            ("higher-term", "ignore-older-leader"),
-            ("returned-node", "no-timeout-after-pre-vote"),
-            ("check-quorum", "no-check-quorum"),
-        ] {
-            let summary = checkout.json(1, &format!("suite pre-vote {entry} {ON_MINE} --bug {bug}"));
-            assert!(
-                column(&summary["cases"][0]["rules"], "state").contains(&"broken".into()),
-                "{bug}: {summary}"
-            );
-        }
-    }
+    with_leader_table(THREE_PATTERNS).run(0, &format!("suite pre-vote {ON_MINE}"));
+}
+
+#[apply(case)]
+#[ignore = "a sweep over bugs"]
+#[each(VISIBLE_BUGS.map(|(_, bug)| bug))]
+fn a_bug_breaks_a_rule_with_three_patterns(bug: &str) {
+    assert_breaks_a_rule(THREE_PATTERNS, bug);
+}
+
+#[apply(case)]
+#[ignore = "many runs"]
+fn a_correct_store_passes_the_whole_suite_with_a_status() {
+    require(Needs::Steps);
+    with_leader_table(STATUS).run(0, &format!("suite pre-vote {ON_MINE}"));
+}
+
+#[apply(case)]
+#[ignore = "a sweep over bugs"]
+#[each(VISIBLE_BUGS.map(|(_, bug)| bug))]
+fn a_bug_breaks_a_rule_with_a_status(bug: &str) {
+    assert_breaks_a_rule(STATUS, bug);
+}
+
+fn assert_breaks_a_rule(table: &str, bug: &str) {
+    require(Needs::Steps);
+    let (entry, _) = VISIBLE_BUGS.iter().find(|(_, known)| *known == bug).expect(bug);
+    let summary = with_leader_table(table).json(1, &format!("suite pre-vote {entry} {ON_MINE} --bug {bug}"));
+    assert!(column(&summary["cases"][0]["rules"], "state").contains(&"broken".into()), "{summary}");
 }
 
 #[apply(case)]

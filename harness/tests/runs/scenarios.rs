@@ -11,7 +11,7 @@ use self_test::Simulator;
 use serde_json::Value as Json;
 use test_runner::require;
 
-use crate::support::{Checkout, assert_contains};
+use crate::support::{Checkout, WITH_TWO_VERSIONS, assert_contains};
 
 /// For each scenario that runs only by name: the options of a control run, the extra options with which it
 /// fails, and the checker that must report this. The kill matrix covers the scenarios of the search.
@@ -55,9 +55,6 @@ const STEPPED_FAILURES: &[(&str, &str, &str, &str)] = &[
     ("message-outlives-its-connection", "retry_writes=off", "truncate-always", "leader-completeness"),
     ("minority-removes-the-others", "retry_writes=off", "two-changes-at-once", "leader-completeness"),
 ];
-
-/// These need two versions of a system, which raft-kv does not have. `redis.rs` shows that they can fail.
-pub(crate) const WITH_TWO_VERSIONS: [&str; 2] = ["rolling-upgrade", "rolling-downgrade"];
 
 /// The scenarios of those entries of a suite that expect a violation or test a rule.
 fn failing_scenarios(suite: &str) -> Vec<String> {

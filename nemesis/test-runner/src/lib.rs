@@ -58,9 +58,9 @@ const IGNORED: i32 = 77;
 const REQUIRED: &str = "HARNESS_TESTS_REQUIRE";
 /// The time after which a test counts as hanging, and is killed.
 const LIMIT: Duration = Duration::from_secs(300);
-/// The limit if the tests with `#[ignore]` run too. One of them downloads and boots every released system,
-/// and any other test may have to wait for the CPU of a long one.
-const SECOND_TIER_LIMIT: Duration = Duration::from_secs(7200);
+/// The limit for tests that download a system, and if the tests with `#[ignore]` run. In that case, even a
+/// short test may have to wait for the CPU of a long one.
+const LONG_LIMIT: Duration = Duration::from_secs(3600);
 
 /// A test, as [`case!`] and [`tests!`] define it.
 pub struct Test {
@@ -84,14 +84,29 @@ pub enum Body {
     InSandbox(fn(&Sandbox)),
     /// Once for each of these values, each time in its own sandbox.
     Each(&'static [&'static str], fn(&Sandbox, &str)),
+    /// Once for each value that the first function returns, on the host.
+    EachOnHost(fn() -> Vec<String>, fn(&str)),
 }
 
 /// `#[apply(case)]` takes the place of `#[test]`. `#[ignore = "reason"]` may follow.
+///
+/// A function with a parameter also has `#[each(values)]`, and becomes one test for each of these strings.
+/// Unlike the rounds of a loop, such tests run in parallel, fail separately, and can be selected by name.
 #[macro_export]
 macro_rules! case {
     ($(#[doc = $doc:expr])* $(#[ignore = $reason:literal])? fn $test:ident() $body:block) => {
         fn $test() $body
         $crate::tests!(@ $test, Processes, concat!($($reason)?), OnHost($test));
+    };
+    (
+        $(#[doc = $doc:expr])* $(#[ignore = $reason:literal])? #[each($values:expr)]
+        fn $test:ident($value:ident: &str) $body:block
+    ) => {
+        fn $test($value: &str) $body
+        $crate::tests!(
+            @ $test, Processes, concat!($($reason)?),
+            EachOnHost(|| $values.into_iter().map(String::from).collect(), $test)
+        );
     };
 }
 
@@ -167,27 +182,55 @@ pub fn tun() -> PathBuf {
 
 /// The `main` function of a test program. `run_role` performs the roles of [`again`].
 pub fn main(run_role: fn(&str, &[String]) -> ExitCode) -> ExitCode {
+    dispatch(run_role, |mut arguments| {
+        // libtest reads this variable, but libtest-mimic does not.
+        arguments.test_threads =
+            arguments.test_threads.or_else(|| std::env::var("RUST_TEST_THREADS").ok()?.parse().ok());
+        let limit = if arguments.ignored || arguments.include_ignored { LONG_LIMIT } else { LIMIT };
+        run(&arguments, limit)
+    })
+}
+
+/// Like [`main`], for tests that download a system, and need two CPUs for its cluster.
+pub fn main_for_large_systems(run_role: fn(&str, &[String]) -> ExitCode) -> ExitCode {
+    dispatch(run_role, |mut arguments| {
+        let cpus = thread::available_parallelism().map_or(1, usize::from);
+        arguments.test_threads.get_or_insert(cpus.div_ceil(2));
+        run(&arguments, LONG_LIMIT)
+    })
+}
+
+/// Performs the role that the command line names. Without one, this process is the runner.
+fn dispatch(run_role: fn(&str, &[String]) -> ExitCode, run_tests: fn(Arguments) -> ExitCode) -> ExitCode {
     let arguments = std::env::args().skip(1).collect::<Vec<_>>();
     let first = arguments.first().map_or("", String::as_str);
     match first.strip_prefix(ROLE) {
         Some(TEST_ROLE) => run_in_this_process(&arguments[1]),
         Some(role) => run_role(role, &arguments[1..]),
         None if first == probe::ARGUMENT => probe::main(),
-        None => run(Arguments::from_args()),
+        None => run_tests(Arguments::from_args()),
     }
 }
 
-/// Returns each test with its name in the format of libtest. A [`Body::Each`] occurs once for each of its
-/// values.
-fn instances() -> impl Iterator<Item = (String, &'static Test, &'static str)> {
-    inventory::iter::<Test>().flat_map(|test| {
+/// Returns each test with its name in the format of libtest. A test with values occurs once for each of them.
+fn instances() -> Vec<(String, &'static Test, String)> {
+    let mut instances = Vec::new();
+    for test in inventory::iter::<Test>() {
         let (_, name) = test.path.split_once("::").expect("a path begins with the crate");
-        let parts = if let Body::Each(parts, _) = test.body { parts } else { &[""] };
-        parts.iter().map(move |&part| {
-            let name = if part.is_empty() { name.to_owned() } else { format!("{name}::{part}") };
-            (name, test, part)
-        })
-    })
+        let values = match test.body {
+            Body::OnHost(_) | Body::InSandbox(_) => {
+                instances.push((name.to_owned(), test, String::new()));
+                continue;
+            }
+            Body::Each(values, _) => values.iter().map(ToString::to_string).collect(),
+            Body::EachOnHost(values, _) => values(),
+        };
+        assert!(!values.is_empty(), "{name} has no values, so it would never run");
+        for value in values {
+            instances.push((format!("{name}::{value}"), test, value));
+        }
+    }
+    instances
 }
 
 /// The environment variables of each test. They name the missing capabilities of the machine.
@@ -220,10 +263,9 @@ fn path_without_python_shim() -> Option<String> {
     Some(if first == directory { path } else { format!("{}:{path}", directory.display()) })
 }
 
-/// Runs the tests that the command line selects.
-fn run(mut arguments: Arguments) -> ExitCode {
+/// Runs the tests that the command line selects, each for at most the time `limit`.
+fn run(arguments: &Arguments, limit: Duration) -> ExitCode {
     let shows_output = arguments.nocapture;
-    let limit = if arguments.ignored || arguments.include_ignored { SECOND_TIER_LIMIT } else { LIMIT };
     let mut trials = Vec::new();
     for (name, test, _) in instances() {
         let trial = Trial::ignorable_test(name.clone(), move || run_in_child(&name, shows_output, limit));
@@ -234,10 +276,7 @@ fn run(mut arguments: Arguments) -> ExitCode {
         // The probe forks, so it must run before this process starts any thread.
         LazyLock::force(&ENVIRONMENT);
     }
-    // libtest reads this variable, but libtest-mimic does not.
-    arguments.test_threads =
-        arguments.test_threads.or_else(|| std::env::var("RUST_TEST_THREADS").ok()?.parse().ok());
-    let conclusion = libtest_mimic::run(&arguments, trials);
+    let conclusion = libtest_mimic::run(arguments, trials);
     for (reason, count) in &*NOT_RUN.lock().expect("counting cannot panic") {
         let tests = if *count == 1 { "test" } else { "tests" };
         eprintln!("warning: {count} {tests} did not run: {reason}");
@@ -284,12 +323,14 @@ fn run_in_this_process(name: &str) -> ExitCode {
         let request = Request { tun: tun(), host_listeners: Vec::new() };
         enter(&request).unwrap_or_else(|error| panic!("{error}; {}", error.help()))
     };
-    let (_, test, part) = instances().find(|(known, ..)| known == name).expect("the runner knows its tests");
+    let (_, test, value) =
+        instances().into_iter().find(|(known, ..)| known == name).expect("the runner knows its tests");
     require(test.needs);
     match test.body {
         Body::OnHost(body) => body(),
         Body::InSandbox(body) => body(&inside()),
-        Body::Each(_, body) => body(&inside(), part),
+        Body::Each(_, body) => body(&inside(), &value),
+        Body::EachOnHost(_, body) => body(&value),
     }
     ExitCode::SUCCESS
 }

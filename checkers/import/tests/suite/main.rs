@@ -6,9 +6,7 @@ mod imports;
 mod rng;
 
 mod models;
-mod porcupine;
 mod random;
-mod recorded;
 mod recordings;
 #[path = "../../../tests/suite/random.rs"]
 mod registers;

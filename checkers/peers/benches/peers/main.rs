@@ -9,7 +9,7 @@
 //! answer". If a verdict is wrong, the benchmark fails.
 
 mod heap;
-#[path = "../../../import/tests/suite/porcupine.rs"]
+#[path = "../../../import/tests/porcupine/download.rs"]
 mod porcupine;
 mod rows;
 

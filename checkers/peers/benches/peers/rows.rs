@@ -60,7 +60,7 @@ pub(crate) struct Row {
 }
 
 enum Source {
-    /// The recorded histories of etcd; see `checkers/import/tests/suite/recorded.rs`.
+    /// The recorded histories of etcd; see `checkers/import/tests/porcupine/main.rs`.
     Etcd,
     Generated(Load),
 }

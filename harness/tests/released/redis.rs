@@ -1,11 +1,10 @@
 //! Unmodified Redis with Sentinel.
 
-use crate::support::Checkout;
+use crate::support::{Checkout, WITH_TWO_VERSIONS};
 
 /// The master is isolated together with its sentinel and a third of the clients. The isolated master remains
 /// master while another master is elected.
 #[apply(case)]
-#[ignore = "downloads a system"]
 fn redis_loses_acknowledged_writes_only_if_its_master_is_isolated() {
     let checkout = Checkout::new().with_downloads();
     let test = "test --system redis --nodes 3 --workload set --seed 1";
@@ -21,10 +20,9 @@ fn redis_loses_acknowledged_writes_only_if_its_master_is_isolated() {
 
 /// Without its log on disk, a node returns empty from a change of version.
 #[apply(case)]
-#[ignore = "downloads a system"]
 fn a_rolling_change_of_version_loses_writes_only_without_the_append_only_file() {
     let checkout = Checkout::new().with_downloads();
-    for scenario in crate::scenarios::WITH_TWO_VERSIONS {
+    for scenario in WITH_TWO_VERSIONS {
         for (parameter, verdict) in [("", "valid"), ("--param appendonly=no", "invalid")] {
             let words = format!(
                 "test --system redis@7.2.8 --other-version 7.2.11 --workload set --rate 60 --seed 1 --keep-going --scenario {scenario} {parameter}"

@@ -8,7 +8,6 @@ use test_runner::require;
 use crate::support::{Checkout, assert_contains, repository, run_command, with_bundled};
 
 #[apply(case)]
-#[ignore = "downloads a system"]
 fn etcd_survives_the_loss_of_its_leader() {
     let checkout = Checkout::new().with_downloads();
     let report = checkout
@@ -21,7 +20,6 @@ fn etcd_survives_the_loss_of_its_leader() {
 }
 
 #[apply(case)]
-#[ignore = "downloads a system"]
 fn etcd_survives_compactions_and_changes_of_version() {
     let checkout = Checkout::new().with_downloads();
     for (options, checker) in [
@@ -34,7 +32,6 @@ fn etcd_survives_compactions_and_changes_of_version() {
 }
 
 #[apply(case)]
-#[ignore = "downloads a system"]
 fn etcd_with_host_names_survives_new_addresses() {
     require(Needs::Packets);
     let checkout = with_bundled("etcd").with_downloads();
@@ -54,7 +51,6 @@ fn etcd_with_host_names_survives_new_addresses() {
 }
 
 #[apply(case)]
-#[ignore = "downloads a system"]
 fn the_stale_read_of_etcd_is_found_through_grpc() {
     let text = with_bundled("etcd")
         .with_downloads()
@@ -66,7 +62,6 @@ fn the_stale_read_of_etcd_is_found_through_grpc() {
 /// Runs the commands of the page in one shell. Each must succeed, unless its comment names other exit
 /// statuses.
 #[apply(case)]
-#[ignore = "downloads a system"]
 fn the_commands_of_the_tutorial_find_the_bug_and_prove_its_fix() {
     let mut script = "set -x\n".to_owned();
     let page = include_str!("../../../docs/tutorial.md");

@@ -1,23 +1,52 @@
-//! What the tests share: a directory in which they run `harness` as a user would, small systems, and
+//! What the test programs share: a directory in which they run `harness` as a user would, small systems, and
 //! assertions.
+
+#![allow(dead_code, unused_imports, reason = "each test program uses a part of this module")]
 
 mod checkout;
 pub(crate) mod container;
+pub(crate) mod recorded_run;
 mod systems;
 
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Output};
+use std::process::{Child, Command, ExitCode, Output};
 use std::time::{Duration, Instant};
 
+use nemesis::faults::Needs;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
+use sandbox::time::stepper::check_exactness;
 use serde_json::Value as Json;
+use test_runner::require;
 
 pub(crate) use self::checkout::Checkout;
 pub(crate) use self::systems::{
     QUICK, STEPPED_ALONE, with_bundled, with_journal, with_script, with_store, with_toy,
 };
+
+/// These scenarios need two versions of a system, which raft-kv does not have. `released/redis.rs`
+/// shows that they can fail.
+pub(crate) const WITH_TWO_VERSIONS: [&str; 2] = ["rolling-upgrade", "rolling-downgrade"];
+
+/// Runs a test program in another role than that of a test.
+pub(crate) fn run_role(role: &str, arguments: &[String]) -> ExitCode {
+    match role {
+        // `.ci/unprivileged` starts the tests through this role.
+        "container" => container::exec(arguments),
+        _ => panic!("there is no role {role}"),
+    }
+}
+
+/// Ends the current test as ignored, unless stepped runs repeat exactly on this machine.
+pub(crate) fn require_exactness() {
+    require(Needs::Steps);
+    if let Err(missing) = check_exactness() {
+        let required = std::env::var("HARNESS_TESTS_REQUIRE").unwrap_or_default();
+        assert!(!required.contains("exact"), "exact runs are required, but {missing}");
+        test_runner::ignore(&format!("needs exact runs: {missing}"));
+    }
+}
 
 /// The program under test. Cargo's variables are first read at run time, so that the tests also work in a
 /// copy.

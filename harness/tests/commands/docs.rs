@@ -1,5 +1,5 @@
-//! Tests the documentation: the generated pages match the code, and all links lead somewhere. `etcd.rs` runs
-//! the tutorial.
+//! Tests the documentation: the generated pages match the code, and all links lead somewhere. `released/etcd.rs`
+//! runs the tutorial.
 
 use std::fs;
 use std::path::Path;
@@ -139,7 +139,7 @@ pub(crate) fn require_generated(page: &str, generated: &str) {
         fs::write(&path, generated).expect("the documentation can be written");
     }
     let written = fs::read_to_string(&path).unwrap_or_default();
-    assert!(written == generated, "{page} is out of date: run `UPDATE_DOCS=1 cargo test --test runs`");
+    assert!(written == generated, "{page} is out of date: run `UPDATE_DOCS=1 cargo test --test commands`");
 }
 
 #[apply(case)]

@@ -11,7 +11,6 @@ use crate::support::{Checkout, assert_contains, finish, send};
 const TEST: &str = "test --system zookeeper --nodes 3 --seed 1 --recovery-limit 90";
 
 #[apply(case)]
-#[ignore = "downloads a system"]
 fn zookeeper_survives_the_loss_of_its_leader() {
     let checkout = Checkout::new().with_downloads();
     // The time limit allows only one kill: version 3.8.0 loses acknowledged writes if a second kill occurs
@@ -24,7 +23,6 @@ fn zookeeper_survives_the_loss_of_its_leader() {
 /// The workload makes some elected clients stop sending heartbeats, so their sessions expire without any
 /// fault.
 #[apply(case)]
-#[ignore = "downloads a system"]
 fn client_elections_are_valid_although_a_deposed_client_may_still_believe_it_leads() {
     let checkout = Checkout::new().with_downloads();
     checkout.run(0, &format!("{TEST} --workload election --faults none --time-limit 12"));
@@ -32,7 +30,6 @@ fn client_elections_are_valid_although_a_deposed_client_may_still_believe_it_lea
 }
 
 #[apply(case)]
-#[ignore = "downloads a system"]
 fn nodes_of_harness_up_answer_the_zookeeper_protocol() {
     let checkout = Checkout::new().with_downloads();
     // Use a loopback address that no other process uses, so that all ports of this address are free.
@@ -55,7 +52,6 @@ fn nodes_of_harness_up_answer_the_zookeeper_protocol() {
 }
 
 #[apply(case)]
-#[ignore = "downloads a system"]
 fn another_file_is_not_taken_for_zookeeper() {
     assert_contains(
         &Checkout::new().with_downloads().run(254, "test --system zookeeper --binary toy.py"),

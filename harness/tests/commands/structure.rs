@@ -6,6 +6,9 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use regex::Regex;
+use serde_json::Value as Json;
+
+use crate::support::repository;
 
 const CRATES: [&str; 9] = [
     "checkers",
@@ -119,8 +122,23 @@ fn no_code_reads_a_message() {
 
 #[apply(case)]
 fn no_test_of_this_program_has_the_attribute_of_libtest_which_would_never_run() {
-    for (path, code) in code(&source("harness").join("../tests/runs")) {
+    for (path, code) in code(&source("harness").join("../tests")) {
         assert!(code.lines().all(|line| line.trim() != "#[test]"), "{}: use #[apply(case)]", path.display());
+    }
+}
+
+#[apply(case)]
+fn ci_runs_every_test_program_that_cargo_test_leaves_out() {
+    let read = |path: &str| fs::read_to_string(repository().join(path)).expect(path);
+    let scripts = [".ci/run", ".ci/nightly/checkers", ".github/workflows/nightly.yml"].map(read).concat();
+    for member in CRATES {
+        let manifest: Json = toml::from_str(&read(&format!("{member}/Cargo.toml"))).expect(member);
+        for program in manifest["test"].as_array().into_iter().flatten() {
+            if program["test"] == false {
+                let option = format!("--test {}", program["name"].as_str().expect("a name"));
+                assert!(scripts.contains(&option), "add `{option}` to .ci/run");
+            }
+        }
     }
 }
 

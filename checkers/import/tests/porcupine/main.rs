@@ -1,12 +1,14 @@
 //! Tests the linearizability checker with histories that other projects recorded and whose verdicts are
-//! known.
+//! known. It downloads them with Go: `cargo test --test porcupine`.
+
+mod download;
 
 use checkers::{Budget, LINEARIZABLE, Verdict};
 use evidence::history::History;
 use evidence::{Evidence, Expectations};
-use import::Format;
+use import::{Format, Recording};
 
-use crate::porcupine::{self, KnownHistory};
+use crate::download::KnownHistory;
 
 fn verdict(history: History) -> Verdict {
     let evidence =
@@ -15,19 +17,19 @@ fn verdict(history: History) -> Verdict {
 }
 
 #[test]
-#[ignore = "downloads Porcupine; runs every night"]
 fn the_histories_of_porcupine_and_their_exports_have_their_known_verdicts() {
-    let histories = porcupine::histories();
+    let histories = download::histories();
     assert_eq!(histories.len(), 108);
     for KnownHistory { name, text, is_linearizable } in histories {
         let format = if name.starts_with("etcd") { Format::Log } else { Format::Edn };
         assert_eq!(Format::of(&text), format, "{name}");
-        let (history, warnings) = crate::parse(&text, &name).unwrap_or_else(|error| panic!("{error}"));
-        assert!(warnings.len() <= 1, "{warnings:?}");
+        let recording = Recording::parse(&text, &name).unwrap_or_else(|error| panic!("{error}"));
+        assert!(recording.warnings.len() <= 1, "{:?}", recording.warnings);
+        let history = recording.to_history();
         assert_eq!(history.operations().len(), text.matches(":invoke").count(), "{name}");
 
-        let (exported, _) = crate::parse(&import::to_edn(&history), &name).expect("our export can be read");
+        let exported = Recording::parse(&import::to_edn(&history), &name).expect("our export can be read");
         let expected = if is_linearizable { Verdict::Valid } else { Verdict::Invalid };
-        assert_eq!([verdict(history), verdict(exported)], [expected, expected], "{name}");
+        assert_eq!([verdict(history), verdict(exported.to_history())], [expected, expected], "{name}");
     }
 }
