@@ -4,7 +4,7 @@
 #![no_main]
 
 use evidence::history::{History, write_line};
-use libfuzzer_sys::{fuzz_target};
+use libfuzzer_sys::fuzz_target;
 
 fuzz_target!(|text: &str| {
     let Ok((history, _)) = History::parse(text, "history.jsonl") else { return };

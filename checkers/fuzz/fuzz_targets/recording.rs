@@ -10,7 +10,8 @@ use libfuzzer_sys::fuzz_target;
 fuzz_target!(|bytes: &[u8]| {
     let Ok(recording) = Recording::read(&mut &*bytes, "history") else { return };
     let budget = Budget { configurations: 10_000, ..Budget::default() };
-    let outcome = judge(recording, &CheckOptions { budget, ..CheckOptions::default() }).expect("the default options fit");
+    let outcome = judge(recording, &CheckOptions { budget, ..CheckOptions::default() })
+        .expect("the default options fit");
     let again = Recording::parse(&to_edn(&outcome.evidence.history), "export");
     assert_eq!(again.map_or(0, |again| again.operation_count()), outcome.evidence.history.operations().len());
 });

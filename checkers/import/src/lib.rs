@@ -1,5 +1,5 @@
-//! Reads the histories that other tools record, and converts them to the [`History`](evidence::history::History) that
-//! all checkers judge.
+//! Reads the histories that other tools record, and converts them to the
+//! [`History`](evidence::history::History) that all checkers judge.
 //!
 //! This crate is internal to the program `harness`, and its interface may change in any release.
 //!

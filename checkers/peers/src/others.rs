@@ -5,12 +5,12 @@
 //! they returned no value. The type [`Step`] is small and can be copied, so that our types do not slow the
 //! two checkers down.
 
-use checkers::linearizable::{ModelCall};
-use checkers::model::{Register};
+use checkers::linearizable::ModelCall;
+use checkers::model::Register;
 use evidence::history::{Op, Reply};
-use todc_utils::linearizability::{WGLChecker};
+use todc_utils::linearizability::WGLChecker;
 use todc_utils::linearizability::history::{Action, History};
-use todc_utils::specifications::{Specification};
+use todc_utils::specifications::Specification;
 
 /// An operation on a register, with its outcome.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

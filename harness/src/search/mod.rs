@@ -2,8 +2,8 @@
 //!
 //! Most bugs need one fault at one moment: a crash while a snapshot is installed, or a slow link while a
 //! leader is replaced. Random faults rarely hit such moments. So the search drives the cluster into a chosen
-//! phase, and injects the fault there. `harness/suites/scenarios/search.toml` lists the ingredients, and every script is generated from
-//! them:
+//! phase, and injects the fault there. `harness/suites/scenarios/search.toml` lists the ingredients, and
+//! every script is generated from them:
 //!
 //! - A *phase* is something that the cluster does, such as installing a snapshot, with a script template that
 //!   provokes it.

@@ -343,9 +343,9 @@ fn move_away(directory: &Path) -> Result<PathBuf> {
     Ok(place)
 }
 
-/// Reads and validates a journal, which is untrusted input: `untrusted::read` refuses a path that leads outside
-/// the directory. Returns its header, its other complete lines, and the byte offset of their end. A last line
-/// without a newline is a torn write, and is ignored.
+/// Reads and validates a journal, which is untrusted input: `untrusted::read` refuses a path that leads
+/// outside the directory. Returns its header, its other complete lines, and the byte offset of their end. A
+/// last line without a newline is a torn write, and is ignored.
 pub(super) fn read(directory: &Path) -> Result<(SeriesHeader, Vec<JournalLine>, u64)> {
     let path = directory.join(FILE);
     let refuse = |reason: String| Error::usage(format!("{}: {reason}", path.display()));

@@ -1,5 +1,5 @@
-//! Tests the documentation: the generated pages match the code, and all links lead somewhere. `released/etcd.rs`
-//! runs the tutorial.
+//! Tests the documentation: the generated pages match the code, and all links lead somewhere.
+//! `released/etcd.rs` runs the tutorial.
 
 use std::fs;
 use std::path::Path;

@@ -11,7 +11,7 @@
 //! | [`net`] | an address behind a switch | [`net::Network`] | a [`net::Rule`] for a link | [`net::LinkCounters`] |
 //! | [`disk`] | a file system that knows what was synced | [`disk::Disk`] | [`disk::FaultyDisk`] | [`disk::ProbeResults`] |
 //! | [`time`] | clocks that can jump or drift | [`time::NodeClock`] | a [`time::ClockChange`] | [`time::probe`] |
-//! | [`os`] | a set of processes that it cannot leave | [`os::NodeProcesses`] | signals, an [`os::Throttle`] | [`os::proc`] |
+//! | [`os`] | processes that are signalled as one | [`os::NodeProcesses`] | signals, an [`os::Throttle`] | [`os::proc`] |
 //!
 //! A [`machine::Machine`] adds a host name and temporary directories, and starts the node's processes. The
 //! [`time::stepper`] goes further than a skew: it runs all programs in virtual time and in a fixed order, so
@@ -49,7 +49,8 @@
 //!   [`time::test`] try them out, and an [`os::MissingCapability`] says what the user can do.
 //!
 //! The interface has no `unsafe` function. ptrace, seccomp, netlink and the FUSE protocol stay inside this
-//! crate. The tests that need real namespaces are in `nemesis/tests/sandbox`, together with those of the faults.
+//! crate. The tests that need real namespaces are in `nemesis/tests/sandbox`, together with those of the
+//! faults.
 
 pub mod disk;
 pub mod machine;

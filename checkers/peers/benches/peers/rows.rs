@@ -1,12 +1,12 @@
 //! The rows of the benchmark table with their histories, and the measurement of one checker on one row.
 
-use std::{fs};
-use std::path::{Path};
+use std::fs;
+use std::path::Path;
 use std::time::{Duration, Instant};
 
-use checkers::{Budget};
+use checkers::Budget;
 use checkers::linearizable::{ModelCall, ObjectJudgement, has_order, judge};
-use checkers::model::{Register};
+use checkers::model::Register;
 use checkers_peers::histories::load::{Load, perform};
 use checkers_peers::{others, tester};
 use evidence::history::{History, Operation};
@@ -158,8 +158,7 @@ fn etcd() -> Vec<(Vec<ModelCall<Register>>, bool)> {
     let mut histories = Vec::new();
     for known in porcupine::histories() {
         if known.name.starts_with("etcd") {
-            let recording =
-                import::Recording::parse(&known.text, &known.name).expect("it is well-formed");
+            let recording = import::Recording::parse(&known.text, &known.name).expect("it is well-formed");
             histories.push((calls(&recording.to_history()), known.is_linearizable));
         }
     }

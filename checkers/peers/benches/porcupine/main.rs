@@ -11,17 +11,17 @@
 
 mod porcupine_rs_models;
 
-use std::collections::{BTreeMap};
-use std::{env, fs};
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode, Stdio};
-use std::time::{Duration};
+use std::time::Duration;
+use std::{env, fs};
 
-use checkers::{Budget, LINEARIZABLE, Verdict};
 use checkers::linearizable::{ModelCall, has_order};
 use checkers::model::{List, Model, Register};
-use evidence::{Evidence, Expectations};
+use checkers::{Budget, LINEARIZABLE, Verdict};
 use evidence::history::{History, Object, Op, Operation, Reply};
+use evidence::{Evidence, Expectations};
 use nix::time::{ClockId, clock_gettime};
 
 /// The result of one checker for one history.
@@ -63,7 +63,12 @@ fn main() -> ExitCode {
         }
         let ours = measure(|| Some(is_linearizable(&history)));
         let rust = measure(|| porcupine_rs_models::is_linearizable(&history));
-        let evidence = Evidence { history, traces: Vec::new(), expectations: Expectations::default(), checker_output: None };
+        let evidence = Evidence {
+            history,
+            traces: Vec::new(),
+            expectations: Expectations::default(),
+            checker_output: None,
+        };
         let complete =
             measure(|| Some(LINEARIZABLE.check(&evidence, Budget::default()).verdict() == Verdict::Valid));
         let go = by_go.get(&name).copied();

@@ -1,14 +1,14 @@
 //! Runs `porcupine-rs` on a parsed history of registers or lists.
 
-use std::time::{Duration};
+use std::time::Duration;
 
-use checkers::linearizable::{ModelCall};
-use checkers::model::{Register};
-use checkers_peers::{others};
+use checkers::linearizable::ModelCall;
+use checkers::model::Register;
+use checkers_peers::others;
 use evidence::history::{History, Object, Op, Operation, Reply};
-use porcupine_rs::{CheckResult};
+use porcupine_rs::CheckResult;
 
-use crate::{by_key};
+use crate::by_key;
 
 #[derive(Clone)]
 struct PorcupineList;

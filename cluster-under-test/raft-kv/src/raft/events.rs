@@ -1,4 +1,5 @@
-//! Converts the types of the protocol to those of the [trace](crate::trace), which the crate `evidence` defines.
+//! Converts the types of the protocol to those of the [trace](crate::trace), which the crate `evidence`
+//! defines.
 
 use evidence::trace::{Digest, Members as MemberIds};
 

@@ -198,7 +198,8 @@ fn a_process_that_waits_for_a_slow_sync_can_be_killed(_: &Sandbox) {
     assert_eq!(mounted.disk.unsynced(Mode::Ext4).files.len(), 1, "an abandoned sync saves nothing");
 }
 
-/// `src/clock/node/assumptions.rs` explains what depends on these names of kernel functions and threads.
+/// `nemesis/sandbox/src/time/skew/assumptions.rs` explains what depends on these names of kernel functions
+/// and threads.
 fn a_slow_sync_shows_the_names_that_the_stepper_assumes(_: &Sandbox) {
     let mounted = Mounted::new();
     let id = mounted.disk.arm(rule(DiskOperation::Fsync, "*", DiskAction::Delay(HOUR)));

@@ -1,8 +1,8 @@
 //! Golden stories: commands for a small cluster, and the exact trace that they produce.
 //!
-//! Each file in `tests/stories` shows one behavior. `UPDATE_GOLDENFILES=1 cargo test --test store` writes the expected
-//! traces again. Check the differences before you commit them. Commands (nodes are `n1`, `n2`, …; commands
-//! without a node affect all nodes):
+//! Each file in `tests/stories` shows one behavior. `UPDATE_GOLDENFILES=1 cargo test --test store` writes the
+//! expected traces again. Check the differences before you commit them. Commands (nodes are `n1`, `n2`, …;
+//! commands without a node affect all nodes):
 //!
 //! ```text
 //! cluster nodes=3 [spares=N] [lease=on] [pre-vote=on] [check-quorum=on] [bug=NAME] [append-max=N] [pipeline=N] [chunk=N] [kept=N]

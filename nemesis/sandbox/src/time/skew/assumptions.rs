@@ -63,8 +63,8 @@ pub(crate) const DISK_THREADS: [&str; 4] = ["fuser-", "disk-requests", "disk-rep
 // continues. With a wrong value, a wait would keep its old deadline, or fail with an unknown error.
 //
 // Tests: `current_waits_are_adjusted_after_a_change` and `ignored_signals_neither_restart_nor_end_a_wait` in
-// `nemesis/tests/sandbox/clock/hooked.rs`; for stepped time, `probes_see_the_same_natively_and_stepped_on_any_date`
-// in the harness.
+// `nemesis/tests/sandbox/clock/hooked.rs`; for stepped time,
+// `probes_see_the_same_natively_and_stepped_on_any_date` in the harness.
 
 /// The highest of the results that make the kernel restart a system call. All errors that programs can see
 /// lie above it.
