@@ -99,7 +99,7 @@ impl Run {
             } else {
                 Completion::Ok(registers[key].invoke(&op))
             };
-            write(&Event::Complete { time, process, completion })?;
+            write(&Event::Complete { time, process, node: None, completion })?;
         }
         for stage in [RunStage::Recovery, RunStage::FinalReads, RunStage::End] {
             time += PACE;

@@ -162,9 +162,9 @@ fn failing_deletes(history: &History) -> Option<String> {
     let mut errors = Vec::new();
     for operation in history.operations() {
         match operation.op {
-            Op::Write { .. } => _ = accepts_writes.insert(operation.node, is_write(operation)),
+            Op::Write { .. } => _ = accepts_writes.insert(operation.first_node, is_write(operation)),
             Op::Delete { .. } if is_write(operation) => return None,
-            Op::Delete { .. } if accepts_writes.get(&operation.node) == Some(&true) => {
+            Op::Delete { .. } if accepts_writes.get(&operation.first_node) == Some(&true) => {
                 errors.extend(operation.reason());
             }
             _ => {}
@@ -270,7 +270,7 @@ fn undeclared_replies(evidence: &Evidence) -> Option<Doubt> {
     let mut unexplained = Vec::new();
     let mut under_overload = Vec::new();
     for operation in history.operations() {
-        let endpoint = (operation.node, is_update(operation));
+        let endpoint = (operation.first_node, is_update(operation));
         if operation.reply().is_some() {
             last_success.insert(endpoint, operation.invoked_at);
         }
@@ -326,7 +326,9 @@ fn unread_keys(history: &History) -> BTreeMap<&str, FinalReads> {
     let from = history.stage_start(RunStage::FinalReads).unwrap_or(Time::MAX);
     let mut keys = BTreeMap::<&str, FinalReads>::new();
     for read in history.operations().iter().filter(|operation| operation.invoked_at >= from) {
-        let (true, Some(key), Some(node)) = (read.op.is_read(), read.op.key(), read.node) else { continue };
+        let (true, Some(key), Some(node)) = (read.op.is_read(), read.op.key(), read.first_node) else {
+            continue;
+        };
         let reads = keys.entry(key).or_default();
         // The successful read is the last attempt.
         if read.reply().is_some() {

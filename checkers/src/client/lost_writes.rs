@@ -75,7 +75,7 @@ fn last_reads<'a>(operations: &[&'a Operation], end: Time) -> Vec<(&'a Operation
     let mut reads = Vec::new();
     for &read in operations.iter().rev().filter(|operation| operation.invoked_at >= end) {
         reads.extend(
-            Shown::by(read, operations).filter(|_| nodes.insert(read.node)).map(|shown| (read, shown)),
+            Shown::by(read, operations).filter(|_| nodes.insert(read.first_node)).map(|shown| (read, shown)),
         );
     }
     reads.reverse();

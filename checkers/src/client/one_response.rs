@@ -69,7 +69,9 @@ fn violation(
         Completion::Fail { reason } | Completion::Info { reason } => format!("a failure ({})", reason.text),
     };
     let matches = |operation: &&Operation| {
-        operation.node == Some(node) && operation.op == *op && operation.completion.as_ref() == Some(first)
+        operation.first_node == Some(node)
+            && operation.op == *op
+            && operation.completion.as_ref() == Some(first)
     };
     // The trace event is written at the end of the run. Only the history shows when the request was sent.
     let events = match history.operations().iter().filter(matches).collect::<Vec<_>>()[..] {

@@ -56,7 +56,7 @@ impl LiveCheck {
                 }));
             }
         }
-        let &Event::Complete { time, process, ref completion } = event else { return None };
+        let &Event::Complete { time, process, ref completion, .. } = event else { return None };
         let (key, position) = self.open.remove(&process)?;
         let KeyCalls { calls, due } = self.keys.get_mut(&key).filter(|key| key.calls.len() < CALLS_MAX)?;
         match (completion, &mut calls[position]) {

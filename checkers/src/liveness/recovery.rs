@@ -21,7 +21,7 @@ use evidence::overload::{counted_between, was_severe};
 use evidence::text::log_lines::printable;
 use evidence::text::{count, names, seconds};
 use evidence::timeline::leadership_intervals;
-use evidence::{Evidence, Exception, receipts};
+use evidence::{Evidence, Exception, Observable, receipts};
 
 use crate::finding::{
     Budget, Checker, Doubt, Finding, Opportunities, Stall, UnknownReason, Violation, ViolationForm,
@@ -106,7 +106,7 @@ impl Recovery<'_> {
         let Deadline { history, healed_at, limit, .. } = self.deadline;
         let mut requests = Vec::new();
         for operation in history.operations() {
-            if operation.node == Some(node) && operation.completed_at.is_none_or(|at| at >= healed_at) {
+            if operation.first_node == Some(node) && operation.completed_at.is_none_or(|at| at >= healed_at) {
                 requests.push(operation);
             }
         }
@@ -209,7 +209,7 @@ impl Recovery<'_> {
                 let from = served.max(first_write);
                 let mut errors = operations.clone();
                 errors.retain(|error| {
-                    error.node == Some(node) && error.reason().is_some() && error.invoked_at >= from
+                    error.first_node == Some(node) && error.reason().is_some() && error.invoked_at >= from
                 });
                 self.late.extend(self.deadline.only_errors(node, name, from, &errors));
             }
@@ -277,9 +277,13 @@ impl Recovery<'_> {
         let mut exited = Vec::from_iter(self.served.keys().copied());
         exited.retain(|&node| stayed_down(history, node, healed_at));
         self.served.retain(|node, _| !exited.contains(node));
+        let mut unproven = Vec::from_iter(self.served.keys().copied());
+        unproven.retain(|&node| only_redirected(self.evidence, node, healed_at));
+        self.served.retain(|node, _| !unproven.contains(node));
 
         let summary = self.summary();
-        let opportunities = Opportunities::new(servers - exited.len(), "all nodes ended after the heal");
+        let opportunities =
+            Opportunities::new(servers - exited.len() - unproven.len(), "all nodes ended after the heal");
         let mut finding = match self.doubt() {
             Some(doubt) => Finding::unknown(doubt.reason, doubt.text),
             None => Finding::new(opportunities, self.late, summary),
@@ -295,6 +299,13 @@ impl Recovery<'_> {
         if !exited.is_empty() {
             finding =
                 finding.without("every node recovers", &format!("{} ended after the heal", names(&exited)));
+        }
+        if !unproven.is_empty() {
+            let missing = format!(
+                "other nodes acknowledged the writes of {}; add `actions.status` to the description",
+                names(&unproven)
+            );
+            finding = finding.without("followers recover", &missing);
         }
         for (node, at) in self.served {
             finding = finding
@@ -312,10 +323,29 @@ fn answering(operations: &[&Operation], period: Range<Time>) -> BTreeSet<NodeId>
             && period.contains(&at)
             && is_answer(&operation.op, completion)
         {
-            nodes.extend(operation.node);
+            nodes.extend(operation.first_node);
         }
     }
     nodes
+}
+
+/// Returns whether the node's clients were served after the heal only because they went to another node. A
+/// follower that never rejoins can send them there just as well. With a status or a trace, the checker
+/// `replication` sees whether it catches up.
+fn only_redirected(evidence: &Evidence, node: NodeId, healed_at: Time) -> bool {
+    if evidence.shows(Observable::Status) || evidence.is_traced() {
+        return false;
+    }
+    let mut has_redirected = false;
+    for operation in evidence.history.operations() {
+        if is_write(operation) && operation.completed_at >= Some(healed_at) {
+            if operation.node == Some(node) {
+                return false;
+            }
+            has_redirected |= operation.first_node == Some(node);
+        }
+    }
+    has_redirected
 }
 
 /// Returns whether the cluster can serve without the nodes that have exited for good.
@@ -336,7 +366,7 @@ fn stayed_down(history: &History, node: NodeId, healed_at: Time) -> bool {
     let served = history
         .operations()
         .iter()
-        .rfind(|operation| operation.node == Some(node) && operation.reply().is_some());
+        .rfind(|operation| operation.first_node == Some(node) && operation.reply().is_some());
     let alive_at = served.map_or(0, |operation| operation.invoked_at).max(healed_at);
     history.incidents().iter().any(|(_, event)| matches!(*event, Event::UnexpectedExit { time, node: dead, .. } if dead == node && time >= alive_at))
 }
@@ -351,7 +381,7 @@ fn only_writer(evidence: &Evidence, healed_at: Time) -> Option<NodeId> {
     let mut asked = BTreeSet::new();
     let mut writers = BTreeSet::new();
     for operation in evidence.history.operations() {
-        let Some(node) = operation.node else { continue };
+        let Some(node) = operation.first_node else { continue };
         // A few requests can fail for other reasons. A write through a node that has never led shows that
         // followers do forward.
         if is_write(operation) && !leaders.is_empty() && !leaders.contains(&node) {
@@ -472,8 +502,11 @@ impl<'a> Deadline<'a> {
 
     /// Returns the period from the last success of this kind before the heal until the end of the limit.
     fn stall(&self, node: Option<NodeId>, counts: impl Fn(&Operation) -> bool) -> Stall {
-        let own =
-            self.history.operations().iter().filter(|operation| node.is_none() || operation.node == node);
+        let own = self
+            .history
+            .operations()
+            .iter()
+            .filter(|operation| node.is_none() || operation.first_node == node);
         let served = own.filter(|operation| operation.reply().is_some() && counts(operation));
         let last =
             served.filter_map(|operation| operation.completed_at).filter(|at| *at < self.healed_at).max();

@@ -246,15 +246,15 @@ impl<'a> Service<'a> {
     pub(crate) fn longest_gap_of(&self, node: NodeId, window: Window) -> Option<ServiceGap> {
         // Other operations may wait for another client, and so can fail on a node that serves.
         let requests = self.late.iter().copied().filter(|operation| {
-            operation.node == Some(node) && (operation.op.is_read() || is_update(operation))
+            operation.first_node == Some(node) && (operation.op.is_read() || is_update(operation))
         });
-        let served = self.served(|operation| operation.node == Some(node));
+        let served = self.served(|operation| operation.first_node == Some(node));
         self.times.longest_gap(requests, &served, (window.from, window.until))
     }
 
     /// Returns the longest time in a window for which a node acknowledged no write.
     pub(crate) fn longest_gap_in_writes(&self, node: NodeId, window: Window) -> Option<ServiceGap> {
-        let is_own = |operation: &Operation| operation.node == Some(node) && is_update(operation);
+        let is_own = |operation: &Operation| operation.first_node == Some(node) && is_update(operation);
         let updates = self.late.iter().copied().filter(|operation| is_own(operation));
         let written = self.served(|operation| is_own(operation) && is_write(operation));
         self.times.longest_gap(updates, &written, (window.from, window.until))
@@ -266,13 +266,14 @@ impl<'a> Service<'a> {
         let mut groups: BTreeMap<(OpKind, NodeId), Vec<&Operation>> = BTreeMap::new();
         for &operation in &self.late {
             // A watch waits for the updates of other clients, so it can time out on a node that serves.
-            if let Some(node) = operation.node.filter(|_| operation.op.kind() != OpKind::Watch) {
+            if let Some(node) = operation.first_node.filter(|_| operation.op.kind() != OpKind::Watch) {
                 groups.entry((operation.op.kind(), node)).or_default().push(operation);
             }
         }
         let connectivity = self.health.periods(limit);
         for ((kind, node), requests) in groups {
-            let served = self.served(|operation| operation.node == Some(node) && operation.op.kind() == kind);
+            let served =
+                self.served(|operation| operation.first_node == Some(node) && operation.op.kind() == kind);
             // Unlike for a majority, only a success of the same kind on the same node ends a gap.
             let periods = connectivity.iter().filter(|period| period.must_serve(node));
             let longest = periods.filter_map(|period| {
@@ -310,7 +311,7 @@ impl<'a> Demand<'a> {
 
     /// Returns whether the operation is an update that was sent to one of these nodes.
     fn includes(&self, operation: &Operation) -> bool {
-        let Some(node) = operation.node else { return false };
+        let Some(node) = operation.first_node else { return false };
         is_update(operation)
             && self.period.serves(node)
             && (self.period.is_voter(node) || !self.voters.contains(&node))

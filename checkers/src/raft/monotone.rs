@@ -264,8 +264,8 @@ impl<'a> NodeRecord<'a> {
         self.doubt = Some(Doubt::new(UnknownReason::ContraryEvidence, text));
     }
 
-    /// Returns the last logged term that the node had held for [`HELD_MIN`] before this boot, without a fault
-    /// that may have kept it from storing the term.
+    /// Returns the last logged term that the node had held long enough to store it before this boot, without
+    /// a fault that may have kept it from doing so.
     fn held_term(&self, evidence: &Evidence, boot: Place<'a>) -> Option<(Term, Place<'a>)> {
         let history = &evidence.history;
         if evidence.is_traced() || !evidence.shows(Observable::DurableTerm) {
@@ -274,11 +274,19 @@ impl<'a> NodeRecord<'a> {
         let booted = evidence.time(boot);
         let mut faults = disturbances(evidence);
         faults.retain(|fault| fault.nodes.contains(&boot.node()) && may_delay_storing(&fault.effect));
-        let is_held = |entered: Time| {
-            let calm = longest_calm(history, &faults, entered, booted);
-            calm > HELD_MIN
-        };
-        self.terms.iter().copied().rfind(|&(_, entered)| is_held(evidence.time(entered)))
+        let mut local_faults = faults.clone();
+        local_faults.retain(|fault| {
+            may_delay_storing(&FaultEffect { cut: Default::default(), ..fault.effect.clone() })
+        });
+        self.terms.iter().copied().rfind(|&(term, place)| {
+            let entered = evidence.time(place);
+            if longest_calm(history, &faults, entered, booted) > HELD_MIN {
+                return true;
+            }
+            // A candidate stores its term before it asks for votes, whether or not its requests arrive.
+            longest_calm(history, &local_faults, entered, booted) > STORED_WITHIN
+                && is_first_in(evidence, term, entered)
+        })
     }
 
     /// Returns the last logged term that the node must have stored before this boot.
@@ -309,6 +317,13 @@ impl<'a> NodeRecord<'a> {
         let proof = [(shown, format!("had set it to {committed}"))];
         violations.add(ViolationKind::CommitIndexDecreased, place, &what, &proof);
     }
+}
+
+/// Whether no node was in this term before that time, so that the node which then entered it has begun it.
+fn is_first_in(evidence: &Evidence, term: Term, entered: Time) -> bool {
+    !evidence
+        .events()
+        .any(|(place, event)| event.entered_term() == Some(term) && evidence.time(place) < entered)
 }
 
 /// Whether a fault acts on a node or on its links to the others. One that only concerns its clients or its

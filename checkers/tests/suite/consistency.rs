@@ -69,7 +69,7 @@ fn drive(
                     Completion::Info { reason: "timeout".into() }
                 };
                 drop(op);
-                events.push(Event::Complete { time, process, completion });
+                events.push(Event::Complete { time, process, node: None, completion });
             }
             Some((op, None)) => {
                 let reply = apply(rng, &op, time);
@@ -78,10 +78,10 @@ fn drive(
             Some((_, Some(_))) if rng.one_in(12) => {
                 all[chosen] = client();
                 let completion = Completion::Info { reason: "timeout".into() };
-                events.push(Event::Complete { time, process, completion });
+                events.push(Event::Complete { time, process, node: None, completion });
             }
             Some((_, Some(reply))) => {
-                events.push(Event::Complete { time, process, completion: Completion::Ok(reply) });
+                events.push(Event::Complete { time, process, node: None, completion: Completion::Ok(reply) });
             }
         }
     }
@@ -200,7 +200,7 @@ fn transactions(seed: u64, final_read: bool) -> History {
         let response = read(|lists, key| Some(lists.get(key).cloned().unwrap_or_default()));
         events.push(Event::Invoke { time, process, node: None, op: Op::Txn { ops: request } });
         let completion = Completion::Ok(Reply::Txn { ops: response });
-        events.push(Event::Complete { time: time + 1, process, completion });
+        events.push(Event::Complete { time: time + 1, process, node: None, completion });
     }
     history(events)
 }
@@ -347,7 +347,7 @@ fn a_run_of_typical_size_is_decided() {
     ];
     for ((op, reply), time) in own.into_iter().zip(history.last_time()..) {
         events.push(Event::Invoke { time, process, node: None, op });
-        events.push(Event::Complete { time, process, completion: Completion::Ok(reply) });
+        events.push(Event::Complete { time, process, node: None, completion: Completion::Ok(reply) });
     }
     history = self::history(events);
     let finding = judge(&SEQUENTIAL, &history, Consistency::Sequential);
@@ -391,8 +391,8 @@ fn the_reported_age_of_a_read_never_exceeds_the_lag_of_the_store() {
             Event::Invoke { time, process, node, op } => {
                 Event::Invoke { time: time * 1_000_000, process, node, op }
             }
-            Event::Complete { time, process, completion } => {
-                Event::Complete { time: time * 1_000_000, process, completion }
+            Event::Complete { time, process, node, completion } => {
+                Event::Complete { time: time * 1_000_000, process, node, completion }
             }
             other => other,
         };
@@ -415,7 +415,7 @@ fn a_long_history_is_judged_without_recursion() {
         let process = ProcessId((time % 7) as u32);
         events.push(Event::Invoke { time, process, node: None, op: Op::Txn { ops: request } });
         let completion = Completion::Ok(Reply::Txn { ops: response });
-        events.push(Event::Complete { time: time + 1, process, completion });
+        events.push(Event::Complete { time: time + 1, process, node: None, completion });
     };
     let key = |number: u64| format!("k{}", number / 10);
     let length = 100_000;
@@ -432,7 +432,7 @@ fn a_long_history_is_judged_without_recursion() {
     let time = 2 * length;
     events.push(Event::Invoke { time, process, node: None, op: Op::Txn { ops: read(None) } });
     let completion = Completion::Ok(Reply::Txn { ops: read(Some(Vec::new())) });
-    events.push(Event::Complete { time: time + 1, process, completion });
+    events.push(Event::Complete { time: time + 1, process, node: None, completion });
     let invalid = judge(&TRANSACTIONS, &history(events), Consistency::Linearizable);
     assert_eq!(invalid.verdict(), Verdict::Invalid, "{invalid:#?}");
     assert!(invalid.summary.starts_with("G-single-realtime"), "{}", invalid.summary);

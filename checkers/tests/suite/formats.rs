@@ -57,7 +57,7 @@ fn every_event() -> Vec<Event> {
     for ((op, completion), time) in completions.into_iter().zip(1..) {
         let node = Some(NodeId(2)).filter(|_| time > 1);
         events.push(Event::Invoke { time, process, node, op });
-        events.push(Event::Complete { time, process, completion });
+        events.push(Event::Complete { time, process, node: None, completion });
     }
     events.push(Event::Fault {
         time: 23,
@@ -111,10 +111,16 @@ fn lines_are_flat_and_in_a_stable_order() {
         write_line(&invoke),
         r#"{"time":12,"type":"invoke","process":3,"node":"n2","f":"write","key":"r1","value":7}"#
     );
-    let ok = Event::Complete { time: 15, process: ProcessId(3), completion: Completion::Ok(Reply::Write) };
+    let ok = Event::Complete {
+        time: 15,
+        process: ProcessId(3),
+        node: None,
+        completion: Completion::Ok(Reply::Write),
+    };
     assert_eq!(write_line(&ok), r#"{"time":15,"type":"ok","process":3,"reply":"write"}"#);
     let reply = Reply::NotSwapped { seen: None };
-    let ok = Event::Complete { time: 15, process: ProcessId(3), completion: Completion::Ok(reply) };
+    let ok =
+        Event::Complete { time: 15, process: ProcessId(3), node: None, completion: Completion::Ok(reply) };
     assert_eq!(write_line(&ok), r#"{"time":15,"type":"ok","process":3,"reply":"not-swapped","seen":null}"#);
     assert_eq!(header().to_line(), HEADER);
 }

@@ -187,7 +187,7 @@ fn a_counterexample_that_stays_large_has_a_short_text() {
         time += 2;
         let completion = Completion::Ok(reply);
         events.push(Event::Invoke { time, process: ProcessId(process), node: None, op });
-        events.push(Event::Complete { time: time + 1, process: ProcessId(process), completion });
+        events.push(Event::Complete { time: time + 1, process: ProcessId(process), node: None, completion });
     };
     let key = || "x".to_owned();
     perform_operation(0, Op::Write { key: key(), value: 0 }, Reply::Write);

@@ -92,7 +92,7 @@ fn perform(script: &[Step], shape: Shape) -> History {
         if matches!(completion, Completion::Info { .. }) {
             clients.remove(&(client_number % shape.clients));
         }
-        events.push(Event::Complete { time, process, completion });
+        events.push(Event::Complete { time, process, node: None, completion });
     }
     let header = Header { origin_ns: 0, system: "random".into(), workload: "register".into(), seed: 0 };
     History::new(header, events).expect("clients complete what they invoke")

@@ -19,7 +19,7 @@
 //! budget 100                    (maximum number of configurations)
 //!
 //! 0 invoke write x 1 n2         (process, operation, key, arguments, node)
-//! 0 ok     write x 1
+//! 0 ok     write x 1            (if another node has answered: 0 from n3 ok write x 1)
 //! 1 invoke cas x 1 2
 //! 1 ok     cas x 1 2            (or: cas x 1 2 saw 7, cas x 1 2 refused)
 //! 3 ok     read x [1 2]         (a list or set)
@@ -387,7 +387,8 @@ impl<'a> StoryLine<'a> {
             process => {
                 let process = ProcessId(process.parse().unwrap_or_else(|_| self.fail("a process")));
                 if !self.accept("invoke") {
-                    return Event::Complete { time, process, completion: self.completion(Self::rest) };
+                    let node = if self.accept("from") { self.next().parse().ok() } else { None };
+                    return Event::Complete { time, process, node, completion: self.completion(Self::rest) };
                 }
                 // The micro-operations of a transaction fill the rest of the line, so remove the node at its
                 // end first.

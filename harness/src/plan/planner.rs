@@ -12,7 +12,7 @@ use evidence::text::joined;
 use nemesis::faults::{FAULTS, Needs, Params};
 use nemesis::script::Schedule;
 use systems::error::{Error, Result};
-use systems::{Action, Settings, fetch};
+use systems::{Settings, fetch};
 
 use super::consent::Admitted;
 use super::context::{ChosenBy, FaultSupport, ScheduleContext};
@@ -260,15 +260,6 @@ impl Planner {
             if let Some(reason) = plan.calibration.obstacle(trial) {
                 plan.left_out.add(Omitted::Preference, &trial.to_string(), reason);
             }
-        }
-        if plan.system().client.store().is_some_and(|store| store.not_leader.is_some())
-            && !plan.system().file.has(Action::Status)
-        {
-            plan.left_out.add(
-                Omitted::Bound,
-                "recovery of followers",
-                "`not_leader` counts as an answer; add `actions.status`",
-            );
         }
         for kind in plan.workloads().iter().flat_map(|workload| workload.operation_kinds) {
             if !plan.expectations.operation_kinds.contains(kind) {

@@ -82,7 +82,8 @@ pub(super) fn check_belongs(plan: &Plan, history: &History) -> Result<()> {
     let header = history.header();
     let of_plan = (plan.system_label(), &plan.workload, plan.seed);
     let of_history = (header.system.clone(), &header.workload, header.seed);
-    let operation_nodes = history.operations().iter().filter_map(|operation| operation.node);
+    let operation_nodes =
+        history.operations().iter().filter_map(|operation| operation.node.max(operation.first_node));
     let affected_nodes = history.incidents().iter().flat_map(|(_, event)| match event {
         Event::Fault { nodes, .. } | Event::Shortage { nodes, .. } => &nodes[..],
         Event::UnexpectedExit { node, .. }

@@ -113,14 +113,19 @@ impl Recorder {
         self.record(|time| Event::Invoke { time, process, node: Some(node), op: op.clone() });
     }
 
-    /// Records the completion of an operation.
-    pub(crate) fn complete(&self, process: ProcessId, completion: &Completion) {
+    /// Records the completion of an operation. `node` has answered it, if the node of the invocation has not.
+    pub(crate) fn complete(&self, process: ProcessId, node: Option<NodeId>, completion: &Completion) {
         if mutant::is("recorder-drops-completions") {
             return;
         }
         self.ok_operations.fetch_add(matches!(completion, Completion::Ok(_)).into(), Ordering::Relaxed);
         let dated = |time| if mutant::is("recorder-misdates-completions") { time / 2 } else { time };
-        self.record(|time| Event::Complete { time: dated(time), process, completion: completion.clone() });
+        self.record(|time| Event::Complete {
+            time: dated(time),
+            process,
+            node,
+            completion: completion.clone(),
+        });
     }
 
     /// Records an injection or a heal by the nemesis.

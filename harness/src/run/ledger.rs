@@ -32,9 +32,15 @@ impl Ledger {
         self.note(process, digest((Some(node), op)), record);
     }
 
-    /// Notes a completion, which `record` must write to the history.
-    pub(crate) fn complete(&self, process: ProcessId, completion: &Completion, record: impl FnOnce()) {
-        self.note(process, digest(completion), record);
+    /// Notes a completion by this node, which `record` must write to the history.
+    pub(crate) fn complete(
+        &self,
+        process: ProcessId,
+        node: NodeId,
+        completion: &Completion,
+        record: impl FnOnce(),
+    ) {
+        self.note(process, digest((Some(node), completion)), record);
     }
 
     fn note(&self, process: ProcessId, digest: u64, record: impl FnOnce()) {
@@ -68,9 +74,9 @@ impl Ledger {
                     operation.op, operation.process.0
                 )))
             };
-            compare("invocation", digest((operation.node, &operation.op)), operation.invoked_at)?;
+            compare("invocation", digest((operation.first_node, &operation.op)), operation.invoked_at)?;
             if let (Some(completion), Some(time)) = (&operation.completion, operation.completed_at) {
-                compare("completion", digest(completion), time)?;
+                compare("completion", digest((operation.node, completion)), time)?;
             }
         }
         match remaining.values().map(ExactSizeIterator::len).sum::<usize>() {
@@ -104,9 +110,14 @@ mod tests {
         ledger.invoke(process, node, &op, || {
             events.push(Event::Invoke { time: monotonic_ns(), process, node: Some(node), op: op.clone() });
         });
-        ledger.complete(process, &timeout, || {
+        ledger.complete(process, node, &timeout, || {
             let recorded = record(monotonic_ns(), timeout.clone());
-            events.extend(recorded.map(|(time, completion)| Event::Complete { time, process, completion }));
+            events.extend(recorded.map(|(time, completion)| Event::Complete {
+                time,
+                process,
+                node: None,
+                completion,
+            }));
         });
         let header = Header { origin_ns: 0, system: "test".into(), workload: "register".into(), seed: 0 };
         let text =

@@ -296,7 +296,7 @@ fn judge_with_many_timeouts(workload: &Workload, copies: usize) -> Verdict {
                 None => Completion::Ok(Reply::ReadList { values: applied.clone() }),
             };
             generator.completed(slot, &op, &completion);
-            events.push(Event::Complete { time: events.len() as u64, process, completion });
+            events.push(Event::Complete { time: events.len() as u64, process, node: None, completion });
         }
     }
     let header = Header { origin_ns: 0, system: "store".into(), workload: workload.name.into(), seed: 1 };

@@ -1,10 +1,21 @@
 //! The clients of described systems: how they find the leader, client programs, and what their responses
 //! mean.
 
+use evidence::history::NodeId;
 use nemesis::faults::Needs;
 use test_runner::require;
 
+use crate::support::recorded_run::RecordedRun;
 use crate::support::{Checkout, STEPPED_ALONE, assert_contains, with_toy};
+
+/// Requires that clients have asked other nodes too, but that the history credits only this one with answers.
+fn assert_only_answers(checkout: &Checkout, leader: NodeId) {
+    let record = RecordedRun::read(&checkout.path("results/latest"));
+    let mut answered = record.0.history.operations().to_vec();
+    answered.retain(|operation| operation.reply().is_some());
+    assert!(answered.iter().any(|operation| operation.first_node != Some(leader)));
+    assert_eq!(answered.iter().find(|operation| operation.node != Some(leader)), None);
+}
 
 #[apply(case)]
 fn clients_find_a_leader_that_no_follower_names_and_still_ask_an_old_one() {
@@ -17,7 +28,8 @@ fn clients_find_a_leader_that_no_follower_names_and_still_ask_an_old_one() {
     checkout.append("mine.toml", "client.http-kv.not_leader = '^421 '");
     checkout.run(0, test);
     assert!(checkout.events("fail").is_empty());
-    assert!(checkout.events("invoke").iter().any(|event| event["node"] == "n1"));
+    assert_only_answers(&checkout, NodeId(3));
+    assert_contains(&checkout.finding("recovery").to_string(), &["1 node served", "followers recover"]);
 
     // n1 now serves too, from other files.
     checkout.edit("mine.py", "node != 3", "node == 2\nsys.argv[1] += '/..' * (node == 1)");
@@ -34,6 +46,7 @@ fn redis_clients_follow_moved() {
         "test --system moved.toml --mode stepped --nodes 3 --faults none --time-limit 2 --rate 30 --seed 1",
     );
     assert!(checkout.events("invoke").iter().any(|event| event["node"] == "n3" && event["f"] == "write"));
+    assert_only_answers(&checkout, NodeId(1));
     assert!(checkout.events("fail").is_empty());
 }
 

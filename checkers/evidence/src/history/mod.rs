@@ -574,6 +574,8 @@ pub enum Event {
         time: Time,
         /// The client process.
         process: ProcessId,
+        /// The node that received the request in the end, if that is not the node of the invocation.
+        node: Option<NodeId>,
         /// The result.
         completion: Completion,
     },

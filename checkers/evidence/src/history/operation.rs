@@ -67,8 +67,12 @@ pub struct Operation {
     pub index: usize,
     /// The client process.
     pub process: ProcessId,
-    /// The node that received the request.
+    /// The node that answered, or from which the client awaited the answer. The result is evidence about this
+    /// node.
     pub node: Option<NodeId>,
+    /// The node that the client asked first. It differs from `node` if it refused or redirected the request.
+    /// The result then shows only whether its clients are served.
+    pub first_node: Option<NodeId>,
     /// The operation.
     pub op: Op,
     /// The time just before the request was sent.
@@ -325,11 +329,12 @@ impl Recorded<'_> {
     fn to_event(self) -> Event {
         let time = self.time();
         match self {
-            Recorded::Invoke(&Operation { process, node, ref op, .. }) => {
-                Event::Invoke { time, process, node, op: op.clone() }
+            Recorded::Invoke(&Operation { process, first_node, ref op, .. }) => {
+                Event::Invoke { time, process, node: first_node, op: op.clone() }
             }
             Recorded::Complete(operation, completion) => {
-                Event::Complete { time, process: operation.process, completion: completion.clone() }
+                let node = if operation.node == operation.first_node { None } else { operation.node };
+                Event::Complete { time, process: operation.process, node, completion: completion.clone() }
             }
             Recorded::Incident(event) => event.clone(),
         }
@@ -426,6 +431,7 @@ impl HistoryBuilder {
                     index: operations.len(),
                     process,
                     node,
+                    first_node: node,
                     op,
                     invoked_at: time,
                     invoke_event: event_index,
@@ -435,7 +441,7 @@ impl HistoryBuilder {
                     is_final: false,
                 });
             }
-            Event::Complete { process, completion, .. } => {
+            Event::Complete { process, node, completion, .. } => {
                 let Some(state @ &mut ProcessState::Open(open)) = self.processes.get_mut(&process) else {
                     return Err(inconsistency(
                         "process",
@@ -451,6 +457,7 @@ impl HistoryBuilder {
                     Completion::Info { .. } => ProcessState::Retired,
                     Completion::Ok(_) | Completion::Fail { .. } => ProcessState::Idle,
                 };
+                operation.node = node.or(operation.first_node);
                 operation.completion = Some(completion);
                 operation.completed_at = Some(time);
                 operation.complete_event = Some(event_index);

@@ -64,13 +64,13 @@ pub fn write_line(event: &Event) -> String {
             let op = if let Op::Other(other) = op { fields(other) } else { fields(op) };
             format!(r#""type":"invoke","process":{process}{},{op}"#, optional("node", node))
         }
-        Event::Complete { process: ProcessId(process), completion, .. } => {
+        Event::Complete { process: ProcessId(process), node, completion, .. } => {
             let (kind, result) = match completion {
                 Completion::Ok(reply) => ("ok", fields(reply)),
                 Completion::Fail { reason } => ("fail", fields(reason)),
                 Completion::Info { reason } => ("info", fields(reason)),
             };
-            format!(r#""type":"{kind}","process":{process},{result}"#)
+            format!(r#""type":"{kind}","process":{process}{},{result}"#, optional("node", node))
         }
         Event::Fault { began, injection, fault, action, nodes, receipt, effect, .. } => {
             let (injection, fault, action) =
@@ -287,7 +287,12 @@ fn read_entry(line: &Line<'_>) -> Result<Entry, Malformed> {
 
 fn read_event(line: &Line<'_>, kind: &str, time: Time) -> Result<Event, Malformed> {
     let complete = |completion| -> Result<Event, Malformed> {
-        Ok(Event::Complete { time, process: line.field("process")?, completion })
+        Ok(Event::Complete {
+            time,
+            process: line.field("process")?,
+            node: line.optional("node")?,
+            completion,
+        })
     };
     match kind {
         "invoke" => Ok(Event::Invoke {

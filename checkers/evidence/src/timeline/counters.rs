@@ -48,7 +48,12 @@ pub(super) enum Counting {
 /// All counters, in the order in which tables show them.
 pub const COUNTERS: &[Counter] = &[
     // Clients.
-    Counter { name: "answers", about: "successful operations", needs: &[], ..counter(Answers) },
+    Counter {
+        name: "answers",
+        about: "successful operations, by the node that the client asked first",
+        needs: &[],
+        ..counter(Answers)
+    },
     Counter {
         name: "write_gap_ms",
         about: "the longest time without an acknowledged write, not counting the time in which faults left the clients no node with a majority",

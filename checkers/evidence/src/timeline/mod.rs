@@ -138,7 +138,7 @@ impl Timeline {
                     self.counts.reached.remove(&node);
                 }
             }
-            TimelineEvent::Answer { node, .. } => self.counts.add("answers", node, 1),
+            TimelineEvent::Answer { first_node: node, .. } => self.counts.add("answers", node, 1),
             TimelineEvent::Request(..) | TimelineEvent::Incident(_) => {}
         }
         // Counters of conditions see the state after the event. Most events cannot change a condition, and

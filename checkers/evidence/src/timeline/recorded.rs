@@ -89,11 +89,11 @@ fn events(evidence: &Evidence) -> Vec<(Time, TimelineEvent<'_>)> {
         if evidence.history.header().workload_of(operation.process) > 0 {
             continue;
         }
-        let Some(node) = operation.node else { continue };
-        events.push((operation.invoked_at, TimelineEvent::Request(node, &operation.op)));
+        let (Some(first_node), Some(node)) = (operation.first_node, operation.node) else { continue };
+        events.push((operation.invoked_at, TimelineEvent::Request(first_node, &operation.op)));
         if let (Some(time), Some(_)) = (operation.completed_at, operation.reply()) {
             let write = is_write(operation).then_some((&operation.op, operation.invoked_at));
-            events.push((time, TimelineEvent::Answer { node, write }));
+            events.push((time, TimelineEvent::Answer { first_node, node, write }));
         }
     }
     for trace in &evidence.traces {

@@ -24,6 +24,8 @@ pub enum TimelineEvent<'a> {
     Request(NodeId, &'a Op),
     /// An operation succeeds.
     Answer {
+        /// The node that the client has asked first.
+        first_node: NodeId,
         /// The node that has answered.
         node: NodeId,
         /// The operation and the time of its request, if it has changed the state.
@@ -194,7 +196,7 @@ impl ClusterState {
                 true
             }
             TimelineEvent::Answer { write: None, .. } => false,
-            TimelineEvent::Answer { node, write: Some((op, requested_at)) } => {
+            TimelineEvent::Answer { node, write: Some((op, requested_at)), .. } => {
                 self.end_write_gap();
                 self.last_write_request = self.last_write_request.max(requested_at);
                 let Some(failover) = &mut self.failover else { return false };

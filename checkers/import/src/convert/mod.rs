@@ -93,9 +93,9 @@ pub(crate) fn convert(
             add(event, line, false);
         }
         add(Event::Invoke { time: invoked.time, process, node: None, op }, invoked.line, is_final);
-        open.extend(
-            completed.map(|at| (at.time, (Event::Complete { time: at.time, process, completion }, at.line))),
-        );
+        open.extend(completed.map(|at| {
+            (at.time, (Event::Complete { time: at.time, process, node: None, completion }, at.line))
+        }));
     });
     open.into_values().for_each(|(event, line)| add(event, line, false));
     let workload = model.object().name().to_owned();

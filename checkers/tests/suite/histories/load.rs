@@ -181,7 +181,7 @@ impl<F: FnMut(usize, Event)> Run<F> {
         let Some(call) = self.clients[client].pending_call.take() else { return };
         let process = ProcessId(self.clients[client].process);
         let completion = Completion::Info { reason: "".into() };
-        (self.emit)(call, Event::Complete { time: stamp, process, completion });
+        (self.emit)(call, Event::Complete { time: stamp, process, node: None, completion });
         self.clients[client].process = self.processes;
         self.processes += 1;
     }
@@ -241,7 +241,10 @@ impl<F: FnMut(usize, Event)> Run<F> {
             _ => client_state.last_value,
         };
         let process = ProcessId(client_state.process);
-        (self.emit)(call, Event::Complete { time: stamp, process, completion: Completion::Ok(reply) });
+        (self.emit)(
+            call,
+            Event::Complete { time: stamp, process, node: None, completion: Completion::Ok(reply) },
+        );
         let pause = self.rng.below(100);
         self.schedule(time + pause, Action::Invoke { client });
     }

@@ -1,6 +1,6 @@
 //! Applies the field `expected_errors` to the client of any protocol.
 
-use evidence::history::{Completion, Op};
+use evidence::history::{Completion, NodeId, Op};
 use evidence::trace::SecondResponse;
 
 use super::pattern::{Pattern, Subject};
@@ -19,6 +19,10 @@ impl Client for ExpectingErrors {
             }
             completion
         })
+    }
+
+    fn last_node(&self) -> Option<NodeId> {
+        self.0.last_node()
     }
 
     fn prepare(&mut self) -> BoxFuture<'_, Result<()>> {

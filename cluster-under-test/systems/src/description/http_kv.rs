@@ -22,7 +22,7 @@ use std::net::SocketAddr;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use evidence::history::{Completion, FailureReason, Op, OpKind, Reply, Value};
+use evidence::history::{Completion, FailureReason, NodeId, Op, OpKind, Reply, Value};
 use evidence::text::log_lines::is_error;
 use serde::{Deserialize, Serialize};
 use serde_json::Value as Json;
@@ -279,6 +279,7 @@ impl HttpKv {
 
     async fn perform(&mut self, op: &Op) -> OpResult<Reply> {
         self.session.deadline = Instant::now() + self.options.timeout;
+        self.session.last_address = None;
         let store = self.store;
         let mut own = vec![("key".to_owned(), op.key().unwrap_or_default().to_owned())];
         let (request, value, from, success) = match (op, &store.cas, store.delete_request()) {
@@ -343,6 +344,10 @@ impl HttpKv {
 }
 
 impl Client for HttpKv {
+    fn last_node(&self) -> Option<NodeId> {
+        self.node.member_at(self.session.last_address?)
+    }
+
     fn invoke<'a>(&'a mut self, op: &'a Op) -> BoxFuture<'a, Completion> {
         Box::pin(async move { self.perform(op).await.map_or_else(|completion| completion, Completion::Ok) })
     }

@@ -148,6 +148,8 @@ pub(super) struct Session {
     pub(super) follows_redirects: bool,
     /// The position of the member at which the search for the leader begins.
     guess: usize,
+    /// Where the result of the last request has come from.
+    pub(super) last_address: Option<SocketAddr>,
 }
 
 impl Session {
@@ -157,6 +159,7 @@ impl Session {
             deadline: Instant::now() + limit,
             follows_redirects: true,
             guess: 0,
+            last_address: None,
         }
     }
 
@@ -192,6 +195,7 @@ impl Session {
                 _ => {}
             }
         }
+        self.last_address = Some(own.from);
         Ok(own)
     }
 
@@ -208,6 +212,7 @@ impl Session {
     ) -> Result<Response, RequestError> {
         let store = values.file.description.client.store();
         for redirects in 0.. {
+            self.last_address = Some(to);
             let connection = self.connections.entry(to).or_insert_with(|| Connection::new(to));
             let (head, bytes) =
                 connection.ask(request.to(to).map_err(RequestError::unsent)?, self.deadline).await?;

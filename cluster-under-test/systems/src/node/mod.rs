@@ -101,6 +101,11 @@ impl NodeSpec {
         self.members.iter().filter(|(id, _)| members.contains(id)).count()
     }
 
+    /// Returns the member that has or had this address.
+    pub(crate) fn member_at(&self, address: std::net::SocketAddr) -> Option<NodeId> {
+        self.member_in(&address.ip().to_string()).map(|(id, _)| id)
+    }
+
     /// Returns the member that a text identifies: by the first address in it, by a name such as `n2`, by an
     /// ID that a node has logged as its own, or by its number.
     pub(crate) fn member_in(&self, text: &str) -> Option<(NodeId, Ipv4Addr)> {

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use evidence::history::FailureReason;
 use evidence::history::Object;
-use evidence::history::{Completion, MicroOp, Op, Value};
+use evidence::history::{Completion, MicroOp, NodeId, Op, Value};
 use evidence::trace::SecondResponse;
 
 use crate::error::Result;
@@ -50,6 +50,12 @@ pub trait Client: Send {
     /// Most protocols cannot deliver a second response.
     fn take_second_responses(&mut self) -> Vec<SecondResponse> {
         Vec::new()
+    }
+
+    /// The node to which the last operation went in the end, after refusals and redirects. `None` stands for
+    /// the client's own node.
+    fn last_node(&self) -> Option<NodeId> {
+        None
     }
 
     /// Performs the operation and returns its completion.

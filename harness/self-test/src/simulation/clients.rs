@@ -239,7 +239,9 @@ impl SimClient {
         let earliest = now + if is_ok { 0 } else { nanos(RETRY_DELAY) };
         if is_ok {
             let write = has_written(op, &completion).then_some((op, self.requested_at));
-            shared.timeline.follow(now, TimelineEvent::Answer { node: self.node, write });
+            shared
+                .timeline
+                .follow(now, TimelineEvent::Answer { first_node: self.node, node: self.node, write });
         }
         self.due = match self.job {
             Job::Work(slot) | Job::Finish(slot) => {
@@ -269,7 +271,7 @@ impl SimClient {
         if next.is_some() || matches!(completion, Completion::Info { .. }) {
             self.process = shared.new_process();
         }
-        shared.record(|time| Event::Complete { time, process, completion });
+        shared.record(|time| Event::Complete { time, process, node: None, completion });
     }
 }
 

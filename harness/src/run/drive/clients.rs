@@ -255,11 +255,15 @@ impl ClientProcess {
         let operation = async {
             recorder.ledger.invoke(self.id, self.node, op, || recorder.invoke(self.id, self.node, op));
             let completion = self.client.invoke(op).await;
-            recorder.ledger.complete(self.id, &completion, || recorder.complete(self.id, &completion));
-            completion
+            let other = self.client.last_node().filter(|&node| node != self.node);
+            let node = other.unwrap_or(self.node);
+            recorder
+                .ledger
+                .complete(self.id, node, &completion, || recorder.complete(self.id, other, &completion));
+            (node, completion)
         };
         kinds.lock().invoke((self.workload, self.node), op);
-        let completion = cluster.as_client(self.node, operation).await;
+        let (node, completion) = cluster.as_client(self.node, operation).await;
         kinds.lock().complete((self.workload, self.node), op, &completion);
         cluster.keep_second_responses(self.node, self.client.take_second_responses());
         generators[self.workload].lock().completed(self.slot, op, &completion);
@@ -269,7 +273,7 @@ impl ClientProcess {
                 if write.is_some() {
                     *self.driver.last_acknowledged.lock() = op.key().map(str::to_owned);
                 }
-                cluster.observer().follow(TimelineEvent::Answer { node: self.node, write });
+                cluster.observer().follow(TimelineEvent::Answer { first_node: self.node, node, write });
             }
             (Completion::Info { .. }, _) => self.id = recorder.new_process(self.workload),
             _ => (),

@@ -16,6 +16,7 @@ use crate::protocol::RequestError;
 const READ_BYTES_MIN: usize = 16 << 10;
 
 pub(super) struct RedisConnection {
+    pub(super) address: SocketAddr,
     stream: TcpStream,
     parser: Parser,
 }
@@ -26,7 +27,7 @@ impl RedisConnection {
         let stream = connected.map_err(|_| format!("timeout while connecting to {address}"))?;
         let stream = stream.map_err(|error| format!("{address}: {error}"))?;
         stream.set_nodelay(true).map_err(|error| error.to_string())?;
-        Ok(Self { stream, parser: Parser::new() })
+        Ok(Self { address, stream, parser: Parser::new() })
     }
 
     /// Returns whether the connection is open and the server has sent nothing since its last reply.

@@ -36,7 +36,7 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::time::Duration;
 
 use evidence::history::Object;
-use evidence::history::{Completion, FailureReason, Op, OpKind, Reply, Value};
+use evidence::history::{Completion, FailureReason, NodeId, Op, OpKind, Reply, Value};
 use resp_rs::resp2::Frame;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
@@ -139,6 +139,8 @@ pub(crate) struct RedisClient {
     master_changes: Option<RedisConnection>,
     /// The connection to the server of the node, for serializable reads.
     local: Option<RedisConnection>,
+    /// The server that has got the command of the last operation.
+    last_address: Option<SocketAddr>,
 }
 
 impl RedisClient {
@@ -158,11 +160,13 @@ impl RedisClient {
             master: None,
             master_changes: None,
             local: None,
+            last_address: None,
         }
     }
 
     async fn perform(&mut self, op: &Op) -> OpResult<Reply> {
         self.deadline = Instant::now() + self.options.timeout;
+        self.last_address = None;
         match op {
             Op::Read { key } => self.read(key).await,
             Op::Write { key, value } => {
@@ -282,14 +286,16 @@ impl RedisClient {
     /// Sends a command, and follows redirects. After one, `redirected` has the connection on which the reply
     /// came.
     async fn ask_and_follow(
-        &self,
+        &mut self,
         own: &mut RedisConnection,
         redirected: &mut Option<RedisConnection>,
         words: &[&str],
     ) -> Result<Frame, RequestError> {
+        self.last_address = Some(own.address);
         let mut answer = own.ask(words, self.deadline).await?;
         for _ in 0..REDIRECTS_MAX {
             let Some(address) = self.redirect_in(&answer) else { break };
+            self.last_address = Some(address);
             let opened = RedisConnection::open(address, self.deadline).await;
             let connection = redirected.insert(opened.map_err(|reason| RequestError::unsent(reason.text))?);
             answer = connection.ask(words, self.deadline).await?;
@@ -415,6 +421,10 @@ fn address(answer: &Frame) -> Option<SocketAddr> {
 }
 
 impl Client for RedisClient {
+    fn last_node(&self) -> Option<NodeId> {
+        self.node.member_at(self.last_address?)
+    }
+
     /// Waits until every replica has synchronized with the master. Before this synchronization, a new cluster
     /// is not ready for operations.
     fn prepare(&mut self) -> BoxFuture<'_, crate::error::Result<()>> {
