@@ -173,6 +173,11 @@ impl StepController {
         recorder.network.set_watched(link, !is_held);
     }
 
+    /// Whether the script holds the messages of some link.
+    pub(super) fn is_holding(&self) -> bool {
+        !self.shared.lock().held.is_empty()
+    }
+
     /// Takes one step that delivers the first segment of a link, or with `all`, those that are due within the
     /// usual latency.
     pub(super) fn deliver(&self, link: Link, all: bool) {

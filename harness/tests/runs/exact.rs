@@ -54,6 +54,24 @@ fn a_plan_gives_the_same_files_in_other_circumstances() {
 }
 
 #[apply(case)]
+fn a_later_hold_changes_no_earlier_request() {
+    require_exactness();
+    let checkout = Checkout::new();
+    let requests_until_the_heal = |ending: &str| {
+        checkout
+            .write_steps(3, &format!("wait 1; partition leader; until successor; heal; wait 1; {ending}"));
+        checkout.run(0, QUICK);
+        let healed_at = checkout.events_of("partition")[1]["time"].as_u64();
+        let mut requests = checkout.events("invoke");
+        requests.retain(|request| request["time"].as_u64() < healed_at);
+        requests
+    };
+    let without_hold = requests_until_the_heal("wait 1");
+    assert!(without_hold.len() > 10, "{without_hold:?}");
+    assert_eq!(requests_until_the_heal("hold all; elect n1; heal"), without_hold);
+}
+
+#[apply(case)]
 fn a_node_that_reads_the_real_world_is_reported_as_different() {
     require_exactness();
     let checkout = with_shell("seq 30; cat /proc/sys/kernel/random/uuid; sleep 9999");

@@ -209,7 +209,14 @@ impl Script {
 
     /// Whether the script injects `hold`, and so needs a stepped run.
     pub fn has_hold(&self) -> bool {
-        self.injections().any(|injection| injection.fault.needs == Needs::Steps)
+        self.first_hold().is_some()
+    }
+
+    /// The position of its first `hold` among its steps.
+    pub(crate) fn first_hold(&self) -> Option<usize> {
+        self.steps.iter().position(
+            |step| matches!(step, Instruction::Inject(injection) if injection.fault.needs == Needs::Steps),
+        )
     }
 
     /// Returns the first step command outside of a `hold`. That is invalid: only the record of `hold` shows

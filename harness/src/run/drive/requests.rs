@@ -13,6 +13,7 @@ use tokio::task::JoinSet;
 use super::clients::ClientProcess;
 use super::{DRAWS_MAX, Driver, MAIN};
 use crate::plan::RandomStream;
+use crate::run::step_controller::StepController;
 use crate::workload::{ClientSlot, has_written};
 
 /// For each node, a client process that is free for an extra request (see `Driver::send`).
@@ -29,13 +30,12 @@ impl Driver {
     /// - A deposed leader can serve a stale read only until it steps down. So its successor gets a write, and
     ///   the old leader is then asked for the same key.
     ///
-    /// A script with step commands sends such requests itself, with `write` and `read`.
+    /// While a script holds messages, it sends such requests itself, with `write` and `read`.
     pub(super) async fn send_on_request(self: &Arc<Self>, clients: &mut JoinSet<()>) {
         let mut rng = Pcg64Mcg::seed_from_u64(!self.plan.seed_of(RandomStream::Operations));
         let idle = IdleProcesses::default();
         let mut written = None;
         let is_plain = self.plan.main_workload().is_plain();
-        let asks_leaders = is_plain && !self.plan.schedule.needs(nemesis::faults::Needs::Steps);
         let next_request = async || match self.cluster.step_controller() {
             Some(step_controller) => step_controller.next_request().await,
             None => std::future::pending().await,
@@ -50,7 +50,10 @@ impl Driver {
                     let leader = self.cluster.observer().leader().filter(|_| rng.random());
                     (leader.map_or(any, |(node, _)| node), Request::Write, None)
                 }
-                (new, old) = self.cluster.observer().next_leader(), if asks_leaders => {
+                (new, old) = self.cluster.observer().next_leader(), if is_plain => {
+                    if self.is_holding() {
+                        continue;
+                    }
                     let key = self.last_acknowledged.lock().clone();
                     if let Some(read) = key.and_then(|key| self.read_of(Some(&key))).filter(Op::is_read) {
                         let (driver, idle) = (Arc::clone(self), Arc::clone(&idle));
@@ -85,6 +88,10 @@ impl Driver {
                 }
             });
         }
+    }
+
+    fn is_holding(&self) -> bool {
+        self.cluster.step_controller().is_some_and(StepController::is_holding)
     }
 
     /// Sends one operation, and returns whether it has succeeded. Idle processes are reused, because a new
