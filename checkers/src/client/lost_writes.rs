@@ -16,7 +16,8 @@
 //! ```
 //!
 //! In a register, most lost writes cannot be detected, because a later write would have overwritten their
-//! values anyway. So the reported number of lost writes is a minimum.
+//! values anyway. So the reported number of lost writes is a minimum, and a valid finding counts only the
+//! writes whose loss would have shown.
 //!
 //! If reads may be stale, a missing write may only be late. The harness then repeats the final reads until
 //! they show all writes, or until the cluster has had [time to settle](evidence::Expectations::settling_ms).
@@ -97,6 +98,7 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
     let settling = evidence.expectations.settling_ms().saturating_mul(1_000_000);
     let mut behind = BTreeMap::new();
     let mut is_unsettled = false;
+    let mut exposed = 0;
     for operations in by_key(history.operations()).values() {
         let writes = writes(operations);
         all.add(writes.len());
@@ -105,6 +107,10 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
             continue;
         }
         checked.add(writes.len());
+        exposed += match history.object() {
+            Object::Register => usize::from(is_last_write_exposed(operations)),
+            _ => writes.len(),
+        };
         for write in writes {
             let lacking = last.iter().filter(|(_, shown)| shown.lacks(write));
             let lacking = Vec::from_iter(lacking.map(|&(read, _)| read));
@@ -146,9 +152,9 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
         let text = "the final reads lack acknowledged writes, but ended before the cluster had to settle";
         Doubt::new(UnknownReason::Incomplete, text.to_owned())
     });
-    let valid = format!("none of {} was lost", count(checked.writes, "acknowledged write"));
+    let valid = format!("none of {} was lost", count(exposed, "acknowledged write"));
     let finding = Finding::new(
-        Opportunities::new(checked.writes, "no written key was read at the end"),
+        Opportunities::new(exposed.max(lost.len()), "other writes would have hidden the loss of each write"),
         violations,
         valid,
     )
@@ -156,6 +162,24 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
     .with_checked("acknowledged writes", checked.writes)
     .with_checked("lost writes", lost.len());
     rest.iter().fold(finding, |finding, rest| finding.without("no write at all is lost", rest))
+}
+
+/// Returns whether the final reads of a register would show the loss of its last write. That write must have
+/// changed the value, and must have begun after all others had ended: any of those could otherwise have
+/// replaced it.
+fn is_last_write_exposed(operations: &[&Operation]) -> bool {
+    let mut writes = Vec::new();
+    for &operation in operations {
+        if let Some(value) = written(operation) {
+            writes.push((operation, value));
+        } else if !operation.op.is_read() && operation.reply().is_none() && !operation.failed() {
+            // A write without a reply may take effect at any later time.
+            return false;
+        }
+    }
+    let Some((last, value)) = writes.pop() else { return false };
+    let value_before = writes.last().and_then(|(_, value)| *value);
+    value != value_before && writes.iter().all(|(write, _)| write.completed_at < Some(last.invoked_at))
 }
 
 /// A number of acknowledged writes, and the number of their keys.

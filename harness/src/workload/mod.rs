@@ -324,6 +324,11 @@ pub trait Generator: Send {
     fn next_of(&mut self, _kind: OpKind, _rng: &mut Pcg64Mcg) -> Option<Op> {
         None
     }
+    /// A write to a key that gets no other write, so that the final reads show whether it was lost. `None` if
+    /// no write of this workload replaces another anyway.
+    fn write_once(&mut self) -> Option<Op> {
+        None
+    }
     /// Receives the result of an operation. Later operations may depend on this result.
     fn completed(&mut self, _slot: ClientSlot, _op: &Op, _completion: &Completion) {}
     /// An additional pause before the next operation, during which the process sends nothing, not even

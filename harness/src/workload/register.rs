@@ -4,6 +4,9 @@
 //! compare-and-set expects the last value that any client has read or written, so that many compare-and-set
 //! operations succeed.
 //!
+//! A lost write stays unnoticed if another one replaces its value before a read. So some writes get a key
+//! of their own, which the final reads check.
+//!
 //! A delete makes the empty value repeat, so its key needs the slow search of the checker. So only separate
 //! keys with few operations are deleted. About half of them end empty, and show if a deleted value returns.
 
@@ -23,7 +26,7 @@ pub(super) const REGISTER: Workload = Workload {
     object: Object::Register,
     about: "independent registers: read, write a unique value, compare-and-set, and delete if the clients can",
     operation_kinds: &[OpKind::Read, OpKind::Write, OpKind::Cas],
-    generator: || Box::new(CasRegisters::new("r", "rd")),
+    generator: || Box::new(CasRegisters::new("r", "rd", "ro")),
     load: None,
     lease: None,
     guard: Guard::Revision,
@@ -39,7 +42,7 @@ pub(super) const FRESH_REGISTER: Workload = Workload {
     name: "fresh-register",
     about: "like `register`, but each key gets only a few updates, so that later ones do not hide a damaged replica",
     generator: || {
-        Box::new(FreshRegisters { registers: CasRegisters::new("f", "fd"), written: VecDeque::new() })
+        Box::new(FreshRegisters { registers: CasRegisters::new("f", "fd", "fo"), written: VecDeque::new() })
     },
     ..REGISTER
 };
@@ -52,20 +55,39 @@ const RECENT_UPDATES: usize = 4;
 const DELETABLE_EVERY: u32 = 10;
 /// The number of operations on such a key.
 const DELETABLE_OPERATIONS: u32 = 16;
+/// One in this number of updates is the only write of its key. Each such key costs a final read per node.
+const ONCE_EVERY: Value = 20;
 
 struct CasRegisters {
     /// The state of each key is the last value that a client has read from it or written to it.
     keys: Keys<Option<Value>>,
     /// The state of each key is whether it has been written since its last delete.
     deletable: Keys<bool>,
+    once_prefix: &'static str,
+    /// The keys that have got their only write.
+    written_once: Vec<String>,
     has_deletes: bool,
     next_value: Value,
 }
 
 impl CasRegisters {
-    fn new(prefix: &'static str, deletable_prefix: &'static str) -> Self {
+    fn new(prefix: &'static str, deletable_prefix: &'static str, once_prefix: &'static str) -> Self {
         let deletable = Keys::new(deletable_prefix, 1, DELETABLE_OPERATIONS);
-        Self { keys: Keys::usual(prefix), deletable, has_deletes: false, next_value: 0 }
+        Self {
+            keys: Keys::usual(prefix),
+            deletable,
+            once_prefix,
+            written_once: Vec::new(),
+            has_deletes: false,
+            next_value: 0,
+        }
+    }
+
+    fn write_to_new_key(&mut self) -> Op {
+        let key = format!("{}{}", self.once_prefix, self.written_once.len() + 1);
+        self.written_once.push(key.clone());
+        self.next_value += 1;
+        Op::Write { key, value: self.next_value }
     }
 
     /// Many stores refuse to delete a missing key, so writes and deletes alternate.
@@ -81,6 +103,10 @@ impl CasRegisters {
 }
 
 impl Generator for CasRegisters {
+    fn write_once(&mut self) -> Option<Op> {
+        Some(self.write_to_new_key())
+    }
+
     fn enable_deletes(&mut self) {
         self.has_deletes = true;
     }
@@ -102,6 +128,9 @@ impl Generator for CasRegisters {
             Part::Mixed => rng.random_range(0..3),
             Part::Reader => 0,
         };
+        if kind != 0 && (self.next_value + 1) % ONCE_EVERY == 0 {
+            return self.write_to_new_key();
+        }
         let mut unique = || {
             self.next_value += 1;
             self.next_value
@@ -131,7 +160,8 @@ impl Generator for CasRegisters {
     }
 
     fn final_reads(&self) -> Vec<Op> {
-        [self.deletable.reads(), self.keys.reads()].concat()
+        let written_once = self.written_once.iter().map(|key| Op::Read { key: key.clone() }).collect();
+        [written_once, self.deletable.reads(), self.keys.reads()].concat()
     }
 }
 
@@ -142,6 +172,10 @@ struct FreshRegisters {
 }
 
 impl Generator for FreshRegisters {
+    fn write_once(&mut self) -> Option<Op> {
+        self.registers.write_once()
+    }
+
     fn enable_deletes(&mut self) {
         self.registers.enable_deletes();
     }

@@ -147,6 +147,13 @@ impl ClusterState {
         self.leaders().max_by_key(|&(_, term)| term)
     }
 
+    /// Returns the [leader](Self::leader) if it is paused, or runs without a majority.
+    pub fn lost_leader(&self) -> Option<NodeId> {
+        let (node, _) = self.leader()?;
+        let is_cut_off = self.links.running.contains(&node) && self.links.lacks_majority(node);
+        (is_cut_off || self.is_paused(node)).then_some(node)
+    }
+
     pub(super) fn is_paused(&self, node: NodeId) -> bool {
         self.faults.iter().any(|fault| fault.effect.stopped.contains(&node))
     }

@@ -30,6 +30,9 @@ impl Driver {
     /// - A deposed leader can serve a stale read only until it steps down. So its successor gets a write, and
     ///   the old leader is then asked for the same key.
     ///
+    /// A leader that is cut off or paused cannot commit, so it must not acknowledge what it appends, not even
+    /// after its return. It gets a write whose loss no other write can hide, with the long client timeout.
+    ///
     /// While a script holds messages, it sends such requests itself, with `write` and `read`.
     pub(super) async fn send_on_request(self: &Arc<Self>, clients: &mut JoinSet<()>) {
         let mut rng = Pcg64Mcg::seed_from_u64(!self.plan.seed_of(RandomStream::Operations));
@@ -50,14 +53,23 @@ impl Driver {
                     let leader = self.cluster.observer().leader().filter(|_| rng.random());
                     (leader.map_or(any, |(node, _)| node), Request::Write, None)
                 }
+                leader = self.cluster.observer().next_lost_leader(), if is_plain => {
+                    if self.is_holding() {
+                        continue;
+                    }
+                    let once = self.generators[MAIN].lock().write_once();
+                    if let Some(write) = once.or_else(|| self.next_write(leader, &mut rng)) {
+                        self.spawn_request(clients, leader, write, &idle);
+                    }
+                    continue;
+                }
                 (new, old) = self.cluster.observer().next_leader(), if is_plain => {
                     if self.is_holding() {
                         continue;
                     }
                     let key = self.last_acknowledged.lock().clone();
                     if let Some(read) = key.and_then(|key| self.read_of(Some(&key))).filter(Op::is_read) {
-                        let (driver, idle) = (Arc::clone(self), Arc::clone(&idle));
-                        clients.spawn(async move { _ = driver.send(new, &read, &idle).await });
+                        self.spawn_request(clients, new, read, &idle);
                     }
                     if old.is_none() {
                         continue;
@@ -67,11 +79,7 @@ impl Driver {
             };
             let op = match request {
                 Request::Write => {
-                    let slot = ClientSlot::probe(self.plan.concurrency, node);
-                    let is_write = |op: &Op| has_written(op, &Completion::Ok(Reply::Write));
-                    let write = std::iter::repeat_with(|| self.next_op(MAIN, slot, &mut rng))
-                        .take(DRAWS_MAX)
-                        .find(is_write);
+                    let write = self.next_write(node, &mut rng);
                     written = write.as_ref().and_then(Op::key).map(str::to_owned);
                     write
                 }
@@ -90,8 +98,30 @@ impl Driver {
         }
     }
 
+    /// Draws operations of the main workload until one is a write.
+    fn next_write(&self, node: NodeId, rng: &mut Pcg64Mcg) -> Option<Op> {
+        let slot = ClientSlot::probe(self.plan.concurrency, node);
+        let is_write = |op: &Op| has_written(op, &Completion::Ok(Reply::Write));
+        std::iter::repeat_with(|| self.next_op(MAIN, slot, rng)).take(DRAWS_MAX).find(is_write)
+    }
+
     fn is_holding(&self) -> bool {
         self.cluster.step_controller().is_some_and(StepController::is_holding)
+    }
+
+    /// Sends one operation, without waiting for its result.
+    fn spawn_request(
+        self: &Arc<Self>,
+        clients: &mut JoinSet<()>,
+        node: NodeId,
+        op: Op,
+        idle: &IdleProcesses,
+    ) {
+        let driver = Arc::clone(self);
+        let idle = Arc::clone(idle);
+        clients.spawn(async move {
+            driver.send(node, &op, &idle).await;
+        });
     }
 
     /// Sends one operation, and returns whether it has succeeded. Idle processes are reused, because a new

@@ -118,12 +118,19 @@ struct ObservedCluster {
     timeline: Timeline,
     /// Gets a notification for each won election.
     elected: Arc<Notify>,
+    /// Gets a notification when a fault cuts off or pauses the leader.
+    leader_lost: Arc<Notify>,
     nemesis: Arc<NemesisWaker>,
 }
 
 impl ObservedCluster {
     fn follow(&mut self, time: Time, event: TimelineEvent<'_>) {
+        let may_lose_leader =
+            matches!(event, TimelineEvent::Incident(_)) && self.timeline.state.lost_leader().is_none();
         self.timeline.follow(time, event);
+        if may_lose_leader && self.timeline.state.lost_leader().is_some() {
+            self.leader_lost.notify_one();
+        }
         self.nemesis.counters_changed(|| self.timeline.counts());
     }
 }
@@ -151,6 +158,7 @@ impl Observer {
             nodes: BTreeMap::new(),
             timeline,
             elected: Arc::default(),
+            leader_lost: Arc::default(),
             nemesis: Arc::default(),
         });
         let traces = Arc::new(Traces { view, sources, error: Mutex::default() });
@@ -217,6 +225,17 @@ impl Observer {
             let view = self.traces.view.lock();
             if let Some((new, _)) = view.timeline.state.leader() {
                 return (new, view.timeline.state.leaders().map(|(node, _)| node).find(|node| *node != new));
+            }
+        }
+    }
+
+    /// Waits until a fault cuts off or pauses the leader, and returns that node.
+    pub(crate) async fn next_lost_leader(&self) -> NodeId {
+        let leader_lost = Arc::clone(&self.traces.view.lock().leader_lost);
+        loop {
+            leader_lost.notified().await;
+            if let Some(node) = self.traces.view.lock().timeline.state.lost_leader() {
+                return node;
             }
         }
     }
