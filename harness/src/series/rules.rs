@@ -186,7 +186,9 @@ impl ProtocolRule {
         let checker = CHECKERS.iter().find(|checker| checker.name == self.checker())?;
         let counters = self.needs.iter().chain(expected.bounds.iter().map(|bound| &bound.counter));
         let mut needed = self.shows.clone();
-        needed.extend(counters.filter_map(|name| Counter::find(name)).flat_map(|counter| counter.needs));
+        needed.extend(
+            counters.filter_map(|name| Counter::find(name)).flat_map(|counter| counter.needs_in(expected)),
+        );
         needed.sort();
         needed.dedup();
         let Some(fields) = expected.shown.lacks(&needed).or_else(|| checker.lacks(expected)) else {

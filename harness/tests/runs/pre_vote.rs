@@ -99,6 +99,15 @@ fn a_status_shows_outcomes_and_a_rule_about_messages_is_left_out_before_the_runs
 }
 
 #[apply(case)]
+fn a_pattern_for_candidates_without_one_for_pre_candidates_costs_no_rule() {
+    require(Needs::Steps);
+    let checkout = with_leader_table(&THREE_PATTERNS.replace(" }", ", candidate = 'became candidate' }"));
+    let summary =
+        checkout.json(0, &format!("suite pre-vote isolated-node {ON_MINE} --vary election-timeout=300ms"));
+    assert_eq!(column(&summary["cases"][0]["rules"], "state"), ["held"; 3], "{summary}");
+}
+
+#[apply(case)]
 fn the_suite_does_not_pass_without_the_rules_on_outcomes() {
     require(Needs::Steps);
     let checkout = with_leader_table(THREE_PATTERNS);

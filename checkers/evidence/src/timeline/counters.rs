@@ -23,6 +23,9 @@ pub struct Counter {
     pub phrase: Option<&'static str>,
     /// The events that the evidence must show.
     pub needs: &'static [Observable],
+    /// Whether it counts attempts to get elected. With PreVote, most of them end before the node becomes a
+    /// candidate, so the evidence must show pre-candidates too.
+    counts_attempts: bool,
     pub(super) counting: Counting,
 }
 
@@ -152,6 +155,7 @@ pub const COUNTERS: &[Counter] = &[
         name: "timeouts",
         about: "rounds of PreVotes, and campaigns",
         needs: &[Observable::Leader, Observable::Role, Observable::Candidate],
+        counts_attempts: true,
         ..counter(Events(is_timeout))
     },
     Counter {
@@ -180,6 +184,7 @@ pub const COUNTERS: &[Counter] = &[
         about: "nodes that tried to get elected although the leader was connected to a majority (Raft thesis, 4.2.3 and 9.6)",
         needs: &[Observable::Leader, Observable::Role, Observable::Candidate],
         phrase: Some("PreVote or campaign against a healthy leader"),
+        counts_attempts: true,
         ..counter(Events(is_challenge))
     },
     Counter {
@@ -300,7 +305,14 @@ pub const COUNTERS: &[Counter] = &[
 
 /// The defaults of a counter: it needs logs that show the leaders.
 const fn counter(counting: Counting) -> Counter {
-    Counter { name: "", about: "", phrase: None, needs: &[Observable::Leader], counting }
+    Counter {
+        name: "",
+        about: "",
+        phrase: None,
+        needs: &[Observable::Leader],
+        counts_attempts: false,
+        counting,
+    }
 }
 
 pub(super) fn position(name: &str) -> usize {
@@ -315,7 +327,16 @@ impl Counter {
 
     /// Returns what the description of a system must add, so that its runs show this counter.
     pub fn lacks(&self, expected: &Expectations) -> Option<String> {
-        expected.shown.lacks(self.needs)
+        expected.shown.lacks(&self.needs_in(expected))
+    }
+
+    /// Returns the events that the evidence of a run with these settings must show.
+    pub fn needs_in(&self, expected: &Expectations) -> Vec<Observable> {
+        let mut needed = self.needs.to_vec();
+        if self.counts_attempts && expected.raft.is_some_and(|raft| raft.pre_vote) {
+            needed.push(Observable::PreCandidate);
+        }
+        needed
     }
 
     /// Whether each node has its own value.
