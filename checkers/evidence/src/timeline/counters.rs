@@ -408,10 +408,12 @@ fn is_second_candidate(state: &ClusterState, node: NodeId, event: &TraceEvent) -
         && state.candidates.get(&term).is_some_and(|others| others.len() == 1 && !others.contains(&node))
 }
 
-/// Some leaders enter the next term when they step down, so the last leader does not count.
 fn is_quorumless_term(state: &ClusterState, node: NodeId, event: &TraceEvent) -> bool {
-    event.entered_term().is_some_and(|term| term > state.highest_term)
-        && state.newest.is_some_and(|(_, leader)| leader != node)
+    let Some(term) = event.entered_term() else { return false };
+    let Some((led_term, leader)) = state.newest else { return false };
+    let is_resignation = state.resigns_into_next_term && node == leader && term == led_term.saturating_add(1);
+    term > state.highest_term
+        && !is_resignation
         && (state.links.lacks_majority(node) || state.links.connected_majority().is_none())
 }
 

@@ -9,16 +9,23 @@ use super::state::TimelineEvent;
 use super::{CounterValues, Timeline};
 use crate::history::{Event, FaultAction, RunStage, Time, is_write};
 use crate::trace::TraceEvent;
-use crate::{Evidence, gaps};
+use crate::{Evidence, Quirk, gaps};
 
 impl Timeline {
+    /// Returns the timeline of a run before its first event.
+    fn before(evidence: &Evidence) -> Self {
+        let mut timeline = Self::new(&evidence.expectations.topology());
+        timeline.state.resigns_into_next_term = evidence.expectations.declares(Quirk::TermAfterResignation);
+        timeline
+    }
+
     /// Follows a run, and counts from its first request until its final reads.
     pub fn of(evidence: &Evidence) -> Self {
         let history = &evidence.history;
         // After the last event of a run, the harness stops the nodes.
         let last = history.stage_start(RunStage::Drive).map_or(Time::MAX, |_| history.last_time());
         let end = history.stage_start(RunStage::FinalReads).unwrap_or(last);
-        let mut timeline = Self::new(&evidence.expectations.topology());
+        let mut timeline = Self::before(evidence);
         for (time, event) in events(evidence).into_iter().take_while(|(time, _)| *time <= end) {
             timeline.follow(time, event);
             if let TimelineEvent::Incident(Event::Stage { stage: RunStage::Drive, .. }) = event {
@@ -34,7 +41,7 @@ impl Timeline {
     /// Returns the counters just before each of these times. Their differences show what happened in the
     /// periods between.
     pub fn counts_at(evidence: &Evidence, times: &BTreeSet<Time>) -> BTreeMap<Time, CounterValues> {
-        let mut timeline = Self::new(&evidence.expectations.topology());
+        let mut timeline = Self::before(evidence);
         let mut events = events(evidence).into_iter().peekable();
         let mut counts = BTreeMap::new();
         for &end in times {

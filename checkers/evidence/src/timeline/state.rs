@@ -54,6 +54,8 @@ pub struct ClusterState {
     /// The term in which the boot ended, and the highest term of any node.
     pub(super) first_term: Term,
     pub(crate) highest_term: Term,
+    /// Whether the system declares [`Quirk::TermAfterResignation`](crate::Quirk::TermAfterResignation).
+    pub(super) resigns_into_next_term: bool,
     /// Whether the recovery stage has begun.
     pub(super) is_healed: bool,
     /// The times of the last won election and the last heal.
