@@ -231,10 +231,11 @@ impl<'a> Service<'a> {
 
     /// Estimates how late timers fired on this machine during the period: the longest time by which a client
     /// gave up later than its timeout. The nodes run on the same machine, so their timers may have been as
-    /// late.
+    /// late. Only reads show this, because a write to a leader that is cut off has a much longer timeout.
     fn delay(&self, period: &StablePeriod) -> Time {
         let delay = self.late.iter().filter_map(|operation| {
-            let gave_up = matches!(operation.completion, Some(Completion::Info { .. }));
+            let gave_up =
+                operation.op.is_read() && matches!(operation.completion, Some(Completion::Info { .. }));
             let at = operation.completed_at.filter(|at| gave_up && *at >= period.from)?;
             let took = at - operation.invoked_at;
             (operation.invoked_at < period.until).then(|| took.saturating_sub(self.times.timeout))

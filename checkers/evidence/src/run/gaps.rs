@@ -188,7 +188,7 @@ impl LogsInPeriod<'_> {
         let boots = self.evidence.of_node(node).filter(|(at, event)| *at <= since && event.ends_process());
         let since_boot = boots.last().map_or(0, |(at, _)| at)..since;
         let has_served = |write: &Operation| {
-            write.node == Some(node) && since_boot.contains(&write.invoked_at) && is_write(write)
+            write.first_node == Some(node) && since_boot.contains(&write.invoked_at) && is_write(write)
         };
         self.period.is_voter(node)
             && !self.period.faulty.contains(&node)

@@ -94,7 +94,7 @@ impl Driver {
         tokio::select! {
             biased;
             healed = self.nemesis() => healed?,
-            () = self.send_on_request(&mut clients) => unreachable!("`send_on_request` never returns"),
+            () = self.send_on_request(&mut clients, &end_of_clients) => unreachable!("`send_on_request` never returns"),
             () = self.show_progress() => unreachable!("`show_progress` never returns"),
         }
         let packets = self.packets_sent() - sent_before;

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use evidence::history::{Completion, NodeId, Op, Reply};
 use nemesis::cluster::Request;
@@ -12,6 +13,7 @@ use tokio::task::JoinSet;
 
 use super::clients::ClientProcess;
 use super::{DRAWS_MAX, Driver, MAIN};
+use crate::os::stop::StopRequest;
 use crate::plan::RandomStream;
 use crate::run::step_controller::StepController;
 use crate::workload::{ClientSlot, has_written};
@@ -31,10 +33,10 @@ impl Driver {
     ///   the old leader is then asked for the same key.
     ///
     /// A leader that is cut off or paused cannot commit, so it must not acknowledge what it appends, not even
-    /// after its return. It gets a write whose loss no other write can hide, with the long client timeout.
+    /// after its return. It gets a write whose loss no other write can hide, from a client that waits.
     ///
     /// While a script holds messages, it sends such requests itself, with `write` and `read`.
-    pub(super) async fn send_on_request(self: &Arc<Self>, clients: &mut JoinSet<()>) {
+    pub(super) async fn send_on_request(self: &Arc<Self>, clients: &mut JoinSet<()>, end: &StopRequest) {
         let mut rng = Pcg64Mcg::seed_from_u64(!self.plan.seed_of(RandomStream::Operations));
         let idle = IdleProcesses::default();
         let mut written = None;
@@ -57,9 +59,8 @@ impl Driver {
                     if self.is_holding() {
                         continue;
                     }
-                    let once = self.generators[MAIN].lock().write_once();
-                    if let Some(write) = once.or_else(|| self.next_write(leader, &mut rng)) {
-                        self.spawn_request(clients, leader, write, &idle);
+                    if let Some(write) = self.lasting_write(leader, &mut rng) {
+                        clients.spawn(Arc::clone(self).send_patiently(leader, write, end.clone()));
                     }
                     continue;
                 }
@@ -69,7 +70,8 @@ impl Driver {
                     }
                     let key = self.last_acknowledged.lock().clone();
                     if let Some(read) = key.and_then(|key| self.read_of(Some(&key))).filter(Op::is_read) {
-                        self.spawn_request(clients, new, read, &idle);
+                        let (driver, idle) = (Arc::clone(self), Arc::clone(&idle));
+                        clients.spawn(async move { _ = driver.send(new, &read, &idle).await });
                     }
                     if old.is_none() {
                         continue;
@@ -79,7 +81,11 @@ impl Driver {
             };
             let op = match request {
                 Request::Write => {
-                    let write = self.next_write(node, &mut rng);
+                    // A successor's first entries must replace the last ones of the old leader.
+                    let write = match old_leader {
+                        Some(_) => self.lasting_write(node, &mut rng),
+                        None => self.next_write(node, &mut rng),
+                    };
                     written = write.as_ref().and_then(Op::key).map(str::to_owned);
                     write
                 }
@@ -105,31 +111,44 @@ impl Driver {
         std::iter::repeat_with(|| self.next_op(MAIN, slot, rng)).take(DRAWS_MAX).find(is_write)
     }
 
-    fn is_holding(&self) -> bool {
-        self.cluster.step_controller().is_some_and(StepController::is_holding)
+    /// Returns a write that no later one replaces, if the main workload has such writes.
+    fn lasting_write(&self, node: NodeId, rng: &mut Pcg64Mcg) -> Option<Op> {
+        let once = self.generators[MAIN].lock().write_once();
+        once.or_else(|| self.next_write(node, rng))
     }
 
-    /// Sends one operation, without waiting for its result.
-    fn spawn_request(
-        self: &Arc<Self>,
-        clients: &mut JoinSet<()>,
-        node: NodeId,
-        op: Op,
-        idle: &IdleProcesses,
-    ) {
-        let driver = Arc::clone(self);
-        let idle = Arc::clone(idle);
-        clients.spawn(async move {
-            driver.send(node, &op, &idle).await;
-        });
+    /// Sends one operation, and waits for its result however long the faults last. Shortly after the other
+    /// clients `end`, it gives up, and the operation stays without a completion.
+    async fn send_patiently(self: Arc<Self>, node: NodeId, op: Op, end: StopRequest) {
+        let node = self.server_for(node);
+        let slot = ClientSlot::probe(self.plan.concurrency, node);
+        let mut process = self.process(MAIN, node, slot, systems::TIMEOUT_MAX_MS);
+        let patience = async {
+            end.wait().await;
+            // If the node has returned only with the last heal, it has yet to hear from its successor.
+            self.stop.sleep(Duration::from_millis(2 * self.plan.settings.election_ms)).await;
+        };
+        tokio::select! {
+            biased;
+            _ = process.perform(&op) => {}
+            () = patience => {}
+        }
+    }
+
+    /// A leader without clients of its own gets its requests through a server.
+    fn server_for(&self, node: NodeId) -> NodeId {
+        let servers = self.cluster.server_ids();
+        if servers.contains(&node) { node } else { servers[usize::from(node.0) % servers.len()] }
+    }
+
+    fn is_holding(&self) -> bool {
+        self.cluster.step_controller().is_some_and(StepController::is_holding)
     }
 
     /// Sends one operation, and returns whether it has succeeded. Idle processes are reused, because a new
     /// one may have to start a client program.
     pub(super) async fn send(self: &Arc<Self>, node: NodeId, op: &Op, idle: &IdleProcesses) -> bool {
-        // A leader without clients of its own gets the request through a server.
-        let servers = self.cluster.server_ids();
-        let node = if servers.contains(&node) { node } else { servers[usize::from(node.0) % servers.len()] };
+        let node = self.server_for(node);
         let slot = ClientSlot::probe(self.plan.concurrency, node);
         let process = idle.lock().remove(&node);
         let mut process =
