@@ -7,7 +7,7 @@
 //!   majority*, which can serve only if every node in it works, including the victim of the fault.
 //! - Its files: some scripts restart the victim at once, before a snapshot replaces what the fault has
 //!   damaged.
-//! - Its state machine: at the end of a run, each node becomes the leader and answers clients.
+//! - Its state machine: at the end of a run, each node becomes the leader, and every key is read.
 //! - Its disk: alternatively, all nodes crash at the end of a run, and the final reads see only what was
 //!   stored.
 //!
@@ -79,11 +79,12 @@ impl ScheduleContext<'_> {
             .or_else(|| self.step(&format!("kill {target}")))
     }
 
-    /// Makes each node the leader in turn, and waits until it serves. Uses the step command `elect` if
+    /// Makes each node the leader in turn, and reads every key from it. Uses the step command `elect` if
     /// possible, or else a leadership transfer. Without either, it leaves a bare majority once per node, so
     /// that each node is needed for a quorum.
     pub(super) fn each_node_leads(&mut self) -> Script {
         let mut script = Script { name: "each-node-leads".to_owned(), ..Script::default() };
+        let read_back = Instruction::Until(Condition::ReadBack, self.plan.recovery_limit_ms);
         for node in self.plan.topology().members() {
             if let Some(hold) = self.step("hold all").filter(|_| !self.plan.relies_on_clocks()) {
                 script.steps.push(hold);
@@ -98,12 +99,13 @@ impl ScheduleContext<'_> {
                 script.steps.extend([transfer, self.until(Condition::Injected)]);
             } else {
                 self.leave_bare_majority(&mut script);
+                script.steps.push(read_back.clone());
                 continue;
             }
             script.steps.extend([
                 Instruction::Heal([].into()),
                 self.until(Condition::Served),
-                Instruction::Wait(self.timeouts(0.4, 0.4)),
+                read_back.clone(),
             ]);
         }
         script

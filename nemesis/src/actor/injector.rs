@@ -44,6 +44,10 @@ pub trait Injector: Sized {
     fn between_scripts(&mut self) {}
     /// See [`Cluster::send_write`](crate::cluster::Cluster::send_write).
     fn send_write(&mut self) {}
+    /// See [`Cluster::read_back`](crate::cluster::Cluster::read_back).
+    fn read_back(&mut self);
+    /// See [`Cluster::is_reading_back`](crate::cluster::Cluster::is_reading_back).
+    fn is_reading_back(&mut self) -> bool;
     /// Whether a node has exited by itself and stays down. See
     /// [`Cluster::has_lost_a_node`](crate::cluster::Cluster::has_lost_a_node).
     fn has_lost_a_node(&mut self) -> bool {

@@ -179,6 +179,7 @@ impl Awaited {
             Condition::Healed => Self::Task.only_if(faults.is_healing()),
             Condition::Served => Self::counters(move |now| now.last_write_request > before.now),
             Condition::SteppedDown => Self::counters(|now| !now.has_cut_off_leader),
+            Condition::ReadBack => Self::Poll.only_if(faults.injector.is_reading_back()),
             Condition::Recovered => unreachable!("`await_recovery` waits for it"),
             Condition::CaughtUp => {
                 let nodes = faults.injector.topology().members();
@@ -387,6 +388,9 @@ impl<'a, I: Injector> Nemesis<'a, I> {
             Condition::Recovered => return self.await_recovery(),
             Condition::SteppedDown => return self.await_step_down(),
             _ => {}
+        }
+        if *condition == Condition::ReadBack {
+            self.faults.injector.read_back();
         }
         let began = self.time_source.now();
         let holds = self.wait_for(limit_ms, &|faults| Awaited::of(condition, before.clone(), faults))?;

@@ -156,6 +156,14 @@ impl<'e> Injector for TaskRunner<'_, 'e> {
         self.cluster().between_scripts();
     }
 
+    fn read_back(&mut self) {
+        self.cluster().read_back();
+    }
+
+    fn is_reading_back(&mut self) -> bool {
+        self.cluster().is_reading_back()
+    }
+
     fn send_write(&mut self) {
         self.cluster().send_write();
     }

@@ -297,6 +297,12 @@ pub trait Cluster {
     fn between_scripts(&mut self) {}
     /// Makes a client send a write now, because a fault is about to hit. Does not wait for it.
     fn send_write(&mut self) {}
+    /// Makes a client read every key through the leader. Does not wait for it.
+    fn read_back(&mut self) {}
+    /// Whether such a client is still at work.
+    fn is_reading_back(&self) -> bool {
+        false
+    }
     /// The time so far that does not count towards limits, because the machine was overloaded.
     fn uncounted_time(&self) -> Duration {
         Duration::ZERO

@@ -139,6 +139,8 @@ pub enum Condition {
     /// No leader is cut off from the majority. The wait outlasts the limit of the checker `check-quorum`. It
     /// ends at once if the system has no CheckQuorum.
     SteppedDown,
+    /// A client has read every key through the leader. The wait starts this client.
+    ReadBack,
     /// A counter has increased since the last injection, heal or `until`.
     Counted {
         /// The name of the counter.
@@ -152,13 +154,14 @@ pub enum Condition {
 
 impl Condition {
     /// The conditions without arguments.
-    pub(super) const NAMED: [(&str, Self); 6] = [
+    pub(super) const NAMED: [(&str, Self); 7] = [
         ("injected", Self::Injected),
         ("healed", Self::Healed),
         ("served", Self::Served),
         ("caught-up", Self::CaughtUp),
         ("recovered", Self::Recovered),
         ("stepped-down", Self::SteppedDown),
+        ("read-back", Self::ReadBack),
     ];
 }
 

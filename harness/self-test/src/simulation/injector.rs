@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use evidence::history::{FaultEffect, NodeId, Outcome, Receipt, Source, Time};
 use evidence::timeline::CounterValues;
+use harness::plan::Plan;
 use nemesis::Rng;
 use nemesis::actor::{Changes, Injector, Task, TaskState, TimeSource, WaitEnd};
 use nemesis::faults::{Fault, FaultError, FaultModel, InjectionParams};
@@ -20,7 +21,10 @@ const POLL: Time = 50 * MILLISECOND;
 const RESTORE_WITHIN: Time = 60 * SECOND;
 
 #[derive(Clone, Copy)]
-pub(super) struct Simulated<'a>(pub(super) &'a RefCell<World>);
+pub(super) struct Simulated<'a> {
+    pub(super) world: &'a RefCell<World>,
+    pub(super) plan: &'a Plan,
+}
 
 /// What the nemesis knows about an injection.
 #[derive(Default)]
@@ -53,16 +57,16 @@ impl Changes for Injected {
 
 impl TimeSource for Simulated<'_> {
     fn now(&self) -> Duration {
-        Duration::from_nanos(self.0.borrow().shared.agenda.now)
+        Duration::from_nanos(self.world.borrow().shared.agenda.now)
     }
 
     fn wait_until(&self, due: Duration) -> WaitEnd {
         self.sleep_until(due);
-        if self.0.borrow().shared.network.is_flooded { WaitEnd::Stopped } else { WaitEnd::Due }
+        if self.world.borrow().shared.network.is_flooded { WaitEnd::Stopped } else { WaitEnd::Due }
     }
 
     fn sleep_until(&self, due: Duration) {
-        let mut world = self.0.borrow_mut();
+        let mut world = self.world.borrow_mut();
         world.run_until(nanos(due));
         // After a flood, nothing happens any more, but the heals still wait for their times.
         world.shared.agenda.now = world.shared.agenda.now.max(nanos(due));
@@ -74,19 +78,19 @@ impl Injector for Simulated<'_> {
     type Suspended = WaitingWork;
 
     fn nodes(&mut self) -> Vec<NodeId> {
-        self.0.borrow().nodes()
+        self.world.borrow().nodes()
     }
 
     fn leader(&mut self) -> Option<NodeId> {
-        self.0.borrow().leader()
+        self.world.borrow().leader()
     }
 
     fn is_down(&mut self, node: NodeId) -> bool {
-        self.0.borrow().machines[index(node)].raft().is_none()
+        self.world.borrow().machines[index(node)].raft().is_none()
     }
 
     fn counts(&mut self) -> CounterValues {
-        let World { shared, machines, .. } = &mut *self.0.borrow_mut();
+        let World { shared, machines, .. } = &mut *self.world.borrow_mut();
         for machine in &mut *machines {
             machine.devices.tracer.report(&mut shared.timeline);
         }
@@ -96,6 +100,14 @@ impl Injector for Simulated<'_> {
             counts.add("syncs", tracer.node, tracer.syncs);
         }
         counts
+    }
+
+    fn read_back(&mut self) {
+        self.world.borrow_mut().read_back(self.plan);
+    }
+
+    fn is_reading_back(&mut self) -> bool {
+        self.world.borrow().is_busy(self.plan.concurrency as usize)
     }
 
     fn inject(
@@ -113,17 +125,17 @@ impl Injector for Simulated<'_> {
         {
             return ended(Outcome::Skipped, "already down", Injected::default());
         }
-        let fault = self.0.borrow_mut().inject(model, injection.targets);
+        let fault = self.world.borrow_mut().inject(model, injection.targets);
         self.resume(WaitingWork::Inject(fault), true)
     }
 
     fn repeat_fault(&mut self, _: &Fault, injected: &mut Injected) -> Result<(), FaultError> {
-        injected.fault.into_iter().for_each(|fault| self.0.borrow_mut().repeat_fault(fault));
+        injected.fault.into_iter().for_each(|fault| self.world.borrow_mut().repeat_fault(fault));
         Ok(())
     }
 
     fn heal(&mut self, injected: Injected, others: &[&Injected]) -> TaskState<Self> {
-        injected.fault.into_iter().for_each(|fault| self.0.borrow_mut().heal(fault));
+        injected.fault.into_iter().for_each(|fault| self.world.borrow_mut().heal(fault));
         let mut nodes = injected.effect.removed;
         nodes.retain(|node| others.iter().all(|other| !other.effect.removed.contains(node)));
         let deadline = nanos(self.now()) + RESTORE_WITHIN;
@@ -131,13 +143,13 @@ impl Injector for Simulated<'_> {
     }
 
     fn heal_everything(&mut self, nodes: BTreeSet<NodeId>) -> TaskState<Self> {
-        self.nodes().into_iter().for_each(|node| self.0.borrow_mut().revive(node));
+        self.nodes().into_iter().for_each(|node| self.world.borrow_mut().revive(node));
         let deadline = nanos(self.now()) + RESTORE_WITHIN;
         self.resume(WaitingWork::Restore { nodes, deadline }, true)
     }
 
     fn resume(&mut self, work: WaitingWork, may_continue: bool) -> TaskState<Self> {
-        let mut world = self.0.borrow_mut();
+        let mut world = self.world.borrow_mut();
         let (now, may_continue) = (world.shared.agenda.now, may_continue && !world.shared.network.is_flooded);
         match &work {
             &WaitingWork::Inject(fault) => match world.continue_injection(fault, may_continue) {

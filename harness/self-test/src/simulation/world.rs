@@ -139,7 +139,7 @@ pub(super) fn run(
 /// Lets the nemesis of real runs execute the schedule. The cluster runs while the nemesis waits.
 fn inject_faults(plan: &Plan, world: World) -> Result<World> {
     let world = RefCell::new(world);
-    let simulated = Simulated(&world);
+    let simulated = Simulated { world: &world, plan };
     let execution = plan.execution(Duration::from_nanos(world.borrow().shared.agenda.now));
     let mut record = |record: FaultRecord| world.borrow_mut().shared.record(|time| record.into_event(time));
     actor::run_with(simulated, &simulated, execution, &mut record).map_err(Error::usage)?;
@@ -194,8 +194,15 @@ impl World {
     }
 
     /// Whether a client from this position on has work left.
-    fn is_busy(&self, first: usize) -> bool {
+    pub(super) fn is_busy(&self, first: usize) -> bool {
         !self.clients[first..].iter().all(|client| client.is_done(&self.shared))
+    }
+
+    /// Adds a client that reads every key through the leader.
+    pub(super) fn read_back(&mut self, plan: &Plan) {
+        let mut reads = self.shared.generator.final_reads();
+        reads.retain(evidence::history::Op::is_read);
+        self.add_client(plan, self.leader().unwrap_or(NodeId(1)), Job::Read(reads));
     }
 
     fn add_client(&mut self, plan: &Plan, node: NodeId, job: Job) {

@@ -97,6 +97,8 @@ struct ClusterParts {
     paused_clients: PausedClients,
     /// Gets a notification just before a fault hits.
     fault_is_near: tokio::sync::Notify,
+    /// How many passes over all keys the nemesis has asked for that are not finished.
+    read_backs: tokio::sync::watch::Sender<usize>,
 }
 
 /// What has happened to the nodes so far.
@@ -188,6 +190,7 @@ impl RunningCluster {
                 changes: Arc::default(),
                 paused_clients: PausedClients::default(),
                 fault_is_near: tokio::sync::Notify::new(),
+                read_backs: tokio::sync::watch::Sender::new(0),
             }),
         })
     }
@@ -341,6 +344,17 @@ impl RunningCluster {
         self.shared.fault_is_near.notified().await;
     }
 
+    /// Waits until the nemesis wants every key to be read.
+    pub(super) async fn next_read_back(&self) {
+        let mut wanted = self.shared.read_backs.subscribe();
+        wanted.wait_for(|&passes| passes > 0).await.expect("the cluster owns the sender");
+    }
+
+    /// Tells the nemesis that every key has been read.
+    pub(super) fn finish_read_back(&self) {
+        self.shared.read_backs.send_modify(|passes| *passes -= 1);
+    }
+
     /// The network that connects the nodes.
     pub(crate) fn network(&self) -> &Network {
         &self.shared.network
@@ -390,6 +404,14 @@ impl nemesis::cluster::Cluster for RunningCluster {
 
     fn may_spin(&self, node: NodeId) -> bool {
         self.computed_without_pause(node) >= spins::LONG_COMPUTATION
+    }
+
+    fn read_back(&mut self) {
+        self.shared.read_backs.send_modify(|passes| *passes += 1);
+    }
+
+    fn is_reading_back(&self) -> bool {
+        *self.shared.read_backs.borrow() > 0
     }
 
     fn send_write(&mut self) {

@@ -95,6 +95,7 @@ impl Driver {
             biased;
             healed = self.nemesis() => healed?,
             () = self.send_on_request(&mut clients, &end_of_clients) => unreachable!("`send_on_request` never returns"),
+            () = self.read_back_on_request() => unreachable!("`read_back_on_request` never returns"),
             () = self.show_progress() => unreachable!("`show_progress` never returns"),
         }
         let packets = self.packets_sent() - sent_before;

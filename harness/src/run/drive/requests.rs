@@ -104,6 +104,31 @@ impl Driver {
         }
     }
 
+    /// Reads every key through the leader whenever a script says `until read-back`, until the caller drops
+    /// this future. Where followers forward or refuse reads, a node's state is visible only while it leads.
+    pub(super) async fn read_back_on_request(self: &Arc<Self>) {
+        loop {
+            self.cluster.next_read_back().await;
+            // If no log shows the leader, any node leads to it.
+            let leader = self.cluster.observer().leader().map_or(NodeId(1), |(node, _)| node);
+            let node = self.server_for(leader);
+            let mut readers = JoinSet::new();
+            for (workload, generator) in self.generators.iter().enumerate() {
+                let mut reads = generator.lock().final_reads();
+                // The final operations on a queue would empty it.
+                reads.retain(Op::is_read);
+                if self.plan.workloads()[workload].is_plain() {
+                    let slot = ClientSlot::probe(self.clients_of(workload), node);
+                    readers.spawn(
+                        self.process(workload, node, slot, self.plan.operation_timeout_ms).read_all(reads),
+                    );
+                }
+            }
+            readers.join_all().await;
+            self.cluster.finish_read_back();
+        }
+    }
+
     /// Draws operations of the main workload until one is a write.
     fn next_write(&self, node: NodeId, rng: &mut Pcg64Mcg) -> Option<Op> {
         let slot = ClientSlot::probe(self.plan.concurrency, node);
