@@ -21,7 +21,7 @@ use evidence::overload::{counted_between, was_severe};
 use evidence::text::log_lines::printable;
 use evidence::text::{count, names, seconds};
 use evidence::timeline::leadership_intervals;
-use evidence::{Evidence, Exception, Observable, receipts};
+use evidence::{Evidence, Exception, receipts};
 
 use crate::finding::{
     Budget, Checker, Doubt, Finding, Opportunities, Stall, UnknownReason, Violation, ViolationForm,
@@ -277,8 +277,11 @@ impl Recovery<'_> {
         let mut exited = Vec::from_iter(self.served.keys().copied());
         exited.retain(|&node| stayed_down(history, node, healed_at));
         self.served.retain(|node, _| !exited.contains(node));
+        // A node whose clients were served elsewhere, or only from its own copy, may never have rejoined.
+        let rejoined = super::rejoined::nodes(self.evidence, healed_at);
         let mut unproven = Vec::from_iter(self.served.keys().copied());
-        unproven.retain(|&node| only_redirected(self.evidence, node, healed_at));
+        unproven
+            .retain(|&node| !rejoined.contains(&node) && !has_acknowledged_write(history, node, healed_at));
         self.served.retain(|node, _| !unproven.contains(node));
 
         let summary = self.summary();
@@ -302,10 +305,14 @@ impl Recovery<'_> {
         }
         if !unproven.is_empty() {
             let missing = format!(
-                "other nodes acknowledged the writes of {}; add `actions.status` to the description",
+                "no write needed {} after the faults; add `actions.status` to the description",
                 names(&unproven)
             );
             finding = finding.without("followers recover", &missing);
+        }
+        // The rules of a suite require this entry before they claim that a node catches up.
+        if rejoined.len() == topology.members().len() {
+            finding = finding.with_checked("rejoined nodes", rejoined.len());
         }
         for (node, at) in self.served {
             finding = finding
@@ -329,23 +336,10 @@ fn answering(operations: &[&Operation], period: Range<Time>) -> BTreeSet<NodeId>
     nodes
 }
 
-/// Returns whether the node's clients were served after the heal only because they went to another node. A
-/// follower that never rejoins can send them there just as well. With a status or a trace, the checker
-/// `replication` sees whether it catches up.
-fn only_redirected(evidence: &Evidence, node: NodeId, healed_at: Time) -> bool {
-    if evidence.shows(Observable::Status) || evidence.is_traced() {
-        return false;
-    }
-    let mut has_redirected = false;
-    for operation in evidence.history.operations() {
-        if is_write(operation) && operation.completed_at >= Some(healed_at) {
-            if operation.node == Some(node) {
-                return false;
-            }
-            has_redirected |= operation.first_node == Some(node);
-        }
-    }
-    has_redirected
+/// Returns whether this very node has acknowledged a write since that time.
+fn has_acknowledged_write(history: &History, node: NodeId, since: Time) -> bool {
+    let mut writes = history.operations().iter().filter(|operation| is_write(operation));
+    writes.any(|write| write.node == Some(node) && write.completed_at >= Some(since))
 }
 
 /// Returns whether the cluster can serve without the nodes that have exited for good.

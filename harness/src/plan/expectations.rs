@@ -16,6 +16,7 @@ use systems::Reads;
 
 use super::Plan;
 use super::options::FaultSource;
+use super::scenarios::BARE_MAJORITIES;
 use crate::spec::left_out::Omitted;
 use crate::spec::scenario::Scenario;
 
@@ -118,6 +119,8 @@ impl Plan {
         self.expectations.ok_operations_min = self.ok_operations_min() / 4;
         let of_last = self.schedule.0.last().map_or(0, |script| script.injections().count());
         self.expectations.last_scenario = (of_last > 0).then(|| self.schedule.injections().count() - of_last);
+        self.expectations.ends_with_bare_majorities =
+            self.schedule.0.last().is_some_and(|script| script.name == BARE_MAJORITIES);
     }
 
     /// `required` receives the name of a fault and its planned injections, and returns how many of them must

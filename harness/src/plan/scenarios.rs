@@ -35,6 +35,9 @@ const SCRIPTS_MAX: usize = 100_000;
 /// The count of passes wraps around at this number, so that its product with the repetitions cannot overflow.
 const TURNS: u64 = 1 << 40;
 
+/// The name of the script that [`ScheduleContext::bare_majorities`] returns.
+pub(super) const BARE_MAJORITIES: &str = "bare-majorities";
+
 pub(super) static TOUR: LazyLock<Vec<Arc<Scenario>>> = LazyLock::new(|| {
     scenario::read("tour.toml", include_str!("../../suites/scenarios/tour.toml"))
         .expect("a test plans the tour")
@@ -74,12 +77,47 @@ impl ScheduleContext<'_> {
             length_ms += round.length_ms(self.plan.settings.election_ms);
             let fits = is_repeated && length_ms <= self.plan.time_limit_ms && schedule.0.len() < SCRIPTS_MAX;
             if !fits && !schedule.0.is_empty() {
+                if scenarios.iter().any(|scenario| scenario.ends_with_bare_majorities) {
+                    schedule.0.extend(self.bare_majorities());
+                }
                 return Ok(schedule);
             }
             is_repeated &= round.late_founder().is_none();
             schedule.0.extend(round.0);
             self.turn = self.turn.wrapping_add(1);
         }
+    }
+
+    /// Returns the script in which every follower is needed for a write; `None` unless the system promises
+    /// that any majority of its nodes serves.
+    ///
+    /// A follower that refuses or forwards requests looks the same to clients whether or not it has rejoined.
+    /// So one minority of followers is cut off until a write succeeds, and then another. The leader stays,
+    /// because an election cures many followers that are stuck.
+    fn bare_majorities(&mut self) -> Option<Script> {
+        let topology = self.plan.topology();
+        let minority = (topology.members().len() - 1) / 2;
+        let needs_majority = topology.members() == topology.voters()
+            && self.plan.system().failover_ms(self.plan.settings.election_ms).is_some();
+        if !needs_majority || !self.shows_leader || minority == 0 {
+            return None;
+        }
+        let mut script = Script { name: BARE_MAJORITIES.to_owned(), ..Script::default() };
+        for role in ["some", "others"] {
+            script.roles.insert(role.to_owned(), Target::SomeFollowers(minority));
+            script.steps.extend([
+                // Nodes that have just returned need a moment to reconnect.
+                Instruction::Wait(self.plan.settings.election_ms),
+                self.step(&format!("partition @{role}"))?,
+                self.until(Condition::Injected),
+                // The checker `availability` judges a missing write.
+                self.until(Condition::Served).optional(),
+                // The history rounds the start of a heal down, and the write must precede it.
+                Instruction::Wait(2),
+                Instruction::Heal([].into()),
+            ]);
+        }
+        Some(script)
     }
 
     /// Cuts off the healthiest minority, then heals all earlier faults, and waits for a write of the

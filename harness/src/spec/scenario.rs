@@ -91,6 +91,9 @@ pub struct Scenario {
     pub(crate) nodes: Vec<u16>,
     /// How many times in a row it runs; by default once.
     pub(crate) repeat: Option<usize>,
+    /// Whether the run ends with the script `bare-majorities`, which shows that every node has rejoined.
+    #[serde(default, rename = "bare-majorities")]
+    pub(crate) ends_with_bare_majorities: bool,
     /// The targets from which the definition of each role is drawn.
     #[serde(default)]
     pub(crate) roles: BTreeMap<String, RoleChoice>,
@@ -205,6 +208,7 @@ impl Scenario {
             prefers,
             nodes,
             repeat: None,
+            ends_with_bare_majorities: false,
             roles,
             steps: Spanned::new(0..steps.len(), steps.to_owned()),
             lines: Vec::new(),

@@ -5,6 +5,7 @@
 //! time in which the nemesis collects evidence.
 
 use std::collections::BTreeSet;
+use std::ops::Range;
 
 use crate::history::trace::TraceEvent;
 use crate::history::{Event, EventIndex, FaultAction, FaultEffect, NodeId, Outcome, RunStage, Time};
@@ -55,6 +56,13 @@ impl Disturbance {
         self.removed_at().is_some_and(|at| at <= from) && self.healing.is_none_or(|(began, _)| until <= began)
     }
 
+    /// Returns the time from the proof of the injection to the start of the heal, in which the fault has
+    /// certainly acted; `None` if the history lacks either.
+    pub fn certain_period(&self) -> Option<Range<Time>> {
+        let (healed, _) = self.healing?;
+        self.shown.then_some(self.injected..healed)
+    }
+
     /// Names the fault and its nodes: `kill of n1+n2`.
     pub fn label(&self) -> String {
         format!("{} of {}", self.fault, joined(&self.nodes, "+"))
@@ -67,6 +75,18 @@ impl Disturbance {
 }
 
 const EXIT: &str = "exit";
+
+/// Returns the partitions with which the run ends in order to show that its nodes have rejoined. Each cuts
+/// off as many followers as the cluster can spare, so that a write needs all other nodes.
+pub fn bare_majorities(evidence: &Evidence) -> Vec<Disturbance> {
+    let expected = &evidence.expectations;
+    let (true, Some(first)) = (expected.ends_with_bare_majorities, expected.last_scenario) else {
+        return Vec::new();
+    };
+    let mut faults = disturbances(evidence);
+    faults.retain(|fault| fault.injection >= Some(first));
+    faults
+}
 
 /// Returns all faults that were or may have been in force, and all unexpected exits of nodes, ordered by
 /// their start.

@@ -191,6 +191,10 @@ pub struct Expectations {
     /// The number of the first injection of the last scenario. The run must get that far.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub last_scenario: Option<usize>,
+    /// Whether the last scenario only shows that the nodes have rejoined; see
+    /// [`bare_majorities`](crate::disturbance::bare_majorities).
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub ends_with_bare_majorities: bool,
     /// Whether each wait and step command that is not marked as optional must succeed, as in a named
     /// scenario.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
