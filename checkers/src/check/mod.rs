@@ -54,6 +54,7 @@ pub const CHECKERS: &[&Checker] = &[
     &raft::read_quorum::CHECKER,
     &raft::pre_vote::CHECKER,
     &raft::check_quorum::CHECKER,
+    &raft::returning_node::CHECKER,
     &raft::stable_leader::CHECKER,
     &raft::replication::CHECKER,
     // Crashes, service to clients, and what the run exercised.

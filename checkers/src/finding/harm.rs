@@ -73,6 +73,7 @@ impl ViolationKind {
                     | Self::PreCandidateMissesANewerTerm
                     | Self::StepDownWithoutACause
                     | Self::ElectionTimeoutWithoutACause
+                    | Self::LeaderDeposedByAReturningNode
                     | Self::CampaignAgainstAWorkingLeader
             )
     }
@@ -200,6 +201,7 @@ impl ViolationKind {
             | Self::TransferToANodeThatIsBehind
             | Self::TermWithoutACandidate
             | Self::CampaignWithoutPreVote
+            | Self::TermWithoutAMajority
             | Self::CampaignWithStalePreVotes
             | Self::CampaignWithoutAPreVoteMajority
             | Self::PreVoteGrantedDespiteALeader
@@ -209,6 +211,7 @@ impl ViolationKind {
             Self::TermJump
             | Self::StepDownWithoutACause
             | Self::ElectionTimeoutWithoutACause
+            | Self::LeaderDeposedByAReturningNode
             | Self::CampaignAgainstAWorkingLeader => (DamageKind::Election, Harm::BrokenRule),
             Self::NodePanicked | Self::NodeCrashed | Self::NodeSpins => (DamageKind::Crash, Harm::Crash),
             Self::NodeExitedWithoutACrash => (DamageKind::Crash, Harm::Doubt),

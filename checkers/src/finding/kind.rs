@@ -136,6 +136,7 @@ pub enum ViolationKind {
     LeaderWithoutAQuorum,
     TransferToANodeThatIsBehind,
     TermWithoutACandidate,
+    TermWithoutAMajority,
     CampaignWithoutPreVote,
     CampaignWithStalePreVotes,
     CampaignWithoutAPreVoteMajority,
@@ -149,6 +150,7 @@ pub enum ViolationKind {
     StepDownWithoutACause,
     ElectionTimeoutWithoutACause,
     CampaignAgainstAWorkingLeader,
+    LeaderDeposedByAReturningNode,
 
     // Crashes. An exit without a crash only makes the verdict unknown.
     NodePanicked,

@@ -31,6 +31,7 @@ pub(crate) mod read_quorum;
 pub(crate) mod reads;
 mod repeated;
 pub(crate) mod replication;
+pub(crate) mod returning_node;
 pub(crate) mod same_configuration;
 pub(crate) mod same_states;
 pub(crate) mod snapshot_matches_log;

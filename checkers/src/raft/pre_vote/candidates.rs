@@ -189,7 +189,7 @@ fn may_lack_lines(run: &Conditions<'_>, campaign: &NodeEvent<'_>) -> bool {
         && run.faults(Window::ending(campaign.at, run.election)).any(|fault| !fault.effect.driven.is_empty())
 }
 
-/// Only a campaign begins a term. A log may lack the line of a campaign.
+/// Only a campaign begins a term, however busy the machine is. But a log may lack the line of a campaign.
 pub(super) fn judge_terms(run: &Conditions<'_>, violations: &mut Violations<'_>) {
     let events = run.events();
     let mut entered = RepeatedViolations::default();
@@ -216,11 +216,9 @@ pub(super) fn judge_terms(run: &Conditions<'_>, violations: &mut Violations<'_>)
     // A node can end after it has stored its term, and before it has logged its campaign.
     let first_exit =
         events.all().filter(|event| event.kind == ElectionEvent::Exit).map(|event| event.at).min();
-    entered.is_proven = run.is_punctual()
-        && entered.right == 0
+    entered.is_proven = entered.right == 0
         && entered.wrong.values().any(|(place, _)| {
             (booted_at(run.evidence)..first_exit.unwrap_or(Time::MAX)).contains(&run.evidence.time(*place))
         });
-    let excuse = if run.is_punctual() { Exception::UnhealthyPeriod } else { Exception::Load };
-    entered.report(ViolationKind::TermWithoutACandidate, excuse, violations);
+    entered.report(ViolationKind::TermWithoutACandidate, Exception::UnhealthyPeriod, violations);
 }
