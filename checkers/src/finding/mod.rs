@@ -51,6 +51,10 @@ pub struct Finding {
     pub violations: Vec<Violation>,
     /// The number of checked items by kind: `operations`, `keys`, `leaders`, ….
     pub checked: BTreeMap<String, u64>,
+    /// The time that the checker has allowed, if its promise is that something happens in time. In real
+    /// time, this includes a wide margin for a busy machine.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub limit_ns: Option<Time>,
     /// The promises that the verdict does not cover. See [`not_checked`] for those of a whole run.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub not_checked: Vec<NotChecked>,
@@ -265,6 +269,11 @@ impl Finding {
         self.doubts.extend(doubts);
         self.summarize();
         self
+    }
+
+    /// States the time limit that was applied.
+    pub(crate) fn with_limit(self, limit: Time) -> Finding {
+        Finding { limit_ns: Some(limit), ..self }
     }
 
     /// Counts the uses of an exception.

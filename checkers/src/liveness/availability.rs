@@ -107,6 +107,7 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
         .doubting(doubt)
         .with_checked("periods", periods)
         .with_checked("failovers", failovers);
+    finding.limit_ns = limit.ok();
     // Even if other periods were checked, the report must show that the cluster did not serve under some
     // faults.
     if opportunities > 0 {

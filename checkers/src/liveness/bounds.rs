@@ -10,9 +10,9 @@
 //! assertion. Without PreVote, the same scenario is expected to raise the term. If it does not, it could not
 //! have shown a broken PreVote either.
 
-use evidence::history::{Event, FaultAction, Outcome, RunStage};
+use evidence::history::{Event, EventRef, FaultAction, Outcome, RunStage};
 use evidence::timeline::{Counter, Timeline};
-use evidence::{Evidence, NO_LOGS, overload};
+use evidence::{Bound, Evidence, NO_LOGS, overload};
 use std::collections::BTreeMap;
 
 use crate::client::lost_writes;
@@ -100,7 +100,7 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
             broken.push(Violation {
                 title: format!("{name} out of bounds"),
                 identity: name.clone(),
-                ..Violation::new(ViolationKind::OutOfBounds, vec![text], Vec::new())
+                ..Violation::new(ViolationKind::OutOfBounds, vec![text], exceeding_events(evidence, bound))
             });
         } else {
             missed.push(Doubt::new(UnknownReason::NotExercised, text));
@@ -122,6 +122,14 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
         finding = finding.without(&format!("the bound on {name}"), NO_LOGS);
     }
     finding
+}
+
+/// Returns the line of a trace or a log that took a counter above its bound, which dates the violation.
+fn exceeding_events(evidence: &Evidence, bound: &Bound) -> Vec<EventRef> {
+    let (true, Some(counter)) = (bound.is_upper, Counter::find(&bound.counter)) else { return Vec::new() };
+    let time = Timeline::first_above(evidence, counter, bound.value);
+    let event = evidence.events().find(|(place, _)| Some(evidence.time(*place)) == time);
+    Vec::from_iter(event.map(|(place, _)| place.locate()))
 }
 
 /// Returns whether the whole scenario took place: every planned fault was injected, every injection took

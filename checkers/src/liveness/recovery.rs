@@ -318,7 +318,10 @@ impl Recovery<'_> {
             finding = finding
                 .with_checked(&format!("{node} served after ms"), ((at - healed_at) / 1_000_000) as usize);
         }
-        finding.excusing(Exception::Load, extended).with_checked("nodes", servers)
+        finding
+            .excusing(Exception::Load, extended)
+            .with_checked("nodes", servers)
+            .with_limit(self.deadline.limit)
     }
 }
 

@@ -65,6 +65,7 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
     violations
         .finding(Opportunities::new(opportunities, &missing), valid)
         .with_checked("leaders", leaders)
+        .with_limit(limit(run))
         .skipped_if(fixed_voters(evidence).1 == 0, NOT_FIXED)
 }
 

@@ -208,7 +208,7 @@ pub(crate) struct ProtocolRule {
     /// The kinds of events that the logs must show, in addition to those of its checker and its counters.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub shows: Vec<Observable>,
-    /// Whether the suite can pass without this rule if the description or the machine cannot check it.
+    /// Whether the suite can pass without this rule if it cannot be checked or staged.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub optional: bool,
 }

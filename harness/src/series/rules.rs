@@ -10,12 +10,12 @@
 //!
 //! Some rules are *uncheckable*: it is known before the runs that the description lacks a log pattern for
 //! them, or that their scenario cannot run. They get no runs, and the suite can pass without those that are
-//! optional.
+//! optional. It can also pass without an optional rule that [`ATTEMPTS`] runs have failed to stage.
 
 use std::collections::BTreeMap;
 
 use checkers::CHECKERS;
-use evidence::text::count;
+use evidence::text::{count, seconds};
 use evidence::timeline::Counter;
 use evidence::{Exception, Expectations, Observable};
 use nemesis::script::Line;
@@ -27,6 +27,10 @@ use super::suite::{SuiteCase, SuiteEntry};
 use super::tally::{FailureGroup, Tally};
 use crate::spec::faults::check_support;
 use crate::spec::scenario;
+
+/// The runs after which an optional rule is given up. Its scenario may need an order of messages that the
+/// system's way of connecting rules out.
+const ATTEMPTS: u64 = 3;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, strum::Display)]
 #[serde(rename_all = "kebab-case")]
@@ -48,7 +52,7 @@ pub(super) struct RuleResult {
     pub state: RuleState,
     /// The events that were judged, the violation, or what is missing.
     pub evidence: String,
-    /// Whether it is uncheckable and optional, and so does not keep the suite from passing.
+    /// Whether it is optional and could not be checked, which does not keep the suite from passing.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_waived: bool,
 }
@@ -200,9 +204,9 @@ impl ProtocolRule {
         Some(format!("it needs {}", expected.shown.lacks(&[Observable::StepDown]).unwrap_or(fields)))
     }
 
-    /// Whether it needs no further runs: it is held or broken, or the case has a failure anyway.
+    /// Whether it needs no further runs: it is held, broken or waived, or the case has a failure anyway.
     pub(super) fn is_decided(&self, tally: &Tally) -> bool {
-        !tally.failures.is_empty() || self.judge(tally).state != RuleState::NotChecked
+        !tally.failures.is_empty() || !self.judge(tally).is_missing()
     }
 
     /// Judges the rule by the runs of one case, whose sum is `tally`.
@@ -227,7 +231,10 @@ impl ProtocolRule {
         } else if tally.runs == 0 {
             "its scenario has not run".to_owned()
         } else if tally.runs <= tally.invalid + tally.unknown {
-            "no run was valid".to_owned()
+            match tally.failures.iter().chain(&tally.allowed).next() {
+                Some(doubt) => format!("no run was valid: {}", doubt.summary),
+                None => "no run was valid".to_owned(),
+            }
         } else if tally.checkers.get(checker).is_none_or(|judged| judged.runs == 0) {
             format!("the checker {checker} lacked evidence")
         } else if tally.covered.times(Dimension::Exceptions, &Exception::Load.to_string()) > 0 {
@@ -235,14 +242,17 @@ impl ProtocolRule {
             // unchecked.
             "a violation was ignored, because load can cause it in real time".to_owned()
         } else if let Some(counter) = self.needs.iter().find(|counter| times(counter) == 0) {
-            format!("the logs show no {counter}")
+            format!("no run has shown {counter}")
         } else {
-            let events = self.needs.iter().map(|counter| format!("{counter}: {}", times(counter)));
-            let valid = count((tally.runs - tally.invalid - tally.unknown) as usize, "valid run");
-            return self
-                .result(RuleState::Held, Vec::from_iter([valid].into_iter().chain(events)).join(", "));
+            let mut evidence =
+                vec![count((tally.runs - tally.invalid - tally.unknown) as usize, "valid run")];
+            evidence.extend(self.needs.iter().map(|counter| format!("{counter}: {}", times(counter))));
+            evidence
+                .extend(tally.checkers[checker].limit_ns.map(|limit| format!("limit: {}", seconds(limit))));
+            return self.result(RuleState::Held, evidence.join(", "));
         };
-        self.result(RuleState::NotChecked, evidence)
+        let is_waived = self.optional && tally.runs >= ATTEMPTS && tally.failures.is_empty();
+        RuleResult { is_waived, ..self.result(RuleState::NotChecked, evidence) }
     }
 }
 

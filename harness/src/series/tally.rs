@@ -73,6 +73,9 @@ pub(super) struct CheckerTally {
     pub lacking: BTreeMap<String, u64>,
     /// The sums of what it has checked in them, such as `campaigns`.
     pub checked: BTreeMap<String, u64>,
+    /// The longest time limit that it has applied.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub limit_ns: Option<u64>,
 }
 
 /// The counters of one run, for medians and comparisons.
@@ -171,6 +174,7 @@ impl Tally {
             if finding.verdict() != Verdict::Unknown {
                 own.runs = 1;
                 own.checked.clone_from(&finding.checked);
+                own.limit_ns = finding.limit_ns;
             } else if let Some(checker) = CHECKERS.iter().find(|checker| checker.name == finding.checker)
                 // An unexpected exit only makes the verdict unknown, but the checker that reports it has done
                 // its work.
@@ -234,6 +238,7 @@ impl Tally {
         for (name, other) in other.checkers {
             let own = self.checkers.entry(name).or_default();
             own.runs += other.runs;
+            own.limit_ns = own.limit_ns.max(other.limit_ns);
             for (what, times) in other.checked {
                 *own.checked.entry(what).or_default() += times;
             }

@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::counters::{COUNTERS, Counting};
+use super::counters::{COUNTERS, Counter, Counting};
 use super::leadership::untraced_exits;
 use super::state::TimelineEvent;
 use super::{CounterValues, Timeline};
@@ -32,15 +32,43 @@ impl Timeline {
         };
         let mut timeline = Self::before(evidence);
         for (time, event) in events(evidence).into_iter().take_while(|(time, _)| *time <= end) {
-            timeline.follow(time, event);
-            if let TimelineEvent::Incident(Event::Stage { stage: RunStage::Drive, .. }) = event {
-                timeline.counts = CounterValues::default();
-                timeline.marks.clear();
-            }
+            timeline.follow_recorded(time, event);
         }
         timeline.state.end_write_gap();
         timeline.count_conditions();
         timeline
+    }
+
+    /// Returns the time of the event with which a counter first exceeded this value after the boot.
+    pub fn first_above(evidence: &Evidence, counter: &Counter, value: u64) -> Option<Time> {
+        let booted = evidence.history.stage_start(RunStage::Drive).unwrap_or(0);
+        let mut timeline = Self::before(evidence);
+        for (time, event) in events(evidence) {
+            timeline.follow_recorded(time, event);
+            if time > booted && timeline.total(counter) > Some(value) {
+                return Some(time);
+            }
+        }
+        None
+    }
+
+    /// Like [`follow`](Self::follow), but forgets what was counted during the boot.
+    fn follow_recorded(&mut self, time: Time, event: TimelineEvent<'_>) {
+        self.follow(time, event);
+        if let TimelineEvent::Incident(Event::Stage { stage: RunStage::Drive, .. }) = event {
+            self.counts = CounterValues::default();
+            self.marks.clear();
+        }
+    }
+
+    fn total(&self, counter: &Counter) -> Option<u64> {
+        let counted = self.counts.get(counter.name, None);
+        match counter.counting {
+            Counting::Events(_) | Counting::Onsets(_) | Counting::Answers => Some(counted),
+            Counting::Duration(_) => Some(counted / 1_000_000),
+            Counting::Value(value) => value(&self.state),
+            Counting::OnlyLive | Counting::Elsewhere => None,
+        }
     }
 
     /// Returns the counters just before each of these times. Their differences show what happened in the
@@ -65,14 +93,7 @@ impl Timeline {
             evidence.shows_leaders() && !expected.lacks_logs && gaps::in_logs(evidence).is_none();
         let mut totals = BTreeMap::new();
         for counter in COUNTERS {
-            let counted = self.counts.get(counter.name, None);
-            let value = match counter.counting {
-                Counting::Events(_) | Counting::Onsets(_) | Counting::Answers => Some(counted),
-                Counting::Duration(_) => Some(counted / 1_000_000),
-                Counting::Value(value) => value(&self.state),
-                Counting::OnlyLive | Counting::Elsewhere => None,
-            };
-            if let Some(value) = value
+            if let Some(value) = self.total(counter)
                 && counter.lacks(expected).is_none()
                 && (has_timely_events || counter.needs.is_empty())
             {

@@ -126,8 +126,20 @@ impl SeriesSummary {
                 format!("{found}, but too little evidence to pass")
             }
             SeriesVerdict::Valid => answer.or(self.reproduced()).unwrap_or(found),
+            SeriesVerdict::Invalid => self.first_broken_rule().unwrap_or(found),
             _ => found,
         }
+    }
+
+    /// A rule says more than the kind of its violation, which is often just that a counter is out of bounds.
+    fn first_broken_rule(&self) -> Option<String> {
+        let mut broken = Vec::new();
+        for case in &self.cases {
+            // The later rows are the promises of checkers.
+            let rules = case.rules.iter().take(self.header.entries[case.case.entry].rules.len());
+            broken.extend(rules.filter(|rule| rule.state == RuleState::Broken));
+        }
+        Some(format!("breaks the rule “{}”", broken.first()?.about))
     }
 
     /// The violations that the suite expects of the systems under test and has found, each with its case.
