@@ -33,6 +33,8 @@ pub fn to_json(findings: &[Finding], evidence: &Evidence) -> String {
         exceptions: &'a BTreeMap<Exception, usize>,
         violations: Vec<WrittenViolation<'a>>,
         checked: &'a BTreeMap<String, u64>,
+        #[serde(skip_serializing_if = "Option::is_none")]
+        limit_ns: Option<u64>,
     }
     #[derive(Serialize)]
     struct WrittenViolation<'a> {
@@ -57,6 +59,7 @@ pub fn to_json(findings: &[Finding], evidence: &Evidence) -> String {
             exceptions,
             violations,
             checked,
+            limit_ns: finding.limit_ns,
         });
     }
     let file = File {

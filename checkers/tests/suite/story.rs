@@ -13,6 +13,7 @@
 //! expect consistency sequential (or: exclusive, at-least-once, or stale-ms=500)
 //! expect raft 100 1000 pre-vote check-quorum   (heartbeat and election timeout in milliseconds, and what is on)
 //! expect client-timeout 1000    (in milliseconds; default: 2000)
+//! expect bare-majorities 2      (the number of the injection with which they begin)
 //! expect step-down 5000         (the time that the description allows for it)
 //! workload append-list          (determines the model of each key; default: register)
 //! checker {"type":"checked",…}  (a line that the user's checker has printed; also: checker-failure TEXT)
@@ -299,6 +300,10 @@ impl<'a> StoryLine<'a> {
                     Some(self.number());
             }
             "complete" => expectations.complete = true,
+            "bare-majorities" => {
+                expectations.ends_with_bare_majorities = true;
+                expectations.last_scenario = Some(self.next().parse().expect("a number"));
+            }
             "successor" => expectations.successor = true,
             "exception" => expectations.exceptions.extend([(self.named(), self.rest())]),
             "shows" => expectations.shown = self.observables(),

@@ -4,7 +4,7 @@ use nemesis::faults::Needs;
 use serde_json::Value as Json;
 use test_runner::require;
 
-use crate::support::{Checkout, QUICK, assert_contains};
+use crate::support::{Checkout, QUICK, assert_contains, with_ordinary};
 
 #[apply(case)]
 fn correct_raft_is_valid_under_clock_faults() {
@@ -34,12 +34,11 @@ fn election_timeouts_follow_the_clock_of_the_node() {
 
 #[apply(case)]
 fn an_election_timer_on_the_time_of_day_is_a_violation_unless_it_is_declared() {
-    require(Needs::Steps);
-    let checkout = Checkout::with_python();
-    let test = "test --system election.toml --nodes 3 --scenario time-steps-back --mode stepped --rate 5 --seed 1 \
-        --unavailable-max 3s --param variant=wall-clock";
+    let checkout = with_ordinary("wall-clock");
+    let test = "test --system kv.toml --nodes 3 --scenario time-steps-back --mode stepped --rate 5 --seed 1 \
+        --unavailable-max 3s --election-timeout 500ms";
     assert_contains(&checkout.run(1, test), &["the time of day has stepped back"]);
-    checkout.append("election.toml", "exceptions.time-of-day = 'its election timer uses time.time()'");
+    checkout.append("kv.toml", "[exceptions]\ntime-of-day = 'its election timer uses time.time()'");
     checkout.run(0, test);
     assert_eq!(checkout.events_of("clock-step")[0]["effect"]["only_time_of_day"], true);
 }

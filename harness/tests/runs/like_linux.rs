@@ -6,14 +6,13 @@ use nemesis::faults::Needs;
 use serde_json::Value as Json;
 use test_runner::require;
 
-use crate::support::{Checkout, STEPPED_ALONE, run_command, with_script};
+use crate::support::{Checkout, STEPPED_ALONE, run_command, with_ordinary, with_script};
 
-const ELECTION: &str = "test --system election.toml --mode stepped --seed 1 --nodes 3 --rate 20";
+const ORDINARY: &str = "test --system kv.toml --mode stepped --seed 1 --nodes 3 --rate 10";
 
-fn with_disk_fault(fault: &str) -> Checkout {
-    require(Needs::Steps);
+fn with_disk_fault(variant: &str, fault: &str) -> Checkout {
     require(Needs::Disks);
-    let checkout = Checkout::with_python();
+    let checkout = with_ordinary(variant);
     checkout.write_steps(3, &format!("wait 1; {fault}; wait 3; heal; wait 2"));
     checkout
 }
@@ -40,17 +39,15 @@ fn probes_see_the_same_natively_and_stepped_on_any_date() {
 
 #[apply(case)]
 fn nodes_that_seed_their_timeouts_from_the_clock_elect_a_leader() {
-    require(Needs::Steps);
-    Checkout::with_python()
-        .run(0, &format!("{ELECTION} --scenario leader-cut-off --param variant=clock-seed"));
+    with_ordinary("clock-seed").run(0, &format!("{ORDINARY} --scenario leader-cut-off"));
 }
 
 #[apply(case)]
 #[ignore = "needs enough CPU within a limit in real time"]
 fn a_crash_with_a_dirty_shared_mapping_does_not_freeze_the_run() {
-    let checkout = with_disk_fault("disk-crash:operation=fsync:nth=1:unsynced=lost n1");
+    let checkout = with_disk_fault("mapped", "disk-crash:operation=fsync:nth=1:unsynced=lost n1");
     let began = std::time::Instant::now();
-    checkout.run(0, &format!("{ELECTION} --scenario steps.toml --param variant=mapped"));
+    checkout.run(0, &format!("{ORDINARY} --scenario steps.toml"));
     // Only real time shows the freeze. It would last a minute, and the run takes about three seconds.
     assert!(began.elapsed().as_secs() < 60);
 }
@@ -58,8 +55,8 @@ fn a_crash_with_a_dirty_shared_mapping_does_not_freeze_the_run() {
 #[apply(case)]
 #[ignore = "long runs"]
 fn only_a_description_can_have_an_unsynced_id_saved() {
-    let checkout = with_disk_fault("power-loss all");
-    let test = format!("{ELECTION} --scenario steps.toml --param variant=unsynced-id");
+    let checkout = with_disk_fault("unsynced-id", "power-loss all");
+    let test = format!("{ORDINARY} --scenario steps.toml");
     checkout.run(1, &test);
     assert_eq!(checkout.events("unexpected-exit")[0]["cause"], "the file id is damaged");
     let [failure] = &checkout.symptoms("results/latest")[..] else {
@@ -69,16 +66,16 @@ fn only_a_description_can_have_an_unsynced_id_saved() {
     // The first process has logged its roles into the same file.
     assert!(!checkout.events("unexpected-exit")[0]["log"].to_string().contains("became"));
 
-    checkout.edit("election.toml", "node.command", "node.sync_after_boot = true\nnode.command");
+    checkout.edit("kv.toml", "[node]", "[node]\nsync_after_boot = true");
     checkout.run(0, &test);
     assert!(checkout.events("fault")[0]["receipt"].to_string().contains("sync_after_boot"));
 }
 
 #[apply(case)]
 fn what_the_harness_has_written_survives_a_power_loss() {
-    let checkout = with_disk_fault("power-loss:mode=strict all");
-    checkout.edit("election.toml", "node.command", "node.initial_files.'a/b/c/key' = 'secret'\nnode.command");
-    checkout.run(0, &format!("{ELECTION} --scenario steps.toml"));
+    let checkout = with_disk_fault("correct", "power-loss:mode=strict all");
+    checkout.edit("kv.toml", "[node]", "[node]\ninitial_files.'a/b/c/key' = 'secret'");
+    checkout.run(0, &format!("{ORDINARY} --scenario steps.toml"));
     assert_eq!(checkout.events("fault")[0]["effect"]["lost_unsynced"], Json::Null);
 }
 

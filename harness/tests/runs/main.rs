@@ -52,6 +52,7 @@ mod descriptions;
 mod downloads;
 mod groups;
 mod images;
+mod ordinary;
 mod own_workloads;
 mod quorum;
 

@@ -17,6 +17,7 @@ fn only_the_bug_breaks(entry: &str, system: &str, bug: &str) {
     assert_eq!(correct["cases"][0]["rules"][0]["state"], "held", "{correct}");
     let broken = checkout.json(1, &format!("{suite} --bug {bug}"));
     assert_eq!(broken["cases"][0]["rules"][0]["state"], "broken", "{broken}");
+    assert_contains(&checkout.run(1, &format!("{suite} --bug {bug}")), &["breaks the rule “"]);
 }
 
 #[apply(case)]
@@ -105,6 +106,22 @@ fn a_pattern_for_candidates_without_one_for_pre_candidates_costs_no_rule() {
     let summary =
         checkout.json(0, &format!("suite pre-vote isolated-node {ON_MINE} --vary election-timeout=300ms"));
     assert_eq!(column(&summary["cases"][0]["rules"], "state"), ["held"; 3], "{summary}");
+    assert_contains(&summary["cases"][0]["rules"][2].to_string(), &["rejoined nodes: 3", "limit: 20"]);
+}
+
+#[apply(case)]
+fn an_optional_rule_is_given_up_after_three_runs_that_miss_their_aim() {
+    require(Needs::Steps);
+    let checkout = Checkout::new();
+    checkout.write_steps(1, "wait 1; expect split_vote");
+    checkout.write_suite("scenario = './steps.toml', mode = 'stepped', workload = 'set'");
+    checkout.append(
+        "nightly.toml",
+        "runs = 10\nrules = [{ about = 'a rule', broken-by = ['recovery'], optional = true }]",
+    );
+    let case = &checkout.json(0, "suite nightly.toml --jobs 1")["cases"][0];
+    assert_eq!(case["runs"], 3, "{case}");
+    assert_contains(&case["rules"][0].to_string(), &["not-checked", "split_votes was 0"]);
 }
 
 #[apply(case)]

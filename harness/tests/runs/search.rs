@@ -7,7 +7,7 @@ use nemesis::faults::Needs;
 use serde_json::Value as Json;
 use test_runner::require;
 
-use crate::support::{Checkout, assert_contains, with_bundled, with_toy};
+use crate::support::{Checkout, assert_contains, with_bundled, with_ordinary, with_toy};
 
 /// Short runs of raft-kv.
 const SHORT: &str =
@@ -41,11 +41,12 @@ fn an_entry_without_faults_gets_the_guided_search() {
 #[apply(case)]
 fn a_combination_is_covered_only_if_its_phase_and_its_fault_have_occurred() {
     require(Needs::Disks);
-    let checkout = Checkout::with_python();
-    // The toy elects leaders, but has neither a log nor a disk.
+    let checkout = with_ordinary("other-disk");
+    // Its log shows campaigns, but no truncations.
+    checkout.append("kv.toml", "candidate = 'became candidate'");
     write_search(
         &checkout,
-        "./election.toml",
+        "./kv.toml",
         "voting+pause,voting+disk-crash,truncating+pause",
         "nodes = 3, time-limit = 3",
     );

@@ -77,3 +77,13 @@ pub(crate) fn with_bundled(system: &str) -> Checkout {
     checkout.write("mine.toml", &renamed);
     checkout
 }
+
+/// `kv.toml` is the store of `examples/ordinary`, with this variant of `ordinary_bugs.py`. Its last table is
+/// `[leader]`.
+pub(crate) fn with_ordinary(variant: &str) -> Checkout {
+    require(Needs::Steps);
+    let checkout = Checkout::with_python();
+    copy(&repository().join("examples/ordinary"), checkout.root());
+    checkout.edit("kv.toml", "/kv.py\"", &format!("/ordinary_bugs.py\", '{variant}', '{{shared}}'"));
+    checkout
+}

@@ -194,6 +194,12 @@ pub const COUNTERS: &[Counter] = &[
         ..counter(Events(is_quorumless_term))
     },
     Counter {
+        name: "terms_ahead",
+        about: "by how much the highest term of any node exceeded that of the last leader in the end",
+        needs: &[Observable::Leader, Observable::Term],
+        ..counter(Value(|state| Some(state.highest_term - state.newest?.0)))
+    },
+    Counter {
         name: "term_jumps",
         about: "times that the highest term rose by more than one, so that neither a log nor a status showed who began a term",
         needs: &[Observable::Leader, Observable::Term],

@@ -81,10 +81,14 @@ impl Driver {
             };
             let op = match request {
                 Request::Write => {
-                    // A successor's first entries must replace the last ones of the old leader.
-                    let write = match old_leader {
-                        Some(_) => self.lasting_write(node, &mut rng),
-                        None => self.next_write(node, &mut rng),
+                    // A leader's writes just before a fault, and just after its election, are the likeliest to get
+                    // lost. The others stay on the usual keys, where a write that is applied twice shows.
+                    let is_leader =
+                        self.cluster.observer().leader().is_some_and(|(leader, _)| leader == node);
+                    let write = if is_leader && !self.is_holding() {
+                        self.lasting_write(node, &mut rng)
+                    } else {
+                        self.next_write(node, &mut rng)
                     };
                     written = write.as_ref().and_then(Op::key).map(str::to_owned);
                     write

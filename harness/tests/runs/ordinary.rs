@@ -1,0 +1,164 @@
+//! The store of `examples/ordinary`, which logs little and whose followers refuse clients.
+//!
+//! Its planted bugs record their harm where the harness does not look. So these tests can require that no
+//! harmful run is valid, instead of hoping that a bug has acted.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use evidence::history::is_write;
+use serde_json::Value as Json;
+
+use crate::support::recorded_run::RecordedRun;
+use crate::support::{Checkout, assert_contains, require_exactness, with_ordinary};
+
+const TEST: &str = "test --system kv.toml --mode stepped --nodes 3 --election-timeout 500ms --keep-files";
+const TOUR: &str = "";
+const RETURNS: &str = "--scenario returning-leader";
+
+/// Each bug, with the options that provoke it, and a checker that must report it.
+const BUGS: [(&str, &str, &str); 16] = [
+    ("ack-by-index", RETURNS, "lost-writes"),
+    ("ack-on-step-down", RETURNS, "lost-writes"),
+    ("keeps-own-entries", RETURNS, "lost-writes"),
+    ("read-after-step-down", RETURNS, "linearizable"),
+    ("old-leader-skips-pre-vote", RETURNS, "returning-node"),
+    ("no-check-quorum", RETURNS, "check-quorum"),
+    (
+        "never-truncates",
+        "--scenario returning-leader --unavailable-max 3s --recovery-limit 3s",
+        "availability",
+    ),
+    ("early-ack", TOUR, "lost-writes"),
+    ("local-read", TOUR, "linearizable"),
+    ("early-read", TOUR, "linearizable"),
+    ("forgets-term", TOUR, "monotone"),
+    ("skips-pre-vote", TOUR, "returning-node"),
+    ("pre-vote-raises-term", TOUR, "returning-node"),
+    ("grants-despite-leader", "--scenario isolated-follower-returns", "bounds"),
+    ("leader-grants", "--scenario leader-is-asked-for-a-pre-vote", "bounds"),
+    ("never-rejoins", "--scenario candidate-returns-to-older-leader", "bounds"),
+];
+
+fn has_done_harm(checkout: &Checkout) -> bool {
+    checkout.path("results/latest/nodes/shared/harm").exists()
+}
+
+#[apply(case)]
+#[each(BUGS.map(|(bug, ..)| bug))]
+fn the_harm_of_a_bug_is_reported(bug: &str) {
+    require_exactness();
+    let (_, options, checker) = BUGS.iter().find(|(known, ..)| *known == bug).expect(bug);
+    let checkout = with_ordinary(bug);
+    // Whether a seed provokes the bug can depend on the version of Python. The first one that does decides.
+    for seed in 1..=10 {
+        checkout.output(&format!("{TEST} {options} --seed {seed}"));
+        if has_done_harm(&checkout) {
+            return checkout.assert_verdicts("invalid", &[checker]);
+        }
+    }
+    panic!("the bug has never done harm");
+}
+
+#[apply(case)]
+fn the_tour_shows_that_each_refusing_follower_has_rejoined() {
+    let checkout = with_ordinary("correct");
+    let text = checkout.run(0, &format!("{TEST} --seed 1"));
+    assert_contains(&text, &["a returning node deposes no leader (", "after the faults (3 nodes)"]);
+    assert!(!has_done_harm(&checkout));
+
+    let record = RecordedRun::read(&checkout.path("results/latest"));
+    let [.., some, others] = &record.injections()[..] else { panic!("the tour has more faults") };
+    assert_ne!(some.nodes, others.nodes);
+    for partition in [some, others] {
+        assert!(!record.writers(&partition.period, partition.period.start).is_empty());
+    }
+}
+
+#[apply(case)]
+fn a_client_waits_for_a_leader_however_long_it_is_cut_off() {
+    let checkout = with_ordinary("ack-by-index");
+    checkout.write_steps(3, "wait 1; partition leader; wait 12; heal; wait 2");
+    checkout.run(1, &format!("{TEST} --seed 1 --rate 10 --scenario ./steps.toml"));
+    checkout.assert_verdicts("invalid", &["lost-writes"]);
+}
+
+#[apply(case)]
+fn a_read_back_gets_every_written_key_from_the_leader() {
+    let checkout = with_ordinary("correct");
+    checkout.write_steps(3, "wait 3; partition follower; until read-back; wait 0.1");
+    checkout.run(0, &format!("{TEST} --seed 1 --workload fresh-register --scenario ./steps.toml"));
+    let record = RecordedRun::read(&checkout.path("results/latest"));
+    let partition = &record.injections()[0];
+    let mut written = BTreeSet::new();
+    let mut read = BTreeSet::new();
+    for operation in record.0.history.operations() {
+        if is_write(operation) && operation.invoked_at < partition.began {
+            written.insert(operation.op.key());
+        } else if operation.op.is_read()
+            && operation.returned().is_some_and(|at| (partition.began..partition.period.end).contains(&at))
+        {
+            read.insert(operation.op.key());
+        }
+    }
+    assert!(written.len() > 5 && written.is_subset(&read), "{written:?} {read:?}");
+    // Nothing has needed the followers since.
+    assert_eq!(checkout.finding("recovery")["opportunities"], 1);
+}
+
+const SUITE: &str = "suite pre-vote --system kv.toml --mode stepped --jobs 1 --shrink-budget 0";
+/// The ways to describe the store, from the least evidence to the most.
+const FORMS: [&str; 4] = ["status", "three-patterns", "four-patterns", "five-patterns"];
+
+fn described(bug: &str, form: &str) -> Checkout {
+    let checkout = with_ordinary(bug);
+    match form {
+        "status" => {
+            let text = checkout.read("kv.toml");
+            checkout.write("kv.toml", text.split_once("[leader]").expect("it has that table").0);
+            checkout.append(
+                "kv.toml",
+                "[leader]\nstatus.request = 'GET /status'\nterm = '/term'\nleader.'/role' = 'leader'",
+            );
+        }
+        "three-patterns" => {}
+        "four-patterns" => checkout.append("kv.toml", "candidate = 'became candidate'"),
+        _ => checkout
+            .append("kv.toml", "candidate = 'became candidate'\npre_candidate = 'became pre-candidate'"),
+    }
+    checkout
+}
+
+#[apply(case)]
+#[ignore = "many runs"]
+#[each(FORMS)]
+fn the_correct_store_passes_the_suite(form: &str) {
+    described("correct", form).run(0, SUITE);
+}
+
+/// The bugs that break a rule of the suite, each with the entry of that rule.
+const RULE_BREAKERS: [(&str, &str); 8] = [
+    ("skips-pre-vote", "isolated-node"),
+    ("pre-vote-raises-term", "isolated-node"),
+    ("grants-despite-leader", "isolated-node"),
+    ("leader-grants", "asked-leader"),
+    ("never-rejoins", "higher-term"),
+    ("no-check-quorum", "check-quorum"),
+    ("read-after-step-down", "leader-returns"),
+    ("old-leader-skips-pre-vote", "successor-stays"),
+];
+
+#[apply(case)]
+#[ignore = "a sweep over bugs"]
+#[each(RULE_BREAKERS.map(|(bug, _)| bug))]
+fn a_rule_that_a_bug_breaks_holds_in_no_form_of_description(bug: &str) {
+    let (_, entry) = RULE_BREAKERS.iter().find(|(known, _)| *known == bug).expect(bug);
+    let mut states = BTreeMap::<String, Vec<Json>>::new();
+    for form in FORMS {
+        let summary = described(bug, form).json(1, &format!("{SUITE} {entry}"));
+        for rule in summary["cases"][0]["rules"].as_array().expect("a list") {
+            states.entry(rule["about"].to_string()).or_default().push(rule["state"].clone());
+        }
+    }
+    states.retain(|_, states| states.contains(&"broken".into()));
+    assert!(!states.is_empty() && states.values().flatten().all(|state| state != "held"), "{states:?}");
+}
