@@ -249,7 +249,7 @@ impl Recovery<'_> {
             return Some(Doubt::new(UnknownReason::Overload, self.deadline.why_unfair()?));
         }
         if self.undecided.is_empty() {
-            return None;
+            return super::rejoined::doubt(self.evidence);
         }
         let text = format!(
             "the run ended {} after the heal, before these nodes had recovered: {}",

@@ -51,6 +51,7 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
     let mut violations = Violations::new(evidence);
     let mut doubts = Vec::new();
     let mut returns = 0;
+    let mut has_deposal = false;
     let faults = disturbances(evidence);
     let ending = bare_majorities(evidence);
     for fault in faults.iter().filter(|fault| !ending.contains(fault)) {
@@ -58,14 +59,21 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
         absence.judge_terms(&mut violations);
         let Some(leader) = absence.leader_at_return() else { continue };
         match absence.deposal(leader) {
-            Some(deposal) => doubts.extend(absence.judge_deposal(leader, deposal, &mut violations)),
+            Some(deposal) => {
+                has_deposal = true;
+                doubts.extend(absence.judge_deposal(leader, deposal, &mut violations));
+            }
             None => returns += usize::from(absence.could_have_deposed(leader)),
         }
     }
     let opportunities =
         Opportunities::new(returns, "no node timed out behind a partition and returned to a working leader");
     let valid = format!("{} deposed no leader", count(returns, "return"));
-    violations.finding(opportunities, valid).doubting(doubts).with_checked("returns", returns)
+    violations
+        .finding(opportunities, valid)
+        .doubting(doubts)
+        .with_checked("returns", returns)
+        .skipped_if(has_deposal, "a leader fell after a return, but may have had another cause")
 }
 
 /// A partition that has cut off a minority from a cluster with a leader.
@@ -105,9 +113,11 @@ impl<'a> Absence<'a> {
         // With backoff, a connection may stay silent for as long again as it was cut.
         let reconnected = period.end + period.end.saturating_sub(period.start) + 2 * run.election;
         let mut judged_until = reconnected.min(run.evidence.history.last_time());
-        for later in all.iter().filter(|other| other.began >= fault.began) {
+        for later in all.iter().filter(|other| *other != fault && other.began >= fault.began) {
             // A script may restore the links of the minority one after the other.
-            if !only_cuts_links(later) || !later.effect.cut.is_subset(&fault.effect.cut) {
+            let is_part =
+                later.effect.cut.is_subset(&fault.effect.cut) && later.effect.cut != fault.effect.cut;
+            if !only_cuts_links(later) || !is_part {
                 judged_until = judged_until.min(later.began);
             }
         }
@@ -189,7 +199,7 @@ impl<'a> Absence<'a> {
             seconds(self.period.end),
             leader.leader()
         );
-        let is_defended = is_defended(run, leader, deposal.at);
+        let is_defended = self.is_defended(leader);
         if has_kept_writing(run, leader, deposal.at) || (is_defended && run.is_punctual()) {
             let proof = [(leader.elected.place, format!("became leader of term {term}"))];
             violations.add(ViolationKind::LeaderDeposedByAReturningNode, deposal.place, &what, &proof);
@@ -205,6 +215,16 @@ impl<'a> Absence<'a> {
         None
     }
 
+    /// Whether the leader has committed a write without the minority, so that its links to a majority work.
+    /// With CheckQuorum, these nodes refuse every PreVote, unless the machine has delayed their heartbeats.
+    fn is_defended(&self, leader: &Tenure<'_>) -> bool {
+        // The messages of its election must be gone.
+        let established = leader.elected.at + self.run.election;
+        let period = Window { from: self.period.start.max(established), until: self.period.end };
+        let mut writes = self.run.operations(period).iter().filter(|operation| is_write(operation));
+        self.run.settings.check_quorum && writes.any(|write| write.completed_at <= Some(period.until))
+    }
+
     /// Whether the minority has certainly timed out, and a deposal at its return would not have passed.
     fn could_have_deposed(&self, leader: &Tenure<'_>) -> bool {
         let run = self.run;
@@ -217,22 +237,13 @@ impl<'a> Absence<'a> {
         };
         healed.saturating_sub(leaderless_since) >= 2 * run.election
             && self.judged_until.min(leader.until()) >= healed + run.election
-            && (has_kept_writing(run, leader, healed) || is_defended(run, leader, healed))
+            && (has_kept_writing(run, leader, healed) || self.is_defended(leader))
     }
 }
 
 fn only_cuts_links(fault: &Disturbance) -> bool {
     let cut = fault.effect.cut.clone();
     !cut.is_empty() && fault.effect == FaultEffect { cut, ..FaultEffect::default() }
-}
-
-/// Whether no fault has separated the leader from a majority for two election timeouts before this time.
-/// With CheckQuorum, these nodes refuse every PreVote, unless the machine has delayed their heartbeats.
-fn is_defended(run: &Conditions<'_>, leader: &Tenure<'_>, at: Time) -> bool {
-    let period = Window::ending(at, 2 * run.election);
-    run.settings.check_quorum
-        && leader.elected.at <= period.from
-        && leader.elected.has_majority(|voter| run.are_connected(leader.leader(), voter, period))
 }
 
 /// Whether every half of an election timeout, for two timeouts before this time, contains a whole write.

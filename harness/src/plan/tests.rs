@@ -53,7 +53,10 @@ fn a_plain_run_is_the_tour_without_what_is_impossible() {
         ("--reads lease", &all[..4]),
     ] {
         let plan = plan(options, 1).expect(options);
-        assert_eq!(Vec::from_iter(plan.schedule.0.iter().map(|script| &*script.name)), parts, "{options}");
+        let mut scripts = Vec::from_iter(plan.schedule.0.iter().map(|script| &*script.name));
+        let has_ending = scripts.pop_if(|last| *last == "bare-majorities").is_some();
+        assert_eq!(has_ending, plan.nodes >= 3 && plan.system().shows_leader, "{options}");
+        assert_eq!(scripts, parts, "{options}");
         assert!(all.iter().all(|part| parts.contains(part) || plan.left_out.to_text().contains(part)));
         assert!(plan.duration().as_secs() <= 35, "{options}");
     }

@@ -16,6 +16,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 use std::io::{self, BufWriter, Write};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
@@ -61,6 +62,8 @@ pub(super) struct StepController {
     /// such clients.
     wanted: Mutex<(NodeId, Request)>,
     is_wanted: Notify,
+    /// Clients ask for this during a step command, which has locked the list of held links.
+    is_holding: AtomicBool,
 }
 
 /// For `replay --until`: the step after which the time is frozen, and the task to notify then. It has a lock
@@ -154,6 +157,7 @@ impl StepController {
             thread: Some(thread),
             wanted: Mutex::new((nodes[0], Request::Write)),
             is_wanted: Notify::new(),
+            is_holding: AtomicBool::new(false),
         })
     }
 
@@ -171,11 +175,12 @@ impl StepController {
             recorder.line = Some("heal".to_owned());
         }
         recorder.network.set_watched(link, !is_held);
+        self.is_holding.store(!recorder.held.is_empty(), Ordering::Relaxed);
     }
 
     /// Whether the script holds the messages of some link.
     pub(super) fn is_holding(&self) -> bool {
-        !self.shared.lock().held.is_empty()
+        self.is_holding.load(Ordering::Relaxed)
     }
 
     /// Takes one step that delivers the first segment of a link, or with `all`, those that are due within the

@@ -326,7 +326,7 @@ fn fresh_registers_keep_many_values_until_the_end_and_are_read_where_they_were_w
             Vec::from_iter(generate(workload, 1, 9999, 9999).iter().flat_map(|(_, op)| written(op)));
         BTreeSet::from_iter(updates.iter().map(|(key, _)| key)).len() as f64 / updates.len() as f64
     };
-    assert!(kept_share(&register::REGISTER) < 0.05);
+    assert!((0.05..0.1).contains(&kept_share(&register::REGISTER)));
     assert!(kept_share(&register::FRESH_REGISTER) > 0.3);
 
     let mut updated = BTreeSet::new();

@@ -29,7 +29,7 @@ fn clients_find_a_leader_that_no_follower_names_and_still_ask_an_old_one() {
     checkout.run(0, test);
     assert!(checkout.events("fail").is_empty());
     assert_only_answers(&checkout, NodeId(3));
-    assert_contains(&checkout.finding("recovery").to_string(), &["1 node served", "followers recover"]);
+    assert_contains(&checkout.read("results/latest/findings.json"), &["1 node served", "followers recover"]);
 
     // n1 now serves too, from other files.
     checkout.edit("mine.py", "node != 3", "node == 2\nsys.argv[1] += '/..' * (node == 1)");

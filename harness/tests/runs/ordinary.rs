@@ -16,7 +16,8 @@ const TOUR: &str = "";
 const RETURNS: &str = "--scenario returning-leader";
 
 /// Each bug, with the options that provoke it, and a checker that must report it.
-const BUGS: [(&str, &str, &str); 16] = [
+const BUGS: [(&str, &str, &str); 17] = [
+    ("applies-tail", RETURNS, "linearizable"),
     ("ack-by-index", RETURNS, "lost-writes"),
     ("ack-on-step-down", RETURNS, "lost-writes"),
     ("keeps-own-entries", RETURNS, "lost-writes"),

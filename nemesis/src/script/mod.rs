@@ -138,6 +138,7 @@ impl Script {
         let event_ms = election_ms * 3 / 2;
         let lengths = self.steps.iter().map(|instruction| match instruction.unmarked() {
             Instruction::Wait(time_ms) => *time_ms,
+            Instruction::Until(Condition::ReadBack, _) => 0,
             Instruction::Until(..) | Instruction::StepCommand(StepCommand::Elect { .. }) => event_ms,
             Instruction::Inject(_)
             | Instruction::Heal(_)
