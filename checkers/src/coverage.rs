@@ -308,8 +308,10 @@ fn undeclared_replies(evidence: &Evidence) -> Option<Doubt> {
         history.locate(first),
         printable(&reason.text, 300)
     );
-    let reply = if kind == UnknownReason::Overload { String::new() } else { identity(&reason.text) };
-    Some(Doubt::new(kind, text).about(reply))
+    if kind == UnknownReason::Overload {
+        return Some(Doubt::new(kind, text).excused_by(Exception::Overload));
+    }
+    Some(Doubt::new(kind, text).about(identity(&reason.text)))
 }
 
 /// The results of the final reads of one key.

@@ -4,7 +4,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use evidence::history::{History, RunStage};
 use evidence::receipts::failed_heal;
-use evidence::{Evidence, NO_LOGS};
+use evidence::{Evidence, Exception, NO_LOGS};
 
 use crate::explain::{cause, diagnosis};
 use crate::finding::{
@@ -224,7 +224,10 @@ fn discount_outages(evidence: &Evidence, findings: &mut [Finding]) {
             is_outage && diagnosis::completed_at(evidence, violation).is_some_and(|at| at < failed_at)
         });
         finding.total = finding.violations.len();
-        finding.doubts.push(Doubt::new(UnknownReason::UnprovenHeal, format!("not judged, because {failed}")));
+        finding.doubts.push(
+            Doubt::new(UnknownReason::UnprovenHeal, format!("not judged, because {failed}"))
+                .excused_by(Exception::FailedHeal),
+        );
         finding.summarize();
     }
 }

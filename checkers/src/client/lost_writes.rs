@@ -35,7 +35,7 @@ use crate::finding::{
 };
 use evidence::history::{History, NodeId, Object, Op, Operation, Reply, RunStage, Time, Value, by_key};
 use evidence::text::{count, seconds};
-use evidence::{Evidence, receipts};
+use evidence::{Evidence, Exception, receipts};
 use rustc_hash::FxHashSet;
 
 pub(crate) const CHECKER: Checker = Checker {
@@ -150,7 +150,7 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
     }
     let doubt = is_unsettled.then(|| {
         let text = "the final reads lack acknowledged writes, but ended before the cluster had to settle";
-        Doubt::new(UnknownReason::Incomplete, text.to_owned())
+        Doubt::new(UnknownReason::Incomplete, text.to_owned()).excused_by(Exception::UnfinishedRun)
     });
     let valid = format!("none of {} was lost", count(exposed, "acknowledged write"));
     let finding = Finding::new(

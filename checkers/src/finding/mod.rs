@@ -217,6 +217,9 @@ pub fn exceptions(findings: &[Finding]) -> BTreeMap<Exception, usize> {
     for (&exception, times) in findings.iter().flat_map(|finding| &finding.exceptions) {
         *all.entry(exception).or_default() += times;
     }
+    for exception in findings.iter().flat_map(|finding| &finding.doubts).filter_map(|doubt| doubt.exception) {
+        *all.entry(exception).or_default() += 1;
+    }
     all
 }
 

@@ -4,6 +4,7 @@
 //! find a violation, and [`Finding::verdict`] derives the verdict from them. So a checker that saw nothing is
 //! never valid.
 
+use evidence::Exception;
 use serde::{Deserialize, Serialize};
 
 use super::Finding;
@@ -101,12 +102,20 @@ pub struct Doubt {
     pub identity: String,
     /// One line that is understandable on its own.
     pub text: String,
+    /// The exception without which this would be a violation.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub exception: Option<Exception>,
 }
 
 impl Doubt {
     /// Creates a doubt without an identity.
     pub fn new(reason: UnknownReason, text: impl Into<String>) -> Self {
-        Self { reason, identity: String::new(), text: text.into() }
+        Self { reason, identity: String::new(), text: text.into(), exception: None }
+    }
+
+    /// Marks a doubt that stands in for a violation, so that reports count and name it.
+    pub(crate) fn excused_by(self, exception: Exception) -> Self {
+        Self { exception: Some(exception), ..self }
     }
 
     /// Sets the identity: a fixed tag, a name, or the system's own words.

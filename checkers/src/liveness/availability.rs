@@ -22,7 +22,7 @@
 
 use evidence::history::{Event, History, Source, is_update};
 use evidence::text::{count, seconds};
-use evidence::{Evidence, MajorityService, TimeLimit};
+use evidence::{Evidence, Exception, MajorityService, TimeLimit};
 
 use crate::finding::{Budget, Checker, Doubt, Finding, Opportunities, UnknownReason, ViolationForm};
 use crate::liveness::service::Service;
@@ -102,6 +102,7 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
             UnknownReason::Overload,
             format!("{outage}, but the machine was overloaded; replay the run with less load"),
         )
+        .excused_by(Exception::Overload)
     });
     let mut finding = Finding::new(Opportunities::new(opportunities, &missing), violations, held)
         .doubting(doubt)

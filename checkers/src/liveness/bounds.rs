@@ -12,7 +12,7 @@
 
 use evidence::history::{Event, EventRef, FaultAction, Outcome, RunStage};
 use evidence::timeline::{Counter, Timeline};
-use evidence::{Bound, Evidence, NO_LOGS, overload};
+use evidence::{Bound, Evidence, Exception, NO_LOGS, overload};
 use std::collections::BTreeMap;
 
 use crate::client::lost_writes;
@@ -93,7 +93,7 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
         if is_late && from < until {
             let text =
                 format!("{name} was {value}, but the machine was overloaded; replay the run with less load");
-            missed.push(Doubt::new(UnknownReason::Overload, text));
+            missed.push(Doubt::new(UnknownReason::Overload, text).excused_by(Exception::Overload));
         } else if bound.is_asserted && (bound.is_upper || was_scenario_completed) {
             // An incomplete scenario can explain that something happened too rarely, but not that it happened
             // too often.
@@ -102,6 +102,8 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
                 identity: name.clone(),
                 ..Violation::new(ViolationKind::OutOfBounds, vec![text], exceeding_events(evidence, bound))
             });
+        } else if bound.is_asserted {
+            missed.push(Doubt::new(UnknownReason::NotExercised, text).excused_by(Exception::UnfinishedRun));
         } else {
             missed.push(Doubt::new(UnknownReason::NotExercised, text));
         }

@@ -52,7 +52,14 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
             Event::NodeError { time, node, panic: true, .. }
             | Event::ChildCrash { time, node, .. }
             | Event::UnexpectedExit { time, node, .. }
-                if shortage::explains_exit(&evidence.history, *node, *time) => {}
+                if shortage::explains_exit(&evidence.history, *node, *time) =>
+            {
+                let text = format!(
+                    "{node} crashed or exited at {}, when the machine lacked a resource",
+                    seconds(*time)
+                );
+                doubts.push(Doubt::new(UnknownReason::Shortage, text).excused_by(Exception::Shortage));
+            }
             Event::NodeError { time, node, panic: true, text } if !ended_in_crash(evidence, *node, text) => {
                 crashes.push(survived_panic(evidence, index, *time, *node, text));
             }
@@ -81,7 +88,9 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
                 if cpu_ms.min(time.saturating_sub(began) / 1_000_000)
                     < evidence.expectations.recovery_limit_ms
                 {
-                    doubts.push(Doubt::new(UnknownReason::PossibleSpin, line));
+                    doubts.push(
+                        Doubt::new(UnknownReason::PossibleSpin, line).excused_by(Exception::UnfinishedRun),
+                    );
                     continue;
                 }
                 crashes.push(Violation {
@@ -137,11 +146,8 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
     // one reason.
     for exit in listed(exits, |exit| exit.identity.clone()) {
         if finding.doubts.iter().all(|doubt| doubt.identity != exit.identity) {
-            finding = finding.doubting([Doubt {
-                reason: UnknownReason::UnexpectedExit,
-                identity: exit.identity.clone(),
-                text: exit.headline(),
-            }]);
+            finding = finding
+                .doubting([Doubt::new(UnknownReason::UnexpectedExit, exit.headline()).about(&exit.identity)]);
         }
         finding.violations.push(exit);
     }

@@ -245,8 +245,16 @@ impl Recovery<'_> {
 
     /// Returns why the run shows neither a recovery nor a violation, if that is so.
     fn doubt(&self) -> Option<Doubt> {
-        if !self.late.is_empty() {
-            return Some(Doubt::new(UnknownReason::Overload, self.deadline.why_unfair()?));
+        if let Some(violation) = self.late.first() {
+            let Deadline { history, healed_at, .. } = self.deadline;
+            if !was_severe(history, healed_at, history.last_time()) {
+                return None;
+            }
+            let text = format!(
+                "{}, but the machine was too slow for the timeouts of the nodes; reduce the load",
+                violation.headline()
+            );
+            return Some(Doubt::new(UnknownReason::Overload, text).excused_by(Exception::Overload));
         }
         if self.undecided.is_empty() {
             return super::rejoined::doubt(self.evidence);
@@ -288,7 +296,7 @@ impl Recovery<'_> {
         let opportunities =
             Opportunities::new(servers - exited.len() - unproven.len(), "all nodes ended after the heal");
         let mut finding = match self.doubt() {
-            Some(doubt) => Finding::unknown(doubt.reason, doubt.text),
+            Some(doubt) => Finding::default().doubting([doubt]),
             None => Finding::new(opportunities, self.late, summary),
         };
         if let Some(node) = self.only_writer {
@@ -399,13 +407,6 @@ fn only_writer(evidence: &Evidence, healed_at: Time) -> Option<NodeId> {
     writers.first().copied().filter(|_| writers.len() == 1 && asked.len() > 1)
 }
 
-/// A boot that takes longer than these 30 s indicates a slow system or an overloaded machine.
-const SLOW_BOOT: Time = 30_000_000_000;
-/// After a slow boot, a late recovery is a violation only if the limit is at least this multiple of the boot.
-/// A restart takes longer than the boot, because the node competes with the clients and the other nodes for
-/// CPUs.
-const BOOTS_PER_RECOVERY: u64 = 3;
-
 /// The time limit for the recovery, with the data for the check.
 struct Deadline<'a> {
     history: &'a History,
@@ -444,25 +445,6 @@ impl<'a> Deadline<'a> {
     /// Returns whether a success was in time only because overloaded time counts in part.
     fn is_extended_for(&self, at: Time) -> bool {
         at - self.healed_at > self.limit && counted_between(self.history, self.healed_at, at) <= self.limit
-    }
-
-    /// Returns why even a correct system could have missed the limit on this machine, if it could.
-    fn why_unfair(&self) -> Option<String> {
-        let history = self.history;
-        let boot = history.stage_start(RunStage::Drive).unwrap_or(0);
-        if boot > SLOW_BOOT && boot > self.limit / BOOTS_PER_RECOVERY {
-            return Some(format!(
-                "the cluster did not recover within {}, but its boot alone took {}; increase --recovery-limit",
-                seconds(self.limit),
-                seconds(boot)
-            ));
-        }
-        if was_severe(history, self.healed_at, history.last_time()) {
-            let text =
-                "the cluster did not recover, but the machine was too slow for its timeouts; reduce the load";
-            return Some(text.to_owned());
-        }
-        None
     }
 
     /// Classifies the time of the first success, if there was one. Overloaded time counts only in part.

@@ -10,7 +10,7 @@ use evidence::history::trace::TraceEvent;
 use evidence::history::{NodeId, Time, is_write};
 use evidence::text::seconds;
 use evidence::timeline::leadership_intervals;
-use evidence::{Evidence, Observable};
+use evidence::{Evidence, Exception, Observable};
 
 use crate::finding::{Doubt, UnknownReason};
 
@@ -48,7 +48,7 @@ pub(super) fn doubt(evidence: &Evidence) -> Option<Doubt> {
         "a bare majority needed an election at {} before it could write, so one of its nodes may not have rejoined; `actions.status` would show that",
         seconds(election_at_the_end(evidence)?)
     );
-    Some(Doubt::new(UnknownReason::NotExercised, text))
+    Some(Doubt::new(UnknownReason::NotExercised, text).excused_by(Exception::UnhealthyPeriod))
 }
 
 /// Returns the nodes of the bare majorities that have acknowledged a write.

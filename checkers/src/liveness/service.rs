@@ -15,7 +15,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use evidence::connectivity::StablePeriod;
 use evidence::disturbance::{Disturbance, disturbances, until_healed};
 use evidence::history::trace::{SnapshotOrigin, TraceEvent};
-use evidence::history::{Completion, NodeId, OpKind, Operation, RunStage, Time, is_update, is_write};
+use evidence::history::{NodeId, OpKind, Operation, RunStage, Time, is_update, is_write};
 use evidence::overload::{counted, counted_between, was_severe};
 use evidence::text::{joined, seconds};
 use evidence::timeline::{Health, Window};
@@ -103,15 +103,14 @@ impl<'a> Service<'a> {
             let demand = Demand::in_period(period);
             let updates = self.late.iter().copied().filter(|operation| demand.includes(operation));
             let gap = self.times.longest_gap(updates, &written, (period.from, period.until));
-            let limit = self.extended_limit(planned, &demand, self.delay(period));
+            let limit = self.extended_limit(planned, &demand);
             match gap {
                 Some(gap) if gap.length() > limit.total() => {
                     self.judge_outage(&demand, &gap, &limit);
                     continue;
                 }
                 Some(gap) if gap.length() > planned.total() && demand.majority.is_some() => {
-                    let is_load = gap.length() > self.extended_limit(planned, &demand, 0).total();
-                    self.extended.push(if is_load { Exception::Load } else { Exception::UnhealthyPeriod });
+                    self.extended.push(Exception::UnhealthyPeriod);
                 }
                 _ => {}
             }
@@ -122,13 +121,11 @@ impl<'a> Service<'a> {
         opportunities
     }
 
-    /// Extends the planned limit by what a period adds, such as the boot of a restarted node, or timers that
-    /// were late.
-    fn extended_limit(&self, planned: &TimeLimit, demand: &Demand<'_>, lateness: Time) -> TimeLimit {
+    /// Extends the planned limit by what a period adds, such as the boot of a restarted node.
+    fn extended_limit(&self, planned: &TimeLimit, demand: &Demand<'_>) -> TimeLimit {
         let history = &self.evidence.history;
         let boot = history.stage_start(RunStage::Drive).unwrap_or(0);
-        let mut limit =
-            planned.in_period(demand.period, demand.majority.as_ref(), &self.faults, boot, lateness);
+        let mut limit = planned.in_period(demand.period, demand.majority.as_ref(), &self.faults, boot);
         limit.add("the transfer of a snapshot", self.snapshot_transfer(demand));
         limit
     }
@@ -227,20 +224,6 @@ impl<'a> Service<'a> {
         let stall = Some(Stall { node: None, from: gap.from, until: gap.until });
         self.violations
             .push(Violation { stall, ..Violation::new(kind, text, vec![history.locate(gap.event)]) });
-    }
-
-    /// Estimates how late timers fired on this machine during the period: the longest time by which a client
-    /// gave up later than its timeout. The nodes run on the same machine, so their timers may have been as
-    /// late. Only reads show this, because a write to a leader that is cut off has a much longer timeout.
-    fn delay(&self, period: &StablePeriod) -> Time {
-        let delay = self.late.iter().filter_map(|operation| {
-            let gave_up =
-                operation.op.is_read() && matches!(operation.completion, Some(Completion::Info { .. }));
-            let at = operation.completed_at.filter(|at| gave_up && *at >= period.from)?;
-            let took = at - operation.invoked_at;
-            (operation.invoked_at < period.until).then(|| took.saturating_sub(self.times.timeout))
-        });
-        delay.max().unwrap_or(0)
     }
 
     /// Returns the longest time in a window for which a node served no request at all.

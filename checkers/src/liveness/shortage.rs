@@ -8,7 +8,7 @@
 use evidence::history::{Event, History, NodeId, Resource, Time};
 use evidence::text::seconds;
 use evidence::timeline::{Health, Window};
-use evidence::{Evidence, overload};
+use evidence::{Evidence, Exception, overload};
 
 use super::STOP_LIMIT;
 use crate::explain::diagnosis;
@@ -59,7 +59,7 @@ pub(crate) fn discount_delays(evidence: &Evidence, findings: &mut [Finding]) {
         if let Some(violation) = explained.first() {
             let text = format!("{}, but {}", violation.title, doubt.text);
             finding.total = finding.violations.len();
-            finding.doubts.push(Doubt::new(UnknownReason::Shortage, text));
+            finding.doubts.push(Doubt::new(UnknownReason::Shortage, text).excused_by(Exception::Shortage));
             finding.summarize();
         }
     }

@@ -20,7 +20,7 @@ use evidence::history::trace::{LogIndex, Place, Progress, Term, Trace, TraceEven
 use evidence::history::{FaultEffect, History, Time, is_write};
 use evidence::overload::{self, counted_between};
 use evidence::text::count;
-use evidence::{Evidence, Observable};
+use evidence::{Evidence, Exception, Observable};
 
 use super::{Violations, is_wiped, time, when};
 use crate::finding::{Budget, Checker, Doubt, Finding, Opportunities, UnknownReason, ViolationKind};
@@ -261,7 +261,8 @@ impl<'a> NodeRecord<'a> {
             text += &format!(": `{}`", source.line);
         }
         text += "; the node has lost its term, unless `leader.term` matches more than its own, current term";
-        self.doubt = Some(Doubt::new(UnknownReason::ContraryEvidence, text));
+        self.doubt =
+            Some(Doubt::new(UnknownReason::ContraryEvidence, text).excused_by(Exception::AmbiguousEvidence));
     }
 
     /// Returns the last logged term that the node had held long enough to store it before this boot, without

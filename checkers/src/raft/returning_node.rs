@@ -208,7 +208,7 @@ impl<'a> Absence<'a> {
                 "{} {what}; it acknowledged too few writes to rule out a busy machine, so raise --rate or use --mode stepped",
                 when(run.evidence, deposal.place)
             );
-            return Some(Doubt::new(UnknownReason::Overload, text));
+            return Some(Doubt::new(UnknownReason::Overload, text).excused_by(Exception::Overload));
         } else {
             violations.excuse(Exception::UnhealthyPeriod, 1);
         }

@@ -5,11 +5,11 @@
 
 use std::collections::BTreeMap;
 
-use evidence::Evidence;
 use evidence::Observable;
 use evidence::history::NodeId;
 use evidence::history::trace::{Digest, LogIndex, Place, TraceEvent};
 use evidence::text::{count, joined, names};
+use evidence::{Evidence, Exception};
 
 use crate::finding::{Budget, Checker, Doubt, Finding, Violation, ViolationForm, ViolationKind};
 use crate::finding::{Opportunities, UnknownReason};
@@ -47,17 +47,21 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
                 "the nodes reported no comparable digests after the cluster had settled ({positions}); \
                  either `actions.digest` is wrong, or a node is stuck, lags behind or has different data"
             );
-            finding = finding.doubting([Doubt::new(UnknownReason::ContraryEvidence, text)]);
+            finding = finding
+                .doubting([Doubt::new(UnknownReason::ContraryEvidence, text)
+                    .excused_by(Exception::AmbiguousEvidence)]);
         }
     }
     match unsettled {
-        Some(index) if finding.proven_violations().next().is_none() => Finding::unknown(
-            UnknownReason::Undecided,
-            format!(
+        Some(index) if finding.proven_violations().next().is_none() => {
+            let text = format!(
                 "the digests differed at position {index} of the log, and then kept changing or could not be read; \
                  `actions.digest` should cover only the clients' data, or take `{{index}}`"
-            ),
-        ),
+            );
+            let doubt =
+                Doubt::new(UnknownReason::ContraryEvidence, text).excused_by(Exception::AmbiguousEvidence);
+            Finding::default().doubting([doubt])
+        }
         _ => finding,
     }
 }

@@ -87,7 +87,9 @@ pub(super) fn findings_of_run(history: &History, mut findings: Vec<Finding>) -> 
         let text = "the history records it, but lacks the events that prove it".to_owned();
         let mut finding = Finding::default().by(&checker);
         match kind {
-            SymptomKind::Unknown(reason) => finding.doubts.push(Doubt { reason, identity, text }),
+            SymptomKind::Unknown(reason) => {
+                finding.doubts.push(Doubt { exception: None, reason, identity, text })
+            }
             SymptomKind::Violation(kind) => {
                 let extent = recorded.period.map(|(onset, proven)| Extent {
                     nodes: recorded.nodes.clone(),

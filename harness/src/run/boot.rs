@@ -152,11 +152,13 @@ async fn wait_until_serving(
     stop: &StopRequest,
 ) -> Result<()> {
     let limit_s = cluster.system().of_each_group().map(|group| group.node.boot_limit_s).max().unwrap_or(0);
-    let mut client = cluster.client(node, plan.client_options());
+    let mut options = first_probe_options(plan);
+    let mut client = cluster.client(node, options.clone());
     let mut marker = Marker::of(plan, cluster, node);
     let (mut last_exit, mut exits) = (None::<UnexpectedExit>, BTreeMap::<NodeId, usize>::new());
     event::enter(Stage::Booting { node, obstacle: None });
     for attempt in 1.. {
+        let sent = Instant::now();
         let obstacle = match cluster.pending_step(node) {
             Some(step) => Err(format!("{step} (see {})", cluster.spec(node).steps_log().display())),
             None if !cluster.server_ids().contains(&node) => Ok(()),
@@ -190,9 +192,21 @@ async fn wait_until_serving(
             let others_serve = serves_elsewhere(plan, cluster, probe, node).await;
             return Err(timeout_error(cluster, node, message, others_serve, last_exit.as_ref()));
         }
+        // The request may have been slow instead of lost, so the next one gets more time.
+        let longer = plan.client_options().timeout.min(2 * sent.elapsed());
+        if longer > options.timeout {
+            options.timeout = longer;
+            client = cluster.client(node, options.clone());
+        }
         sleep(RETRY_PERIOD).await;
     }
     Ok(())
+}
+
+/// Many stores drop the requests that arrive before their first election, so a probe soon tries again.
+fn first_probe_options(plan: &Plan) -> systems::ClientOptions {
+    let timeout = Duration::from_millis(plan.operation_timeout_ms.min(crate::plan::OPERATION_TIMEOUT_MS));
+    systems::ClientOptions { timeout, ..plan.client_options() }
 }
 
 /// Whether the boot cannot succeed after this exit. `exits` counts those of each node during the wait for the

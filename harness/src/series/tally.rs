@@ -17,7 +17,7 @@ use super::covered::{CoverageCounts, Dimension};
 use super::suite::SuiteCase;
 use crate::failures::SavedSymptom;
 use crate::results::findings::SavedFindings;
-use crate::results::symptom::{SystemSymptom, symptoms};
+use crate::results::symptom::{Symptom, SymptomKind, SystemSymptom, symptoms};
 use crate::search::Coverage;
 use crate::spec::left_out::LeftOut;
 
@@ -54,6 +54,9 @@ pub(super) struct Tally {
     pub failures: Vec<FailureGroup>,
     /// The symptoms that the case expects or allows, in sorted order.
     pub allowed: Vec<FailureGroup>,
+    /// What would have been a violation, had noise not excused it, by seed.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub excused: BTreeMap<u64, String>,
     /// The counters of each run, by seed, if the entry is measured.
     pub samples: BTreeMap<u64, Sample>,
     /// The number of runs that were stopped early without a failure. They are not among `runs`, and cover
@@ -142,6 +145,11 @@ impl Tally {
             ..Self::default()
         };
         for (symptom, summary) in symptoms {
+            if symptom.is_noise()
+                && let Some(text) = excused_violation(found, &symptom)
+            {
+                tally.excused.entry(seed).or_insert(text);
+            }
             // A planted bug may also make nodes exit, which `any` does not match because it is not a
             // violation.
             let is_planted =
@@ -233,6 +241,7 @@ impl Tally {
         for group in other.allowed {
             add_group(&mut self.allowed, group);
         }
+        self.excused.extend(other.excused);
         self.samples.extend(other.samples);
         self.cut_short += other.cut_short;
         for (name, other) in other.checkers {
@@ -248,6 +257,13 @@ impl Tally {
         }
         self.errors.extend(other.errors);
     }
+}
+
+/// Describes the violation for which this doubt stands in, if there is one.
+fn excused_violation(found: &SavedFindings, symptom: &Symptom) -> Option<String> {
+    let finding = found.findings.iter().find(|finding| finding.checker == symptom.checker)?;
+    let mut excused = finding.doubts.iter().filter(|doubt| doubt.exception.is_some());
+    excused.find(|doubt| symptom.kind == SymptomKind::Unknown(doubt.reason)).map(|doubt| doubt.text.clone())
 }
 
 /// Merges a group into the one with the same symptom, or inserts it in order.

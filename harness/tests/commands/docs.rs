@@ -154,6 +154,11 @@ fn hidden_by(exception: Exception) -> &'static str {
             "a slow leader that cannot commit, but whose heartbeats prevent an election"
         }
         Exception::Load => "a timer that fires late only now and then; stepped runs show it",
+        Exception::Overload => "a node that hangs while the machine happens to be busy",
+        Exception::Shortage => "a node that never recovers from a disk that was full for a moment",
+        Exception::FailedHeal => "none that passes: such a run fails a night",
+        Exception::UnfinishedRun => "a lost write in a run that was interrupted",
+        Exception::AmbiguousEvidence => "none that passes: such a run fails a night",
         Exception::ExpectedExit => {
             "a node that stops after a harmless disk error, which it should have retried"
         }

@@ -113,3 +113,23 @@ fn a_node_that_only_reads_after_its_restart_has_not_recovered() {
         &["n1 served 0 of", "the leader n1 was", "error: no quorum", "not the leader"],
     );
 }
+
+#[apply(case)]
+fn a_slow_boot_does_not_excuse_a_node_that_never_recovers() {
+    require(Needs::Steps);
+    let script = "time.sleep(9999 if os.path.exists('started') else 32)\nopen('started', 'w')";
+    let checkout = crate::support::with_toy("node.boot_limit_s = 60", script);
+    checkout.write_steps(1, "wait 1; kill n1");
+    checkout.write_suite("system = './mine.toml', scenario = './steps.toml', mode = 'stepped', rate = 5, recovery-limit = '2s'");
+    let text = checkout.run(1, "nightly --runs 1 --jobs 1 --shrink-budget 0 --allow-programs");
+    assert!(text.contains("did not recover"), "{text}");
+}
+
+#[apply(case)]
+fn the_boot_does_not_wait_for_a_dropped_request() {
+    require(Needs::Steps);
+    let script = "delays = iter([9999])\ntoy.refuses = lambda: time.sleep(next(delays, 0))";
+    let checkout = crate::support::with_toy("", script);
+    checkout.run(0, &format!("{} --operation-timeout 20s", crate::support::STEPPED_ALONE));
+    assert!(time(&checkout.events("invoke")[0], "time") < 5_000_000_000);
+}

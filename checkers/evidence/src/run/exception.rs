@@ -29,6 +29,11 @@ pub enum Exception {
     ExpectedExit,
     OptionalStep,
     Quirk,
+    Overload,
+    Shortage,
+    FailedHeal,
+    UnfinishedRun,
+    AmbiguousEvidence,
 }
 
 impl Exception {
@@ -43,6 +48,11 @@ impl Exception {
             Self::ExpectedExit => "expected exit of a node",
             Self::OptionalStep => "optional fault or wait that did not happen",
             Self::Quirk => "declared deviation from Raft, or event without a log pattern",
+            Self::Overload => "possible violation on a machine that may have been too slow",
+            Self::Shortage => "exit or delay after the machine ran out of a resource",
+            Self::FailedHeal => "delay after a heal that failed",
+            Self::UnfinishedRun => "possible violation in a run that did not finish",
+            Self::AmbiguousEvidence => "possible violation that the description could also explain",
         }
     }
 
@@ -63,6 +73,21 @@ impl Exception {
             }
             Self::Quirk => {
                 "a deviation from Raft that the description or the preset of its library declares, or the absence of an event for which neither has a log pattern"
+            }
+            Self::Overload => {
+                "the verdict is unknown instead of invalid, unless the run is stepped: an outage, a missed bound or undeclared errors during a measured overload; a missed recovery during a severe one; a leader that falls at the return of a node, when too few writes show that it was on time"
+            }
+            Self::Shortage => {
+                "the verdict is unknown instead of invalid: a node that fails when the machine has run out of a resource, and any later delay"
+            }
+            Self::FailedHeal => {
+                "the verdict is unknown instead of invalid: a delay or an election in a run in which the harness could not undo a fault"
+            }
+            Self::UnfinishedRun => {
+                "the verdict is unknown instead of invalid: a busy node or missing writes when the run ended before their time limit; an asserted minimum when a fault of the scenario did not take effect"
+            }
+            Self::AmbiguousEvidence => {
+                "the verdict is unknown instead of invalid: a lower term after a restart, if nothing shows that the higher one had to be stored; digests that never become comparable"
             }
         }
     }

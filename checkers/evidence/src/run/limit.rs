@@ -48,8 +48,7 @@ impl TimeLimit {
         limit
     }
 
-    /// The limit for the `majority` of one period. `boot` is the time that the boot of the cluster took, and
-    /// `lateness` that by which the timers of the clients were late in the period.
+    /// The limit for the `majority` of one period. `boot` is the time that the boot of the cluster took.
     #[must_use]
     pub fn in_period(
         &self,
@@ -57,7 +56,6 @@ impl TimeLimit {
         majority: Option<&BTreeSet<NodeId>>,
         faults: &[Disturbance],
         boot: Time,
-        lateness: Time,
     ) -> Self {
         let mut booting = 0;
         let mut in_flight = 0;
@@ -76,7 +74,6 @@ impl TimeLimit {
         limit.add("the boot of a restarted node", booting);
         limit.add("packets that a healed delay still holds", in_flight);
         limit.add("slight delays", period.slight_delay.saturating_mul(2 * FAILOVER_STEPS));
-        limit.add("late timers on this machine", lateness.saturating_mul(FAILOVER_STEPS));
         limit
     }
 

@@ -211,6 +211,15 @@ impl SeriesSummary {
         for rule in rules.filter(|rule| rule.state == RuleState::Broken) {
             notices.push(("broken", format!("{} ({})", rule.about, rule.evidence)));
         }
+        for case in &self.cases {
+            if let Some((seed, text)) = case.tally.excused.first_key_value() {
+                let runs = count(case.tally.excused.len(), "run");
+                notices.push((
+                    "excused",
+                    format!("{}: a possible violation in {runs}; with seed {seed}, {text}", case.name),
+                ));
+            }
+        }
         notices.extend(self.warnings().into_iter().map(|line| ("warning", line)));
         for error in &self.errors {
             let labels = std::iter::once("error").chain(std::iter::repeat(""));
