@@ -112,7 +112,7 @@ pub(crate) async fn run(
     let has_switch = cluster.network().is_running();
     if driven.is_err() {
         // The harness itself may have been refused a resource.
-        cluster.record_shortages(&context.recorder, true);
+        cluster.record_shortages(&context.recorder, &[]);
     }
     let stopped = context.stop(cluster);
     if !has_switch {

@@ -79,3 +79,18 @@ fn only_a_low_limit_on_open_files_explains_a_crash() {
     test(1, 1024);
     assert_eq!(checkout.violations("crashes"), ["node-crashed"]);
 }
+
+#[apply(case)]
+fn a_logged_refusal_without_an_exit_is_no_shortage() {
+    let checkout = after_boot("print('retries on: Too many open files', file=sys.stderr)");
+    run_command(0, checkout.program("sh", "-c").arg(format!("ulimit -n 200 && {TEST}")));
+    assert!(checkout.events("shortage").is_empty());
+}
+
+#[apply(case)]
+fn a_series_names_the_crash_that_a_shortage_has_excused() {
+    let checkout = after_boot("[os.dup(2) for _ in range(2000)]");
+    let command = format!("ulimit -n 200 && {TEST} --mode real-time --runs 2 --recovery-limit 1s");
+    let text = run_command(2, checkout.program("sh", "-c").arg(command));
+    assert_contains(&text, &["excused", "n1 crashed or exited"]);
+}

@@ -4,7 +4,7 @@
 //! stacks that follow a panic can be so long that the end of the log does not show why a node died. Errors do
 //! not affect the verdict; reports quote them.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, VecDeque};
 use std::time::{Duration, Instant};
 
 use evidence::history::Resource;
@@ -94,8 +94,8 @@ pub(super) struct Errors {
     unreported: Vec<ErrorLine>,
     unreported_error: Option<String>,
     reported_at: Option<Instant>,
-    /// The resources that the node was refused since the last measurement of the machine.
-    pub(super) refusals: BTreeSet<Resource>,
+    /// When the node was last refused each resource.
+    pub(super) refusals: BTreeMap<Resource, Instant>,
 }
 
 impl Errors {
@@ -114,7 +114,7 @@ impl Errors {
             unreported: Vec::new(),
             unreported_error: None,
             reported_at: None,
-            refusals: BTreeSet::new(),
+            refusals: BTreeMap::new(),
         }
     }
 
@@ -138,7 +138,7 @@ impl Errors {
         }
         for (stream, added) in added.iter().enumerate() {
             let added = String::from_utf8_lossy(added);
-            self.refusals.extend(refusals_in(&added));
+            self.refusals.extend(refusals_in(&added).map(|resource| (resource, Instant::now())));
             for line in added.lines() {
                 self.read_line(stream, line);
             }

@@ -112,7 +112,8 @@ impl RunningCluster {
         for node in self.node_ids() {
             drop(self.errors(node, false));
         }
-        self.record_shortages(&recorder, true);
+        let exited = Vec::from_iter(self.states().boot_exits.iter().map(|exit| exit.node));
+        self.record_shortages(&recorder, &exited);
         // Stop all nodes now. A later exit would be recorded like that of a node which had booted.
         self.states().restarts.clear();
         self.stop_all();
@@ -215,7 +216,7 @@ impl RunningCluster {
         let lack = memory::lack().filter(|_| signal(status) == Some(Signal::SIGKILL));
         if let Some(reason) = &lack {
             status_seen += &format!(", {reason}");
-            self.errors(node, true).refusals.insert(Resource::Memory);
+            self.errors(node, true).refusals.insert(Resource::Memory, Instant::now());
         }
         let exit = UnexpectedExit {
             node,
@@ -271,8 +272,9 @@ impl RunningCluster {
             }
             let mut exits = std::mem::take(&mut cluster.states().boot_exits);
             exits.extend(cluster.unexpected_exits());
-            if !exits.is_empty() {
-                cluster.record_shortages(&recorder, true);
+            let is_due = cluster.states().shortages.is_due();
+            if is_due || !exits.is_empty() {
+                cluster.record_shortages(&recorder, &Vec::from_iter(exits.iter().map(|exit| exit.node)));
             }
             for node in cluster.node_ids() {
                 cluster.record_errors(node, &recorder, is_last);
@@ -314,7 +316,9 @@ impl RunningCluster {
         let children = errors.take_crashed_children(is_last);
         let lines = errors.take(is_last);
         drop(errors);
-        self.record_shortages(recorder, !children.is_empty() || lines.iter().any(|&(panic, _)| panic));
+        if !children.is_empty() || lines.iter().any(|&(panic, _)| panic) {
+            self.record_shortages(recorder, &[node]);
+        }
         for text in children {
             recorder.record(|time| Event::ChildCrash { time, node, text });
         }

@@ -1,146 +1,118 @@
 //! Detects that the machine has run out of disk space, memory, threads or open files.
 //!
 //! A node that dies of a full disk has no bug, but one that has filled the disk has. And a log line alone
-//! proves nothing about the machine. So a *shortage* needs both a sign and a measurement:
+//! proves nothing about the machine. So a *shortage* needs one of two things:
 //!
-//! - **The sign:** a node logs that the resource was refused, the kernel kills it for lack of memory, or
-//!   next to nothing is left.
-//! - **The measurement:** what is left, together with what the greediest node has taken since the boot, is
-//!   less than a node's *allowance*. That is a few times what a node used at the end of the boot.
+//! - A measurement shows that nothing is left.
+//! - A node fails just after it was refused the resource, and a measurement shows that little is left.
 //!
-//! A leak fails the measurement: the node either still holds more than its allowance, or has freed that much
-//! by dying. This rule has two limits: a leak during the boot is mistaken for a shortage, and a shortage that
-//! lasts only milliseconds goes unnoticed.
+//! Neither counts if a node has *leaked*, which means that it has grown to several times its size after the
+//! boot. So a leak during the boot is mistaken for a shortage. And a shortage that lasts only milliseconds
+//! goes unnoticed.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
+use std::sync::LazyLock;
 use std::time::{Duration, Instant};
 
+use checkers::STOP_LIMIT;
 use evidence::history::{Event, NodeId, Resource};
+use regex::RegexSet;
 use sandbox::os::resources;
 
 use super::RunningCluster;
 use crate::run::history_writer::Recorder;
+use crate::run::overload;
 
 const MIB: u64 = 1 << 20;
-/// The time between two measurements while no node reports a problem.
+/// The time between two measurements while no node fails.
 const PERIOD: Duration = Duration::from_millis(500);
-/// A node may take this many times what the largest one used at the end of the boot.
+/// With fewer [units](unit) than this left, a single request can be too large, such as that for a heap.
+const LITTLE: u64 = 1024;
+/// A node that grows by more than this many times its normal size leaks.
 const GROWTH_MAX: u64 = 4;
 /// The bytes that a node may need for one operation, apart from its value: a log entry and a few log lines.
 const OPERATION_BYTES: u64 = 1024;
-/// A node that is within its allowance may ask for this much disk space at once, for a new log segment.
-const SEGMENT_BYTES: u64 = 128 * MIB;
 
-/// The thresholds for one resource, in bytes, threads or files.
-struct Thresholds {
-    resource: Resource,
-    /// How the C library and the runtimes of common languages report a refusal, in lower case.
-    refusals: &'static [&'static str],
-    /// With less than this left, a request can fail at any moment, and its error may never be logged.
-    exhausted: u64,
-    /// The allowance during the boot, when nothing is known about the system.
-    boot_allowance: u64,
-    /// The lowest allowance after the boot.
-    allowance_min: u64,
-}
-
-const THRESHOLDS: [Thresholds; 5] = [
-    Thresholds {
-        resource: Resource::Inodes,
-        refusals: &["no space left", "enospc"],
-        exhausted: 1,
-        boot_allowance: 16,
-        allowance_min: 256,
-    },
-    Thresholds {
-        resource: Resource::DiskSpace,
-        refusals: &["no space left", "enospc", "disk full", "disk is full"],
-        exhausted: MIB,
-        boot_allowance: 1024 * MIB,
-        allowance_min: 16 * MIB,
-    },
-    Thresholds {
-        resource: Resource::Memory,
-        refusals: &[
-            "cannot allocate memory",
-            "out of memory",
-            "memoryerror",
-            "memory allocation",
-            "bad_alloc",
-        ],
-        exhausted: 4 * MIB,
-        boot_allowance: 2048 * MIB,
-        allowance_min: 32 * MIB,
-    },
-    Thresholds {
-        resource: Resource::Threads,
-        refusals: &["temporarily unavailable", "new thread", "new os thread", "native thread", "cannot fork"],
-        exhausted: 1,
-        boot_allowance: 256,
-        allowance_min: 32,
-    },
-    Thresholds {
-        resource: Resource::OpenFiles,
-        refusals: &["too many open files", "emfile"],
-        exhausted: 1,
-        boot_allowance: 1024,
-        allowance_min: 256,
-    },
+/// Each resource, and how the C library and the runtimes of common languages report a refusal.
+const REFUSALS: [(Resource, &str); 5] = [
+    (Resource::Inodes, "no space left|enospc"),
+    (Resource::DiskSpace, "no space left|enospc|disk (is )?full"),
+    (
+        Resource::Memory,
+        "cannot allocate memory|out of memory|(outof)?memoryerror|memory allocation|bad_alloc",
+    ),
+    (Resource::Threads, "temporarily unavailable|(new|new os|native) thread|cannot fork"),
+    (Resource::OpenFiles, "too many open files|emfile"),
 ];
 
 /// Returns the resources that these log lines report as refused.
 pub(super) fn refusals_in(log: &str) -> impl Iterator<Item = Resource> {
-    let log = log.to_ascii_lowercase();
-    let is_refused = move |limits: &&Thresholds| limits.refusals.iter().any(|text| log.contains(text));
-    THRESHOLDS.iter().filter(is_refused).map(|limits| limits.resource)
+    static PATTERNS: LazyLock<RegexSet> = LazyLock::new(|| {
+        RegexSet::new(REFUSALS.map(|(_, words)| format!(r"(?i-u)\b({words})")))
+            .expect("every run compiles them")
+    });
+    PATTERNS.matches(log).into_iter().map(|position| REFUSALS[position].0)
 }
 
-/// How much of a resource is left, and how much the largest node uses.
-#[derive(Clone, Copy, Debug)]
-struct Usage {
-    free: u64,
-    largest_node: u64,
+/// The smallest amount that is of any use to a node.
+fn unit(resource: Resource) -> u64 {
+    if resource.is_in_bytes() { MIB } else { 1 }
+}
+
+/// The size that counts as normal even for a node that has booted with next to nothing.
+fn smallest_node(resource: Resource) -> u64 {
+    match resource {
+        Resource::DiskSpace | Resource::Memory | Resource::Threads => 8 * unit(resource),
+        Resource::Inodes | Resource::OpenFiles => 64,
+    }
 }
 
 /// What has been measured so far.
 #[derive(Default)]
 pub(super) struct Shortages {
-    /// Empty until the cluster has booted.
-    after_boot: BTreeMap<Resource, Usage>,
+    /// The size of the largest node; empty until the cluster has booted.
+    after_boot: BTreeMap<Resource, u64>,
     measured_at: Option<Instant>,
+}
+
+impl Shortages {
+    /// Whether it is time for the next regular measurement.
+    pub(super) fn is_due(&self) -> bool {
+        self.measured_at.is_none_or(|at| at.elapsed() >= PERIOD)
+    }
 }
 
 impl RunningCluster {
     /// Notes what the nodes normally use. Call it at the end of the boot.
     pub(crate) fn measure_normal_usage(&self) {
-        let usage = THRESHOLDS.map(|limits| (limits.resource, self.usage(limits.resource)));
-        self.states().shortages.after_boot = usage.into();
+        let sizes = REFUSALS.map(|(resource, _)| (resource, self.largest_node(resource)));
+        self.states().shortages.after_boot = sizes.into();
     }
 
-    /// Records the current shortages. Unless a node `has_failed` or reports a refusal, this function measures
-    /// only once per [`PERIOD`].
-    pub(crate) fn record_shortages(&self, recorder: &Recorder, has_failed: bool) {
-        let mut refused = BTreeSet::new();
-        for (&node, errors) in &self.shared.errors {
-            let refusals = std::mem::take(&mut errors.lock().refusals);
-            refused.extend(refusals.into_iter().map(|resource| (resource, node)));
-        }
-        // A faulty disk is in memory, and is full when the nemesis says so.
-        refused.retain(|(resource, _)| !resource.is_on_disk() || self.shared.disks.is_empty());
-        let is_due = self.states().shortages.measured_at.is_none_or(|at| at.elapsed() >= PERIOD);
-        if !is_due && !has_failed && refused.is_empty() {
-            return;
-        }
+    /// Measures the machine, and records its shortages. The `failed` nodes have just exited or crashed.
+    pub(crate) fn record_shortages(&self, recorder: &Recorder, failed: &[NodeId]) {
         self.states().shortages.measured_at = Some(Instant::now());
         recorder.reserve_space();
+        // A lack of inodes and one of space cause the same error, so a leak of either explains it.
+        let has_leaked = |resource: Resource| {
+            let suspects = if resource.is_on_disk() {
+                vec![Resource::DiskSpace, Resource::Inodes]
+            } else {
+                vec![resource]
+            };
+            suspects.into_iter().any(|suspect| self.has_leaked(suspect, recorder.ok_operations()))
+        };
 
-        for limits in &THRESHOLDS {
-            let resource = limits.resource;
+        for (resource, _) in REFUSALS {
             let free = self.free(resource);
-            let is_exhausted = free < limits.exhausted;
-            let mut nodes = self.node_ids();
-            nodes.retain(|&node| is_exhausted || refused.contains(&(resource, node)));
-            if nodes.is_empty() || !self.is_short(limits, recorder.ok_operations()) {
+            let is_exhausted = free < unit(resource);
+            let mut nodes = Vec::new();
+            if is_exhausted {
+                nodes = self.node_ids();
+            } else if free < LITTLE * unit(resource) {
+                nodes.extend(failed.iter().filter(|&&node| self.was_refused(node, resource)));
+            }
+            if nodes.is_empty() || has_leaked(resource) {
                 continue;
             }
             let event = |time| Event::Shortage { time, resource, free, nodes };
@@ -153,23 +125,29 @@ impl RunningCluster {
         }
     }
 
-    /// Whether the machine has offered the nodes less than their allowance.
-    fn is_short(&self, limits: &Thresholds, operations: u64) -> bool {
-        let now = self.usage(limits.resource);
-        let Some(booted) = self.states().shortages.after_boot.get(&limits.resource).copied() else {
-            return now.free < limits.boot_allowance;
-        };
-        let mut normal = booted.largest_node;
-        if limits.resource.is_in_bytes() {
+    /// Whether the machine has just refused the node this resource, according to its log or to the kernel.
+    fn was_refused(&self, node: NodeId, resource: Resource) -> bool {
+        // A faulty disk is in memory, and is full when the nemesis says so.
+        if resource.is_on_disk() && !self.shared.disks.is_empty() {
+            return false;
+        }
+        let refused_at = self.shared.errors[&node].lock().refusals.get(&resource).copied();
+        refused_at.is_some_and(|at| overload::elapsed(at) <= Duration::from_nanos(STOP_LIMIT))
+    }
+
+    /// Whether a node has grown by far more than the data of this number of operations explains.
+    fn has_leaked(&self, resource: Resource, operations: u64) -> bool {
+        let Some(booted) = self.states().shortages.after_boot.get(&resource).copied() else { return false };
+        let mut normal = booted.max(smallest_node(resource));
+        if resource.is_in_bytes() {
             normal += operations * (OPERATION_BYTES + u64::from(self.shared.plan.value_bytes.unwrap_or(0)));
         }
-        let allowance = limits.allowance_min.max(GROWTH_MAX * normal);
-        let offered = offered(booted, now, self.node_ids().len() as u64);
-        // A lack of inodes causes the same error.
-        let lacks_segment = limits.resource == Resource::DiskSpace
-            && now.free < SEGMENT_BYTES
-            && self.free(Resource::Inodes) > 0;
-        offered < allowance || (lacks_segment && offered - now.free < allowance)
+        let mut size = self.largest_node(resource);
+        // Only files outlast a process. Of the rest, a node that has died of a refusal held all that is free now.
+        if !resource.is_on_disk() {
+            size = size.max(self.free(resource));
+        }
+        size.saturating_sub(booted) > GROWTH_MAX * normal
     }
 
     fn free(&self, resource: Resource) -> u64 {
@@ -182,9 +160,8 @@ impl RunningCluster {
         }
     }
 
-    fn usage(&self, resource: Resource) -> Usage {
-        let used = self.node_ids().into_iter().map(|node| self.used_by(node, resource));
-        Usage { largest_node: used.max().unwrap_or(0), free: self.free(resource) }
+    fn largest_node(&self, resource: Resource) -> u64 {
+        self.node_ids().into_iter().map(|node| self.used_by(node, resource)).max().unwrap_or(0)
     }
 
     fn used_by(&self, node: NodeId, resource: Resource) -> u64 {
@@ -209,24 +186,13 @@ impl RunningCluster {
     }
 }
 
-/// Returns the most that one of the `nodes` could have taken since the boot.
-fn offered(booted: Usage, now: Usage, nodes: u64) -> u64 {
-    let growth = now.largest_node.saturating_sub(booted.largest_node);
-    // If other programs have taken most of what is gone, the shortage is theirs, however much a node has
-    // grown.
-    let is_taken_by_others = growth * nodes < booted.free.saturating_sub(now.free) / 2;
-    if is_taken_by_others { now.free } else { now.free.saturating_add(growth) }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
-    fn what_a_node_has_leaked_was_offered_to_it() {
-        let booted = Usage { free: 1000, largest_node: 10 };
-        assert_eq!(offered(booted, Usage { free: 0, largest_node: 1010 }, 3), 1000, "it still runs");
-        assert_eq!(offered(booted, Usage { free: 1010, largest_node: 10 }, 3), 1010, "it has died");
-        assert_eq!(offered(booted, Usage { free: 0, largest_node: 60 }, 3), 0, "another program has leaked");
+    fn an_option_of_the_jvm_is_no_refusal() {
+        assert_eq!(refusals_in("arguments: -XX:+HeapDumpOnOutOfMemoryError").next(), None);
+        assert_eq!(refusals_in("java.lang.OutOfMemoryError: Java heap space").next(), Some(Resource::Memory));
     }
 }
