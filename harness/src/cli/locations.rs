@@ -59,7 +59,9 @@ impl Locations {
                 stepper::enter(plan.node_ids().len(), plan.seed, plan.date, plan.has_faulty_disks())
             })
             .map_err(|error| {
-                Error::harness(format!("failed to step the run: {error}")).help("use --mode real-time")
+                let lacks_files = error.raw_os_error() == Some(nix::libc::EMFILE);
+                let help = if lacks_files { "raise `ulimit -n`" } else { "use --mode real-time" };
+                Error::harness(format!("failed to step the run: {error}")).help(help)
             })?;
         }
         if plan.schedule.needs(Needs::Threads) {

@@ -103,6 +103,7 @@ pub(crate) async fn run(
         Ok(()) if !cluster.cannot_be_stepped() => tokio::select! {
             biased;
             Err(error) = context.freeze_time(&cluster) => Err(error),
+            error = cluster.tracer_failure() => Err(error),
             driven = context.drive(&cluster) => driven,
             never = event::tick() => never,
         },

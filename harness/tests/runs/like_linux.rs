@@ -3,10 +3,13 @@
 use std::time::UNIX_EPOCH;
 
 use nemesis::faults::Needs;
+use nix::sys::signal::Signal;
 use serde_json::Value as Json;
 use test_runner::require;
 
-use crate::support::{Checkout, STEPPED_ALONE, run_command, with_ordinary, with_script};
+use crate::support::{
+    Checkout, STEPPED_ALONE, require_exactness, run_command, send, with_ordinary, with_script,
+};
 
 const ORDINARY: &str = "test --system kv.toml --mode stepped --seed 1 --nodes 3 --rate 10";
 
@@ -109,4 +112,90 @@ fn a_timer_in_real_time_ends_a_stepped_run_as_unknown() {
     let checkout = with_script("signal.alarm(1000)");
     assert!(checkout.run(2, STEPPED_ALONE).contains("uses alarm"));
     assert_eq!(checkout.finding("coverage")["doubts"][0]["reason"], "not-steppable");
+}
+
+const OUTPUT: &str = "results/latest/nodes/n1/stdout.log";
+
+fn native_timer_probes(checkout: &Checkout) -> String {
+    let native = run_command(0, &mut checkout.program("python3", "timer_probes.py"));
+    assert!(native.contains("True") && !native.contains("False"), "{native}");
+    native
+}
+
+#[apply(case)]
+fn timers_behave_the_same_natively_and_stepped() {
+    require(Needs::Steps);
+    let checkout = with_script("import timer_probes");
+    checkout.run(0, STEPPED_ALONE);
+    assert_eq!(checkout.read(OUTPUT), native_timer_probes(&checkout));
+}
+
+#[apply(case)]
+#[ignore = "needs enough CPU within a limit in real time"]
+fn timers_behave_the_same_natively_and_skewed() {
+    require(Needs::Packets);
+    require(Needs::Clocks);
+    // A timer from before the faults must count the step. The probes then run on the fast clock.
+    let script = "
+import ctypes, struct
+libc, began = ctypes.CDLL(None), time.monotonic()
+timer = libc.timerfd_create(1, 0)
+libc.timerfd_settime(timer, 0, struct.pack('4q', 0, 10**8, 0, 10**8), None)
+open('done', 'w')
+while time.monotonic() < began + 60: time.sleep(0.1)
+time.sleep(4)
+assert abs(struct.unpack('Q', os.read(timer, 8))[0] / 10 - (time.monotonic() - began)) < 0.5
+import timer_probes";
+    let checkout = with_script(script);
+    checkout.write_steps(
+        1,
+        "wait 1; clock-step:clock=monotonic:offset_ms=60000 n1; until injected; heal; until healed; \
+        clock-rate:clock=both:rate_percent=300 n1; wait 5",
+    );
+    checkout.run(0, "test --system mine.toml --scenario ./steps.toml --mode real-time --seed 1 --rate 20");
+    assert_eq!(checkout.read(OUTPUT), native_timer_probes(&checkout));
+}
+
+#[apply(case)]
+fn a_timer_that_outlives_its_descriptor_cannot_be_stepped() {
+    require(Needs::Steps);
+    let script =
+        "from timer_probes import set_timer, timer\nset_timer(0, 0.1)\nos.dup(timer)\nos.close(timer)";
+    let text = with_script(script).run(2, STEPPED_ALONE);
+    assert!(text.contains("has a timerfd that cannot be stepped"), "{text}");
+}
+
+#[apply(case)]
+fn the_usual_limit_on_descriptors_does_not_limit_the_threads() {
+    require(Needs::Steps);
+    let checkout = with_script(
+        "import threading\nfor _ in range(520): threading.Thread(target=threading.Event().wait).start()",
+    );
+    let test = |status, limit: u32| {
+        run_command(
+            status,
+            checkout.program("sh", "-c").arg(format!("ulimit -n {limit} && harness {STEPPED_ALONE}")),
+        )
+    };
+    test(0, 1024);
+    let text = test(255, 150);
+    assert!(text.contains("raise `ulimit -n`"), "{text}");
+}
+
+#[apply(case)]
+fn a_suspended_run_has_no_real_time_thread() {
+    use std::os::unix::process::CommandExt;
+
+    require_exactness();
+    // The node can leave its loop only as an ordinary thread.
+    let checkout =
+        with_script("print('looping')\nwhile os.sched_getscheduler(0) == os.SCHED_FIFO: time.sleep(0.01)");
+    checkout.edit("mine.toml", "node.command", "node.boot_limit_s = 600\nnode.command");
+    let mut run = checkout.command(STEPPED_ALONE).process_group(0).spawn().expect("it starts");
+    checkout.wait_for_text(OUTPUT, "looping");
+    send(Signal::SIGTSTP, &run);
+    checkout.wait_for_text(&format!("/proc/{}/status", run.id()), "T (stopped)");
+    send(Signal::SIGCONT, &run);
+    assert!(run.wait().expect("it is our child").success());
+    assert!(checkout.read("results/latest/history.jsonl").contains("the run was suspended"));
 }

@@ -364,6 +364,11 @@ impl RunningCluster {
                 Notice::Signalled { program, signal } => {
                     signalled.extend(Signal::try_from(signal).map(|signal| (program, signal)));
                 }
+                Notice::TracerFailed(error) => {
+                    self.shared
+                        .tracer_failure
+                        .send_replace(Some(format!("failed to trace the clocks of {node}: {error}")));
+                }
                 Notice::NotSteppable(reason) => self.states().obstacle_to_stepping = Some(reason),
             }
         }

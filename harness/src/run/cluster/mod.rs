@@ -99,6 +99,8 @@ struct ClusterParts {
     fault_is_near: tokio::sync::Notify,
     /// How many passes over all keys the nemesis has asked for that are not finished.
     read_backs: tokio::sync::watch::Sender<usize>,
+    /// The error with which the tracer of a node has given up.
+    tracer_failure: tokio::sync::watch::Sender<Option<String>>,
 }
 
 /// What has happened to the nodes so far.
@@ -191,6 +193,7 @@ impl RunningCluster {
                 paused_clients: PausedClients::default(),
                 fault_is_near: tokio::sync::Notify::new(),
                 read_backs: tokio::sync::watch::Sender::new(0),
+                tracer_failure: tokio::sync::watch::Sender::new(None),
             }),
         })
     }
@@ -342,6 +345,13 @@ impl RunningCluster {
     /// Waits until a fault is about to hit.
     pub(super) async fn next_fault(&self) {
         self.shared.fault_is_near.notified().await;
+    }
+
+    /// Waits until the tracer of a node fails. The node then hangs through no fault of its own.
+    pub(super) async fn tracer_failure(&self) -> Error {
+        let mut failure = self.shared.tracer_failure.subscribe();
+        let message = failure.wait_for(Option::is_some).await.expect("the cluster owns the sender").clone();
+        Error::harness(message.unwrap_or_default())
     }
 
     /// Waits until the nemesis wants every key to be read.

@@ -221,6 +221,8 @@ pub enum Notice {
     },
     /// The node does not follow stepped time, for this reason.
     NotSteppable(String),
+    /// The tracer has left a thread stopped after this error, so the run must end.
+    TracerFailed(String),
 }
 
 /// Returns the time of the clock with this kernel id, in nanoseconds.

@@ -27,6 +27,8 @@ pub(crate) enum Timed {
     IfPositive(u32),
     /// The system call is traced if the argument with this index has this value.
     IfEqual(u32, i32),
+    /// The same, with two values.
+    IfEither(u32, [i32; 2]),
     /// The system call is not traced, and returns 0 without any effect.
     Skipped,
 }
@@ -86,6 +88,13 @@ pub(crate) fn program(further: &[(i64, Timed)]) -> Vec<libc::sock_filter> {
                 op(RETURN, TRACE),
                 op(RETURN, ALLOW),
             ],
+            Timed::IfEither(nth, [one, other]) => vec![
+                op(LOAD, argument_low(nth)),
+                jump(IF_EQUAL, one.cast_unsigned(), 1, 0),
+                jump(IF_EQUAL, other.cast_unsigned(), 0, 1),
+                op(RETURN, TRACE),
+                op(RETURN, ALLOW),
+            ],
             Timed::IfPositive(nth) => vec![
                 op(LOAD, argument_low(nth)),
                 jump(IF_EQUAL, 0, 2, 0),
@@ -99,12 +108,13 @@ pub(crate) fn program(further: &[(i64, Timed)]) -> Vec<libc::sock_filter> {
     }
     let with_timeout = if_pointer(3);
     let futex = u32::try_from(libc::SYS_futex).expect("system calls have small numbers");
-    program.push(jump(IF_EQUAL, futex, 0, 5 + with_timeout.len() as u8));
+    program.push(jump(IF_EQUAL, futex, 0, (2 + waits::FUTEX_WAITS.len() + with_timeout.len()) as u8));
     program.extend([op(LOAD, argument_low(1)), op(AND, waits::FUTEX_COMMAND_MASK)]);
     for (nth, command) in waits::FUTEX_WAITS.into_iter().enumerate() {
         // If the command is not one of `FUTEX_WAITS`, the filter program jumps to the final `ALLOW`.
-        let (then, otherwise) = if nth == 2 { (0, with_timeout.len() as u8) } else { (2 - nth as u8, 0) };
-        program.push(jump(IF_EQUAL, command, then, otherwise));
+        let remaining = (waits::FUTEX_WAITS.len() - 1 - nth) as u8;
+        let otherwise = if remaining == 0 { with_timeout.len() as u8 } else { 0 };
+        program.push(jump(IF_EQUAL, command, remaining, otherwise));
     }
     program.extend(with_timeout);
     program.push(op(RETURN, ALLOW));

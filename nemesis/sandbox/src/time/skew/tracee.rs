@@ -47,6 +47,15 @@ impl Tracee {
         Ok(ptrace::setregs(self.0, registers.0)?)
     }
 
+    /// Drops the error of an access to this thread if the thread was killed meanwhile. Its exit is then a later
+    /// event. A kill can surface as almost any error, but it is the only way out of a ptrace stop.
+    pub(crate) fn unless_killed(self, result: io::Result<()>) -> io::Result<()> {
+        match result {
+            Err(_) if self.registers().is_err_and(|error| has_ended(&error)) => Ok(()),
+            result => result,
+        }
+    }
+
     pub(crate) fn is_64_bit(self) -> io::Result<bool> {
         let mut bytes = [0_u8; size_of::<Registers>()];
         let mut buffer = libc::iovec { iov_base: bytes.as_mut_ptr().cast(), iov_len: bytes.len() };
@@ -100,6 +109,19 @@ impl Tracee {
                 status => return Ok(status?),
             }
         }
+    }
+}
+
+/// Whether ptrace or a file in `/proc` reports that there is no such thread.
+pub(crate) fn has_ended(error: &io::Error) -> bool {
+    matches!(error.raw_os_error(), Some(libc::ESRCH | libc::ENOENT))
+}
+
+/// Ignores that a thread has ended before a request could reach it.
+pub(crate) fn unless_ended(result: nix::Result<()>) -> io::Result<()> {
+    match result {
+        Err(Errno::ESRCH) => Ok(()),
+        result => Ok(result?),
     }
 }
 

@@ -29,8 +29,8 @@ use nix::unistd::Pid;
 
 use super::inject;
 use super::page::Page;
-use super::timers::Timers;
-use super::tracee::Tracee;
+use super::timers::{Timer, Timers};
+use super::tracee::{Tracee, unless_ended};
 use super::unhooked::name;
 use super::waits::Wait;
 use crate::time::Notice;
@@ -76,6 +76,8 @@ pub(crate) struct TracedThread {
     process: Option<Pid>,
     /// The current wait of the thread, or its last wait.
     pub wait: Option<Wait>,
+    /// During a call on a timerfd, the setting that the timer had before.
+    old_timer: Option<Timer>,
     /// Whether the thread is in an exec system call that has already loaded the new program but has not
     /// returned yet.
     in_exec: bool,
@@ -87,7 +89,9 @@ pub(crate) struct TracedThread {
 impl TracedThread {
     /// Whether the thread must stop at the end of its current system call.
     fn must_stop_at_syscall_exit(&self) -> bool {
-        self.in_exec || self.wait.is_some_and(|wait| wait.needs_end || wait.timer.is_some())
+        self.in_exec
+            || self.old_timer.is_some()
+            || self.wait.is_some_and(|wait| wait.needs_end || wait.timer.is_some())
     }
 }
 
@@ -98,9 +102,11 @@ pub(crate) fn trace(leader: Pid, page: Arc<Page>, exit_status: &SharedExitStatus
     // The newest threads come first, so that a child is known when its parent ends.
     for (pid, status) in iter::from_fn(|| pending_events(true)).flat_map(|events| events.into_iter().rev()) {
         if libc::WIFSTOPPED(status) {
-            // `stopped` fails only if the thread was killed in the meantime. A killed thread does not have to
-            // be continued.
-            let _ = tracer.stopped(pid, libc::WSTOPSIG(status), status >> 16);
+            let handled = tracer.stopped(pid, libc::WSTOPSIG(status), status >> 16);
+            if let Err(error) = Tracee(pid).unless_killed(handled) {
+                // The thread stays stopped, until the harness has read this and ends the run.
+                tracer.page.notify(&Notice::TracerFailed(error.to_string()));
+            }
         } else {
             tracer.ended(pid, status);
             // The restarter needs another process to signal if its current process has just ended.
@@ -143,7 +149,17 @@ impl Tracer {
         match (event, signal) {
             // The filter has stopped the thread at the beginning of a wait.
             (libc::PTRACE_EVENT_SECCOMP, _) => {
-                thread.wait = Wait::begin(tracee, process, &self.page, thread.wait.as_ref()).ok();
+                thread.wait = match Wait::begin(tracee, process, &self.page, thread.wait.as_ref()) {
+                    Ok(wait) => Some(wait),
+                    // A program may forbid access to its memory, or have no room on its stack.
+                    Err(error) if matches!(error.raw_os_error(), Some(libc::EPERM | libc::EFAULT)) => {
+                        self.page.unhooked.add(tracee, process, &format!("waits in real time ({error})"));
+                        None
+                    }
+                    Err(error) => return Err(error),
+                };
+                let query = thread.wait.and_then(|wait| wait.timer_query());
+                thread.old_timer = query.and_then(|(descriptor, _)| self.timers.get((process, descriptor)));
                 // An adjustment during the system call could overwrite the new setting of the timer.
                 if let Some((id, _)) = thread.wait.and_then(|wait| wait.timer) {
                     self.timers.remove(id);
@@ -160,8 +176,17 @@ impl Tracer {
                         self.page.unhooked.add(tracee, process, &format!("reads the real time ({error})"));
                     }
                 } else if let Some(wait) = &mut thread.wait {
-                    if let Some((id, timer)) = wait.timer.take() {
-                        self.timers.insert(id, timer);
+                    if let Some((_, address)) = wait.timer_query() {
+                        let has_succeeded = tracee.registers()?.result() == 0;
+                        let old = thread.old_timer.take();
+                        if has_succeeded && let Some(old) = old {
+                            old.report(tracee, address, &self.page)?;
+                        }
+                        if let Some((id, new)) = wait.timer.take()
+                            && let Some(timer) = if has_succeeded { Some(new) } else { old }
+                        {
+                            self.timers.insert(id, timer);
+                        }
                     }
                     if wait.needs_end {
                         wait.end(tracee, &self.page)?;
@@ -182,7 +207,7 @@ impl Tracer {
             }
             // A clock has changed. This signal is meant for the tracer, so it is not delivered.
             (0, libc::SIGSTOP) if is_restart_request(pid) => {
-                self.interrupt_all(pid);
+                self.interrupt_all(pid)?;
                 let thread = self.threads.entry(pid).or_default();
                 if let Some(wait) = &mut thread.wait {
                     wait.interrupt(tracee)?;
@@ -225,11 +250,11 @@ impl Tracer {
 
     /// Interrupts the waits of all threads except `but`. The interrupted waits restart immediately with the
     /// current state of the clock.
-    fn interrupt_all(&self, but: Pid) {
+    fn interrupt_all(&self, but: Pid) -> io::Result<()> {
         for &pid in self.threads.keys().filter(|&&pid| pid != but) {
-            // `interrupt` fails only if the thread has ended. A thread that has ended has no wait.
-            let _ = ptrace::interrupt(pid);
+            unless_ended(ptrace::interrupt(pid))?;
         }
+        Ok(())
     }
 }
 

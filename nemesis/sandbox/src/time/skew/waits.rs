@@ -30,7 +30,7 @@ use super::page::Page;
 use super::timers::{self, Timer, TimerId};
 use super::tracee::Tracee;
 use crate::os::proc;
-use crate::time::now_ns;
+use crate::time::{Clock, now_ns};
 
 /// The traced system calls, each with the condition under which it is traced. `futex` is also traced, but is
 /// not in this list, because only some of its commands wait.
@@ -47,21 +47,28 @@ pub(crate) const TRACED: &[(i64, Timed)] = &[
     (libc::SYS_rt_sigtimedwait, Timed::IfPointer(2)),
     (libc::SYS_semtimedop, Timed::IfPointer(3)),
     (libc::SYS_io_getevents, Timed::IfPointer(4)),
+    (IO_PGETEVENTS, Timed::IfPointer(4)),
     (libc::SYS_io_uring_enter, Timed::IfPointer(4)),
     (libc::SYS_futex_waitv, Timed::IfPointer(3)),
     (libc::SYS_mq_timedreceive, Timed::IfPointer(4)),
     (libc::SYS_mq_timedsend, Timed::IfPointer(4)),
     (libc::SYS_timerfd_settime, Timed::Always),
+    (libc::SYS_timerfd_gettime, Timed::Always),
     (libc::SYS_timer_settime, Timed::Always),
     (libc::SYS_setitimer, Timed::IfEqual(0, libc::ITIMER_REAL)),
     (legacy::ALARM, Timed::Always),
-    (libc::SYS_setsockopt, Timed::IfEqual(2, libc::SO_RCVTIMEO)),
+    (libc::SYS_setsockopt, Timed::IfEither(2, [libc::SO_RCVTIMEO, libc::SO_SNDTIMEO])),
 ];
+
+/// The crate libc lacks this number.
+const IO_PGETEVENTS: i64 = if cfg!(target_arch = "x86_64") { 333 } else { 292 };
 
 /// The bits of a futex operation that contain the command. The other bits are flags.
 pub(crate) const FUTEX_COMMAND_MASK: u32 = 0x7f;
-/// The futex commands that wait: WAIT, WAIT_BITSET, WAIT_REQUEUE_PI.
-pub(crate) const FUTEX_WAITS: [u32; 3] = [0, 9, 11];
+/// The futex commands that wait: WAIT, WAIT_BITSET, WAIT_REQUEUE_PI, and the [`FUTEX_LOCKS`].
+pub(crate) const FUTEX_WAITS: [u32; 5] = [0, 9, 11, FUTEX_LOCKS[0], FUTEX_LOCKS[1]];
+/// LOCK_PI and LOCK_PI2, whose timeouts are only [reported](super::fixed_timers).
+const FUTEX_LOCKS: [u32; 2] = [6, 13];
 const FUTEX_CLOCK_REALTIME: u64 = 256;
 
 /// Flags of io_uring_enter(2): its fifth argument points to a struct with a timeout; this timeout is a
@@ -125,6 +132,8 @@ impl Wait {
             timer: None,
         };
         let Some(timeout) = Timeout::of(tracee, &original) else {
+            // A wrong pointer is for the kernel to report. But the stack can only be unreadable to the tracer.
+            tracee.read_u64(original.scratch())?;
             wait.needs_end = fixed_timers::begin(tracee, process, page, registers).is_some();
             return Ok(wait);
         };
@@ -155,7 +164,9 @@ impl Wait {
                 Some(mapping) => {
                     wait.due = Some((clock, ns));
                     is_over = ns <= mapping.base_fake_ns;
-                    slot.put(tracee, &mut call, mapping.real_ns(ns))?;
+                    // A stepped time that has passed may still lie ahead on the kernel's clock.
+                    let real = if is_over && page.is_stepped() { 1 } else { mapping.real_ns(ns) };
+                    slot.put(tracee, &mut call, real)?;
                     true
                 }
                 None => false,
@@ -164,6 +175,9 @@ impl Wait {
             // change of the clock.
             Timeout::Timer { descriptor, interval_ns, value_ns, is_absolute } => {
                 let id = (process, descriptor);
+                if original.arguments[1] & libc::TFD_TIMER_CANCEL_ON_SET as u64 != 0 {
+                    page.unhooked.add_fixed_timer(process, "TFD_TIMER_CANCEL_ON_SET");
+                }
                 // A relative timer ignores steps of REALTIME, even if it was created for this clock.
                 let clock = if is_absolute { timer_clock(id) } else { libc::CLOCK_MONOTONIC };
                 let (mapping, now) = (page.mapping_of_timers(clock), now_ns(clock)?);
@@ -182,6 +196,8 @@ impl Wait {
                 }
                 wait.timer = Some((id, Timer { clock, deadline_ns, interval_ns, mapping }));
                 if let Some(mapping) = mapping {
+                    // Only the stepper may fire its timers, even one whose deadline has passed.
+                    let value_ns = if page.is_stepped() && value_ns > 0 { i64::MAX } else { value_ns };
                     put_timer(tracee, &mut call, mapping, (interval_ns, value_ns), is_absolute)?;
                 }
                 mapping.is_some()
@@ -190,7 +206,7 @@ impl Wait {
         // These calls sleep for a few real microseconds even if no time is left, and would wake at no fixed
         // point.
         let result = match original.number {
-            libc::SYS_futex => Some(-libc::ETIMEDOUT),
+            libc::SYS_futex if is_over && futex_would_block(tracee, &original) => Some(-libc::ETIMEDOUT),
             libc::SYS_nanosleep | libc::SYS_clock_nanosleep => Some(0),
             _ => None,
         };
@@ -267,6 +283,17 @@ impl Wait {
             self.is_interrupted = false;
         }
         Ok(())
+    }
+
+    /// If the call reports the setting of a timerfd: its descriptor, and the address for the report.
+    pub(super) fn timer_query(&self) -> Option<(i32, u64)> {
+        match (self.original.number, self.original.arguments) {
+            (libc::SYS_timerfd_gettime, [descriptor, address, ..])
+            | (libc::SYS_timerfd_settime, [descriptor, _, _, address, _]) => {
+                Some((descriptor as i32, address))
+            }
+            _ => None,
+        }
     }
 
     /// Whether the wait is in progress, and is the call in which an idle Go program blocks.
@@ -414,10 +441,16 @@ impl Timeout {
             (legacy::POLL, _) => in_ms(2),
             (libc::SYS_epoll_pwait2 | libc::SYS_semtimedop, _) => relative(3),
             (libc::SYS_ppoll | libc::SYS_rt_sigtimedwait, _) => relative(2),
-            (libc::SYS_pselect6 | libc::SYS_io_getevents, _) => relative(4),
+            (libc::SYS_pselect6 | libc::SYS_io_getevents | IO_PGETEVENTS, _) => relative(4),
             (libc::SYS_nanosleep, _) => relative(0),
             (legacy::SELECT, [.., timeout]) => {
                 Some(Self::Relative { ns: read_timeval(tracee, timeout)?, slot: Slot::Timeval(4) })
+            }
+            // No fault changes a clock of CPU time.
+            (libc::SYS_clock_nanosleep, [clock, ..])
+                if !Clock::ALL.iter().any(|known| known.ids().contains(&(clock as i32))) =>
+            {
+                None
             }
             (libc::SYS_clock_nanosleep, [clock, flags, ..]) if flags & libc::TIMER_ABSTIME as u64 != 0 => {
                 absolute(2, clock as i32)
@@ -432,6 +465,11 @@ impl Timeout {
             }
             (libc::SYS_futex_waitv, [.., clock]) => absolute(3, clock as i32),
             (libc::SYS_mq_timedreceive | libc::SYS_mq_timedsend, _) => absolute(4, libc::CLOCK_REALTIME),
+            (libc::SYS_futex, [_, operation, ..])
+                if FUTEX_LOCKS.contains(&(operation as u32 & FUTEX_COMMAND_MASK)) =>
+            {
+                None
+            }
             // Only `FUTEX_WAIT` takes a duration. The other commands take a deadline: see futex(2).
             (libc::SYS_futex, [_, operation, ..])
                 if operation as u32 & FUTEX_COMMAND_MASK == FUTEX_WAITS[0] =>
@@ -473,6 +511,13 @@ fn put_timer(
     let [_descriptor, _flags, new_value, ..] = &mut call.arguments;
     *new_value = scratch;
     Ok(())
+}
+
+/// Whether a futex has the value that its waiter expects. Otherwise the wait fails, whatever its timeout is.
+fn futex_would_block(tracee: Tracee, call: &SystemCall) -> bool {
+    let [address, _operation, expected, ..] = call.arguments;
+    let mut value = [0; 4];
+    tracee.read(address, &mut value).is_ok() && u32::from_ne_bytes(value) == expected as u32
 }
 
 /// Reads the clock of a timer from `/proc`, because the system call that arms the timer does not specify the

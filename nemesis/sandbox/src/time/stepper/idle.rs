@@ -15,6 +15,7 @@
 
 use std::collections::BTreeMap;
 use std::fs::File;
+use std::io;
 use std::os::unix::fs::FileExt;
 use std::time::{Duration, Instant};
 
@@ -24,10 +25,15 @@ use nix::unistd::Pid;
 use super::HARNESS;
 use super::switches::Switch;
 use crate::time::skew::assumptions::{DISK_THREADS, WokenBy, woken_by};
+use crate::time::skew::tracee::has_ended;
 
 /// A thread in uninterruptible sleep usually waits for a real disk, so the run is not idle. After this real
 /// time, it probably waits for something in the run that needs stepped time to pass, so it counts as blocked.
 const UNINTERRUPTIBLE_MAX: Duration = Duration::from_secs(60);
+
+/// This many threads keep their two files in `/proc` open, which is faster. The others open them for each look,
+/// so that the usual limit of 1,024 descriptors does not limit the threads.
+const THREADS_WITH_OPEN_FILES: usize = 256;
 
 /// The threads and processes of a run.
 #[derive(Default)]
@@ -71,9 +77,9 @@ pub(super) struct Thread {
     /// Orders its timeout among the simultaneous ones of its machine. For the threads of nodes, the seed
     /// draws it.
     pub rank: u64,
-    /// Its files in `/proc`, which stay open: the kernel function in which it is blocked, and its state.
-    wchan: Option<File>,
-    stat: Option<File>,
+    /// Its files in `/proc`: the kernel function in which it is blocked, and its state.
+    wchan: ProcFile,
+    stat: ProcFile,
     /// Whether it was last seen in a wait that no other machine can end.
     waits_for_own_machine: bool,
     uninterruptible_since: Option<Instant>,
@@ -99,11 +105,15 @@ impl ThreadTable {
     }
 
     /// Adds a thread, unless it is known. A new process belongs to the machine of its parent.
-    pub(super) fn register(&mut self, thread: Pid) {
+    pub(super) fn register(&mut self, thread: Pid) -> io::Result<()> {
         if self.threads.contains_key(&thread) {
-            return;
+            return Ok(());
         }
-        let Ok(status) = std::fs::read_to_string(format!("/proc/{thread}/status")) else { return };
+        let status = match std::fs::read(format!("/proc/{thread}/status")) {
+            Err(error) if has_ended(&error) => return Ok(()),
+            // The name of a thread may be cut within a character.
+            status => String::from_utf8_lossy(&status?).into_owned(),
+        };
         let field = |name| {
             status
                 .lines()
@@ -114,7 +124,7 @@ impl ThreadTable {
         if field("TracerPid:") != Pid::this() {
             // The stepper traces every live thread of the run. So this one has already ended, and the fork
             // event of its parent is handled only now.
-            return;
+            return Ok(());
         }
         let parent = self.processes.get(&field("PPid:"));
         let (machine, is_program) =
@@ -127,8 +137,9 @@ impl ThreadTable {
             used: Duration::ZERO,
             used_when_idle: Duration::ZERO,
         });
-        let [wchan, stat] =
-            ["wchan", "stat"].map(|name| File::open(format!("/proc/{process}/task/{thread}/{name}")).ok());
+        let stays_open = self.threads.len() < THREADS_WITH_OPEN_FILES;
+        let wchan = ProcFile::new(format!("/proc/{process}/task/{thread}/wchan"), stays_open);
+        let stat = ProcFile::new(format!("/proc/{process}/task/{thread}/stat"), stays_open);
         self.serial += 1;
         self.threads.insert(
             thread,
@@ -142,6 +153,7 @@ impl ThreadTable {
                 uninterruptible_since: None,
             },
         );
+        Ok(())
     }
 
     pub(super) fn forget(&mut self, thread: Pid) {
@@ -196,25 +208,29 @@ impl ThreadTable {
     ///
     /// `needs_no_look` gets the machine and a thread that has blocked, and says whether the stepper knows
     /// why.
-    pub(super) fn are_suspects_blocked(&mut self, needs_no_look: impl Fn(usize, Pid) -> bool) -> bool {
+    pub(super) fn are_suspects_blocked(
+        &mut self,
+        needs_no_look: impl Fn(usize, Pid) -> bool,
+    ) -> io::Result<bool> {
         let mut is_running = false;
         let mut waits_for_faulty_disk = false;
         // Whether some thread is in uninterruptible sleep (state `D`), and has been for less than
         // `UNINTERRUPTIBLE_MAX`.
         let mut waits_for_kernel = false;
-        self.suspects.retain(|&id, &mut has_blocked| {
+        for (id, has_blocked) in std::mem::take(&mut self.suspects) {
             if is_running {
-                return true;
+                self.suspects.insert(id, has_blocked);
+                continue;
             }
-            let Some(thread) = self.threads.get_mut(&id) else { return false };
-            let Some(process) = self.processes.get(&thread.process) else { return false };
+            let Some(thread) = self.threads.get_mut(&id) else { continue };
+            let Some(process) = self.processes.get(&thread.process) else { continue };
             if process.is_over_cpu_limit(&self.busy) || (has_blocked && needs_no_look(process.machine, id)) {
-                return false;
+                continue;
             }
-            match thread.examine() {
+            match thread.examine()? {
                 State::Asleep => {
                     thread.uninterruptible_since = None;
-                    return false;
+                    continue;
                 }
                 State::Running => is_running = true,
                 // The server of a faulty disk can only be waiting for the host, and a node may be waiting for
@@ -226,15 +242,15 @@ impl ThreadTable {
                 }
                 State::OnFaultyDisk => waits_for_faulty_disk = true,
             }
-            true
-        });
+            self.suspects.insert(id, has_blocked);
+        }
         // The writeback of a mapped page to a frozen disk shows only as an uninterruptible sleep.
         self.waits_for_faulty_disk = waits_for_faulty_disk || (waits_for_kernel && self.withheld_replies > 0);
         // An uninterruptible sleep normally ends without stepped time. But if a fault delays an `fsync`, its
         // thread holds kernel locks for which others wait in this way, and it returns only if stepped time
         // passes. So while any thread waits for a faulty disk, all uninterruptible sleeps are taken to wait
         // for that thread.
-        !is_running && (!waits_for_kernel || self.waits_for_faulty_disk)
+        Ok(!is_running && (!waits_for_kernel || self.waits_for_faulty_disk))
     }
 
     /// Updates all CPU times. Returns how much the run has used since the last call, without the machines
@@ -258,10 +274,10 @@ impl ThreadTable {
 
     /// Like [`are_suspects_blocked`](Self::are_suspects_blocked), but suspects every thread that could have
     /// been woken.
-    pub(super) fn scan(&mut self) -> bool {
+    pub(super) fn scan(&mut self) -> io::Result<bool> {
         // A thread that was just continued is the most likely to be running.
-        if !self.are_suspects_blocked(|_, _| false) {
-            return false;
+        if !self.are_suspects_blocked(|_, _| false)? {
+            return Ok(false);
         }
         self.measure();
         let mut is_active = vec![self.is_signalled; self.busy.len()];
@@ -277,14 +293,14 @@ impl ThreadTable {
                 self.suspects.insert(id, false);
             }
         }
-        if !self.are_suspects_blocked(|_, _| false) || !self.measure().is_zero() {
-            return false;
+        if !self.are_suspects_blocked(|_, _| false)? || !self.measure().is_zero() {
+            return Ok(false);
         }
         self.is_signalled = false;
         for process in self.processes.values_mut() {
             process.used_when_idle = process.used;
         }
-        true
+        Ok(true)
     }
 
     pub(super) fn is_over_cpu_limit(&self, thread: Pid) -> bool {
@@ -293,17 +309,17 @@ impl ThreadTable {
     }
 
     /// Whether a machine that is over its CPU limit has blocked too. The rest of the run must be idle.
-    pub(super) fn is_machine_idle(&mut self, machine: usize) -> bool {
+    pub(super) fn is_machine_idle(&mut self, machine: usize) -> io::Result<bool> {
         let before = self.busy[machine].since_idle;
         for thread in self.threads.values_mut() {
             if self.processes.get(&thread.process).is_some_and(|process| process.machine == machine)
-                && matches!(thread.examine(), State::Running)
+                && matches!(thread.examine()?, State::Running)
             {
-                return false;
+                return Ok(false);
             }
         }
         self.measure();
-        self.busy[machine].since_idle == before
+        Ok(self.busy[machine].since_idle == before)
     }
 }
 
@@ -331,25 +347,53 @@ enum State {
 impl Thread {
     /// Reads the state of the thread. `wchan` comes first, because it also shows what can wake the thread.
     /// Under load it may show nothing for a sleeping thread, so no decision may rely on it alone.
-    fn examine(&mut self) -> State {
+    fn examine(&mut self) -> io::Result<State> {
         let mut buffer = [0; 64];
-        let cause = woken_by(str::from_utf8(read(self.wchan.as_ref(), &mut buffer)).unwrap_or_default());
+        let cause = woken_by(str::from_utf8(self.wchan.read(&mut buffer)?).unwrap_or_default());
         self.waits_for_own_machine = cause == Some(WokenBy::OwnMachine);
-        match cause {
+        Ok(match cause {
             Some(WokenBy::OwnMachine | WokenBy::AnyProcess) => State::Asleep,
             Some(WokenBy::FaultyDisk) => State::OnFaultyDisk,
             // The state follows the name of the thread, which is in parentheses: see proc_pid_stat(5).
-            None => match read(self.stat.as_ref(), &mut buffer).rsplit(|&byte| byte == b')').next() {
+            None => match self.stat.read(&mut buffer)?.rsplit(|&byte| byte == b')').next() {
                 Some([_, b'R', ..]) => State::Running,
                 Some([_, b'D', ..]) => State::Uninterruptible,
                 _ => State::Asleep,
             },
-        }
+        })
     }
 }
 
-/// Returns the beginning of a file in `/proc`; nothing if its thread has ended.
-fn read<'a>(file: Option<&File>, buffer: &'a mut [u8]) -> &'a [u8] {
-    let length = file.and_then(|file| file.read_at(buffer, 0).ok());
-    &buffer[..length.unwrap_or(0)]
+/// A file in `/proc` that is read again and again.
+struct ProcFile {
+    path: String,
+    stays_open: bool,
+    open: Option<File>,
+}
+
+impl ProcFile {
+    fn new(path: String, stays_open: bool) -> Self {
+        Self { path, stays_open, open: None }
+    }
+
+    /// Returns its beginning; nothing if its thread has ended.
+    fn read<'a>(&mut self, buffer: &'a mut [u8]) -> io::Result<&'a [u8]> {
+        match self.open_and_read(buffer) {
+            Ok(length) => Ok(&buffer[..length]),
+            Err(error) if has_ended(&error) => Ok(&[]),
+            Err(error) => Err(error),
+        }
+    }
+
+    fn open_and_read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        let file = match self.open.take() {
+            Some(file) => file,
+            None => File::open(&self.path)?,
+        };
+        let length = file.read_at(buffer, 0)?;
+        if self.stays_open {
+            self.open = Some(file);
+        }
+        Ok(length)
+    }
 }

@@ -64,6 +64,9 @@ pub enum Inexact {
     /// The fixed order was ended, so that the rest of the run and the host could use the CPU.
     #[error("a program computed for too long without waiting")]
     LongComputation,
+    /// The fixed order was ended, because nothing watches the threads of a suspended run.
+    #[error("the run was suspended")]
+    Suspended,
 }
 
 /// The order of a run, as long as it is fixed.

@@ -32,7 +32,7 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use nix::sys::ptrace;
-use nix::sys::signal::{SigSet, Signal, kill};
+use nix::sys::signal::{SigSet, Signal, kill, raise};
 use nix::sys::signalfd::{SfdFlags, SignalFd};
 use nix::sys::wait::{Id, WaitPidFlag, WaitStatus, waitid};
 use nix::unistd::Pid;
@@ -54,7 +54,7 @@ use crate::time::skew::arguments::{SECOND_NS, timespec};
 use crate::time::skew::inject::find_auxiliary;
 use crate::time::skew::page::{Page, TICK_NS};
 use crate::time::skew::timers::TimerId;
-use crate::time::skew::tracee::Tracee;
+use crate::time::skew::tracee::{Tracee, unless_ended};
 use crate::time::skew::tracer::{Tracer, pending_events, seize_stopped};
 use crate::time::skew::unhooked::name;
 use crate::time::skew::waits::Wait;
@@ -92,6 +92,8 @@ const CHECK_PERIOD_NS: i64 = 2 * SECOND_NS;
 const SYSMON_DELAY_NS: i64 = SECOND_NS;
 /// A deadline that is further away than this, a month, is treated as no deadline.
 const HORIZON_NS: i64 = 30 * 86_400 * SECOND_NS;
+/// The real time that the run gets to end after a signal. It is then killed, and its record stays unjudged.
+const SHUTDOWN_MAX: Duration = Duration::from_secs(30);
 
 pub(super) struct Stepper {
     /// The harness, followed by the nodes.
@@ -131,6 +133,8 @@ pub(super) struct Stepper {
     /// While stepped time must not pass faster than real time: the real time that corresponds to the current
     /// stepped time.
     real_time_limit: Option<Instant>,
+    /// When the user first asked the run to end.
+    signalled_at: Option<Instant>,
     processor: Option<Processor>,
     /// The child that the stepper has forked, from which all other processes of the run descend.
     root: Pid,
@@ -210,6 +214,7 @@ impl Stepper {
             checked_ns: 0,
             is_frozen: false,
             real_time_limit: None,
+            signalled_at: None,
             processor: None,
             root: Pid::this(),
             exit_status: None,
@@ -222,8 +227,8 @@ impl Stepper {
     /// and returns its exit status.
     pub(super) fn run(mut self, child: Pid) -> io::Result<i32> {
         self.root = child;
-        let forwarded = SigSet::from_iter([Signal::SIGTERM, Signal::SIGINT, Signal::SIGHUP]);
-        (forwarded | Signal::SIGCHLD).thread_block()?;
+        let handled = SigSet::from_iter([Signal::SIGTERM, Signal::SIGINT, Signal::SIGHUP, Signal::SIGTSTP]);
+        (handled | Signal::SIGCHLD).thread_block()?;
         // All processes of the run inherit the CPU and the scheduling policy of the child.
         self.processor = Processor::choose(child);
         for process in [Pid::this(), child] {
@@ -231,7 +236,7 @@ impl Stepper {
         }
         // The stepper's shortest sleeps last 20 µs, to which the kernel would otherwise add 50.
         nix::sys::prctl::set_timerslack(1000)?;
-        let ended = self.event_loop(&forwarded);
+        let ended = self.event_loop(&handled);
         // A process that was forked just now is not in the table, but reports its first stop. So kill
         // whatever still stops, until no traced process is left.
         let mut left: Vec<_> =
@@ -251,29 +256,29 @@ impl Stepper {
         ended
     }
 
-    fn event_loop(&mut self, forwarded: &SigSet) -> io::Result<i32> {
-        let signals = SignalFd::with_flags(forwarded, SfdFlags::SFD_NONBLOCK | SfdFlags::SFD_CLOEXEC)?;
+    fn event_loop(&mut self, handled: &SigSet) -> io::Result<i32> {
+        let signals = SignalFd::with_flags(handled, SfdFlags::SFD_NONBLOCK | SfdFlags::SFD_CLOEXEC)?;
         seize_stopped(self.root)
             .map_err(|error| io::Error::other(format!("this machine refuses ptrace: {error}")))?;
-        self.table.register(self.root);
+        self.table.register(self.root)?;
         match FixedOrder::begin(self.root, self.processor.as_ref().map(|processor| processor.number)) {
             Ok(order) => self.order = Some(order),
             Err(reason) => self.end_fixed_order(Some(reason)),
         }
         loop {
-            let is_idle = self.wait_until_idle(&signals);
+            let is_idle = self.wait_until_idle(&signals)?;
             if let Some(status) = self.exit_status {
                 return Ok(status);
             }
-            self.update_busy_machines(is_idle);
+            self.update_busy_machines(is_idle)?;
             if is_idle {
-                self.wake_next();
+                self.wake_next()?;
             } else {
                 // A machine keeps computing, perhaps because it waits for its clock or for a sleeping thread.
                 // The run may not become idle between two timers, so all that are due fire together.
                 self.advance(TICK_NS);
                 while let Some(timer) = self.next_timer(None).filter(|timer| timer.ticks == 0) {
-                    self.fire_timer(timer);
+                    self.fire_timer(timer)?;
                 }
             }
             self.check_steppable();
@@ -282,31 +287,31 @@ impl Stepper {
 
     /// Continues stopped threads until the run is idle. Returns `false` if the run has ended, or if a busy
     /// machine needs a tick.
-    fn wait_until_idle(&mut self, signals: &SignalFd) -> bool {
+    fn wait_until_idle(&mut self, signals: &SignalFd) -> io::Result<bool> {
         // The number of consecutive naps, and when the first began.
         let mut naps = None::<(u32, Instant)>;
         while self.exit_status.is_none() {
             if self.measured_at.elapsed() >= MEASUREMENT_PERIOD {
                 self.measure();
-                self.forward_signal(signals);
+                self.handle_signal(signals)?;
             }
             // A stopped thread waits for its turn only if that keeps an order.
             let is_overdue = naps.is_some_and(|(_, since)| since.elapsed() > KERNEL_WAIT_MAX);
             if self.order.is_none() || is_overdue {
                 if self.needs_tick() {
-                    return false;
+                    return Ok(false);
                 }
-                if self.continue_one() {
+                if self.continue_one()? {
                     naps = None;
                     continue;
                 }
             }
-            if self.are_all_blocked() {
+            if self.are_all_blocked()? {
                 if self.needs_tick() {
-                    return false;
+                    return Ok(false);
                 }
-                if !self.continue_one() {
-                    return true;
+                if !self.continue_one()? {
+                    return Ok(true);
                 }
                 naps = None;
             } else {
@@ -315,11 +320,11 @@ impl Stepper {
                 *count += 1;
             }
         }
-        false
+        Ok(false)
     }
 
     /// Whether no thread can run before the stepper continues it, or lets time pass.
-    fn are_all_blocked(&mut self) -> bool {
+    fn are_all_blocked(&mut self) -> io::Result<bool> {
         if self.order.as_ref().is_some_and(FixedOrder::has_ended) {
             self.end_fixed_order(Some(Inexact::LongComputation));
         }
@@ -339,20 +344,20 @@ impl Stepper {
                 if are_blocked {
                     order.count_turn();
                 }
-                return are_blocked;
+                return Ok(are_blocked);
             }
-            are_blocked = Some(self.table.are_suspects_blocked(is_in_timed_wait));
+            are_blocked = Some(self.table.are_suspects_blocked(is_in_timed_wait)?);
         }
     }
 
     /// Handles the threads that have ended, or else continues a stopped one. Returns `false` if there was
     /// nothing to do, except for machines over their CPU limit.
-    fn continue_one(&mut self) -> bool {
+    fn continue_one(&mut self) -> io::Result<bool> {
         let mut events = Vec::from_iter(pending_events(false).unwrap_or_default());
         for &(thread, status) in &events {
             // The first stop of a new thread can arrive before the event of its parent.
             if libc::WIFSTOPPED(status) {
-                self.table.register(thread);
+                self.table.register(thread)?;
             }
         }
         // Pids wrap around, so their order could differ in a replay.
@@ -369,10 +374,9 @@ impl Stepper {
         }
         while !has_acted && let Some((thread, status)) = self.draw_stop() {
             has_acted = !self.table.is_over_cpu_limit(thread);
-            // This fails if the thread was killed meanwhile. Its exit is then a later event.
-            let _ = self.handle(thread, status);
+            Tracee(thread).unless_killed(self.handle(thread, status))?;
         }
-        has_acted
+        Ok(has_acted)
     }
 
     /// Takes the next stop. Machines take turns in the order of their stops. Among the threads of a node the
@@ -429,9 +433,33 @@ impl Stepper {
         }
     }
 
-    /// Forwards a stop request from the user to the run.
-    fn forward_signal(&mut self, signals: &SignalFd) {
-        let Ok(Some(signal)) = signals.read_signal() else { return };
+    /// Stops for Ctrl-Z, and returns after SIGCONT. The watchdog stops too, so no thread may keep its real-time
+    /// priority: one that spins would block its CPU for the whole host.
+    fn suspend(&mut self) -> io::Result<()> {
+        if self.order.is_some() {
+            self.end_fixed_order(Some(Inexact::Suspended));
+        }
+        let stop = SigSet::from(Signal::SIGTSTP);
+        raise(Signal::SIGTSTP)?;
+        stop.thread_unblock()?;
+        Ok(stop.thread_block()?)
+    }
+
+    /// Forwards a stop request from the user to the run. Fails if the run has not obeyed an earlier one.
+    fn handle_signal(&mut self, signals: &SignalFd) -> io::Result<()> {
+        if self.signalled_at.is_some_and(|at| at.elapsed() > SHUTDOWN_MAX) {
+            return Err(io::Error::other(format!(
+                "it did not end within {SHUTDOWN_MAX:?} of a signal, and was killed"
+            )));
+        }
+        let Some(signal) = signals.read_signal()? else { return Ok(()) };
+        if signal.ssi_signo == Signal::SIGTSTP as u32 {
+            return self.suspend();
+        }
+        // Under `nohup`, the run ignores SIGHUP.
+        if signal.ssi_signo != Signal::SIGHUP as u32 {
+            self.signalled_at.get_or_insert_with(Instant::now);
+        }
         // The shutdown needs stepped time, which neither a freeze, a blocked terminal nor a busy node may
         // hold up.
         self.is_frozen = false;
@@ -441,21 +469,21 @@ impl Stepper {
         // The signals of a terminal come from the kernel, and reach the run directly. It must not get them
         // twice. But only the session leader gets the SIGHUP of a closed terminal.
         if signal.ssi_code != libc::SI_KERNEL || signal.ssi_signo == Signal::SIGHUP as u32 {
-            // This fails only if the process has ended.
-            let _ = kill(self.root, Signal::try_from(signal.ssi_signo as i32).ok());
+            unless_ended(kill(self.root, Signal::try_from(signal.ssi_signo as i32)?))?;
         }
+        Ok(())
     }
 
     /// Decides which machines are over their CPU limit. Publishes the busy time of each in its control page,
     /// where the harness reads it to detect a node that spins.
-    fn update_busy_machines(&mut self, is_idle: bool) {
+    fn update_busy_machines(&mut self, is_idle: bool) -> io::Result<()> {
         for machine in 0..self.machines.len() {
             let BusyTime { since_idle, is_over_cpu_limit, .. } = self.table.busy[machine];
             // `is_idle` says nothing about a machine that is over its limit, so such a machine needs its own
             // check.
             if is_idle
                 && (!is_over_cpu_limit
-                    || (self.table.is_machine_idle(machine) && !has_event() && self.stops.is_empty()))
+                    || (self.table.is_machine_idle(machine)? && !has_event() && self.stops.is_empty()))
             {
                 if is_over_cpu_limit {
                     tracing::debug!(machine, cpu = ?since_idle, "a machine over its CPU limit is idle again");
@@ -474,6 +502,7 @@ impl Stepper {
             page.set_busy(self.table.busy[machine].since_idle);
             page.runs().fetch_add(std::mem::take(&mut self.table.has_run[machine]).into(), Ordering::Relaxed);
         }
+        Ok(())
     }
 
     /// The number of ticks that may pass now. Stepped time must not outrun the CPU time of a machine that is
@@ -497,8 +526,7 @@ impl Stepper {
         match event {
             // The kernel reports the return of a call before any signal, so this stop is that return.
             0 if self.in_file_call.remove(&thread) => {
-                // If the buffer is no longer mapped, the node cannot read the times either.
-                let _ = self.machines[machine].file_times.convert(tracee);
+                self.machines[machine].file_times.convert(tracee)?;
                 return Ok(ptrace::cont(thread, None)?);
             }
             0 if signal == libc::SIGTRAP && self.machines[machine].breakpoints.hit(tracee, pid)? => {
@@ -511,7 +539,7 @@ impl Stepper {
             // first stop.
             libc::PTRACE_EVENT_CLONE | libc::PTRACE_EVENT_FORK | libc::PTRACE_EVENT_VFORK => {
                 let child = Pid::from_raw(ptrace::getevent(thread)? as i32);
-                self.table.register(child);
+                self.table.register(child)?;
                 if self.table.processes.get(&child).is_some_and(|process| !process.has_executed) {
                     self.handlers.inherit(pid, child);
                 }
@@ -542,6 +570,12 @@ impl Stepper {
                         let written = tracee.write(result, &timespec(now_ns));
                         return answer(tracee, registers, written.ok().and(Some(0)));
                     }
+                    // The kernel refuses unknown flags.
+                    (libc::SYS_getrandom, [_, _, flags, ..])
+                        if flags as u32 >= libc::GRND_INSECURE | libc::GRND_RANDOM =>
+                    {
+                        return answer(tracee, registers, None);
+                    }
                     (libc::SYS_getrandom, [buffer, length, ..]) if is_program => {
                         let written = write_random(&mut self.machines[machine].rng, tracee, buffer, length);
                         return answer(tracee, registers, written.ok());
@@ -563,9 +597,10 @@ impl Stepper {
                         return answer(tracee, registers, Some(0));
                     }
                     // The tracer must see this one, because it sets a timer.
-                    (libc::SYS_setsockopt, [_, _, option, ..]) if option as i32 == libc::SO_RCVTIMEO => {}
+                    (libc::SYS_setsockopt, [_, _, option, ..])
+                        if matches!(option as i32, libc::SO_RCVTIMEO | libc::SO_SNDTIMEO) => {}
                     (number, _) if sockets::CALLS.contains(&number) => {
-                        let is_done = self.machines[machine].sockets.intercept(tracee, pid, &call);
+                        let is_done = self.machines[machine].sockets.intercept(tracee, pid, &call)?;
                         return answer(tracee, registers, is_done.then_some(0));
                     }
                     (number, _) if file_times::CALLS.contains(&number) => {
@@ -635,8 +670,7 @@ impl Stepper {
         if let Some(thread) = released {
             tracing::debug!(machine, %thread, "a paused thread continues");
             self.table.wake(thread);
-            // This fails only if the thread has ended.
-            let _ = self.machines[machine].tracer.resume(thread, 0);
+            Tracee(thread).unless_killed(self.machines[machine].tracer.resume(thread, 0))?;
         }
         caller.write(address, postcard::to_slice(&report, &mut message).map_err(io::Error::other)?)
     }
@@ -702,10 +736,11 @@ impl Stepper {
 
     /// Wakes one thread of an idle run. Waking only one keeps the kernel's scheduler from deciding the order
     /// of their effects.
-    fn wake_next(&mut self) {
+    fn wake_next(&mut self) -> io::Result<()> {
         // The thread waits for something outside, such as the reader of its output.
         if self.alone.is_some() {
-            return nap(u32::MAX);
+            nap(u32::MAX);
+            return Ok(());
         }
         // While a single clock is advanced, it moves from timer to timer, so that the node reacts to each in
         // turn. After the last one, it moves by the rest of the time, and the thread that has sent the
@@ -727,19 +762,18 @@ impl Stepper {
             _ if self.is_frozen => {
                 // The requests of a user still reach the nodes.
                 match self.alarm().filter(|alarm| alarm.ticks == 0) {
-                    Some(alarm) => self.fire_timer(alarm),
+                    Some(alarm) => self.fire_timer(alarm)?,
                     None => std::thread::sleep(Duration::from_millis(10)),
                 }
             }
             // A node with a due timer still has work in this tick, which those who wait for idleness must
             // see.
-            (Some(timer), _) if timer.ticks == 0 && !timer.is_of_harness => self.fire_timer(timer),
+            (Some(timer), _) if timer.ticks == 0 && !timer.is_of_harness => self.fire_timer(timer)?,
             // A thread that waits for idleness continues before any time passes.
             (_, Some(&thread)) => {
                 self.idle_waiters.pop_front();
                 self.table.wake(thread);
-                // This fails only if the thread has ended.
-                let _ = ptrace::cont(thread, None);
+                unless_ended(ptrace::cont(thread, None))?;
             }
             // A machine over its CPU limit must compute more before the next timer is due. The sleep gives it
             // the CPU.
@@ -754,11 +788,12 @@ impl Stepper {
                     std::thread::sleep(real.saturating_duration_since(Instant::now()));
                 }
                 self.advance(timer.ticks * TICK_NS);
-                self.fire_timer(timer);
+                self.fire_timer(timer)?;
             }
             // The run waits for something outside, such as the reader of its output.
             (None, None) => std::thread::sleep(Duration::from_millis(1)),
         }
+        Ok(())
     }
 
     /// The alarm, if a thread waits for it.
@@ -829,7 +864,7 @@ impl Stepper {
     }
 
     /// Fires a timer. The caller has moved the clock to its deadline.
-    fn fire_timer(&mut self, PendingTimer { ticks, machine, kind, .. }: PendingTimer) {
+    fn fire_timer(&mut self, PendingTimer { ticks, machine, kind, .. }: PendingTimer) -> io::Result<()> {
         let at_ms = self.elapsed_ns / TICK_NS;
         tracing::trace!(at_ms, waited_ms = ticks, machine, timer = ?kind, "a timer fires");
         let tracer = &mut self.machines[machine].tracer;
@@ -837,13 +872,13 @@ impl Stepper {
             TimerKind::Alarm => {
                 if let Some(thread) = self.alarm_waiter.take() {
                     self.table.wake(thread);
-                    let _ = ptrace::cont(thread, None);
+                    unless_ended(ptrace::cont(thread, None))?;
                 }
             }
             TimerKind::TimerFd(id) => {
-                if let Err(error) = tracer.timers.expire(id) {
+                if let Err(error) = tracer.timers.expire(id, &tracer.page) {
                     self.report_unsteppable(format!(
-                        "{} has a timerfd, which this kernel cannot step: {error}",
+                        "{} has a timerfd that cannot be stepped: {error}",
                         name(id.0)
                     ));
                 }
@@ -855,10 +890,10 @@ impl Stepper {
                     wait.is_expired = true;
                 }
                 self.table.wake(thread);
-                // This fails only if the thread has ended.
-                let _ = ptrace::interrupt(thread);
+                unless_ended(ptrace::interrupt(thread))?;
             }
         }
+        Ok(())
     }
 
     /// Lets stepped time pass for all machines.

@@ -38,28 +38,41 @@ impl Sockets {
     }
 
     /// Handles the beginning of one of the [`CALLS`]. Returns whether the call is done, so that the kernel
-    /// must skip it. After any error the kernel performs the call, and so reports the error to the program.
-    pub(super) fn intercept(&mut self, tracee: Tracee, process: Pid, call: &SystemCall) -> bool {
+    /// must skip it. If the socket cannot be bound, the kernel performs the call, and so reports any mistake
+    /// to the program.
+    pub(super) fn intercept(&mut self, tracee: Tracee, process: Pid, call: &SystemCall) -> io::Result<bool> {
         let [descriptor, second, third, ..] = call.arguments;
         if call.number == libc::SYS_setsockopt {
-            return REAL_TIME_OPTIONS.contains(&(second as i32, third as i32));
+            return Ok(REAL_TIME_OPTIONS.contains(&(second as i32, third as i32)));
         }
-        let Some(address) = read_address(tracee, second) else { return false };
+        let Some(address) = read_address(tracee, second) else { return Ok(false) };
+        let socket = match Pidfd::open(process)?.copy_descriptor(descriptor as i32) {
+            Ok(copy) => Socket::from(copy),
+            // The descriptor is wrong, the main thread has ended, or a container forbids the copy.
+            Err(error)
+                if matches!(
+                    error.raw_os_error(),
+                    Some(libc::EBADF | libc::ESRCH | libc::EPERM | libc::ENOSYS)
+                ) =>
+            {
+                return Ok(false);
+            }
+            Err(error) => return Err(error),
+        };
         if call.number == libc::SYS_bind {
-            return address.port() == 0 && self.bind(process, descriptor, address).is_ok();
+            return Ok(address.port() == 0 && self.bind(&socket, address).is_ok());
         }
         let any = match address {
             SocketAddr::V4(_) => Ipv4Addr::UNSPECIFIED.into(),
             SocketAddr::V6(_) => Ipv6Addr::UNSPECIFIED.into(),
         };
         // This fails if the socket already has a port.
-        let _ = self.bind(process, descriptor, SocketAddr::new(any, 0));
-        false
+        let _ = self.bind(&socket, SocketAddr::new(any, 0));
+        Ok(false)
     }
 
-    /// Binds a socket of a process to this address, with the next port that is free.
-    fn bind(&mut self, process: Pid, descriptor: u64, mut address: SocketAddr) -> io::Result<()> {
-        let socket = Socket::from(Pidfd::open(process)?.copy_descriptor(descriptor as i32)?);
+    /// Binds a socket to this address, with the next port that is free.
+    fn bind(&mut self, socket: &Socket, mut address: SocketAddr) -> io::Result<()> {
         for _ in PORTS {
             address.set_port(self.next_port);
             self.next_port = if self.next_port + 1 == PORTS.end { PORTS.start } else { self.next_port + 1 };
