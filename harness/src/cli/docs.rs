@@ -124,7 +124,7 @@ fn check_spec(mut spec: RunSpec) -> Result<()> {
         .param
         .iter()
         .filter(|_| !is_described)
-        .try_for_each(|param| param.check(system, spec.cluster.nodes()))?;
+        .try_for_each(|param| param.check(system, spec.cluster.nodes(system)))?;
     spec.scenario.as_deref().map(|list| crate::search::select(list, system)).transpose()?;
     spec.workload.as_deref().map(crate::workload::find_all).transpose()?;
     spec.faults.as_deref().map(nemesis::faults::selection::parse).transpose().map(drop).map_err(Error::usage)

@@ -116,7 +116,7 @@ pub(super) fn resolve(
         other_program: programs.other_program.clone(),
         calibration: programs.calibration.clone(),
         date: programs.date,
-        nodes: spec.cluster.nodes(),
+        nodes: spec.cluster.nodes(system),
         settings: spec.cluster.settings(system),
         workload: workloads.to_owned(),
         value_bytes: spec.value_bytes,

@@ -236,8 +236,8 @@ impl ClusterSpec {
     }
 
     /// Number of nodes.
-    pub(crate) fn nodes(&self) -> u16 {
-        self.nodes.unwrap_or(NODES)
+    pub(crate) fn nodes(&self, system: &System) -> u16 {
+        self.nodes.or(system.defaults.nodes).unwrap_or(NODES)
     }
 
     /// The settings of the nodes. A setting that this specification does not contain has the default value of

@@ -2,7 +2,7 @@
 
 An object is the last message of a subject. Except for a write, each operation gets this message, and publishes the new
 value on the condition that the subject has no newer message. A read publishes the same value again, because a deposed
-leader may have answered the get. The client has no timeout, because the harness ends a client that does not answer.
+leader may have answered the get.
 """
 
 import binascii
@@ -10,10 +10,12 @@ import json
 import os
 import socket
 import sys
+import time
 
 NO_MESSAGE = 10037
 WRONG_LAST_SEQUENCE = (10071, 10164)
 REPLICAS_MAX = 5
+TIMEOUT_S = int(os.environ["HARNESS_TIMEOUT_MS"]) / 1000
 # This file exists after the boot. If clients created the stream again later, they would hide that it was lost.
 CREATED = "stream-created"
 
@@ -24,20 +26,26 @@ class Rejected(Exception):
 
 class Connection:
     def __init__(self, address):
-        self.stream = socket.create_connection(address).makefile("rwb")
+        self.socket = socket.create_connection(address, TIMEOUT_S)
+        self.stream = self.socket.makefile("rwb")
+        self.deadline = None
         self.inbox = "_INBOX." + os.urandom(8).hex()
         self.requests = 0
-        # For the reply subject of each answered publish: the operation, its reply on success, and its completion.
-        self.answered = {}
+        # For the reply subject of each rejected update: the operation, its reply on success, and its completion.
+        self.rejected = {}
         self.send('CONNECT {"verbose":false,"headers":true,"no_responders":true}', f"SUB {self.inbox}.* 1")
 
     def send(self, *lines):
         self.stream.write("".join(line + "\r\n" for line in lines).encode())
         self.stream.flush()
 
+    def read_line(self):
+        self.socket.settimeout(max(self.deadline - time.monotonic(), 0.001))
+        return self.stream.readline().decode()
+
     def receive(self):
         """Returns the subject and the body of the next message."""
-        while line := self.stream.readline().decode():
+        while line := self.read_line():
             verb, *fields = line.split()
             if verb == "PING":
                 self.send("PONG")
@@ -51,7 +59,7 @@ class Connection:
         raise ConnectionError("the server closed the connection")
 
     def request(self, subject, body, header=""):
-        """Returns the first response, as NATS's own clients do. Reports further responses to earlier publishes."""
+        """Returns the first response, as NATS's own clients do. Reports further responses to rejected updates."""
         self.requests += 1
         self.reply_to = f"{self.inbox}.{self.requests}"
         head, body = f"NATS/1.0\r\n{header}\r\n" if header else "", json.dumps(body)
@@ -60,13 +68,15 @@ class Connection:
             to, response = self.receive()
             if to == self.reply_to:
                 return response
-            if to in self.answered:
-                op, reply, first = self.answered[to]
+            if to in self.rejected:
+                op, reply, first = self.rejected[to]
                 output({"type": "second-response", "op": op, "first": first, "second": completion(response, reply)})
 
     def publish(self, op, value, reply, header=""):
         first = completion(self.request("kv." + op["key"], value, header), reply)
-        self.answered[self.reply_to] = op, reply, first
+        # A second response does harm only if the caller believes that its update had no effect.
+        if first["type"] == "fail" and op["f"] != "read":
+            self.rejected[self.reply_to] = op, reply, first
         return first
 
     def get(self, key):
@@ -121,8 +131,10 @@ def main():
     output({"type": "ready"})
     for line in sys.stdin:
         op = json.loads(line)
+        deadline = time.monotonic() + TIMEOUT_S
         try:
             connection = connection or Connection((sys.argv[1].encode(), sys.argv[2]))
+            connection.deadline = deadline
             if not os.path.exists(CREATED):
                 connection.create_stream(min(int(sys.argv[3]), REPLICAS_MAX))
             output(perform(connection, op.pop("object"), op))

@@ -1,12 +1,15 @@
 """A client of OVSDB (RFC 7047) for registers, counters and sets. Usage: client.py ADDRESS PORT
 
-The client sends each transaction once. It has no timeout, because the harness ends a client that does not answer.
+The client sends each transaction once.
 """
 
 import json
+import os
 import socket
 import sys
+import time
 
+TIMEOUT_S = int(os.environ["HARNESS_TIMEOUT_MS"]) / 1000
 # Any server answers a read-only transaction from its own data, which may be old (ovsdb(7), "Understanding Cluster
 # Consistency"). These operations turn a read into an update, which a majority must accept.
 BARRIER = [{"op": "delete", "table": "Barrier", "where": []}, {"op": "insert", "table": "Barrier", "row": {}}]
@@ -18,7 +21,8 @@ class Rejected(Exception):
 
 class Connection:
     def __init__(self, address):
-        self.socket = socket.create_connection(address)
+        self.socket = socket.create_connection(address, TIMEOUT_S)
+        self.deadline = None
         self.received = ""
 
     def send(self, **message):
@@ -29,6 +33,7 @@ class Connection:
             try:
                 message, end = json.JSONDecoder().raw_decode(self.received)
             except ValueError:
+                self.socket.settimeout(max(self.deadline - time.monotonic(), 0.001))
                 data = self.socket.recv(65536)
                 if not data:
                     raise ConnectionError("the server closed the connection") from None
@@ -92,8 +97,10 @@ def main():
     print('{"type":"ready"}', flush=True)
     for line in sys.stdin:
         op = json.loads(line)
+        deadline = time.monotonic() + TIMEOUT_S
         try:
             connection = connection or Connection((sys.argv[1].encode(), sys.argv[2]))
+            connection.deadline = deadline
             completion = {"type": "ok", **perform(connection, op.pop("object"), op)}
         except Rejected as error:
             completion = {"type": "fail", "reason": str(error)}

@@ -1,13 +1,16 @@
 """Passes each operation to node.py, and its completion to the harness. Usage: client.py ADDRESS PORT"""
 
+import os
 import socket
 import sys
+
+TIMEOUT_S = int(os.environ["HARNESS_TIMEOUT_MS"]) / 1000
 
 node = None
 print('{"type":"ready"}', flush=True)
 for line in sys.stdin:
     try:
-        node = node or socket.create_connection((sys.argv[1].encode(), sys.argv[2])).makefile("rw")
+        node = node or socket.create_connection((sys.argv[1].encode(), sys.argv[2]), TIMEOUT_S).makefile("rw")
         node.write(line)
         node.flush()
         completion = node.readline()

@@ -282,6 +282,8 @@ pub struct RunDefaults {
     /// The default of `--consistency` for workloads with reads, such as `stale` for a store with local reads.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub consistency: Option<String>,
+    /// The default of `--nodes`.
+    pub nodes: Option<u16>,
     /// The default of `--time-limit`.
     pub time_limit_s: Option<u64>,
     /// The default of `--recovery-limit`.

@@ -91,11 +91,6 @@ impl Settings {
             ))
             .help("without these options, correct `settings.heartbeat_ms` or `settings.election_ms` in the description"));
         }
-        if self.reads == Reads::Lease && self.check_quorum == Some(false) {
-            return Err(Error::usage("--reads lease needs --check-quorum on").help(
-                "a lease is safe only if nodes do not vote while they receive heartbeats from a leader",
-            ));
-        }
         if !(1..=SNAPSHOT_ENTRIES_MAX).contains(&self.snapshot_entries) {
             return Err(Error::usage(format!("--snapshot-entries must be from 1 to {SNAPSHOT_ENTRIES_MAX}")));
         }
