@@ -90,10 +90,25 @@ pub fn check_calls<S>(initial: &S, calls: &[Call<S>], budget: Budget) -> Lineari
 where
     S: SequentialSpec<Op: Clone + Debug + Sync, Ret: Clone + Debug + Sync> + Clone + PartialEq + Hash,
 {
+    // Only the order of the times matters, and the search reserves the largest one for "never".
+    let mut times = Vec::new();
+    for call in calls {
+        times.push(call.invoked);
+        times.extend(call.response.as_ref().map(|(_, returned)| *returned));
+    }
+    times.sort_unstable();
+    let rank = |time: u64| times.partition_point(|&other| other < time) as u64;
+
     let mut converted = Vec::new();
     for (id, Call { op, invoked, response }) in calls.iter().enumerate() {
         let (ret, returned) = response.clone().unzip();
-        converted.push(ModelCall { id, op: op.clone(), ret, invoked: *invoked, returned });
+        converted.push(ModelCall {
+            id,
+            op: op.clone(),
+            ret,
+            invoked: rank(*invoked),
+            returned: returned.map(rank),
+        });
     }
     match judge(&SpecModel(initial.clone()), &converted, budget) {
         ObjectJudgement::Linearizable => Linearizability::Holds,
@@ -121,6 +136,15 @@ mod tests {
                 [Call::unanswered(RegisterOp::Write(1), 1), read(3, value, 4).expect("it is ordered")];
             assert_eq!(check_calls(&Register(0), &calls, Budget::default()) == Linearizability::Holds, holds);
         }
+    }
+
+    #[test]
+    fn an_answer_at_the_last_possible_time_counts() {
+        let calls = [read(1, 99, u64::MAX).expect("it is ordered")];
+        assert_eq!(
+            check_calls(&Register(0), &calls, Budget::default()),
+            Linearizability::Violated { proof: vec![0] }
+        );
     }
 
     #[test]

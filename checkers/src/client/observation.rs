@@ -13,12 +13,22 @@ use crate::finding::{Doubt, Finding, UnknownReason, Verdict};
 
 /// Makes a valid finding about consistency unknown if no read could have seen a write.
 pub fn unless_unobserved(history: &History, finding: Finding) -> Finding {
-    if finding.verdict() != Verdict::Valid || has_read_after_write(history) {
+    if finding.verdict() != Verdict::Valid || (has_read_after_write(history) && shows_a_write(history)) {
         return finding;
     }
     let text = "no read could have seen a write, so there is nothing to check; \
-                a read must succeed after a write of the same key has begun";
+                a read must succeed after a write of the same key has begun, and some write must take effect";
     finding.doubting([Doubt::new(UnknownReason::NotExercised, text)])
+}
+
+/// Whether a write was acknowledged or seen. Otherwise, a store that drops every write has the same history.
+fn shows_a_write(history: &History) -> bool {
+    history.operations().iter().any(|operation| match operation.reply() {
+        _ if is_write(operation) => true,
+        None | Some(Reply::Read { value: None }) => false,
+        Some(Reply::ReadList { values }) => !values.is_empty(),
+        Some(_) => true,
+    })
 }
 
 fn has_read_after_write(history: &History) -> bool {

@@ -21,7 +21,7 @@ pub(super) struct SeriesArgs {
     ///
     /// The same seed gives the same plan. The runs of a series have successive seeds [default: a new one for
     /// a single run; 1 for several, unless their suite has one; for a night, from the date]
-    #[arg(long, value_name = "N")]
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(..=crate::plan::SEED_MAX))]
     pub seed: Option<u64>,
     /// Number of runs of each configuration
     ///

@@ -76,6 +76,8 @@ use crate::workload::{self, TimeoutPolicy, Workload};
 /// The version of the format of plans.
 pub(crate) const FORMAT: u32 = 4;
 
+/// The largest integer of TOML, in which regression scenarios keep their seed.
+pub(crate) const SEED_MAX: u64 = i64::MAX as u64;
 /// An estimate of the real time that injecting and healing one fault takes.
 const INJECTION_TIME: Duration = Duration::from_millis(100);
 

@@ -57,6 +57,9 @@ impl Plan {
     }
 
     fn check_fields(&self) -> Result<()> {
+        if self.seed > super::SEED_MAX {
+            return Err(Error::usage(format!("seed: it must be at most {}", super::SEED_MAX)));
+        }
         // The names of the system and of the bug must be known, because they are used as names of
         // directories.
         let name = &systems::of(&self.system, self.described.as_ref())?.name;

@@ -206,7 +206,7 @@ impl Replays {
 /// change.
 pub(crate) fn varied(plan: &Plan, nth: u32) -> Plan {
     // The large stride keeps the variations of neighboring seeds apart.
-    Plan { seed: plan.seed.wrapping_add(u64::from(nth) * 1_000_003), ..plan.clone() }
+    Plan { seed: plan.seed.wrapping_add(u64::from(nth) * 1_000_003) & crate::plan::SEED_MAX, ..plan.clone() }
 }
 
 /// The number of replays that try a plan with each of its neighbouring crash points; 1 if it has no crash

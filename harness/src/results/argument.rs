@@ -137,6 +137,15 @@ impl Record {
             None => checkers::check_without_plan(evidence, budget),
         };
         findings.extend(appendix::doubt(&evidence.history, &findings));
+        // The history of a run says elsewhere what it leaves unchecked.
+        if evidence.history.appendix_lines() > 0
+            && evidence.traces.is_empty()
+            && evidence.history.stage_start(RunStage::Drive).is_none()
+            && self.plan.is_none()
+        {
+            let text = "its roles and terms were ignored, because they can be judged only with the plan of their run";
+            findings.push(Finding::unknown(UnknownReason::MissingEvidence, text).by("record"));
+        }
         if self.lacks_appendix() && evidence.history.stage_start(RunStage::End).is_some() {
             let text =
                 "the history lacks its last lines, which have the elections and the verdict of its run";

@@ -265,7 +265,7 @@ impl SuiteEntry {
         let has_control = !self.compare.is_empty() && self.controls.len() == 1;
         require(has_control || !is_higher, "expect.higher needs compare and one control")?;
         let last_seed = self.seed.unwrap_or(0).checked_add(self.runs.unwrap_or(1 << 40));
-        require(last_seed.is_some(), "--seed: choose a smaller seed")
+        require(last_seed.is_some_and(|seed| seed <= crate::plan::SEED_MAX), "--seed: choose a smaller seed")
     }
 
     /// Applies one variation to the options of the entry, and resolves the defaults of its search and its

@@ -251,7 +251,8 @@ impl<'a> Triage<'a> {
         if nth > 0 {
             // The first seed of the night keeps each night from repeating the randomness of the one before.
             plan.seed =
-                plan.seed.wrapping_add(super::journal::first_seed(&self.worker.journal.header.label)?);
+                plan.seed.wrapping_add(super::journal::first_seed(&self.worker.journal.header.label)?)
+                    & crate::plan::SEED_MAX;
         }
         let plan = subject.plan.admit(plan)?;
         let ran = if subject.requires(nth) {

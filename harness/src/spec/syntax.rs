@@ -79,6 +79,8 @@ impl RunSpec {
                 merge(&mut fields[option], json!(parsed));
             } else if value.is_none() {
                 fields[name] = true.into();
+            } else if let Ok(flag) = text.parse::<bool>() {
+                fields[name] = flag.into();
             } else {
                 fields[name] = text.parse::<u64>().map_or(text.into(), Json::from);
             }

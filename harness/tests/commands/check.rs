@@ -208,3 +208,28 @@ fn a_limit_ends_a_check_that_still_reads_its_history_and_the_next_file_gets_its_
     let _input = child.stdin.take();
     assert_contains(&finish(2, child), &["--max-time 1s was reached", "next.edn"]);
 }
+
+#[apply(case)]
+fn an_unknown_verdict_names_the_rows_that_matter() {
+    let write = |result| {
+        format!(
+            "{{:process 0 :type :invoke :f :write :value 9}}\n{{:process 0 :type :{result} :f :write :value 9}}\n"
+        )
+    };
+    let read = |value| {
+        format!("{{:process 1 :type :invoke :f :read}}\n{{:process 1 :type :ok :f :read :value {value}}}\n")
+    };
+    let roles = r#"{"format":2,"kind":"history","origin_ns":0,"system":"x","workload":"register","seed":1}
+{"time":1,"type":"trace","node":"n1","event":"role","role":"leader","term":2}
+"#;
+    let checkout = Checkout::new();
+    for (history, reason) in [
+        (write("info") + &read("nil"), "some write must take effect"),
+        (write("fail") + &read("9"), "only the failed write in line 1"),
+        (roles.to_owned(), "roles and terms were ignored"),
+    ] {
+        checkout.write("history", &history);
+        let text = checkout.run(2, "check history");
+        assert!(text.contains(reason), "{text}");
+    }
+}

@@ -177,3 +177,20 @@ fn a_closed_output_pipe_is_not_an_error() {
     drop(child.stdout.take());
     assert_eq!(finish(0, child), "");
 }
+
+#[apply(case)]
+fn a_seed_that_a_regression_scenario_could_not_keep_is_refused() {
+    assert!(Checkout::new().run(254, "test --seed 18000000000000000000").contains("--seed"));
+}
+
+#[apply(case)]
+fn an_option_without_a_value_can_be_compared() {
+    let text =
+        Checkout::new().run(0, "compare --a unsafe-no-fsync=true --b unsafe-no-fsync=false --print-spec");
+    assert!(text.contains("unsafe-no-fsync = true"), "{text}");
+}
+
+#[apply(case)]
+fn dqlite_is_refused_with_more_nodes_than_voters() {
+    assert!(Checkout::new().run(254, "test --system dqlite --nodes 5").contains("three nodes voters"));
+}

@@ -35,6 +35,7 @@ pub struct History {
     /// The value of every register or counter, or the elements of every set, at the beginning.
     initial: Vec<Value>,
     pub(super) appendix: Option<Appendix>,
+    pub(super) appendix_lines: usize,
 }
 
 /// The events of a history. Each event is consistent with the events before it.
@@ -210,6 +211,11 @@ impl History {
     /// Returns the header, which contains the system, the workload and the seed of the run.
     pub fn header(&self) -> &Header {
         &self.header
+    }
+
+    /// The number of lines after its events, also if they are no complete appendix.
+    pub fn appendix_lines(&self) -> usize {
+        self.appendix_lines
     }
 
     /// Returns what the harness has added after it judged the run; `None` if that is missing or incomplete.
@@ -389,7 +395,17 @@ impl HistoryBuilder {
         let HistoryBuilder { name, events, lines, .. } = self;
         let object = Object::of(&header.workload, &events.operations);
         let lines = Some(lines).filter(|lines| !lines.is_empty());
-        History { name, header, events, lines, object, values, initial: Vec::new(), appendix: None }
+        History {
+            name,
+            header,
+            events,
+            lines,
+            object,
+            values,
+            initial: Vec::new(),
+            appendix: None,
+            appendix_lines: 0,
+        }
     }
 
     /// Adds the next event of a file in the format of harness.

@@ -247,6 +247,7 @@ impl HistoryReader {
             return Err(Malformed { file: self.events.name, line: 1, field: None, problem });
         };
         let mut history = self.events.finish(header, Values::default());
+        history.appendix_lines = self.appendix.lines;
         history.appendix = self.appendix.finish();
         Ok((history, self.warnings))
     }

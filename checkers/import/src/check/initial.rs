@@ -40,11 +40,18 @@ impl fmt::Display for InitialValue {
 /// Combines the violation that was found with empty objects and the finding for another initial value.
 pub(super) fn reconsidered(
     model: ModelName,
+    history: &History,
     mut violation: Finding,
     other: &Edn,
     with_other: &Finding,
 ) -> Finding {
     let empty = if model == ModelName::Counter { "0" } else { "nil" };
+    let failed_write = history.operations().iter().find(|operation| match operation.op {
+        Op::Write { value, .. } | Op::Cas { to: value, .. } => {
+            operation.failed() && history.values().form(Some(value)) == *other
+        }
+        _ => false,
+    });
     let other = match other {
         Edn::Integer(number) => number.to_string(),
         other => format!("'{}'", other.to_string().replace('\'', r"'\''")),
@@ -62,10 +69,16 @@ pub(super) fn reconsidered(
             return violation;
         }
     };
-    let summary = format!(
+    let mut summary = format!(
         "the history is invalid if objects start empty (--initial {empty}), but {result} with --initial {other}; use the option \
          that describes the test"
     );
+    if let Some(write) = failed_write {
+        let line = history.line(write.invoke_event);
+        summary = format!(
+            "a read returned {other}, which only the failed write in line {line} had written; {summary}"
+        );
+    }
     let mut finding = Finding::unknown(UnknownReason::Undecided, summary).by(&violation.checker);
     finding.checked = violation.checked;
     finding

@@ -135,7 +135,7 @@ pub fn judge(mut recording: Recording, options: &CheckOptions) -> Result<CheckOu
         && let Some(other) = initial::candidate(model, &evidence.history)
     {
         evidence.history.begin_with(&other);
-        finding = initial::reconsidered(model, finding, &other, &check(&evidence));
+        finding = initial::reconsidered(model, &evidence.history, finding, &other, &check(&evidence));
         evidence.history.begin_with(&Edn::Nil);
     }
     let findings = checkers::completed(&evidence, vec![finding]);
