@@ -288,6 +288,12 @@ fn read_entry(line: &Line<'_>) -> Result<Entry, Malformed> {
 
 fn read_event(line: &Line<'_>, kind: &str, time: Time) -> Result<Event, Malformed> {
     let complete = |completion| -> Result<Event, Malformed> {
+        // They could name another operation than the open one of this process.
+        for field in ["f", "key"] {
+            if line.optional::<String>(field)?.is_some() {
+                return Err(line.malformed(field, "only an invocation can have this field"));
+            }
+        }
         Ok(Event::Complete {
             time,
             process: line.field("process")?,
