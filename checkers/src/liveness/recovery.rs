@@ -62,6 +62,7 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
     recovery.judge_writes();
     recovery.judge_kinds();
     recovery.judge_queries();
+    recovery.judge_final_reads();
     // If exits have left no majority, they explain the outage of the surviving nodes too.
     if !exits_spare_majority(evidence) {
         for violation in &mut recovery.late {
@@ -239,6 +240,44 @@ impl Recovery<'_> {
             self.late.push(Violation {
                 stall: Some(Stall { node: Some(node), from, until }),
                 ..Violation::new(ViolationKind::NodeIsStuck, text, vec![place.locate()])
+            });
+        }
+    }
+
+    /// A node that serves must answer the read of every key. Its reader repeats a read until the limit, and then
+    /// gives up, so the failures are its last operations.
+    fn judge_final_reads(&mut self) {
+        let Deadline { history, limit, .. } = self.deadline;
+        let Some(began) = history.stage_start(RunStage::FinalReads) else { return };
+        // Any other failure to recover explains these.
+        if !self.late.is_empty() {
+            return;
+        }
+        for &node in self.served.keys() {
+            let reads = history
+                .operations()
+                .iter()
+                .filter(|read| read.invoked_at >= began && read.first_node == Some(node));
+            let failed = Vec::from_iter(reads.rev().take_while(|read| read.reason().is_some()));
+            let (Some(last), Some(first)) = (failed.first(), failed.last()) else { continue };
+            let (Some(until), Some(reason)) = (last.completed_at, last.reason()) else { continue };
+            let from = first.invoked_at;
+            // The reader's own timer starts a moment before its first request.
+            if counted_between(history, from, until) < limit - limit / 10 {
+                continue;
+            }
+            let text = vec![
+                format!(
+                    "{node} did not answer `{}` from {} to {}, although all faults were healed",
+                    last.op,
+                    seconds(from),
+                    seconds(until)
+                ),
+                format!("the last error: {}", printable(&reason.text, 200)),
+            ];
+            self.late.push(Violation {
+                stall: Some(Stall { node: Some(node), from, until }),
+                ..Violation::new(ViolationKind::NodeIsStuck, text, vec![history.locate(last.invoke_event)])
             });
         }
     }

@@ -26,8 +26,6 @@ use crate::workload::has_written;
 /// After its write, a probe sends at most this number of operations in search of a kind that no client has
 /// sent since the heal. A workload may never generate that kind again.
 const PROBE_DRAWS_MAX: usize = 20;
-/// Maximum number of attempts for a final read.
-const FINAL_READ_ATTEMPTS: u32 = 5;
 /// Minimum time between two rounds of final reads.
 const SETTLING_PERIOD_MIN: Duration = Duration::from_millis(500);
 /// Maximum duration of the reads after a violation has ended the run.
@@ -212,7 +210,7 @@ impl ClientProcess {
         }
     }
 
-    /// Performs the final reads. Returns the node if it stops responding. Its remaining reads are then
+    /// Performs the final reads. Returns the node if one keeps failing until the recovery limit. Its remaining reads are then
     /// skipped: a read without a response lasts until its timeout, so the remaining reads together could take
     /// hours.
     pub(super) async fn read_all(mut self, reads: Vec<Op>) -> Option<NodeId> {
@@ -220,10 +218,8 @@ impl ClientProcess {
         let driver = Arc::clone(&self.driver);
         let mut is_late = driver.recovery_timer();
         let limit = Duration::from_millis(driver.plan.recovery_limit_ms);
-        for (number, read) in reads.iter().enumerate() {
-            // The first read shows whether the node answers reads at all, so it gets the whole recovery
-            // limit.
-            for _ in 0..if number == 0 { u32::MAX } else { FINAL_READ_ATTEMPTS } {
+        for read in &reads {
+            loop {
                 if driver.stop.requested() {
                     return None;
                 }

@@ -294,6 +294,17 @@ impl SeriesSummary {
                 last.night
             ));
         }
+        // Of all gaps in the evidence, this one lets a night pass over a node that is broken for good.
+        let mut unproven = BTreeSet::new();
+        for recovery in self.cases.iter().filter_map(|case| case.tally.checkers.get("recovery")) {
+            let never = recovery.lacking.iter().filter(|(_, runs)| **runs > 0 && **runs == recovery.runs);
+            unproven.extend(never.map(|(promise, _)| promise));
+        }
+        if self.header.night().is_some() {
+            lines.extend(
+                unproven.iter().map(|promise| format!("an entry had no evidence to check “{promise}”")),
+            );
+        }
         if !self.lost_faults.is_empty() {
             let faults = joined(&Vec::from_iter(&self.lost_faults), ", ");
             lines.push(format!(

@@ -90,7 +90,7 @@ impl Timers {
                 fs::read_link(entry.path()).is_ok_and(|file| file.ends_with("anon_inode:[timerfd]"));
             if is_timer
                 && let Ok(descriptor) = entry.file_name().to_string_lossy().parse()
-                && !self.0.contains_key(&(process, descriptor))
+                && !self.0.keys().any(|&known| is_same_file(known, (process, descriptor)))
                 && armed((process, descriptor))?.is_some()
             {
                 return Err(io::Error::other("it has outlived the descriptor through which it was set"));
@@ -130,6 +130,23 @@ fn armed((process, descriptor): TimerId) -> io::Result<Option<TimerFd>> {
         }
         result => result,
     }
+}
+
+/// Whether two descriptors refer to one open file: see kcmp(2).
+fn is_same_file(one: TimerId, other: TimerId) -> bool {
+    const KCMP_FILE: i32 = 0;
+    // SAFETY: the call takes only integers.
+    one == other
+        || unsafe {
+            libc::syscall(
+                libc::SYS_kcmp,
+                one.0.as_raw(),
+                other.0.as_raw(),
+                KCMP_FILE,
+                i64::from(one.1),
+                i64::from(other.1),
+            ) == 0
+        }
 }
 
 /// Returns the number of expirations that the next read of a timer would report: see proc_pid_fdinfo(5).

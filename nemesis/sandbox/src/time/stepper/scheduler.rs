@@ -442,6 +442,8 @@ impl Stepper {
         let stop = SigSet::from(Signal::SIGTSTP);
         raise(Signal::SIGTSTP)?;
         stop.thread_unblock()?;
+        // A shutdown has made no progress meanwhile.
+        self.signalled_at = self.signalled_at.and(Some(Instant::now()));
         Ok(stop.thread_block()?)
     }
 
