@@ -185,8 +185,9 @@ fn a_seed_that_a_regression_scenario_could_not_keep_is_refused() {
 
 #[apply(case)]
 fn an_option_without_a_value_can_be_compared() {
-    let text =
-        Checkout::new().run(0, "compare --a unsafe-no-fsync=true --b unsafe-no-fsync=false --print-spec");
+    let checkout = crate::support::with_toy("node.env.NO_FSYNC = '{unsafe_no_fsync}'", "");
+    let text = checkout
+        .run(0, "compare --system mine.toml --a unsafe-no-fsync=true --b unsafe-no-fsync=false --print-spec");
     assert!(text.contains("unsafe-no-fsync = true"), "{text}");
 }
 

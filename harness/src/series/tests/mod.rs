@@ -108,7 +108,7 @@ fn findings(symptoms: &[(&Symptom, &str)]) -> SavedFindings {
                     violations.push(violation);
                 }
                 SymptomKind::Unknown(reason) => {
-                    doubts.push(Doubt { reason, identity, text: text.to_string() });
+                    doubts.push(Doubt { reason, identity, text: text.to_string(), exception: None });
                 }
             }
         }
