@@ -244,8 +244,8 @@ impl Recovery<'_> {
         }
     }
 
-    /// A node that serves must answer the read of every key. Its reader repeats a read until the limit, and then
-    /// gives up, so the failures are its last operations.
+    /// A node that serves must answer the read of every key. Its reader repeats a read until the limit, and
+    /// then gives up, so the failures are its last operations.
     fn judge_final_reads(&mut self) {
         let Deadline { history, limit, .. } = self.deadline;
         let Some(began) = history.stage_start(RunStage::FinalReads) else { return };
@@ -268,8 +268,8 @@ impl Recovery<'_> {
             }
             let text = vec![
                 format!(
-                    "{node} did not answer `{}` from {} to {}, although all faults were healed",
-                    last.op,
+                    "{node} answered no read of {} from {} to {}, although all faults were healed",
+                    last.op.key().unwrap_or("its state"),
                     seconds(from),
                     seconds(until)
                 ),

@@ -29,8 +29,9 @@ pub(super) fn nodes(evidence: &Evidence, healed_at: Time) -> BTreeSet<NodeId> {
     rejoined
 }
 
-/// Returns the time of the first election during the bare majorities. A leader that depends on a stuck follower
-/// steps down, and the election may cure that follower. So later writes do not show that it had rejoined.
+/// Returns the time of the first election during the bare majorities. A leader that depends on a stuck
+/// follower steps down, and the election may cure that follower. So later writes do not show that it had
+/// rejoined.
 fn election_at_the_end(evidence: &Evidence) -> Option<Time> {
     let partitions = bare_majorities(evidence);
     let period = partitions.first()?.began..partitions.last()?.ended?;

@@ -88,7 +88,7 @@ pub(super) fn findings_of_run(history: &History, mut findings: Vec<Finding>) -> 
         let mut finding = Finding::default().by(&checker);
         match kind {
             SymptomKind::Unknown(reason) => {
-                finding.doubts.push(Doubt { exception: None, reason, identity, text })
+                finding.doubts.push(Doubt { reason, identity, text, exception: None });
             }
             SymptomKind::Violation(kind) => {
                 let extent = recorded.period.map(|(onset, proven)| Extent {

@@ -153,7 +153,7 @@ async fn wait_until_serving(
 ) -> Result<()> {
     let limit_s = cluster.system().of_each_group().map(|group| group.node.boot_limit_s).max().unwrap_or(0);
     let mut options = first_probe_options(plan);
-    let mut client = cluster.client(node, options.clone());
+    let mut client = cluster.client(node, options);
     let mut marker = Marker::of(plan, cluster, node);
     let (mut last_exit, mut exits) = (None::<UnexpectedExit>, BTreeMap::<NodeId, usize>::new());
     event::enter(Stage::Booting { node, obstacle: None });
@@ -196,7 +196,7 @@ async fn wait_until_serving(
         let longer = plan.client_options().timeout.min(2 * sent.elapsed());
         if longer > options.timeout {
             options.timeout = longer;
-            client = cluster.client(node, options.clone());
+            client = cluster.client(node, options);
         }
         sleep(RETRY_PERIOD).await;
     }

@@ -128,7 +128,7 @@ impl Generator for CasRegisters {
             Part::Mixed => rng.random_range(0..3),
             Part::Reader => 0,
         };
-        if kind != 0 && (self.next_value + 1) % ONCE_EVERY == 0 {
+        if kind != 0 && (self.next_value + 1).is_multiple_of(ONCE_EVERY) {
             return self.write_to_new_key();
         }
         let mut unique = || {

@@ -89,7 +89,7 @@ const CALLS: &[Call] = &[
     (&["test", "--rate", "4294967295"], USAGE, "--rate"),
     (&["test", "--concurrency", "4294967295"], USAGE, "--concurrency"),
     (&["test", "--nodes", "65535"], USAGE, "--nodes"),
-    (&["test", "--seed", MAX], ERROR, "missing/tun"),
+    (&["test", "--seed", "9223372036854775807"], ERROR, "missing/tun"),
     (&["test", "--seed", "-1"], USAGE, "'-1'"),
     (&["up", "--nodes", "65535"], USAGE, "--nodes"),
     (&["up", "--listen", "127.0.0.1:65535"], USAGE, "--listen"),

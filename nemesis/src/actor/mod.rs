@@ -286,8 +286,8 @@ impl<'a, I: Injector> Nemesis<'a, I> {
         // injections. On a slow machine, the new leader may be elected between two of them, and the later
         // baseline would miss it.
         let mut before_faults = None;
-        // From its first `hold` on, a script sends its own requests. Later lines must not affect earlier ones,
-        // or shrinking would change the part of a run that it keeps.
+        // From its first `hold` on, a script sends its own requests. Later lines must not affect earlier
+        // ones, or shrinking would change the part of a run that it keeps.
         let before_hold = &script.steps[..script.first_hold().unwrap_or(script.steps.len())];
         let is_fault = |position: usize| matches!(before_hold.get(position), Some(Instruction::Inject(_)));
         if is_fault(0) {

@@ -143,7 +143,8 @@ impl RunningCluster {
             normal += operations * (OPERATION_BYTES + u64::from(self.shared.plan.value_bytes.unwrap_or(0)));
         }
         let mut size = self.largest_node(resource);
-        // Only files outlast a process. Of the rest, a node that has died of a refusal held all that is free now.
+        // Only files outlast a process. Of the rest, a node that has died of a refusal held all that is free
+        // now.
         if !resource.is_on_disk() {
             size = size.max(self.free(resource));
         }

@@ -210,9 +210,9 @@ impl ClientProcess {
         }
     }
 
-    /// Performs the final reads. Returns the node if one keeps failing until the recovery limit. Its remaining reads are then
-    /// skipped: a read without a response lasts until its timeout, so the remaining reads together could take
-    /// hours.
+    /// Performs the final reads. Returns the node if one keeps failing until the recovery limit. Its
+    /// remaining reads are then skipped: a read without a response lasts until its timeout, so the remaining
+    /// reads together could take hours.
     pub(super) async fn read_all(mut self, reads: Vec<Op>) -> Option<NodeId> {
         self.client.ready().await;
         let driver = Arc::clone(&self.driver);

@@ -81,8 +81,9 @@ impl Driver {
             };
             let op = match request {
                 Request::Write => {
-                    // A leader's writes just before a fault, and just after its election, are the likeliest to get
-                    // lost. The others stay on the usual keys, where a write that is applied twice shows.
+                    // A leader's writes just before a fault, and just after its election, are the likeliest
+                    // to get lost. The others stay on the usual keys, where a write that is applied twice
+                    // shows.
                     let is_leader =
                         self.cluster.observer().leader().is_some_and(|(leader, _)| leader == node);
                     let write = if is_leader && !self.is_holding() {

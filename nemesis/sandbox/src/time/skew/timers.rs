@@ -67,8 +67,8 @@ impl Timers {
         self.0.iter().map(|(&id, timer)| (id, (timer.clock, timer.deadline_ns)))
     }
 
-    /// Makes a timer of a stepped run expire, which wakes its readers. The kernel's own timer is set to the far
-    /// future.
+    /// Makes a timer of a stepped run expire, which wakes its readers. The kernel's own timer is set to the
+    /// far future.
     pub(crate) fn expire(&mut self, id: TimerId, page: &Page) -> io::Result<()> {
         let Some(mut timer) = self.0.remove(&id) else { return Ok(()) };
         let Some(copy) = armed(id)? else { return self.require_all_known(id.0) };
@@ -117,8 +117,8 @@ impl Timers {
     }
 }
 
-/// Returns a copy of the descriptor of a timer; `None` if the timer is gone or not armed. The copy must not be
-/// kept, because a timer stays in its epoll sets until all its descriptors are closed.
+/// Returns a copy of the descriptor of a timer; `None` if the timer is gone or not armed. The copy must not
+/// be kept, because a timer stays in its epoll sets until all its descriptors are closed.
 fn armed((process, descriptor): TimerId) -> io::Result<Option<TimerFd>> {
     let copy = Pidfd::open(process).and_then(|process| process.copy_descriptor(descriptor));
     // SAFETY: the ownership of the descriptor moves to the result. If the file is not a timer, `get` fails.
@@ -198,8 +198,8 @@ impl Timer {
         let now = now_ns(self.clock)?;
         let old = std::mem::replace(&mut self.mapping, mapping).unwrap_or(TimeMapping::identity(now));
         let new = mapping.unwrap_or(TimeMapping::identity(now));
-        // The kernel has counted the expirations on the old clock, and forgets the unread ones when the timer is
-        // set. A step forward adds those that it skips.
+        // The kernel has counted the expirations on the old clock, and forgets the unread ones when the timer
+        // is set. A step forward adds those that it skips.
         self.pass(old.fake_ns(now));
         let expirations = unread(&copy)? + self.pass(new.fake_ns(now));
 

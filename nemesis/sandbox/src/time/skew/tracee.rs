@@ -47,8 +47,8 @@ impl Tracee {
         Ok(ptrace::setregs(self.0, registers.0)?)
     }
 
-    /// Drops the error of an access to this thread if the thread was killed meanwhile. Its exit is then a later
-    /// event. A kill can surface as almost any error, but it is the only way out of a ptrace stop.
+    /// Drops the error of an access to this thread if the thread was killed meanwhile. Its exit is then a
+    /// later event. A kill can surface as almost any error, but it is the only way out of a ptrace stop.
     pub(crate) fn unless_killed(self, result: io::Result<()>) -> io::Result<()> {
         match result {
             Err(_) if self.registers().is_err_and(|error| has_ended(&error)) => Ok(()),

@@ -132,7 +132,8 @@ impl Wait {
             timer: None,
         };
         let Some(timeout) = Timeout::of(tracee, &original) else {
-            // A wrong pointer is for the kernel to report. But the stack can only be unreadable to the tracer.
+            // A wrong pointer is for the kernel to report. But the stack can only be unreadable to the
+            // tracer.
             tracee.read_u64(original.scratch())?;
             wait.needs_end = fixed_timers::begin(tracee, process, page, registers).is_some();
             return Ok(wait);

@@ -31,8 +31,8 @@ use crate::time::skew::tracee::has_ended;
 /// time, it probably waits for something in the run that needs stepped time to pass, so it counts as blocked.
 const UNINTERRUPTIBLE_MAX: Duration = Duration::from_secs(60);
 
-/// This many threads keep their two files in `/proc` open, which is faster. The others open them for each look,
-/// so that the usual limit of 1,024 descriptors does not limit the threads.
+/// This many threads keep their two files in `/proc` open, which is faster. The others open them for each
+/// look, so that the usual limit of 1,024 descriptors does not limit the threads.
 const THREADS_WITH_OPEN_FILES: usize = 256;
 
 /// The threads and processes of a run.

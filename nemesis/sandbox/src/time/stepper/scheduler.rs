@@ -433,8 +433,8 @@ impl Stepper {
         }
     }
 
-    /// Stops for Ctrl-Z, and returns after SIGCONT. The watchdog stops too, so no thread may keep its real-time
-    /// priority: one that spins would block its CPU for the whole host.
+    /// Stops for Ctrl-Z, and returns after SIGCONT. The watchdog stops too, so no thread may keep its
+    /// real-time priority: one that spins would block its CPU for the whole host.
     fn suspend(&mut self) -> io::Result<()> {
         if self.order.is_some() {
             self.end_fixed_order(Some(Inexact::Suspended));
