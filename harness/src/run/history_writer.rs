@@ -130,6 +130,7 @@ impl Recorder {
 
     /// Records an injection or a heal by the nemesis.
     pub(crate) fn fault(&self, record: &FaultRecord) {
+        let received = std::time::Instant::now();
         let FaultRecord { injection, fault, action, nodes, receipt, .. } = record;
         tracing::info!(%fault, ?action, ?nodes, outcome = ?receipt.outcome, "nemesis");
         match *action {
@@ -142,6 +143,9 @@ impl Recorder {
         }
         self.record(|time| {
             let mut record = record.clone();
+            // The start is derived from `time`, so the wait for the history counts too. Otherwise, on a busy
+            // machine, a node could react to a heal before that heal seems to begin.
+            record.took += received.elapsed();
             // In a stepped run, the nanoseconds of a timestamp only order the events within a millisecond,
             // and `took` does not include them. Add them, so that the start of the fault is dated at the
             // beginning of its millisecond.
