@@ -31,7 +31,7 @@ pub mod timeline;
 pub use history::trace;
 pub use run::{
     Bound, CheckerOutput, Consistency, Evidence, Exception, Expectations, ExpectedFault, MAIN_GROUP,
-    MajorityService, NO_LOGS, NodeGroup, Observable, Observables, Quirk, RaftSettings, ServiceTimes,
+    MajorityService, NO_LOGS, NodeGroup, Observable, Observables, Part, Quirk, RaftSettings, ServiceTimes,
     TimeLimit, Tolerance, Topology, disturbance, gaps, level, overload, receipts, summary,
 };
 pub use timeline::connectivity;

@@ -27,6 +27,7 @@ mod json;
 pub mod narrative;
 pub mod picture;
 mod read;
+mod recorded;
 
 pub use counterexample::describe;
 pub use diagnosis::Moments;
@@ -64,13 +65,12 @@ pub fn explain(checkers: &[&Checker], evidence: &Evidence, findings: &[Finding],
             text.push('\n');
         }
     };
-    let first = failures.first().map_or(&[][..], Vec::as_slice);
-    let happened = Vec::from_iter(narrative::all(evidence, first).iter().map(ToString::to_string));
-    let Some(diagnosis) = failures.iter().flatten().nth(shown) else {
-        let undecided = findings.iter().filter(|finding| finding.verdict() == Verdict::Unknown);
-        let undecided =
-            undecided.map(|finding| format!("Not decided by {}: {}", finding.checker, finding.summary));
-        section("Result", std::iter::once("No violation was found.".to_owned()).chain(undecided).collect());
+    let shown = failures.iter().flatten().nth(shown);
+    let happened = Vec::from_iter(narrative::all(evidence, &failures, shown).iter().map(ToString::to_string));
+    let recorded = recorded::headings(evidence, &failures);
+    let Some(diagnosis) = shown else {
+        section("Recorded violation", recorded);
+        section("Result", result_without_failure(findings));
         section("What happened", happened);
         return text;
     };
@@ -83,6 +83,7 @@ pub fn explain(checkers: &[&Checker], evidence: &Evidence, findings: &[Finding],
     if list.len() > 1 {
         section("Failures, and what followed from each (select one with --symptom NUMBER)", list);
     }
+    section("Also recorded, but not provable from the history alone", recorded);
     section("What happened", happened);
     let (violation, name) = (diagnosis.violation(), &diagnosis.checker);
     let case = ViolationCase::new(evidence, violation);
@@ -105,6 +106,19 @@ pub fn explain(checkers: &[&Checker], evidence: &Evidence, findings: &[Finding],
     section("Violated rule", rule.chain(case.role_of_reader().unwrap_or_default()).collect());
     section("Details of the exit", log);
     text
+}
+
+/// Gives the reasons for an unknown verdict. They may be a suspected violation, so only a run without any is
+/// said to have none.
+fn result_without_failure(findings: &[Finding]) -> Vec<String> {
+    let mut lines = Vec::new();
+    for finding in findings.iter().filter(|finding| finding.verdict() == Verdict::Unknown) {
+        lines.push(format!("Not decided by {}: {}", finding.checker, finding.summary));
+    }
+    if lines.is_empty() {
+        lines.push("No violation was found.".to_owned());
+    }
+    lines
 }
 
 /// A violation, with the faults and the leaders of its run.

@@ -81,13 +81,14 @@ fn failures(story: &Story) -> String {
     text
 }
 
-/// All lines, and the selection if it has fewer.
+/// The story as a report tells it, with any lost write as its failure.
 fn narratives(story: &Story) -> String {
-    let mut versions = vec![narrative::all(&story.evidence, &[]), narrative::story(&story.evidence, &[])];
-    versions.dedup();
-    let text =
-        |lines: &Vec<narrative::Line>| lines.iter().map(|line| format!("{line}\n")).collect::<String>();
-    Vec::from_iter(versions.iter().map(text)).join("\n")
+    let mut checkers = CHECKERS.to_vec();
+    checkers.retain(|checker| checker.name == "lost-writes");
+    let findings = checkers::check(&checkers, &story.evidence, story.budget);
+    let failures = checkers::diagnose(&story.evidence, &findings);
+    let lines = narrative::story(&story.evidence, &failures, failures.iter().flatten().next());
+    lines.iter().map(|line| format!("{line}\n")).collect()
 }
 
 fn count(story: &Story) -> String {

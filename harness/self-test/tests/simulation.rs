@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::process::Command;
 
-use checkers::explain::narrative::{self, Line, Topic};
+use checkers::explain::narrative::{self, StoryLine, Topic};
 use checkers::{Finding, Verdict};
 use evidence::Evidence;
 use evidence::disturbance::until_healed;
@@ -228,25 +228,24 @@ fn the_search_causes_no_alarm_and_covers_every_phase_and_aim() {
 /// Compares the lines about a run with its record.
 fn check_story(evidence: &Evidence, findings: &[Finding]) {
     let failures = checkers::diagnose(evidence, findings);
-    let failure = failures.first().map_or(&[][..], Vec::as_slice);
-    let (all, mut story) = (narrative::all(evidence, failure), narrative::story(evidence, failure));
+    let shown = failures.iter().flatten().next();
+    let all = narrative::all(evidence, &failures, shown);
     let text = Vec::from_iter(all.iter().map(ToString::to_string)).join("\n");
-    story.retain(|line| line.topic != Topic::Omission);
-    let mut rest = all.iter();
-    assert!(story.iter().all(|line| rest.any(|own| own == line)), "the story is not a selection of\n{text}");
+    // Between two notes about omitted lines, a story has no hole.
+    let whole = Vec::from_iter(all.iter().map(StoryLine::from));
+    for piece in narrative::story(evidence, &failures, shown).split(|line| matches!(line, StoryLine::Note(_)))
+    {
+        assert!(piece.is_empty() || whole.windows(piece.len()).any(|own| own == piece), "{piece:?}\n{text}");
+    }
     assert!(all.is_sorted_by_key(|line| line.at), "{text}");
 
-    // Each heal that the history records has its line, also in a story that has its fault.
+    // Each heal that the history records has its line.
     let mut faults = until_healed(evidence);
     faults.retain(|fault| !fault.is_unexpected_exit());
     let count = |wanted: fn(Topic) -> bool| all.iter().filter(|line| wanted(line.topic)).count();
     let lasting = faults.iter().filter(|fault| fault.ended.is_some() && !fault.effect.is_empty());
     assert_eq!(count(|topic| matches!(topic, Topic::Fault(_))), faults.len(), "{text}");
     assert_eq!(count(|topic| matches!(topic, Topic::Heal(_))), lasting.count(), "{text}");
-    let at = |lines: &[Line], topic| lines.iter().find(|line| line.topic == topic).map(|line| line.at);
-    for number in (0..faults.len()).filter(|&number| at(&story, Topic::Fault(number)).is_some()) {
-        assert_eq!(at(&story, Topic::Heal(number)), at(&all, Topic::Heal(number)), "{text}");
-    }
 
     // A reader who follows the lines never sees a node act while it is down.
     let mut down = BTreeSet::new();

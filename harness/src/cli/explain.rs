@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use checkers::Budget;
-use checkers::explain::explain;
+use checkers::explain::{explain, narrative};
 use evidence::text::plain::one_line;
 use import::CheckOptions;
 use systems::error::{Error, Result};
@@ -13,10 +13,14 @@ use systems::error::{Error, Result};
 use crate::os::wrap;
 use crate::report::WITHOUT_LOGS;
 use crate::results::argument::{LATEST, Record};
+use crate::results::locate::{locate, series_at};
+use crate::results::run_dir::RunDir;
+use crate::series::Comparison;
 
 #[derive(clap::Args)]
 pub(super) struct ExplainArgs {
-    /// Run, name of a failure, series (for its first failure), or a history in any format that `check` reads
+    /// Run, name of a failure, series (for its first failure), comparison (for both sides), or a
+    /// history in any format that `check` reads
     #[arg(default_value = LATEST, value_name = "RUN")]
     run: PathBuf,
     /// Explain this symptom, by its number in the list of failures [default: the most harmful, or the one for
@@ -26,6 +30,16 @@ pub(super) struct ExplainArgs {
 }
 
 pub(super) fn run(args: &ExplainArgs) -> Result<ExitCode> {
+    if args.symptom.is_none()
+        && let Some(comparison) = series_at(&args.run).and_then(|series| Comparison::read(&series))
+    {
+        super::print(&wrap::prose_for_stream(&both_sides(&comparison), std::io::stdout()))?;
+        // If a run has failed, its explanation follows.
+        if locate(&args.run).is_err() {
+            return Ok(comparison.status.into());
+        }
+        super::print("\n")?;
+    }
     let record = Record::open(&args.run, &CheckOptions::default())?;
     let judgement = record.judge(Budget::default());
     // The explanation of another tool's history begins with the name of its file.
@@ -59,4 +73,25 @@ pub(super) fn run(args: &ExplainArgs) -> Result<ExitCode> {
     }
     let text = wrap::prose_for_stream(&text, std::io::stdout());
     super::conclude(judgement.verdict, super::print(&(opened + &text)))
+}
+
+fn both_sides(comparison: &Comparison) -> String {
+    let mut text = format!("Comparison\n  {}\n", one_line(&comparison.answer));
+    for side in &comparison.sides {
+        text += &format!("\nWhat happened with {} (seed {})\n", one_line(&side.label), side.seed);
+        // The journal has only the story, which may be shortened. It must do if the run has been deleted.
+        let mut lines = Vec::from_iter(side.story.iter().map(ToString::to_string));
+        if let Some(run) = &side.run
+            && let Ok(record) = RunDir::open(run).and_then(|run| Record::of_run(&run))
+        {
+            let judgement = record.judge(Budget::default());
+            let all = narrative::all(&record.evidence, &judgement.failures, judgement.diagnosis());
+            lines = vec![super::short_path(run)];
+            lines.extend(all.iter().map(ToString::to_string));
+        }
+        for line in lines {
+            text += &format!("  {}\n", one_line(&line));
+        }
+    }
+    text
 }

@@ -8,6 +8,7 @@ use std::collections::BTreeSet;
 use std::path::PathBuf;
 
 use checkers::Verdict;
+use checkers::explain::narrative::StoryLine;
 use checkers::finding::{Harm, ViolationKind};
 use evidence::history::NodeId;
 use evidence::text::joined;
@@ -69,7 +70,7 @@ pub(crate) struct SavedViolation {
     /// Its symptom in words, one line on what happened, the timed lines that led to it, and more evidence.
     pub title: String,
     pub summary: String,
-    pub story: Vec<String>,
+    pub story: Vec<StoryLine>,
     pub circumstances: Vec<String>,
     pub nodes: Vec<NodeId>,
 }

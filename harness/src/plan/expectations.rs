@@ -5,11 +5,11 @@
 //! minimum is strict for scenarios that the user has named, and lenient for those that the harness has
 //! chosen. The plan also states how soon a majority must serve.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use evidence::timeline::Counter;
-use evidence::{Bound, ExpectedFault, MajorityService, Quirk, ServiceTimes, TimeLimit};
+use evidence::{Bound, ExpectedFault, MajorityService, Part, Quirk, ServiceTimes, TimeLimit};
 use nemesis::faults::BASIC_FAULTS;
 use nemesis::script::{ConditionSetting, Expectation, Instruction, Line, Schedule, Script, StepCommand};
 use systems::Reads;
@@ -58,6 +58,9 @@ impl Plan {
                 self.time_limit_ms = self.time_limit_ms.max(self.schedule.length_ms(0));
                 self.expect_scripts(|name, times| if BASIC_FAULTS.contains(&name) { times } else { 1 });
                 self.expectations.successor = self.nodes >= 3;
+                // A longer time limit repeats the tour.
+                let names = BTreeSet::from_iter(self.schedule.0.iter().map(|script| &script.name));
+                self.expectations.is_told_in_full = names.len() == self.schedule.0.len();
             }
             FaultSource::Random(_) => {
                 self.deadline_ms = Some(2 * self.time_limit_ms);
@@ -117,6 +120,7 @@ impl Plan {
         self.expect_faults(required);
         // A scenario may keep the cluster from serving for most of its time.
         self.expectations.ok_operations_min = self.ok_operations_min() / 4;
+        self.expectations.parts = parts(&self.schedule);
         let of_last = self.schedule.0.last().map_or(0, |script| script.injections().count());
         self.expectations.last_scenario = (of_last > 0).then(|| self.schedule.injections().count() - of_last);
         self.expectations.ends_with_bare_majorities =
@@ -229,6 +233,18 @@ impl Plan {
         };
         expected.majority_service = MajorityService::NotJudged(reason);
     }
+}
+
+/// Returns the parts of a schedule, in which the repetitions of a scenario are one. A single part needs no name.
+fn parts(schedule: &Schedule) -> Vec<Part> {
+    let mut parts = Vec::new();
+    let mut first_injection = 0;
+    for script in &schedule.0 {
+        parts.push(Part { name: script.name.clone(), first_injection });
+        first_injection += script.injections().count();
+    }
+    parts.dedup_by(|later, earlier| later.name == earlier.name);
+    if parts.len() > 1 { parts } else { Vec::new() }
 }
 
 fn elects(script: &Script) -> bool {

@@ -1,4 +1,4 @@
-//! The outcome of a run as text: a short summary, the verdict, and the next commands.
+//! The outcome of a run as text: a short summary, the story, the verdict, and the next commands.
 
 use std::fmt::Write;
 
@@ -77,10 +77,14 @@ pub(crate) fn outcome(judgement: &Judgement, next: &NextSteps, verbose: bool) ->
         details(&mut text, judgement);
     }
     text.push('\n');
-    verdict(&mut text, judgement, next);
+    // The end of the output is what stays on the screen, so the verdict follows the story.
     for (position, event) in judgement.narrative.iter().enumerate() {
         line(&mut text, if position == 0 { "story" } else { "" }, &event.to_string());
     }
+    if !judgement.narrative.is_empty() {
+        text.push('\n');
+    }
+    verdict(&mut text, judgement, next);
     let mut text = wrap::for_stream(&text, std::io::stdout());
     commands(&mut text, judgement, next);
     text

@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 use std::time::SystemTime;
 
+use checkers::explain::narrative::StoryLine;
 use checkers::{Finding, LINEARIZABLE, UnknownReason, Verdict};
 use evidence::history::{Event, ExitIntent, FaultAction, NodeId, Outcome, RunStage, Time};
 use evidence::timeline::leadership_intervals;
@@ -139,8 +140,8 @@ pub(crate) fn of_error(error: &Error, plan: &Plan) -> Vec<Occurrence> {
     }
     let last = &mut all.last_mut().expect("the error or an exit was added").violations[0];
     let exit = std::mem::replace(&mut last.summary, error.message.clone());
-    last.story =
-        vec![if exit.is_empty() { "the report has the details of this error".to_owned() } else { exit }];
+    let note = if exit.is_empty() { "the report has the details of this error".to_owned() } else { exit };
+    last.story = vec![StoryLine::Note(note)];
     last.circumstances.extend(error.help.iter().flat_map(|help| help.lines()).map(str::to_owned));
     all
 }

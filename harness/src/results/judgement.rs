@@ -28,8 +28,8 @@ pub struct Judgement {
     /// The position of the symptom, among those of all failures, at which `explain` and the page open. By
     /// default, it is the most harmful one.
     pub(crate) shown: usize,
-    /// What happened, in a few paragraphs.
-    pub(crate) narrative: Vec<narrative::Line>,
+    /// What happened, as the story of the shown symptom.
+    pub(crate) narrative: Vec<narrative::StoryLine>,
     /// The counters by name. Empty for a history without a run directory.
     pub(crate) counters: BTreeMap<String, u64>,
     /// Defects in the files of the run that did not prevent the checkers from judging the run.
@@ -70,6 +70,7 @@ impl Judgement {
             .position(|found| Symptom::of(&found.finding, found.violation()) == meant)
             .unwrap_or(self.shown);
         self.picture = self.diagnosis().and_then(|shown| picture::draw(evidence, &shown.finding));
+        self.narrative = narrative::story(evidence, &self.failures, self.diagnosis());
     }
 }
 
@@ -101,7 +102,7 @@ pub(super) fn judgement(
     let worst = first.and_then(|failure| checkers::headline(failure).first().copied());
     let shown = failures.iter().flatten().position(|symptom| Some(symptom) == worst).unwrap_or(0);
     let picture = worst.and_then(|worst| picture::draw(evidence, &worst.finding));
-    let narrative = narrative::story(evidence, first.unwrap_or_default());
+    let narrative = narrative::story(evidence, &failures, worst);
     let (summary, levels) = (Summary::of(evidence), transactions::boundary(evidence, &findings, budget));
     Judgement {
         verdict,

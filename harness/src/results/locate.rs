@@ -67,12 +67,12 @@ pub(crate) fn locate(path: &Path) -> Result<PathBuf> {
     if !path.exists() || is_run(path) {
         return Ok(path.to_owned());
     }
-    if is_series(path) {
-        return first_failure(path);
+    if let Some(series) = series_at(path) {
+        return first_failure(&series);
     }
     let latest = path.join("latest");
-    if is_run(&latest) || is_series(&latest) {
-        return locate(&latest);
+    if is_run(&latest) {
+        return Ok(latest);
     }
     let parent = directory_of(path);
     let is_named = |names: &[&str]| names.iter().any(|name| path.ends_with(name));
@@ -80,11 +80,18 @@ pub(crate) fn locate(path: &Path) -> Result<PathBuf> {
     {
         return Ok(parent.to_owned());
     }
-    if is_named(&[JOURNAL, SUMMARY, EXAMPLES, "summary.md", "junit.xml", "index.html"]) && is_series(parent) {
-        return first_failure(parent);
-    }
     let nodes = path.ancestors().find(|nodes| nodes.ends_with("nodes") && nodes.join("n1").exists());
     Ok(nodes.map_or(path, directory_of).to_owned())
+}
+
+/// Returns the directory of the series that a path stands for.
+pub(crate) fn series_at(path: &Path) -> Option<PathBuf> {
+    let mut candidates = vec![path.to_owned(), path.join("latest")];
+    let reports = [JOURNAL, SUMMARY, EXAMPLES, "summary.md", "junit.xml", "index.html"];
+    if reports.iter().any(|name| path.ends_with(name)) {
+        candidates.push(directory_of(path).to_owned());
+    }
+    candidates.into_iter().find(|directory| is_series(directory))
 }
 
 /// Returns the argument if it is not a path, and has the form of the name of a failure.

@@ -9,6 +9,7 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
+use checkers::explain::narrative::{self, StoryLine};
 use checkers::finding::{Violation, ViolationKind};
 use checkers::{Finding, UnknownReason, Verdict};
 use evidence::Evidence;
@@ -116,7 +117,7 @@ pub(crate) fn failures(findings: &[Finding]) -> Vec<Vec<ObservedSymptom>> {
 #[derive(Clone, Default)]
 pub(crate) struct Background {
     /// The timed lines about faults and elections.
-    pub story: Vec<String>,
+    pub story: Vec<StoryLine>,
     /// At most five sentences on what had happened to the affected node, the most relevant first.
     pub circumstances: Vec<String>,
 }
@@ -124,10 +125,10 @@ pub(crate) struct Background {
 /// Returns the background of each violation.
 pub(crate) fn backgrounds(evidence: &Evidence, findings: &[Finding]) -> BTreeMap<Symptom, Background> {
     let mut all = BTreeMap::new();
-    for diagnosis in checkers::diagnose(evidence, findings).iter().flatten() {
-        let story = checkers::explain::narrative::story(evidence, std::slice::from_ref(diagnosis));
+    let failures = checkers::diagnose(evidence, findings);
+    for diagnosis in failures.iter().flatten() {
         let background = Background {
-            story: story.iter().map(ToString::to_string).collect(),
+            story: narrative::story(evidence, &failures, Some(diagnosis)),
             circumstances: diagnosis.circumstances.iter().take(5).cloned().collect(),
         };
         all.insert(Symptom::of(&diagnosis.finding, diagnosis.violation()), background);

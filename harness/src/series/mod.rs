@@ -61,6 +61,7 @@ mod options;
 mod report;
 mod rules;
 mod runner;
+mod sides;
 pub(crate) mod suite;
 mod summary;
 mod tally;
@@ -86,6 +87,7 @@ use nightly_state::NightlyState;
 use observations::Observation;
 pub(crate) use options::{NightlyOptions, SeriesOptions};
 pub(crate) use report::{SeriesOutput, write as write_report};
+pub(crate) use sides::Comparison;
 use systems::error::{Error, Result};
 use systems::program::sha256;
 

@@ -285,7 +285,7 @@ impl<'a> SeriesRunner<'a> {
                 self.cases.iter().zip(samples).filter(|(_, sample)| !sample.story.is_empty())
             {
                 print_labelled("story", &format!("with {}:", side.case.label()));
-                sample.story.iter().for_each(|line| print_labelled("", line));
+                sample.story.iter().for_each(|line| print_labelled("", &line.to_string()));
             }
         }
         Ok(())

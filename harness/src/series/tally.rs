@@ -9,6 +9,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
+use checkers::explain::narrative::StoryLine;
 use checkers::finding::ViolationKind;
 use checkers::{CHECKERS, Verdict};
 use serde::{Deserialize, Serialize};
@@ -95,7 +96,7 @@ pub(super) struct Sample {
     pub is_usable: bool,
     /// What happened in the run. Only a comparison has it.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub story: Vec<String>,
+    pub story: Vec<StoryLine>,
     /// Whether the campaign of another node has deposed a leader. Only a comparison knows that.
     #[serde(default)]
     pub has_deposal: bool,

@@ -472,19 +472,23 @@ impl<'a> Worker<'a> {
         if entry.is_measured() {
             let verdict = checkers::verdict(&found.findings);
             let mut doubts = found.findings.iter().flat_map(|finding| &finding.doubts);
-            let lines = |select: fn(&Evidence, &[_]) -> Vec<narrative::Line>| {
-                if entry.compare.is_empty() { Vec::new() } else { select(evidence, &[]) }
-            };
-            let sample = Sample {
+            let mut sample = Sample {
                 verdict,
                 is_usable: verdict != Verdict::Unknown
                     && doubts.all(|doubt| doubt.reason != UnknownReason::NotExercised),
                 run: None,
                 values,
                 schedule: super::encode::digest(&plan.schedule),
-                story: lines(narrative::story).iter().map(ToString::to_string).collect(),
-                has_deposal: lines(narrative::all).iter().any(|line| matches!(line.topic, Topic::Deposal(_))),
+                story: Vec::new(),
+                has_deposal: false,
             };
+            if !entry.compare.is_empty() {
+                let failures = checkers::diagnose(evidence, &found.findings);
+                let worst = failures.first().map(|failure| checkers::headline(failure)[0]);
+                sample.story = narrative::story(evidence, &failures, worst);
+                let lines = narrative::all(evidence, &[], None);
+                sample.has_deposal = lines.iter().any(|line| matches!(line.topic, Topic::Deposal(_)));
+            }
             tally.samples.insert(plan.seed, sample);
         }
 

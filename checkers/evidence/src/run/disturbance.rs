@@ -30,7 +30,7 @@ pub struct Disturbance {
     /// The event that records the beginning of the disturbance.
     pub event: EventIndex,
     /// The number of the injection; see [`Event::Fault`].
-    injection: Option<usize>,
+    pub injection: Option<usize>,
     /// The event of the heal that ended the fault; `None` if the history contains no such event.
     pub heal: Option<EventIndex>,
     /// The end of the injection.

@@ -188,6 +188,12 @@ pub struct Expectations {
     pub ok_operations_min: u64,
     /// The faults that must have been installed.
     pub faults: Vec<ExpectedFault>,
+    /// The scenarios in their order, if the run has several. Its story has their names as headings.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub parts: Vec<Part>,
+    /// Whether the run is a demonstration, whose story is never shortened.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_told_in_full: bool,
     /// The number of the first injection of the last scenario. The run must get that far.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub last_scenario: Option<usize>,
@@ -241,6 +247,16 @@ pub struct Expectations {
     /// [`Evidence::of_lone_history`].
     #[serde(skip)]
     pub lacks_logs: bool,
+}
+
+/// One of the scenarios of a run.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Part {
+    /// The name of the scenario.
+    pub name: String,
+    /// The number of injections in the parts before it.
+    pub first_injection: usize,
 }
 
 /// The minimum [slack](Expectations::slack) in real time.

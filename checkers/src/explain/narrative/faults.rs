@@ -8,13 +8,16 @@ use std::collections::BTreeSet;
 use evidence::Evidence;
 use evidence::disturbance::Disturbance;
 use evidence::history::trace::TraceEvent;
-use evidence::history::{Event, EventIndex, NodeId, Source};
+use evidence::history::{Event, EventIndex, FaultAction, NodeId, Source, Time};
+use evidence::timeline::LeadershipInterval;
 
 use super::nodes::{FOLLOWER, HANDOVERS, Nodes};
 use super::{Line, TimedFault, Topic, listed, tenths};
 
 /// More links than this are only counted.
 const LINKS_MAX: usize = 6;
+/// The history may date the start of an injection or a heal this much too early.
+const ROUNDING: Time = 1_000_000;
 
 /// What a fault did, and what its heal did. `NODES` stands for its targets, `WAS` for the verb that agrees
 /// with them, and `PACKETS` for those on its links.
@@ -58,23 +61,60 @@ const PHRASES: &[(&str, &str, &str)] = &[
 ];
 
 /// Finds the times of a fault's lines.
-pub(super) fn timed(evidence: &Evidence, fault: Disturbance) -> TimedFault {
+pub(super) fn timed(
+    evidence: &Evidence,
+    leaders: &[LeadershipInterval],
+    mut fault: Disturbance,
+) -> TimedFault {
     // Nodes can act as soon as a heal begins, long before its evidence is complete.
-    let healed = match fault.heal.and_then(|heal| incident(evidence, heal)) {
-        Some(Event::Fault { began, .. }) => Some(*began),
-        _ => fault.ended,
-    };
-    let healed = healed.filter(|_| !fault.effect.is_empty());
+    let mut healed = None;
+    if !fault.effect.is_empty() {
+        healed = fault.heal.and_then(|heal| start(evidence, leaders, &fault, heal)).or(fault.ended);
+    }
+    let recorded = fault.began..=healed.unwrap_or(Time::MAX);
+    fault.began = start(evidence, leaders, &fault, fault.event).unwrap_or(fault.began);
     // Several nodes die one after the other, and a crash point is only armed when its fault begins. But a
     // node that shuts down in order acts before it exits.
     let mut from = fault.began;
-    for &node in fault.effect.down.iter().filter(|_| !HANDOVERS.contains(&&*fault.fault)) {
-        let is_exit = |&(at, event): &(_, &TraceEvent)| {
-            *event == TraceEvent::Exit && at >= fault.began && healed.is_none_or(|healed| at <= healed)
-        };
-        from = evidence.of_node(node).find(is_exit).map_or(from, |(at, _)| at.max(from));
+    if !HANDOVERS.contains(&&*fault.fault) {
+        for &node in &fault.effect.down {
+            let exit = evidence
+                .of_node(node)
+                .find(|(at, event)| **event == TraceEvent::Exit && recorded.contains(at));
+            from = exit.map_or(from, |(at, _)| at.max(from));
+        }
     }
-    TimedFault { fault, from, healed }
+    TimedFault { fault, from, healed: healed.map(|at| at.max(from)) }
+}
+
+/// Returns when the injection or the heal with this `record` began.
+///
+/// In a stepped run, many things happen within the [`ROUNDING`]. A line must not precede the fault or the
+/// election for which its script has waited.
+fn start(
+    evidence: &Evidence,
+    leaders: &[LeadershipInterval],
+    fault: &Disturbance,
+    record: EventIndex,
+) -> Option<Time> {
+    let &Event::Fault { began, time, action, .. } = incident(evidence, record)? else { return None };
+    let mut awaited = Vec::new();
+    for (_, event) in evidence.history.incidents().iter().take_while(|(index, _)| *index < record) {
+        // Heals do not wait for each other.
+        if let Event::Fault { time, action: earlier, .. } = *event
+            && [earlier, action].contains(&FaultAction::Inject)
+        {
+            awaited.push(time);
+        }
+    }
+    for leader in leaders {
+        // A node that resumes can win at once, with the votes that it got during its pause.
+        if action == FaultAction::Inject || !fault.effect.stopped.contains(&leader.node) {
+            awaited.push(leader.from.saturating_add(1));
+        }
+    }
+    let latest = time.min(began.saturating_add(ROUNDING - 1));
+    Some(awaited.into_iter().filter(|at| *at <= latest).fold(began, Time::max))
 }
 
 /// Returns the line about a fault, and the one about its heal.
@@ -163,7 +203,12 @@ fn phrases_of_effect(
         both("the harness began to remove NODES from the voters", "the harness began to add NODES back")
     } else if !effect.cut.is_empty() {
         let and_clients = if effect.unreachable.is_empty() { "" } else { " and the clients" };
-        let injection = if isolates(evidence, fault) {
+        let is_cut_by = |earlier: &TimedFault| {
+            earlier.is_in_force(faults[number].from) && effect.cut.is_subset(&earlier.fault.effect.cut)
+        };
+        let injection = if effect.unreachable.is_empty() && faults[..number].iter().any(is_cut_by) {
+            format!("a second cut was added at {}", links(&effect.cut).unwrap_or_default())
+        } else if isolates(evidence, fault) {
             format!("NODES WAS cut off from the other nodes{and_clients}")
         } else {
             let leader =
@@ -191,13 +236,24 @@ fn end_of_cut(evidence: &Evidence, faults: &[TimedFault], number: usize, nodes: 
             still_cut.extend(&other.fault.effect.cut);
         }
     }
-    match (links(&still_cut), &fault.nodes[..]) {
-        (Some(links), _) => format!("the cut from {} ended, but {links} stayed cut", tenths(*from)),
-        (None, &[node]) if isolates(evidence, fault) => {
-            let term = nodes.term_at(node, healed).map(|term| format!(" in term {term}"));
-            format!("{node} was reconnected{}", term.unwrap_or_default())
-        }
-        (None, _) => "all nodes were connected again".to_owned(),
+    let remaining = links(&still_cut).map(|links| format!(", but {links} stayed cut"));
+    let is_restored = |&(one, other): &(NodeId, NodeId)| {
+        !still_cut.contains(&(one, other)) && !still_cut.contains(&(other, one))
+    };
+    if let [node] = fault.nodes[..]
+        && isolates(evidence, fault)
+        && fault.effect.cut.iter().any(is_restored)
+    {
+        let term = nodes.term_at(node, healed).map(|term| format!(" in term {term}"));
+        return format!(
+            "{node} was reconnected{}{}",
+            term.unwrap_or_default(),
+            remaining.unwrap_or_default()
+        );
+    }
+    match remaining {
+        Some(remaining) => format!("the cut from {} ended{remaining}", tenths(*from)),
+        None => "all nodes were connected again".to_owned(),
     }
 }
 

@@ -7,17 +7,19 @@
 //!  4.3 s  n2 stepped down
 //! ```
 //!
-//! `faults` writes the lines about faults and heals, `nodes` those about the nodes, and `service` those
-//! about the clients. `explain` prints [`all`] of them, and the [`story`] of a run is a selection.
+//! `faults` writes the lines about faults and heals, `nodes` those about the nodes, `service` those about the
+//! clients, and `violations` those about what the checkers found. `explain` prints [`all`] of them. So does
+//! the [`story`] of a run, unless they are too many; then it is an `excerpt`.
 //!
-//! The invariants: lines are in the order of time, a fault never appears without its heal, and repeated
+//! The invariants: lines are in the order of time, a story marks whatever it leaves out, and repeated
 //! events are counted only between two fault lines. A line states only what the evidence shows, so if the
 //! logs have no terms, the lines have none.
 
+mod excerpt;
 mod faults;
 mod nodes;
-mod selection;
 mod service;
+mod violations;
 
 use std::fmt;
 
@@ -25,10 +27,15 @@ use evidence::Evidence;
 use evidence::disturbance::{Disturbance, until_healed};
 use evidence::history::{NodeId, RunStage, Time};
 use evidence::text::plain::message;
+use evidence::timeline::leadership_intervals;
+use serde::{Deserialize, Serialize};
 
-use super::diagnosis::{Diagnosis, headline};
+use super::diagnosis::Diagnosis;
 pub(super) use faults::settings;
 use nodes::Nodes;
+
+/// A run with at most this many events is told completely.
+const EVENTS_MAX: usize = 32;
 
 /// One thing that happened.
 #[derive(Clone, Debug, PartialEq)]
@@ -37,49 +44,83 @@ pub struct Line {
     pub at: Time,
     /// What the line is about.
     pub topic: Topic,
-    /// A clause in the past tense.
+    /// A clause, or the name of a part.
     pub text: String,
 }
 
-/// What a line is about. If a story has too many lines, it drops the topics at the end of this list first.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+/// What a line is about.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Topic {
+    /// A named part of the run begins.
+    Part,
     /// The injection of a fault. Faults are numbered from 0, in the order of their start.
     Fault(usize),
     /// The heal of the fault with this number.
     Heal(usize),
+    /// An event that belongs to the proof of a violation.
+    Proof,
     /// The proof of a violation is complete.
     Violation,
-    /// No write has succeeded since this time.
-    Outage(Time),
     /// A node has exited by itself or lost its term, or the cluster has no leader.
     Damage,
     /// A node has become leader, or has handed that role over.
     Election,
     /// The campaign of another node has ended the term of this leader.
     Deposal(NodeId),
-    /// The leader has stayed, or operations were counted.
+    /// The leader has stayed, operations were counted, or no write has succeeded for a long time.
     Result,
     /// A leader has stepped down, or a node has campaigned in vain or repaired its log.
     Detail,
-    /// A story leaves out faults or elections here.
-    Omission,
+}
+
+/// A line as reports show and store it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(untagged)]
+pub enum StoryLine {
+    /// Something that happened.
+    Event {
+        /// When it happened, such as `2.3 s`.
+        time: String,
+        /// What happened.
+        text: String,
+    },
+    /// The heading of the following lines.
+    Heading {
+        /// The name of their scenario.
+        part: String,
+    },
+    /// A remark without a time, such as the number of lines that are left out.
+    Note(String),
 }
 
 impl Line {
     fn new(at: Time, topic: Topic, text: impl AsRef<str>) -> Self {
         Self { at, topic, text: message(text.as_ref()) }
     }
+}
 
-    /// Its time in seconds, or `…` for an omission.
-    pub fn time(&self) -> String {
-        if self.topic == Topic::Omission { "…".to_owned() } else { tenths(self.at) }
+impl From<&Line> for StoryLine {
+    fn from(line: &Line) -> Self {
+        if line.topic == Topic::Part {
+            return Self::Heading { part: line.text.clone() };
+        }
+        Self::Event { time: tenths(line.at), text: line.text.clone() }
     }
 }
 
 impl fmt::Display for Line {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{:>6}  {}", self.time(), self.text)
+        StoryLine::from(self).fmt(f)
+    }
+}
+
+impl fmt::Display for StoryLine {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Event { time, text } => write!(f, "{time:>6}  {text}"),
+            Self::Heading { part } => write!(f, "{part}:"),
+            Self::Note(text) => f.write_str(text),
+        }
     }
 }
 
@@ -102,31 +143,49 @@ impl TimedFault {
     }
 }
 
-/// Returns all lines about a run. Those of a `failure` say when its origin and its worst symptoms were
-/// proven.
-pub fn all(evidence: &Evidence, failure: &[Diagnosis]) -> Vec<Line> {
-    lines(evidence, &timed_faults(evidence), failure)
+/// Returns all lines about a run with these `failures`, including the proof of the `shown` symptom.
+pub fn all(evidence: &Evidence, failures: &[Vec<Diagnosis>], shown: Option<&Diagnosis>) -> Vec<Line> {
+    if !evidence.history.has_times() {
+        return Vec::new();
+    }
+    let mut lines = events(evidence, &timed_faults(evidence));
+    // Without other events, these lines would only repeat the proof that every report has.
+    if let Some(shown) = shown
+        && !lines.is_empty()
+    {
+        lines.extend(violations::proof(evidence, shown, &lines));
+    }
+    lines.extend(violations::lines(evidence, failures, shown));
+    lines.sort_by_key(|line| line.at);
+    lines
 }
 
-/// Returns a few of [`all`] lines: those that lead to a `failure`, or else those about the first faults.
-pub fn story(evidence: &Evidence, failure: &[Diagnosis]) -> Vec<Line> {
-    let faults = timed_faults(evidence);
-    selection::select(&lines(evidence, &faults, failure), &faults, failure)
+/// Returns [`all`] lines of a short run. Of a long one, returns those around the `shown` symptom, or without a
+/// violation only their number.
+pub fn story(evidence: &Evidence, failures: &[Vec<Diagnosis>], shown: Option<&Diagnosis>) -> Vec<StoryLine> {
+    let lines = all(evidence, failures, shown);
+    let events = lines.iter().filter(|line| !matches!(line.topic, Topic::Part | Topic::Proof)).count();
+    if events <= EVENTS_MAX || evidence.expectations.is_told_in_full {
+        return lines.iter().map(StoryLine::from).collect();
+    }
+    match violations::period(evidence, shown) {
+        Some((onset, proven)) => excerpt::around(&lines, &timed_faults(evidence), onset, proven),
+        None => Vec::from_iter(excerpt::gap(&lines)),
+    }
 }
 
 fn timed_faults(evidence: &Evidence) -> Vec<TimedFault> {
     let mut all = until_healed(evidence);
     all.retain(|fault| !fault.is_unexpected_exit());
-    let mut timed = Vec::from_iter(all.into_iter().map(|fault| faults::timed(evidence, fault)));
+    let leaders = leadership_intervals(evidence);
+    let mut timed = Vec::from_iter(all.into_iter().map(|fault| faults::timed(evidence, &leaders, fault)));
     timed.sort_by_key(|fault| fault.from);
     timed
 }
 
-fn lines(evidence: &Evidence, faults: &[TimedFault], failure: &[Diagnosis]) -> Vec<Line> {
+/// Returns the lines about faults, nodes and clients. Only those with the same time are in their final order.
+fn events(evidence: &Evidence, faults: &[TimedFault]) -> Vec<Line> {
     let history = &evidence.history;
-    if !history.has_times() {
-        return Vec::new();
-    }
     let nodes = Nodes::of(evidence, faults);
     // After the clients, the harness only reads the final state and stops the nodes.
     let start = history.stage_start(RunStage::Drive).unwrap_or(0);
@@ -142,30 +201,27 @@ fn lines(evidence: &Evidence, faults: &[TimedFault], failure: &[Diagnosis]) -> V
     cuts.sort_unstable();
     cuts.dedup();
     let stretches = Vec::from_iter(cuts.windows(2).map(|pair| pair[0]..pair[1]));
-    for stretch in stretches.iter().filter(|_| !nodes.are_observed()) {
-        if faults.iter().any(|fault| fault.is_in_force(stretch.start)) {
+    for stretch in &stretches {
+        if !nodes.are_observed() && faults.iter().any(|fault| fault.is_in_force(stretch.start)) {
             lines.extend(service::operations(history, stretch));
         }
     }
-    for number in 0..faults.len() {
+    let mut current_part = None;
+    for (number, TimedFault { fault, from, .. }) in faults.iter().enumerate() {
+        let part =
+            evidence.expectations.parts.iter().rfind(|part| Some(part.first_injection) <= fault.injection);
+        if part != current_part {
+            lines.extend(part.map(|part| Line::new(*from, Topic::Part, &part.name)));
+            current_part = part;
+        }
         lines.extend(faults::lines(evidence, faults, number, &nodes));
     }
+    // The reader must know who led at first, but not how many attempts that took.
+    lines.extend(nodes.leaderships(&(0..cuts[0])));
     for stretch in &stretches {
         lines.extend(nodes.lines(stretch));
     }
     lines.extend(service::outages(evidence, start, end));
-    // The first symptom is the probable origin of the others.
-    let mut symptoms = headline(failure);
-    symptoms.extend(failure.first().filter(|first| symptoms.iter().all(|own| own.title != first.title)));
-    for symptom in symptoms {
-        let proven = symptom.violation().extent.as_ref().map(|extent| extent.proven_ns);
-        let text = match symptom.nodes[..] {
-            [node] => format!("violation: {} on {node}", symptom.title),
-            _ => format!("violation: {}", symptom.title),
-        };
-        lines.extend(proven.map(|at| Line::new(at, Topic::Violation, text)));
-    }
-    lines.sort_by_key(|line| line.at);
     lines
 }
 

@@ -13,9 +13,8 @@ use crate::explain::read::LOG_DELAY;
 
 /// Among several targets of a fault, this role is not worth a word.
 pub(super) const FOLLOWER: &str = "follower";
-/// Every failover has some lost campaigns and rounds of PreVotes. For a node without a fault, fewer than
-/// these are omitted.
-const ATTEMPTS_MIN: usize = 3;
+/// Most nodes ask for PreVotes in a failover. Up to this many rounds are part of the election that follows.
+const USUAL_ROUNDS: usize = 2;
 /// Under these faults, a leader may ask another node to take over.
 pub(super) const HANDOVERS: [&str; 5] =
     ["transfer-leadership", "stop", "remove-member", "wipe", "change-version"];
@@ -78,25 +77,38 @@ impl<'a> Nodes<'a> {
         self.is_complete
     }
 
-    /// Returns the term of a node at this time, if its log shows it.
+    /// Returns the term of a node at this time, if it is running and its log shows it.
     pub(super) fn term_at(&self, node: NodeId, at: Time) -> Option<Term> {
-        let mut earlier = self.of_node(node, 0, at).rev();
-        self.known(earlier.find_map(|(_, event)| event.entered_term())?)
+        let mut since_start = self.of_node(node, 0, at).rev().take_while(|(_, event)| !event.ends_process());
+        self.known(since_start.find_map(|(_, event)| event.entered_term())?)
     }
 
     /// Returns the lines about a stretch of time in which no fault begins or ends, in no particular order.
     pub(super) fn lines(&self, stretch: &Range<Time>) -> Vec<Line> {
         let mut lines = Vec::new();
-        for leader in &self.leaders {
-            lines.extend(stretch.contains(&leader.until).then(|| self.end_of_leadership(leader)).flatten());
-            lines.extend(stretch.contains(&leader.from).then(|| self.election(leader)));
-        }
-        let (from, until) = (stretch.start, stretch.end - 1);
+        let from = stretch.start;
+        let until = stretch.end - 1;
+        lines.extend(self.leaderships(stretch));
         for node in self.evidence.member_traces().map(evidence::trace::Trace::node) {
-            lines.extend(self.attempts(node, from, until));
+            lines.extend(self.pre_votes(node, from, until));
+            lines.extend(self.lost_campaigns(node, from, until));
             lines.extend(self.changes_of_state(node, from, until));
         }
         lines.extend(self.exits(stretch));
+        lines
+    }
+
+    /// Says who won and lost the leadership in a stretch of time.
+    pub(super) fn leaderships(&self, stretch: &Range<Time>) -> Vec<Line> {
+        let mut lines = Vec::new();
+        for leader in &self.leaders {
+            if stretch.contains(&leader.from) {
+                lines.push(self.election(leader));
+            }
+            if stretch.contains(&leader.until) {
+                lines.extend(self.end_of_leadership(leader));
+            }
+        }
         lines
     }
 
@@ -199,48 +211,53 @@ impl<'a> Nodes<'a> {
         last_transfer == Some(TransferProgress::Sent) || self.faults.iter().any(is_asked)
     }
 
-    /// Counts the campaigns that a node lost, and its rounds of PreVotes if it won no election. Each line has
-    /// the time of the last attempt.
-    fn attempts(&self, node: NodeId, from: Time, until: Time) -> Vec<Line> {
-        let last_fault = self.faults.iter().rfind(|fault| fault.from <= from);
-        let is_target = last_fault.is_some_and(|last| last.fault.nodes == [node]);
-        let attempts_min = if is_target { 1 } else { ATTEMPTS_MIN };
-        let won =
-            Vec::from_iter(self.leaders.iter().filter(|leader| leader.node == node && leader.from >= from));
-        let mut lines = Vec::new();
-
+    /// Counts the campaigns that a node lost, at the time of the last. Even one matters, as it raises the term.
+    fn lost_campaigns(&self, node: NodeId, from: Time, until: Time) -> Option<Line> {
+        let has_won = |term| self.leaders.iter().any(|leader| leader.node == node && leader.term == term);
         let mut lost = self.campaigns(node, from, until);
-        lost.retain(|&(_, term)| self.known(term).is_some() && won.iter().all(|leader| leader.term != term));
-        if let Some(&(at, term)) = lost.last().filter(|_| lost.len() >= attempts_min) {
-            let text = match lost.len() {
-                1 => format!("{node} campaigned in vain for term {term}"),
-                number => format!("{node} had campaigned in vain {number} times, up to term {term}"),
-            };
-            lines.push(Line::new(at, Topic::Detail, text));
-        }
+        lost.retain(|&(_, term)| self.known(term).is_some() && !has_won(term));
+        let &(at, term) = lost.last()?;
+        let text = match lost.len() {
+            1 => format!("{node} campaigned in vain for term {term}"),
+            number => format!("{node} had campaigned in vain {number} times, up to term {term}"),
+        };
+        Some(Line::new(at, Topic::Detail, text))
+    }
 
+    /// Counts a node's rounds of PreVotes, at the time of the last.
+    fn pre_votes(&self, node: NodeId, from: Time, until: Time) -> Option<Line> {
         let rounds = self.pre_vote_rounds(node, from, until);
-        let has_won = won.iter().any(|leader| leader.from <= until);
-        if let Some(&at) = rounds.last().filter(|_| rounds.len() >= attempts_min && !has_won) {
-            let mut refusers = BTreeSet::new();
-            for &(_, by, event) in self.between(rounds[0], until) {
-                if let TraceEvent::PreVoteAnswer { candidate, answer, .. } = *event
-                    && candidate == Some(node)
-                    && answer != PreVoteAnswer::Granted
-                {
-                    refusers.insert(by);
-                }
-            }
-            let mut text = match rounds.len() {
-                1 => format!("{node} asked for PreVotes"),
-                number => format!("{node} had asked for PreVotes {number} times"),
-            };
-            if !refusers.is_empty() {
-                text += &format!(", with refusals from {}", listed(&Vec::from_iter(refusers)));
-            }
-            lines.push(Line::new(at, Topic::Detail, text));
+        let &at = rounds.last()?;
+        let own_fault =
+            self.faults.iter().find(|own| own.is_in_force(from) && own.fault.nodes.contains(&node));
+        let ends_failover = |leader: &LeadershipInterval| {
+            (at.saturating_sub(LOG_DELAY)..=until).contains(&leader.from)
+                && (leader.node == node || own_fault.is_none())
+        };
+        if rounds.len() <= USUAL_ROUNDS && self.leaders.iter().any(ends_failover) {
+            return None;
         }
-        lines
+        let has_asked_before =
+            own_fault.is_some_and(|own| self.pre_vote_rounds(node, own.from, until).len() > rounds.len());
+        let mut text = match (rounds.len(), has_asked_before) {
+            (1, false) => format!("{node} asked for PreVotes"),
+            (1, true) => format!("{node} asked for PreVotes again"),
+            (number, false) => format!("{node} had asked for PreVotes {number} times"),
+            (number, true) => format!("{node} had asked for PreVotes {number} more times"),
+        };
+        let mut refusers = BTreeSet::new();
+        for &(_, by, event) in self.between(rounds[0], until) {
+            if let TraceEvent::PreVoteAnswer { candidate, answer, .. } = *event
+                && candidate == Some(node)
+                && answer != PreVoteAnswer::Granted
+            {
+                refusers.insert(by);
+            }
+        }
+        if !refusers.is_empty() {
+            text += &format!(", with refusals from {}", listed(&Vec::from_iter(refusers)));
+        }
+        Some(Line::new(at, Topic::Detail, text))
     }
 
     /// Describes the first event of each kind with which a node lost or replaced a part of its state.

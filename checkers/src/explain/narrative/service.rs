@@ -13,8 +13,8 @@ use super::{Line, Topic, tenths};
 /// failover takes one to three.
 const LONG_OUTAGE: u64 = 4;
 
-/// Describes each long time between `start` and `end` in which the clients kept failing to write, and the
-/// longest such time in which the cluster lacked a majority.
+/// Describes each long time between `start` and `end` in which the clients kept failing to write, and each
+/// shorter one in which the cluster lacked a majority.
 pub(super) fn outages(evidence: &Evidence, start: Time, end: Time) -> Vec<Line> {
     let operations = evidence.history.operations();
     let election_ms = evidence.expectations.raft.map_or(0, |raft| raft.election_ms);
@@ -38,21 +38,20 @@ pub(super) fn outages(evidence: &Evidence, start: Time, end: Time) -> Vec<Line> 
     });
     let mut without_majority = Health::of(evidence).periods(timeout);
     without_majority.retain(|period| period.disturbed && period.could_lead().next().is_none());
-    let lacks_majority = |&(from, until): &(Time, Time)| {
+    let lacks_majority = |from: Time, until: Time| {
         without_majority.iter().any(|period| (from..until).contains(&period.from.midpoint(period.until)))
     };
-    let worst = gaps.iter().copied().filter(lacks_majority).max_by_key(|(from, until)| until - from);
 
     let mut lines = Vec::new();
     for (from, until) in gaps {
-        if until - from >= long || worst == Some((from, until)) {
+        if until - from >= long || lacks_majority(from, until) {
             let length = tenths(until - from);
             let text = if until < end {
                 format!("a write succeeded, the first in {length}")
             } else {
                 format!("no write had succeeded for {length}")
             };
-            lines.push(Line::new(until, Topic::Outage(from), text));
+            lines.push(Line::new(until, Topic::Result, text));
         }
     }
     lines

@@ -317,7 +317,7 @@ fn leaders(evidence: &Evidence, failures: &[Vec<Diagnosis>], last: Time) -> Vec<
 
 fn deposals(evidence: &Evidence) -> Vec<Mark> {
     let mut marks = Vec::new();
-    for line in narrative::all(evidence, &[]) {
+    for line in narrative::all(evidence, &[], None) {
         if let Topic::Deposal(leader) = line.topic {
             marks.push(Mark { span: Span::at(line.at, [leader], &line.text), tint: "unknown" });
         }

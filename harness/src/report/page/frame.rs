@@ -3,6 +3,7 @@
 
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
+use checkers::explain::narrative::StoryLine;
 use evidence::text::plain::one_line;
 use maud::{DOCTYPE, Markup, PreEscaped, html};
 use sha2::{Digest, Sha256};
@@ -71,4 +72,17 @@ pub(crate) fn commands(commands: &[(&str, String)]) -> Markup {
 /// The head of a table.
 pub(crate) fn table_head(columns: &[impl AsRef<str>]) -> Markup {
     html! { thead { tr { @for column in columns { th scope="col" { (one_line(column.as_ref())) } } } } }
+}
+
+/// The lines of a story, with their times in a column.
+pub(crate) fn story(lines: &[StoryLine]) -> Markup {
+    html! { @if !lines.is_empty() {
+        ol.lines { @for line in lines {
+            @match line {
+                StoryLine::Event { time, text } => li { time { (one_line(time)) } (one_line(text)) },
+                StoryLine::Heading { part } => li { span {} strong { (one_line(part)) } },
+                StoryLine::Note(text) => li { span {} em { (one_line(text)) } },
+            }
+        } }
+    } }
 }

@@ -45,7 +45,7 @@ pub(crate) struct RunPage<'a> {
     /// The symptom at which the page opens.
     diagnosis: Option<&'a Diagnosis>,
     picture: Option<&'a str>,
-    narrative: &'a [checkers::explain::narrative::Line],
+    narrative: &'a [checkers::explain::narrative::StoryLine],
     /// The model of another tool's history.
     judged_as: Option<&'a str>,
 }
@@ -167,7 +167,7 @@ impl<'a> RunPage<'a> {
                 }
                 div #story .story tabindex="0" {
                     @if !self.narrative.is_empty() { h2 { "What happened" } }
-                    ol.lines { @for line in self.narrative { li { time { (line.time()) } (line.text) } } }
+                    (frame::story(self.narrative))
                 }
             }
         }

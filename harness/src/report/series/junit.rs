@@ -31,7 +31,9 @@ impl SeriesReport<'_> {
         for item in test.failures.iter().map(|&position| &self.failures[position]) {
             let commands = item.commands.iter().map(|(_, command)| command);
             lines.push(format!("{}: {}", item.label(), item.title));
-            lines.extend(item.lines.iter().chain(commands).chain(&item.more).cloned());
+            lines.extend(item.lines.iter().cloned());
+            lines.extend(item.story.iter().map(ToString::to_string));
+            lines.extend(commands.chain(&item.more).cloned());
         }
         // The message must explain the verdict, which accepted failures do not.
         let position = if test.verdict == Unknown { 0 } else { lines.len() };

@@ -9,6 +9,7 @@ mod junit;
 mod page;
 mod text;
 
+use checkers::explain::narrative::StoryLine;
 use evidence::Evidence;
 
 use crate::failures::SeriesVerdict;
@@ -44,6 +45,8 @@ pub(crate) struct Item {
     pub verdict: Option<SeriesVerdict>,
     pub title: String,
     pub lines: Vec<String>,
+    /// What happened in one of its runs.
+    pub story: Vec<StoryLine>,
     /// The lines that the terminal shows only with `--verbose`.
     pub more: Vec<String>,
     /// What a person can do next, the most useful first. Each is labelled with its purpose.

@@ -54,6 +54,7 @@ impl Item {
             div {
                 h2 { @if self.verdict.is_some() { span.verdict { (self.label()) } " " } (one_line(&self.title)) }
                 @for line in &self.lines { p { (one_line(line)) } }
+                (frame::story(&self.story))
                 @if let Some(path) = &self.example { p { a href={ (path) "/report.html" } { "Timeline and logs of one run" } } }
                 @if !self.nights.is_empty() {
                     ol.nights aria-label="Occurrences in the last nights" { @for (night, occurred) in &self.nights {

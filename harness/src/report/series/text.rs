@@ -15,11 +15,14 @@ impl SeriesReport<'_> {
     /// The text for the terminal. `directory` has the files of the report.
     pub(crate) fn to_text(&self, directory: &str, verbose: bool) -> String {
         let mut text = String::new();
-        // The end of the output is what stays on the screen, so here the details come first.
+        // The end of the output is what stays on the screen, so here the details and stories come first.
         for section in self.details.iter().filter(|_| verbose) {
             text += &wrap::for_stream(&format!("\n  {}\n", one_line(&section.title)), stdout());
             text.extend(section.table.iter().map(Table::to_text));
-            text.extend(section.items.iter().map(|item| item.to_text(directory, true)));
+            text.extend(section.items.iter().map(|item| item.to_text(directory, true) + &item.story_text()));
+        }
+        for item in self.failures.iter().filter(|item| !item.story.is_empty()) {
+            text += &format!("\n{}{}", line("story", &item.title), item.story_text());
         }
         text += &format!("\n{}", line(&self.verdict.to_string().to_uppercase(), &self.headline));
         text.extend(self.failures.iter().map(|item| format!("\n{}", item.to_text(directory, verbose))));
@@ -76,10 +79,17 @@ impl Item {
         text
     }
 
+    fn story_text(&self) -> String {
+        self.story.iter().map(|own| line("", &own.to_string())).collect()
+    }
+
     fn to_markdown(&self) -> String {
         let label = self.verdict.map(|_| format!("{}: ", self.label())).unwrap_or_default();
         let mut text = format!("**{label}{}**\n\n", escaped(&self.title));
-        text.extend(self.lines.iter().chain(&self.more).map(|line| format!("- {}\n", escaped(line))));
+        let story = Vec::from_iter(self.story.iter().map(ToString::to_string));
+        text.extend(
+            self.lines.iter().chain(&story).chain(&self.more).map(|line| format!("- {}\n", escaped(line))),
+        );
         for (_, command) in &self.commands {
             text += &format!("\n```sh\n{}\n```\n", one_line(command));
         }

@@ -32,7 +32,8 @@ impl SeriesSummary {
             let Some(answer) = self.answer(position) else { continue };
             let story = |case: &CaseResult| {
                 let (seed, sample) = self.typical(case)?;
-                Some(Item::new(format!("{}, seed {seed}", case.case.label()), sample.story.clone()))
+                let title = format!("{}, seed {seed}", case.case.label());
+                Some(Item { title, story: sample.story.clone(), ..Item::default() })
             };
             sections.push(Section {
                 title: format!("{}: {answer}", entry.name),
@@ -90,7 +91,7 @@ impl SeriesSummary {
     }
 
     /// The typical run of a case, with its seed. Both sides of a comparison have the seed of the first.
-    fn typical<'a>(&'a self, case: &'a CaseResult) -> Option<(u64, &'a Sample)> {
+    pub(in crate::series) fn typical<'a>(&'a self, case: &'a CaseResult) -> Option<(u64, &'a Sample)> {
         let entry = case.case.entry;
         let sides =
             if self.header.entries[entry].compare.is_empty() { vec![case] } else { self.cases_of(entry) };

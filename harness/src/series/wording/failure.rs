@@ -32,7 +32,8 @@ impl SeriesSummary {
                 _ => SeriesVerdict::Known,
             }),
             title: self.failure_title(failure),
-            lines: [&lead.summary].into_iter().chain(&lead.story).cloned().collect(),
+            lines: vec![lead.summary.clone()],
+            story: lead.story.clone(),
             more: self.failure_details(failure),
             commands: self.commands(failure, directory, results),
             scenario: Some((caption, example.reproduction.scenario.clone()))

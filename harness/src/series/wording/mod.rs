@@ -187,7 +187,7 @@ impl SeriesSummary {
     }
 
     /// The sentence that says how the sides differ; `None` if the entry is not a comparison.
-    fn answer(&self, entry: usize) -> Option<String> {
+    pub(super) fn answer(&self, entry: usize) -> Option<String> {
         let rows = self.comparisons.get(&self.header.entries[entry].name)?;
         let mut text = self.only_pair(entry).unwrap_or_else(|| compare::answer(self.labels(entry), rows));
         let pairs = self.cases_of(entry)[0].pairs.unwrap_or_default();

@@ -1,0 +1,90 @@
+//! The lines about the violations of a run, and about the events that prove one of them.
+
+use evidence::Evidence;
+use evidence::history::{NodeId, Time, is_write};
+
+use super::{Line, Topic};
+use crate::explain::counterexample::Counterexample;
+use crate::explain::diagnosis::{Diagnosis, headline};
+use crate::explain::recorded::unconfirmed;
+
+/// Of a longer proof, only the last events get a line. `explain` has a section with all of them.
+const PROOF_LINES_MAX: usize = 4;
+
+/// Says when the origin and the worst symptoms of each failure were proven, and the `shown` symptom.
+pub(super) fn lines(
+    evidence: &Evidence,
+    failures: &[Vec<Diagnosis>],
+    shown: Option<&Diagnosis>,
+) -> Vec<Line> {
+    let mut lines = Vec::new();
+    for failure in failures {
+        let worst = headline(failure);
+        for (position, symptom) in failure.iter().enumerate() {
+            let violation = symptom.violation();
+            let Some(extent) = &violation.extent else { continue };
+            // The first symptom is the probable origin of the others.
+            if position == 0 || worst.contains(&symptom) || shown == Some(symptom) {
+                let label = if violation.kind.is_violation() { "violation" } else { "unexplained" };
+                lines.push(line(extent.proven_ns, label, &symptom.title, &symptom.nodes));
+            }
+        }
+    }
+    for (kind, recorded) in unconfirmed(evidence, failures) {
+        if let Some((_, proven)) = recorded.period {
+            lines.push(line(proven, "recorded violation", &kind.title(), &recorded.nodes));
+        }
+    }
+    lines
+}
+
+fn line(at: Time, label: &str, title: &str, nodes: &[NodeId]) -> Line {
+    // Of several nodes, only one was affected at this time.
+    let on = if let [node] = nodes { format!(" on {node}") } else { String::new() };
+    Line::new(at, Topic::Violation, format!("{label}: {title}{on}"))
+}
+
+/// Describes the answers and the trace events that prove a symptom, except for the elections that are `told`.
+pub(super) fn proof(evidence: &Evidence, symptom: &Diagnosis, told: &[Line]) -> Vec<Line> {
+    let core = Counterexample::of(evidence, symptom.violation());
+    let mut lines = Vec::new();
+    for operation in &core.operations {
+        let Some(at) = evidence.history.operations()[operation.index].returned() else { continue };
+        let node = operation.node.map_or("the system".to_owned(), |node| node.to_string());
+        let text = format!("proof: {node} answered {}{}", operation.text, operation.op.on_key());
+        lines.push(Line::new(at, Topic::Proof, text));
+    }
+    for event in &core.trace {
+        if !told.iter().any(|line| line.topic == Topic::Election && line.at == event.time_ns) {
+            lines.push(Line::new(
+                event.time_ns,
+                Topic::Proof,
+                format!("proof: {} {}", event.node, event.event),
+            ));
+        }
+    }
+    lines.sort_by_key(|line| line.at);
+    lines.split_off(lines.len().saturating_sub(PROOF_LINES_MAX))
+}
+
+/// Returns when the `shown` symptom began and when it was proven, or else the same for a recorded violation.
+pub(super) fn period(evidence: &Evidence, shown: Option<&Diagnosis>) -> Option<(Time, Time)> {
+    let Some(symptom) = shown else {
+        return unconfirmed(evidence, &[]).iter().find_map(|(_, recorded)| recorded.period);
+    };
+    let extent = symptom.violation().extent.as_ref()?;
+    // A proof may begin with a value that was written long before. Nothing was wrong until its last write,
+    // which is the one that was lost or not seen.
+    let mut onset = extent.onset_ns;
+    for operation in Counterexample::of(evidence, symptom.violation()).operations {
+        let operation = &evidence.history.operations()[operation.index];
+        if let Some(at) = operation.returned()
+            && is_write(operation)
+            && at < extent.proven_ns
+        {
+            onset = onset.max(at);
+        }
+    }
+    // An onset of 0 is unknown.
+    Some((if onset == 0 { extent.proven_ns } else { onset }, extent.proven_ns))
+}

@@ -1,0 +1,48 @@
+//! Reads a typical pair of runs back from the directory of a comparison, for `explain`.
+
+use std::path::{Path, PathBuf};
+
+use checkers::explain::narrative::StoryLine;
+
+use super::summary::SeriesSummary;
+use super::{NightlyOptions, journal};
+
+/// The result of a series that consists of one comparison.
+pub(crate) struct Comparison {
+    /// How its sides differ, in a sentence.
+    pub answer: String,
+    /// The pair that its page shows.
+    pub sides: Vec<Side>,
+    /// The exit status of the series.
+    pub status: u8,
+}
+
+/// One run of a pair.
+pub(crate) struct Side {
+    /// The options that set it apart from the other.
+    pub label: String,
+    pub seed: u64,
+    /// Its directory, which may have been deleted since.
+    pub run: Option<PathBuf>,
+    pub story: Vec<StoryLine>,
+}
+
+impl Comparison {
+    /// Returns `None` unless the directory has the journal of a comparison with a usable pair.
+    pub(crate) fn read(directory: &Path) -> Option<Self> {
+        let (header, ..) = journal::read(directory).ok()?;
+        if header.entries.len() != 1 || header.night().is_some() {
+            return None;
+        }
+        let summary =
+            SeriesSummary::of(&[directory.to_owned()], false, directory, &NightlyOptions::default()).ok()?;
+        let answer = summary.answer(0)?;
+        let mut sides = Vec::new();
+        for case in &summary.cases {
+            let (seed, sample) = summary.typical(case)?;
+            let label = case.case.label().to_owned();
+            sides.push(Side { label, seed, run: sample.run.clone(), story: sample.story.clone() });
+        }
+        Some(Self { answer, sides, status: summary.status })
+    }
+}
