@@ -363,13 +363,19 @@ impl Placeholders<'_> {
         Ok(command)
     }
 
+    /// Gives a node or a client program an environment that is the same wherever the run is replayed. The
+    /// variables of the description are added afterwards, and so take precedence.
+    pub(crate) fn reset_environment(&self, command: &mut Command) {
+        command.env_clear();
+        command.env("PATH", self.file.search_path(self.node.program.as_ref()));
+        // Without this, a program reads the machine's `/etc/localtime`, which can change a stepped run.
+        command.env("TZ", "UTC");
+    }
+
     fn with_environment(&self, path: PathBuf) -> Command {
-        let program = self.node.program.as_ref();
         let mut command = Command::new(path);
         command.current_dir(self.existing_directory());
-        // The nodes get only `PATH` and the environment variables in the description file. Other variables
-        // could be missing when the run is replayed on another machine.
-        command.env_clear().env("PATH", self.file.search_path(program));
+        self.reset_environment(&mut command);
         // The backtrace distinguishes the panics of a Rust program. Those of ordinary errors would only slow
         // it down.
         command.env("RUST_BACKTRACE", "1").env("RUST_LIB_BACKTRACE", "0");

@@ -159,8 +159,7 @@ fn client_command(
         .map_err(Error::harness)?;
     let mut client = Command::new(values.program("client.lines.command", command)?);
     let log = File::options().append(true).create(true).open(values.node.client_log());
-    // Like a node, a client must not depend on the environment in which the run is replayed.
-    client.env_clear().env("PATH", values.file.search_path(values.node.program.as_ref()));
+    values.reset_environment(&mut client);
     client
         .args(values.arguments(&command[1..]))
         .envs(env.iter().map(|(name, text)| (name, values.fill(text))));
