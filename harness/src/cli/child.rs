@@ -46,7 +46,7 @@ fn perform(args: &ChildArgs) -> Result<PathBuf> {
         plan = with_current_programs(&plan)?;
     }
     let run = SingleRun::enter(&plan, &args.locations)?;
-    let options = RunOptions { keep_going: args.keep_going, until: args.until.as_ref(), until_step: None };
+    let options = RunOptions { keep_going: args.keep_going, until: args.until.as_ref(), freeze: None };
     run.perform(options, args.keep_files)?;
     Ok(super::short_path(run.directory.path()).into())
 }

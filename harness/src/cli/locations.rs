@@ -15,6 +15,9 @@ use tracing_subscriber::prelude::*;
 
 use crate::plan::Plan;
 use crate::plan::consent::Admitted;
+use crate::report::print_labelled;
+use crate::reproduce::named::Named;
+use crate::reproduce::shrunk::{self, Choice};
 use crate::results::locate::{failure_name, find_failure, ignore_in_git};
 use crate::results::run_dir::{Purpose, RunDir};
 
@@ -33,6 +36,22 @@ impl Locations {
         let path = named.unwrap_or(&latest);
         let example = failure_name(path).and_then(|name| find_failure(&self.results, name));
         super::opened(example.as_ref().unwrap_or(path))
+    }
+
+    /// Opens a failure with the best scenario that `shrink` has found for it, and says which one that is.
+    pub(super) fn open_shrunk(&self, path: &Path) -> Result<Named> {
+        let mut named = Named::open(path)?;
+        let text = match shrunk::adopt(&mut named, path, &self.results)? {
+            Choice::Own => return Ok(named),
+            Choice::Shrunk(directory) => format!("as shrunk in {}", super::short_path(&directory)),
+            Choice::NothingConfirmed => "as recorded, because no run of `shrink` has failed yet".to_owned(),
+            Choice::NotMeasured(directory) => format!(
+                "as recorded, because the one in {} is not yet known to fail with new seeds; `shrink` continues",
+                super::short_path(&directory)
+            ),
+        };
+        print_labelled("scenario", &text);
+        Ok(named)
     }
 
     /// Returns the directory for results, which Git ignores from now on.

@@ -49,14 +49,14 @@ struct Subject {
 }
 
 impl SettleArgs {
-    fn subject(&self) -> Result<Subject> {
+    fn subject(&self, open: impl Fn(&Path) -> Result<Named>) -> Result<Subject> {
         // The report prints its commands with this placeholder.
         if ["", "REASON"].contains(&self.reason.trim()) {
             return Err(Error::usage("the reason is missing")
                 .help("say why, as in 'issue 1234' or 'fixed in 4f2a9c1'"));
         }
         let path = self.locations.or_latest(Some(&self.failure))?;
-        let example = Named::open(&path)?.occurrence().ok_or_else(|| no_failure(&path))?.clone();
+        let example = open(&path)?.occurrence().ok_or_else(|| no_failure(&path))?.clone();
         let name = example.name();
         let is_example = |path: &PathBuf| path.parent().is_some_and(|parent| parent.ends_with(EXAMPLES));
         let listed = Some(path).filter(is_example).or_else(|| find_failure(&self.locations.results, &name));
@@ -86,7 +86,7 @@ impl SettleArgs {
 }
 
 pub(super) fn accept(args: &AcceptArgs) -> Result<ExitCode> {
-    let Subject { occurrences, saved, .. } = args.common.subject()?;
+    let Subject { occurrences, saved, .. } = args.common.subject(Named::open)?;
     let example = &occurrences[0];
     if example.lead().symptom == SavedSymptom::lost_history() {
         return Err(Error::usage("a rule would also accept every future loss of the history")
@@ -106,7 +106,7 @@ pub(super) fn accept(args: &AcceptArgs) -> Result<ExitCode> {
 }
 
 pub(super) fn close(args: &SettleArgs) -> Result<ExitCode> {
-    let Subject { occurrences, others, saved } = args.subject()?;
+    let Subject { occurrences, others, saved } = args.subject(|path| args.locations.open_shrunk(path))?;
     let example = &occurrences[0];
     // A mistake in another file must show before anything has changed.
     Saved::read(&saved)?;

@@ -10,14 +10,14 @@ use systems::error::{Error, Result};
 use systems::program::sha256_of;
 
 use super::locations::Locations;
-use crate::failures::SavedSymptom;
+use crate::failures::{Occurrence, SavedSymptom};
 use crate::report::{labelled, print_progress};
 use crate::reproduce::failure::RunFailure;
 use crate::reproduce::local::{Replacements, build_of, localize, programs_for};
 use crate::reproduce::named::{self, Named};
 use crate::reproduce::replay::{REPLAYS, nth_replay};
-use crate::reproduce::scenario;
 use crate::reproduce::shrink::ShrinkOptions;
+use crate::reproduce::{scenario, shrunk};
 use crate::results::symptom::Symptom;
 use crate::results::symptom::SymptomKind::Violation;
 use crate::run::child::{Runner, cancel_on_signals, is_interrupted};
@@ -56,7 +56,7 @@ pub(super) fn run(args: &ShrinkArgs) -> Result<ExitCode> {
     // What an earlier search has learned holds only for its build, and for its plan: the file may have been
     // replaced since.
     let inputs = sha256_of(json!([build_of(&plan), failure.plan]).to_string().as_bytes());
-    let directory = args.locations.prepared().join(format!("shrink/{}-{inputs:.6}", occurrence.name()));
+    let directory = shrunk::directory(args.locations.prepared(), &occurrence, &inputs);
     print_progress(&format!("shrinking {}", occurrence.title()));
     cancel_on_signals()?;
     let others = Mutex::new(Vec::new());
@@ -70,6 +70,9 @@ pub(super) fn run(args: &ShrinkArgs) -> Result<ExitCode> {
             let failures = RunFailure::all(&ran.run, &ran.found.findings, &Symptom::is_of_system)?;
             others.lock().extend(failures.into_iter().map(|other| (other, ran.run.path().to_owned())));
             Ok(())
+        },
+        on_smaller: &|reproduction| {
+            named::write(&directory.join(named::FILE), &Occurrence { reproduction, ..occurrence.clone() })
         },
     };
     let smallest = shrinking.run()?;

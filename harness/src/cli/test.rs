@@ -79,7 +79,7 @@ impl TestArgs {
         let run = SingleRun::enter(plan, &self.series.locations)?;
         announce(plan, self.plan.is_some());
         print_labelled("sandbox", &run.sandbox.kind().to_string());
-        let options = RunOptions { keep_going: self.keep_going, until: None, until_step: None };
+        let options = RunOptions { keep_going: self.keep_going, until: None, freeze: None };
         let (record, mut judgement) = run.perform(options, self.series.keep_files)?;
         if judgement.verdict == Verdict::Valid && !self.series.json {
             // The page of a valid run comes last, because it links to the files that were kept.

@@ -105,7 +105,7 @@ fn group(mut parts: Vec<Part>) -> Vec<Failure> {
         let untested = own.shrunk.as_ref().map_or(usize::MAX, |shrunk| shrunk.untested.len());
         (
             (*state, !own.is_shrunk(), untested, own.fixed.len(), own.lead().regression.is_none()),
-            (Reverse(own.violations.len()), own.faults.len()),
+            (own.is_cut_short, Reverse(own.violations.len()), own.faults.len()),
             (own.night.clone(), own.seed),
         )
     });

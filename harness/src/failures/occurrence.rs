@@ -43,6 +43,10 @@ pub(crate) struct Occurrence {
     pub fixed: SettingSet,
     /// Its run, relative to the directory of the current series.
     pub run: Option<PathBuf>,
+    /// Whether a budget or a signal has ended that run. No replay ends at the same moment, so it is a poor
+    /// example.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_cut_short: bool,
     /// The faults of the scripts during which it happened; once it is shrunk, those of the smallest scenario.
     pub faults: FaultNames,
     pub shrunk: Option<Shrunk>,

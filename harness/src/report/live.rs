@@ -238,16 +238,7 @@ fn describe(stage: &Stage) -> Vec<(String, String)> {
                 &format!("{} · {}{}", driven(state), leads(state.leader), String::from_iter(faults)),
             )
         }
-        Stage::Frozen { step, agreement, addresses, run } => {
-            let mut lines = vec![line("frozen", &format!("after step {step}; {agreement}"))];
-            lines.extend(addresses.iter().map(|(node, address)| line(&node.to_string(), address)));
-            lines.push(line("files", &format!("logs and data are in {}/nodes", run.display())));
-            lines.push(line(
-                "stop",
-                "Ctrl-C; until then, nodes receive your requests, but no messages from other nodes",
-            ));
-            return lines;
-        }
+        Stage::Frozen(frozen) => return super::replay::frozen(frozen),
         Stage::Recovering { had_faults: true } => {
             line("recover", "all faults are healed; waiting until every node serves")
         }

@@ -3,6 +3,7 @@
 //!
 //! - `live` shows the events of runs while they proceed.
 //! - `terminal`, `json` and `page` show one judged run, and [`files`] writes them into its directory.
+//! - `replay` says whether a replay was the recorded run, and where a frozen one has its nodes.
 //! - `series` shows many runs, and `index` a results directory.
 
 pub mod files;
@@ -10,6 +11,7 @@ pub(crate) mod index;
 mod json;
 pub(crate) mod live;
 pub(crate) mod page;
+pub(crate) mod replay;
 pub(crate) mod series;
 pub mod statistics;
 mod terminal;

@@ -39,8 +39,8 @@ pub(crate) struct RunFailure {
     pub plan: Plan,
     /// The index of the last injection that began before the failure was proven.
     pub injection: Option<usize>,
-    /// How long its run had lasted when it was proven.
-    pub shown_ms: Option<u64>,
+    /// When its first violation was proven.
+    pub proven: Option<Time>,
     /// Whether its run stopped early at a violation of linearizability. The runs that shrink it then do so
     /// too, which saves time.
     pub ends_early: bool,
@@ -77,6 +77,9 @@ impl RunFailure {
         let backgrounds = backgrounds(evidence, findings);
         let mut doubts = findings.iter().flat_map(|finding| &finding.doubts);
         let is_incomplete = doubts.any(|doubt| doubt.reason == UnknownReason::Incomplete);
+        // `results/latest` and `bug.jsonl` stand for another run every day.
+        let path = record.path.canonicalize().unwrap_or_else(|_| record.path.clone());
+        let place = format!("{} {} {}", path.display(), recorded.seed, evidence.history.last_time());
         let mut all = Vec::new();
         for mut symptoms in failures(findings) {
             symptoms.retain(|observed| counts(&observed.symptom));
@@ -98,11 +101,10 @@ impl RunFailure {
             }
 
             let plan = targeted(recorded, evidence, injection);
-            let place = record.path.to_string_lossy();
             all.push(Self {
                 occurrence: occurrence(&plan, &place, violations, faults, symptom.is_assertion()),
                 injection,
-                shown_ms: period.map(|_| proof.div_ceil(1_000_000)),
+                proven: period.map(|(_, proven)| proven),
                 ends_early: is_incomplete && symptom.checker == LINEARIZABLE.name,
                 plan,
                 symptom,

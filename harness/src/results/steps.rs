@@ -1,5 +1,4 @@
-//! The record of a stepped run, `steps.jsonl`. Each line is one step, and the number of a step is that of its
-//! line.
+//! The record of a stepped run, `steps.jsonl`. Each line is one step.
 
 use std::fmt;
 use std::io::BufReader;
@@ -15,6 +14,10 @@ use crate::results::run_dir::RunDir;
 /// One input of a node, and what it has caused there.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct StepRecord {
+    /// Its number, from 1. A timer or a reset whose only effect is a log line has none, so the numbers stay
+    /// the same when a program logs more.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub number: Option<usize>,
     /// The time, on the clock of the traces.
     pub at_ns: u64,
     /// The node.

@@ -7,10 +7,13 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use evidence::history::NodeId;
+use evidence::history::{NodeId, Time};
 use parking_lot::Mutex;
+use sandbox::time::stepper::HostProcess;
 use serde::{Deserialize, Serialize};
 use systems::error::Result;
+
+use crate::results::exact::Exactness;
 
 static LISTENER: Mutex<fn(RunEvent)> = Mutex::new(drop);
 
@@ -54,13 +57,9 @@ pub(crate) enum Stage {
         leader: Option<Leader>,
     },
     Driving(DriveState),
-    /// `replay --until` has stopped time. `agreement` compares the steps so far with the recorded ones.
-    Frozen {
-        step: usize,
-        agreement: String,
-        addresses: Vec<(NodeId, String)>,
-        run: PathBuf,
-    },
+    /// Only a run in the user's own process is frozen.
+    #[serde(skip)]
+    Frozen(Box<FrozenRun>),
     Recovering {
         had_faults: bool,
     },
@@ -92,6 +91,26 @@ pub(crate) struct DriveState {
     pub in_force: Vec<(String, Vec<NodeId>)>,
     /// The role and the term of each node. `None` if the node is down or its role is unknown.
     pub roles: Vec<(NodeId, Option<(String, u64)>)>,
+}
+
+/// A run that `replay --until` has stopped.
+#[derive(Clone, Debug)]
+pub(crate) struct FrozenRun {
+    pub time: Time,
+    /// The number of its last step.
+    pub step: usize,
+    /// Whether it has been the recorded run so far.
+    pub exactness: Option<Exactness>,
+    pub nodes: Vec<FrozenNode>,
+}
+
+#[derive(Clone, Debug)]
+pub(crate) struct FrozenNode {
+    pub node: NodeId,
+    /// Empty if the node is down.
+    pub processes: Vec<HostProcess>,
+    /// Where its logs and its data are.
+    pub directory: PathBuf,
 }
 
 /// Replaces the listener of this process. At first, events are dropped.

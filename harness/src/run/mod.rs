@@ -12,6 +12,7 @@ pub(crate) mod child;
 pub mod cluster;
 mod drive;
 pub(crate) mod event;
+pub(crate) mod freeze;
 mod step_controller;
 pub use drive::{PROBE_PERIOD, RETRY_DELAY};
 mod history_writer;
@@ -27,7 +28,7 @@ pub(crate) use stepping::on_seeded_thread;
 
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::time::{Duration, UNIX_EPOCH};
+use std::time::{Duration, Instant, UNIX_EPOCH};
 
 use evidence::Consistency;
 use evidence::history::{Header, Object};
@@ -41,27 +42,26 @@ use crate::plan::consent::Admitted;
 use crate::plan::{Plan, RandomStream};
 use crate::results::argument::Record;
 use crate::results::evidence::{read_plan_and_history, with_traces};
-use crate::results::exact::Exactness;
 use crate::results::run_dir::RunDir;
-use crate::results::steps::{self, StepRecord};
 use crate::results::symptom::Symptom;
 use crate::run::boot::boot;
 use crate::run::cluster::{Intrusion, RunningCluster, SpinWatch};
 use crate::run::event::Stage;
+use crate::run::freeze::FreezeRequest;
 use crate::run::history_writer::Recorder;
 use crate::run::step_controller::StepController;
 use crate::spec::left_out::{LeftOut, Omitted};
 
 /// Options of a run that are not part of the plan.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy)]
 pub(crate) struct RunOptions<'a> {
     /// Whether the run continues until its time limit even if a violation has been found. Otherwise, the
     /// violation ends the run.
     pub keep_going: bool,
     /// A violation that ends the run as soon as a [watch] sees it.
     pub until: Option<&'a Symptom>,
-    /// For `replay --until`: the recorded steps after which time is frozen.
-    pub until_step: Option<&'a [StepRecord]>,
+    /// For `replay --until`: where the run stops for a debugger.
+    pub freeze: Option<&'a FreezeRequest>,
 }
 
 /// A run that has ended.
@@ -81,6 +81,7 @@ pub(crate) async fn run(
     options: RunOptions<'_>,
     stop: &StopRequest,
 ) -> Result<EndedRun> {
+    let began = Instant::now();
     let header = Header {
         origin_ns: monotonic_ns(),
         system: plan.system_label(),
@@ -94,15 +95,16 @@ pub(crate) async fn run(
             Some(Err(reason)) => (run.clone(), Some(reason)),
             None => (run.clone(), None),
         };
-    let context =
-        RunContext { plan, run, sandbox, options, stop, recorder, origin_ns: header.origin_ns, inexact };
+    let context = RunContext { plan, run, sandbox, options, stop, recorder, inexact };
     let cluster = RunningCluster::new(plan, &seen_by_nodes, network(plan, sandbox, Some(run.pcap()))?)?;
+    if let Some(freeze) = options.freeze {
+        freeze.clone().arrange(&cluster, run, began, header.origin_ns);
+    }
     let monitor = || overload::monitor(Arc::clone(&context.recorder), &run.history());
     let monitor = (!plan.stepped).then(monitor).transpose()?;
     let driven = match context.boot(&cluster).await {
         Ok(()) if !cluster.cannot_be_stepped() => tokio::select! {
             biased;
-            Err(error) = context.freeze_time(&cluster) => Err(error),
             error = cluster.tracer_failure() => Err(error),
             driven = context.drive(&cluster) => driven,
             never = event::tick() => never,
@@ -134,8 +136,6 @@ struct RunContext<'a> {
     options: RunOptions<'a>,
     stop: &'a StopRequest,
     recorder: Arc<Recorder>,
-    /// The start of the run, on the clock of its steps.
-    origin_ns: u64,
     /// Why the sandbox keeps a stepped run from being exact.
     inexact: Option<String>,
 }
@@ -214,24 +214,6 @@ impl RunContext<'_> {
         if is_stuck || !spinning.is_empty() {
             warn(cluster.record_stacks(Intrusion::Abort, &spinning));
         }
-        Ok(())
-    }
-
-    /// For `replay --until`: waits until time is frozen, and says how to reach the nodes.
-    async fn freeze_time(&self, cluster: &RunningCluster) -> Result<()> {
-        let (Some(recorded), Some(step_controller)) = (self.options.until_step, cluster.step_controller())
-        else {
-            return Ok(());
-        };
-        step_controller.freeze_after(recorded.len()).await;
-        let own = steps::read(self.run)?;
-        cluster.copy_disks_to_run_dir()?;
-        event::enter(Stage::Frozen {
-            step: own.len(),
-            agreement: Exactness::of_steps(recorded, &own, self.origin_ns).to_string(),
-            addresses: cluster.publish(&self.sandbox.host_listeners)?,
-            run: self.run.path().to_owned(),
-        });
         Ok(())
     }
 

@@ -56,7 +56,7 @@ const QUIET_MAX: Duration = Duration::from_millis(100);
 /// Owns the delivering thread, and takes the steps that a script asks for.
 pub(super) struct StepController {
     shared: Arc<Mutex<StepRecorder>>,
-    freeze: Freeze,
+    freeze: PendingFreeze,
     thread: Option<JoinHandle<()>>,
     /// The request that a script wants a client to send, and its node. `is_wanted` wakes the task that starts
     /// such clients.
@@ -66,9 +66,23 @@ pub(super) struct StepController {
     is_holding: AtomicBool,
 }
 
-/// For `replay --until`: the step after which the time is frozen, and the task to notify then. It has a lock
-/// of its own, because waiting for that of a step would change the order of the threads.
-type Freeze = Arc<Mutex<Option<(usize, Arc<Notify>)>>>;
+/// What `replay --until` has asked for.
+struct Freeze {
+    trigger: Trigger,
+    /// Freezes the run. It gets the number of the last step, and does not return.
+    perform: Box<dyn FnOnce(usize) + Send>,
+}
+
+/// When a run is frozen.
+#[derive(Clone, Copy, PartialEq)]
+pub(super) enum Trigger {
+    AfterStep(usize),
+    /// At the end of this tick.
+    After(Instant),
+}
+
+/// The freeze has a lock of its own, because waiting for that of a step would change the order of the threads.
+type PendingFreeze = Arc<Mutex<Option<Freeze>>>;
 
 /// The state of the steps. The thread that holds its lock takes the next step.
 struct StepRecorder {
@@ -79,7 +93,7 @@ struct StepRecorder {
     held: BTreeSet<Link>,
     /// `steps.jsonl`, or the error that has ended the recording.
     file: io::Result<BufWriter<File>>,
-    /// The number of recorded steps.
+    /// The number of the last step.
     taken: usize,
     /// The line of the script with which the next recorded step is labelled.
     line: Option<String>,
@@ -88,7 +102,7 @@ struct StepRecorder {
     /// The end of the additional latency of a storm.
     no_delivery_before: Instant,
     latency_max: Duration,
-    freeze: Freeze,
+    freeze: PendingFreeze,
     has_ended: bool,
 }
 
@@ -127,7 +141,7 @@ impl StepController {
             syncs: 0,
             sent: 0,
         };
-        let freeze = Freeze::default();
+        let freeze = PendingFreeze::default();
         let shared = Arc::new(Mutex::new(StepRecorder {
             network: network.clone(),
             observer: Arc::clone(observer),
@@ -143,14 +157,7 @@ impl StepController {
             has_ended: false,
         }));
         let recorder = Arc::clone(&shared);
-        let thread = std::thread::spawn(move || {
-            loop {
-                let Some(due) = recorder.lock().take_due_steps() else { return };
-                // The switch brings the alarm forward when a new segment waits.
-                stepper::set_alarm(due);
-                stepper::await_alarm();
-            }
-        });
+        let thread = std::thread::spawn(move || deliver_until_the_end(&recorder));
         Ok(Self {
             shared,
             freeze,
@@ -227,15 +234,19 @@ impl StepController {
         *self.wanted.lock()
     }
 
-    /// Freezes the time after this number of steps. Returns when that has happened.
-    pub(super) async fn freeze_after(&self, steps: usize) {
-        let frozen = Arc::new(Notify::new());
-        *self.freeze.lock() = Some((steps, Arc::clone(&frozen)));
-        frozen.notified().await;
+    /// Calls `perform` with the number of the last step when the trigger is reached. The caller's thread
+    /// cannot do that work, because it may be waiting for time to pass just then.
+    pub(super) fn freeze_at(&self, trigger: Trigger, perform: Box<dyn FnOnce(usize) + Send>) {
+        *self.freeze.lock() = Some(Freeze { trigger, perform });
+        if let Trigger::After(time) = trigger {
+            stepper::set_alarm(time);
+        }
     }
 
     /// Completes the record. Fails if any step has failed.
     pub(super) fn finish(&self) -> io::Result<()> {
+        // A freeze that was not reached would keep the cluster alive.
+        self.freeze.lock().take();
         std::mem::replace(&mut self.shared.lock().file, Err(io::ErrorKind::BrokenPipe.into()))?.flush()
     }
 }
@@ -296,8 +307,10 @@ impl StepRecorder {
     fn deliver_together(&mut self, links: impl Iterator<Item = Link>, now: Instant) {
         self.record_timers();
         // `replay --until` must not deliver beyond its last step.
-        let steps_max =
-            self.freeze.lock().as_ref().map_or(usize::MAX, |(last, _)| last.saturating_sub(self.taken));
+        let steps_max = match self.trigger() {
+            Some(Trigger::AfterStep(last)) => last.saturating_sub(self.taken),
+            Some(Trigger::After(_)) | None => usize::MAX,
+        };
         let mut receivers = BTreeSet::new();
         let mut deliveries = Vec::new();
         for link in links.filter(|link| receivers.insert(link.to)).take(steps_max.max(1)) {
@@ -365,6 +378,7 @@ impl StepRecorder {
         log.dedup();
         log.truncate(LINES_MAX);
         let mut step = StepRecord {
+            number: None,
             at_ns: monotonic_ns(),
             node,
             cause,
@@ -383,14 +397,20 @@ impl StepRecorder {
         for transition in std::mem::replace(&mut cursor.transitions, transitions)..transitions {
             causes.push(if transition % 2 == 0 { Cause::Start } else { Cause::Crash });
         }
-        let has_effect = has_sent || has_changed || step.syncs > 0 || !step.log.is_empty();
-        if !matches!(cause, Cause::Timer | Cause::Reset) || (has_effect && causes.is_empty()) {
+        let is_input = !matches!(cause, Cause::Timer | Cause::Reset);
+        let has_effect = has_sent || has_changed || step.syncs > 0;
+        if is_input || (has_effect && causes.is_empty()) {
             causes.push(cause);
         }
         // The output cannot be divided among several causes, so the last one gets all of it.
-        let Some(last) = causes.pop() else { return };
+        let Some(last) = causes.pop() else {
+            if !step.log.is_empty() {
+                self.write(&step);
+            }
+            return;
+        };
         for cause in causes {
-            self.record(&StepRecord {
+            self.count(StepRecord {
                 cause,
                 role: None,
                 line: None,
@@ -402,41 +422,62 @@ impl StepRecorder {
         }
         step.cause = last;
         step.line = self.line.take();
-        self.record(&step);
+        self.count(step);
     }
 
-    fn record(&mut self, step: &StepRecord) {
+    /// Gives a step the next number, and writes it.
+    fn count(&mut self, step: StepRecord) {
+        self.taken += 1;
+        self.write(&StepRecord { number: Some(self.taken), ..step });
+        if self.trigger() == Some(Trigger::AfterStep(self.taken)) {
+            self.freeze();
+        }
+    }
+
+    fn write(&mut self, step: &StepRecord) {
         if let Ok(file) = &mut self.file
             && let Err(error) =
                 writeln!(file, "{}", serde_json::to_string(step).expect("all keys are strings"))
         {
             self.file = Err(error);
         }
-        self.taken += 1;
-        let freeze = self.freeze.lock().take_if(|(last, _)| self.taken >= *last);
-        if let Some((_, frozen)) = freeze {
-            self.freeze_time(&frozen);
-        }
     }
 
-    /// Freezes the time, and delivers only the requests of clients, so that the user can query the nodes.
-    /// Returns after Ctrl-C.
-    fn freeze_time(&mut self, frozen: &Notify) {
-        // The flush at the end of the run reports an error.
-        let _ = self.file.as_mut().map(Write::flush);
-        stepper::freeze_time();
-        frozen.notify_one();
-        // The next tick comes only when the stepper has ended the freeze.
-        let next = Instant::now() + Duration::from_millis(1);
-        while Instant::now() < next {
-            stepper::set_alarm(next);
-            stepper::await_alarm();
-            stepper::clear_alarm();
-            for &node in self.cursors.keys() {
-                let link = Link::new(Endpoint::Harness, node);
-                while self.network.waiting(link).due.is_some() && self.network.deliver(link, None).is_ok() {}
+    fn trigger(&self) -> Option<Trigger> {
+        self.freeze.lock().as_ref().map(|freeze| freeze.trigger)
+    }
+
+    /// Does not return, unless the run has ended meanwhile.
+    fn freeze(&mut self) {
+        let Some(freeze) = self.freeze.lock().take() else { return };
+        if let Ok(Err(error)) = self.file.as_mut().map(Write::flush) {
+            super::event::warn(format!("failed to write the steps: {error}"));
+        }
+        (freeze.perform)(self.taken);
+    }
+}
+
+/// The delivering thread.
+fn deliver_until_the_end(shared: &Mutex<StepRecorder>) {
+    loop {
+        let mut recorder = shared.lock();
+        let Some(mut due) = recorder.take_due_steps() else { return };
+        let trigger = recorder.trigger();
+        drop(recorder);
+
+        if let Some(Trigger::After(time)) = trigger {
+            due = due.min(time);
+            if Instant::now() >= time {
+                // Clients and faults have yet to act in this tick.
+                stepper::await_end_of_tick();
+                let mut recorder = shared.lock();
+                recorder.take_due_steps();
+                recorder.freeze();
             }
         }
+        // The switch brings the alarm forward when a new segment waits.
+        stepper::set_alarm(due);
+        stepper::await_alarm();
     }
 }
 

@@ -38,7 +38,9 @@ pub(super) fn write(shards: &[PathBuf], failure: &Failure, series: &Path) -> Res
     if !failure.example.reproduction.scenario.is_empty() {
         scenario::write(&place, &failure.example.reproduction)?;
     }
-    for occurrence in failure.occurrences() {
+    let mut occurrences = Vec::from_iter(failure.occurrences());
+    occurrences.sort_by_key(|occurrence| occurrence.is_cut_short);
+    for occurrence in occurrences {
         // Prefer the original run. A shard that was copied from another machine may have only its examples.
         for source in occurrence.run.iter().chain([&path(&occurrence.own_name()), &path(&failure.name)]) {
             gather(shards, source, &occurrence.lead().symptom, &place)?;

@@ -330,16 +330,14 @@ impl<'a> Triage<'a> {
         let runner = self.worker.runner();
         let ran = runner.like(&record).unwrap_or(runner).run(&plan)?;
         let exactness = Exactness::of(&record, &Record::of_run(&ran.run)?)?;
-        // An identical run does not count as another occurrence.
-        if exactness.difference.is_none() && exactness.until.is_none() {
+        // The same run does not count as another occurrence. But if the record was cut short, its replay is the
+        // better example.
+        if exactness.divergence.is_none() && exactness.until.is_none() {
             ran.run.remove()?;
         } else {
             self.worker.observe(case, &ran, &Sought::default())?;
         }
-        Ok(match exactness.difference {
-            None => format!("its replay is {exactness}"),
-            Some(_) => format!("its replay {exactness}; {}", exactness.cause()),
-        })
+        Ok(format!("its replay is {}", crate::report::replay::summary(&exactness)))
     }
 
     /// Returns the case and the run of an occurrence of this series.
@@ -392,6 +390,7 @@ impl<'a> Triage<'a> {
             jobs: options.jobs.or(Some((fitting as u32).max(1))),
             budget: self.shrink_time.min(self.left()),
             on_failure: &observe,
+            on_smaller: &|_| Ok(()),
         };
         let Some(smallest) = shrinking.run()? else {
             return Ok(Some(format!(
@@ -402,6 +401,7 @@ impl<'a> Triage<'a> {
         // The journal has the whole occurrence, including its accepted violations.
         let mut whole = journal.observations().new[&open.id].clone();
         smallest.apply(&mut whole);
+        whole.is_cut_short = false;
         whole.run = self.worker.relative(&smallest.run);
         print_progress(&format!("  {}", whole.cause()));
         journal.observe(Observation::Occurred(whole.clone().into()))?;

@@ -81,6 +81,8 @@ struct FinishedRun<'a> {
     evidence: &'a Evidence,
     found: &'a SavedFindings,
     run: &'a RunDir,
+    /// Whether a budget or a signal has ended it.
+    is_cut_short: bool,
 }
 
 impl<'a> Worker<'a> {
@@ -132,7 +134,13 @@ impl<'a> Worker<'a> {
     /// case allows it.
     pub(super) fn observe(&self, case: usize, ran: &child::RunResult, sought: &Sought) -> Result<()> {
         let child::RunResult { run, found, is_cut_short, .. } = ran;
-        let judged = FinishedRun { plan: &run.read_plan()?, evidence: &read_evidence(run)?.0, found, run };
+        let judged = FinishedRun {
+            plan: &run.read_plan()?,
+            evidence: &read_evidence(run)?.0,
+            found,
+            run,
+            is_cut_short: *is_cut_short,
+        };
         let Tally { mut failures, allowed, .. } = self.tally(case, &judged);
         failures.extend(allowed.into_iter().filter(|group| sought.has(&group.saved_symptom())));
         failures.retain(|group| !is_cut_short || survives_early_end(group));
@@ -150,7 +158,10 @@ impl<'a> Worker<'a> {
     ) -> Result<()> {
         let counts = |symptom: &Symptom| groups.iter().any(|group| group.id.symptom == *symptom);
         let found = RunFailure::all(judged.run, &judged.found.findings, &counts)?;
-        let occurrences = found.into_iter().map(|failure| failure.occurrence).collect();
+        let mut occurrences = Vec::new();
+        for failure in found {
+            occurrences.push(Occurrence { is_cut_short: judged.is_cut_short, ..failure.occurrence });
+        }
         self.write(case, occurrences, Some(judged.run), source, sought)
     }
 
@@ -335,7 +346,7 @@ impl<'a> Worker<'a> {
             .map(|(symptom, _)| symptom)
             .min_by_key(|symptom| !symptom.is_of_kind(expected));
         let evidence = &read_evidence(&run)?.0;
-        let judged = FinishedRun { plan, evidence, found: &found, run: &run };
+        let judged = FinishedRun { plan, evidence, found: &found, run: &run, is_cut_short };
         let mut tally = self.tally(record.case, &judged);
         // Journal the occurrences now. After an interruption the run is repeated, but its failure may not
         // recur.
@@ -402,7 +413,13 @@ impl<'a> Worker<'a> {
         uncounted.retain(|path| self.collected.lock().insert(path.clone()));
         for path in uncounted {
             let Some((case, run, found, plan, evidence)) = self.judge_interrupted(&path) else { continue };
-            let judged = FinishedRun { plan: &plan, evidence: &evidence, found: &found, run: &run };
+            let judged = FinishedRun {
+                plan: &plan,
+                evidence: &evidence,
+                found: &found,
+                run: &run,
+                is_cut_short: true,
+            };
             let mut failures = self.tally(case, &judged).failures;
             failures
                 .retain(|group| group.is_violation() || (!was_signalled && group.id.symptom.always_counts()));
@@ -449,7 +466,7 @@ impl<'a> Worker<'a> {
         let known = &self.cases[case].case;
         let expect = &known.expect;
         let values = counters(judged);
-        let FinishedRun { plan, evidence, found, run } = *judged;
+        let FinishedRun { plan, evidence, found, run, .. } = *judged;
 
         let summary = Summary::of(evidence);
         let is_hit = found.shows(&expect.violations) && expect.fits(&found.findings, evidence, run);

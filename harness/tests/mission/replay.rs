@@ -35,7 +35,7 @@ fn a_history_is_enough_for_a_replay() {
 fn a_stepped_failure_repeats_exactly() {
     require_exactness();
     let maintainer = with_bug_report();
-    assert_contains(&maintainer.run(INVALID, "replay bug.jsonl"), &["identical to the record"]);
+    assert_contains(&maintainer.run(INVALID, "replay bug.jsonl"), &["the same run as the record"]);
 
     let replayed = maintainer.find("results", "history.jsonl").remove(0);
     // The first line is the header, which says where the run took place.

@@ -59,17 +59,9 @@ fn the_stale_read_of_etcd_is_found_through_grpc() {
     assert_contains(&text, &["INVALID", "stale read"]);
 }
 
-/// Runs the commands of the page in one shell. Each must succeed, unless its comment names other exit
-/// statuses.
 #[apply(case)]
 fn the_commands_of_the_tutorial_find_the_bug_and_prove_its_fix() {
-    let mut script = "set -x\n".to_owned();
-    let page = include_str!("../../../docs/tutorial.md");
-    for line in page.lines().filter_map(|line| line.strip_prefix("$ ")) {
-        let (command, statuses) = line.split_once("# exit status").unwrap_or((line, "0"));
-        let statuses = statuses.matches(char::is_numeric).collect::<Vec<_>>().join("|");
-        script.push_str(&format!("{command}\ncase $? in {statuses}) ;; *) exit 1 ;; esac\n"));
-    }
+    let script = super::book::script(include_str!("../../../docs/tutorial.md"));
     let checkout = Checkout::new().with_downloads();
     let directory = checkout.path("examples/tutorial");
     fs::create_dir_all(&directory).expect("a temporary directory");

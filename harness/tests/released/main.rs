@@ -9,6 +9,7 @@ extern crate test_runner;
 #[path = "../support/mod.rs"]
 mod support;
 
+mod book;
 mod etcd;
 mod redis;
 mod releases;

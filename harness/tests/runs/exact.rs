@@ -40,7 +40,7 @@ fn a_plan_gives_the_same_files_in_other_circumstances() {
         exec \"$1\" replay mailed.jsonl --allow-programs 5< mailed.jsonl 6< /dev/null";
     checkout.write("elsewhere.sh", script);
     let text = run_command(0, checkout.program("sh", "elsewhere.sh").arg(harness_path()));
-    assert_contains(&text, &["identical to the record"]);
+    assert_contains(&text, &["the same run as the record"]);
 
     let replay = checkout.find("a", "steps.jsonl").remove(0);
     let replay = replay.strip_suffix("/steps.jsonl").expect("it was found by that name");
@@ -72,16 +72,48 @@ fn a_later_hold_changes_no_earlier_request() {
 }
 
 #[apply(case)]
-fn a_node_that_reads_the_real_world_is_reported_as_different() {
+fn other_logs_leave_it_the_same_run_and_are_quoted() {
     require_exactness();
-    let checkout = with_shell("seq 30; cat /proc/sys/kernel/random/uuid; sleep 9999");
+    let checkout = with_shell("echo $TZ; seq 30; cat /proc/sys/kernel/random/uuid; sleep 0.73; sleep 9999");
     checkout.run(0, STEPPED_ALONE);
-    let exact = &checkout.json(0, "replay")["exact"];
-    assert_eq!(exact["difference"]["file"], "steps.jsonl", "{exact}");
-    assert_eq!(exact["changes"], serde_json::json!([]));
+    assert_contains(&checkout.read("results/latest/nodes/n1/stdout.log"), &["UTC\n"]);
 
-    checkout.write("beside.sh", "echo another program; sleep 9999");
-    assert_contains(&checkout.run(0, "replay"), &["differs from the record", "the program has changed"]);
+    // The added line comes from a timer that has no other effect.
+    checkout.edit("beside.sh", "sleep 9999", "echo added; sleep 9999");
+    let exact = &checkout.json(0, "replay")["exact"];
+    assert_contains(&checkout.read("results/replay/latest/steps.jsonl"), &["added"]);
+    assert!(exact["divergence"].is_null(), "{exact}");
+    assert_eq!(exact["logs"]["different"]["line"]["number"], 32, "{exact}");
+}
+
+#[apply(case)]
+fn a_changed_timeout_gives_another_run() {
+    require_exactness();
+    let checkout = with_toy("", "time.sleep(0.1)");
+    checkout.run(0, STEPPED_ALONE);
+    checkout.edit("mine.py", "sleep(0.1)", "sleep(0.4)");
+    assert_contains(&checkout.run(0, "replay"), &["another run than the record", "the program has changed"]);
+}
+
+#[apply(case)]
+fn each_part_of_a_record_is_compared() {
+    require_exactness();
+    let checkout = Checkout::new();
+    checkout.write_steps(1, "wait 1; kill leader; heal; wait 1");
+    checkout.run(1, &format!("{QUICK} --bug forget-vote"));
+    for (file, from, to, words) in [
+        ("steps", r#""cause":"start""#, r#""cause":"crash""#, "step 1: n1 ends"),
+        ("history", r#""key":""#, r#""key":"other-"#, "on other-"),
+        ("history", r#""fault":"kill","action""#, r#""fault":"stop","action""#, "stop is injected at n1"),
+        ("history", r#""event":"term","term":1"#, r#""event":"term","term":77"#, "n1 enters term 77"),
+        ("history", r#""nodes":["n1"],"period""#, r#""period""#, "violation: "),
+    ] {
+        let file = format!("results/latest/{file}.jsonl");
+        let original = checkout.read(&file);
+        checkout.edit(&file, from, to);
+        assert_contains(&checkout.run(1, "replay"), &["another run than the record", words]);
+        checkout.write(&file, &original);
+    }
 }
 
 #[apply(case)]
@@ -100,7 +132,7 @@ time.sleep(9999)'"#,
     );
     checkout.run(0, STEPPED_ALONE);
     assert!(checkout.read("results/latest/steps.jsonl").contains("127.0.0.1"));
-    assert_contains(&checkout.run(0, "replay"), &["identical to the record"]);
+    assert_contains(&checkout.run(0, "replay"), &["the same run as the record", "identical stdout"]);
 }
 
 #[apply(case)]
@@ -120,7 +152,7 @@ time.sleep(9999)'"#,
     );
     checkout.run(0, STEPPED_ALONE);
     assert_contains(&checkout.read("results/latest/nodes/n1/stdout.log"), &["True", "handled"]);
-    assert_contains(&checkout.run(0, "replay"), &["identical to the record"]);
+    assert_contains(&checkout.run(0, "replay"), &["the same run as the record", "identical stdout"]);
 }
 
 #[apply(case)]
@@ -145,6 +177,8 @@ fn without_the_fixed_order_a_run_is_still_stepped_and_says_so() {
     container::refuse(&[libc::SYS_sched_setscheduler]);
     checkout.run(0, QUICK);
     assert_eq!(stepping(&checkout)["inexact"], "the machine refuses the scheduling policy SCHED_FIFO");
+    let text = checkout.run(2, "replay --budget 0");
+    assert!(text.find("cannot be exact").expect(&text) < text.find("replay   1 run").expect(&text), "{text}");
 }
 
 #[apply(case)]
@@ -166,7 +200,7 @@ fn a_night_says_whether_a_new_failure_repeats_exactly() {
     let checkout = with_journal("power-loss n1");
     checkout.write("build", "");
     let text = checkout.run(1, "nightly --runs 1 --jobs 1 --shrink-budget 0 --allow-programs");
-    assert_contains(&text, &["its replay is identical to the record", "seen in 1 of 1 run"]);
+    assert_contains(&text, &["its replay is the same run as the record", "seen in 1 of 1 run"]);
 }
 
 #[apply(case)]

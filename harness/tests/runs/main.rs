@@ -50,6 +50,7 @@ mod calibration;
 mod clients;
 mod descriptions;
 mod downloads;
+mod frozen;
 mod groups;
 mod images;
 mod ordinary;

@@ -70,6 +70,35 @@ fn a_failure_is_replayed_in_parallel_and_a_killed_shrink_is_resumed() {
 }
 
 #[apply(case)]
+fn a_fix_is_tested_and_closed_with_the_scenario_of_an_unfinished_shrink() {
+    let checkout = with_journal("pause n1; heal; wait 1; kill n1");
+    checkout.write("build", "loss-at-restart");
+    checkout.run(1, "nightly --runs 1 --shrink-budget 0 --jobs 1 --allow-programs");
+    let example = checkout.find("results/nightly", "failure.toml").remove(0);
+    let name = example.rsplit('/').nth(1).expect("the directory of an example");
+
+    let mut shrink = checkout.start(&format!("shrink {name} --jobs 1"));
+    wait_for("a scenario without the pause", || {
+        checkout
+            .find("results/shrink", "failure.toml")
+            .iter()
+            .any(|file| !checkout.read(file).contains("pause n1"))
+    });
+    shrink.kill().and_then(|()| shrink.wait()).expect("it is our child");
+
+    checkout.write("build", "");
+    let text = checkout.run(125, &format!("replay {name} --runs 500 --budget 1s"));
+    assert_contains(&text, &["replay   500 runs", "inconclusive: the budget has ended"]);
+    let text = checkout.run(0, &format!("replay {name} --runs 2"));
+    assert_contains(&text, &["as shrunk in", "run 2 of 2"]);
+    assert!(!checkout.read("results/replay/latest/history.jsonl").contains(r#""fault":"pause""#));
+
+    checkout.run(0, &format!("close {name} fixed"));
+    let saved = checkout.read(&format!("results/saved/closed-{name}.toml"));
+    assert!(saved.contains("kill n1") && !saved.contains("pause n1"), "{saved}");
+}
+
+#[apply(case)]
 #[ignore = "many runs"]
 fn shrinking_removes_the_limits_and_workloads_that_a_failure_does_not_need() {
     require(Needs::Steps);

@@ -1,14 +1,10 @@
-//! Stepped runs of programs behind a description: their time, their moves and their replays.
-
-use std::io::{BufRead, BufReader, Read, Write};
-use std::process::Stdio;
+//! Stepped runs of programs behind a description: their time and their moves.
 
 use nemesis::faults::Needs;
-use nix::sys::signal::Signal;
 use serde_json::Value as Json;
 use test_runner::require;
 
-use crate::support::{Checkout, send};
+use crate::support::Checkout;
 
 const BLACK_BOX: &str = "test --system black-box --seed 2";
 const TEST: &str = "test --system black-box --seed 2 --rate 20 --workload set --scenario steps.toml \
@@ -68,35 +64,6 @@ fn the_clocks_of_a_system_with_leases_advance_together() {
     let text = checkout
         .run(1, &format!("{BLACK_BOX} --mode stepped --reads lease --scenario slow-leader-is-cut-off"));
     assert!(text.contains("assumes a bound on clock drift"), "{text}");
-}
-
-#[apply(case)]
-fn a_replay_names_the_first_other_step_and_can_stand_still() {
-    let checkout = with_moves("hold all; elect n2; heal; wait 2");
-    checkout.run(0, TEST);
-    let step = steps(&checkout).len() / 2;
-    let mut replay = checkout
-        .command(&format!("replay results/latest --until {step}"))
-        .stderr(Stdio::piped())
-        .spawn()
-        .expect("the harness starts");
-    let mut lines = BufReader::new(replay.stderr.take().expect("a pipe")).lines().map_while(Result::ok);
-    let frozen = lines.find(|line| line.contains(&format!("after step {step};"))).expect("it freezes");
-    let is_exact = checkout.events("stepped")[0]["stepping"]["inexact"].is_null();
-    assert!(!is_exact || frozen.contains("identical to the record"), "{frozen}");
-    let address = lines.find_map(|line| Some(line.split_once("http://")?.1.to_owned())).expect("an address");
-    let mut node = std::net::TcpStream::connect(address).expect("the node listens");
-    node.write_all(b"POST /v3/maintenance/status HTTP/1.0\r\nContent-Length: 2\r\n\r\n{}").expect("it reads");
-    let mut status = String::new();
-    node.read_to_string(&mut status).expect("it answers");
-    assert!(status.contains("raftIndex"), "{status}");
-    send(Signal::SIGINT, &replay);
-    assert!(replay.wait().expect("it is our child").success());
-
-    let record = checkout.read("results/latest/steps.jsonl");
-    checkout.write("results/latest/steps.jsonl", &record.replacen("\"start\"", "\"crash\"", 1));
-    let text = checkout.run(0, "replay results/latest");
-    assert!(text.contains("in line 1 of steps.jsonl"), "{text}");
 }
 
 #[apply(case)]

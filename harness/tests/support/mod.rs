@@ -5,6 +5,7 @@
 
 mod checkout;
 pub(crate) mod container;
+pub(crate) mod frozen;
 pub(crate) mod recorded_run;
 mod systems;
 

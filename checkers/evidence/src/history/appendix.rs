@@ -56,7 +56,8 @@ impl Appendix {
         for trace in traces {
             // The events of a node keep their order, even if a timestamp is earlier than the previous one.
             let mut latest = 0;
-            for TraceLine { at_ns, event } in trace.lines().iter().filter(|line| is_copied(&line.event)) {
+            for TraceLine { at_ns, event } in trace.lines().iter().filter(|line| Self::includes(&line.event))
+            {
                 let time = history.time_of(*at_ns);
                 latest = time.max(latest);
                 events.push((latest, WrittenEvent { time, r#type: "trace", node: trace.node(), event }));
@@ -73,16 +74,16 @@ impl Appendix {
         text + &format!(r#"{{"time":{time},"type":"verdict","verdict":{verdict},"symptoms":{symptoms}}}"#)
             + "\n"
     }
-}
 
-/// Whether the appendix has this event. It needs all that election safety and the intervals of leaders depend
-/// on, and the configurations, which say what a majority is.
-fn is_copied(event: &TraceEvent) -> bool {
-    use TraceEvent::{GroupRole, LeaderWithoutTerm, Members, Reset, SharedTerms, StillLeads, Vote};
-    event.entered_term().is_some()
-        || event.ends_process()
-        || matches!(event, Vote { .. } | GroupRole { .. } | Members { .. })
-        || matches!(event, Reset | LeaderWithoutTerm | StillLeads | SharedTerms)
+    /// Whether an appendix has this event. It needs all that election safety and the intervals of leaders
+    /// depend on, and the configurations, which say what a majority is.
+    pub fn includes(event: &TraceEvent) -> bool {
+        use TraceEvent::{GroupRole, LeaderWithoutTerm, Members, Reset, SharedTerms, StillLeads, Vote};
+        event.entered_term().is_some()
+            || event.ends_process()
+            || matches!(event, Vote { .. } | GroupRole { .. } | Members { .. })
+            || matches!(event, Reset | LeaderWithoutTerm | StillLeads | SharedTerms)
+    }
 }
 
 /// One line of an appendix.

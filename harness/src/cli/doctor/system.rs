@@ -273,23 +273,22 @@ fn calibrate(programs: &Admitted<Plan>, spec: &RunSpec, locations: &Locations) -
     Ok((verdict, can_step))
 }
 
-/// Runs a plan twice in stepped time, and says whether the runs are identical. A difference is not a bug in
+/// Runs a plan twice in stepped time, and says whether the runs are the same. A difference is not a bug in
 /// the system, so the verdict is only that of the runs.
 fn exactness(plan: &Admitted<Plan>, runner: &Runner) -> Result<Verdict> {
     let plan = plan.admit(Plan::clone(plan).in_mode(Mode::Stepped))?;
     let runs = [runner.run(&plan)?, runner.run(&plan)?];
     let exactness = Exactness::of(&Record::of_run(&runs[0].run)?, &Record::of_run(&runs[1].run)?)?;
-    let mut label = "exact";
-    for (nth, text) in exactness.lines().iter().enumerate() {
-        let subject = if nth == 0 { "a stepped replay: " } else { "" };
-        line(std::mem::take(&mut label), &format!("{subject}{text}"))?;
+    for (nth, (label, text)) in crate::report::replay::comparison(&exactness).iter().enumerate() {
+        let subject = if nth == 0 { "a stepped replay is " } else { "" };
+        line(label, &format!("{subject}{text}"))?;
     }
     let mut verdict = Verdict::Valid;
     for ran in runs {
         verdict = verdict.max(ran.found.verdict);
         if let Some(finding) = ran.found.deciding().filter(|_| ran.found.verdict != Verdict::Valid) {
             line("problem", &format!("{}; see {}", finding.summary, short_path(&ran.run.report())))?;
-        } else if exactness.difference.is_some() {
+        } else if exactness.divergence.is_some() {
             line("", &short_path(ran.run.path()))?;
         } else {
             ran.prune()?;

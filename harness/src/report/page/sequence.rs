@@ -22,7 +22,8 @@ const LANE: usize = 64;
 const MIDDLE: usize = 11;
 
 struct Row<'a> {
-    number: usize,
+    /// The line of its first step in `steps.jsonl`.
+    line: usize,
     step: &'a StepRecord,
     times: usize,
     syncs: u64,
@@ -41,14 +42,14 @@ pub(super) fn draw(steps: &[StepRecord], nodes: usize, origin_ns: u64, until_ns:
     };
     let shown: Vec<_> = (0..all.len()).filter(is_shown).map(|position| &all[position]).collect();
     let shown = &shown[shown.len().saturating_sub(ROWS_MAX)..];
-    let ends = [1].into_iter().chain(shown.iter().map(|row| row.number + row.times));
+    let ends = [1].into_iter().chain(shown.iter().map(|row| row.line + row.times));
     let width = LANE * (nodes + 1);
     html! {
         section #steps {
             h2 { "Steps" }
             p.note {
                 "→ delivery, ✕ loss, ◷ timer, ▤ sync, ▶ start, ■ end. A leader's lane is thick, a candidate's dotted. "
-                "steps.jsonl has all " (steps.len()) " steps; " code { "harness replay --until STEP" } " stops at one."
+                "steps.jsonl has all steps; " code { "harness replay --until STEP" } " stops at one."
             }
             div tabindex="0" role="group" aria-label="Sequence diagram" {
                 table {
@@ -62,8 +63,8 @@ pub(super) fn draw(steps: &[StepRecord], nodes: usize, origin_ns: u64, until_ns:
                         th { "Effect" }
                     } }
                     @for (row, next) in shown.iter().zip(ends) {
-                        @if row.number > next {
-                            tr.cut { td colspan="2" {} td colspan="2" { "⋮ " (count(row.number - next, "step")) } }
+                        @if row.line > next {
+                            tr.cut { td colspan="2" {} td colspan="2" { "⋮ " (count(row.line - next, "step")) } }
                         }
                         @if let Some(line) = &row.step.line {
                             tr.move { td colspan="4" { code { (one_line(line)) } } }
@@ -80,7 +81,7 @@ fn rows(steps: &[StepRecord], nodes: usize) -> Vec<Row<'_>> {
     let mut rows = Vec::<Row<'_>>::new();
     let mut lanes = vec![None; nodes];
     let mut states = BTreeMap::new();
-    for (step, number) in steps.iter().zip(1..) {
+    for (step, line) in steps.iter().zip(1..) {
         let Some(lane) = lanes.get_mut(usize::from(step.node.0).wrapping_sub(1)) else { continue };
         *lane = match step.cause {
             Cause::Crash => None,
@@ -96,7 +97,7 @@ fn rows(steps: &[StepRecord], nodes: usize) -> Vec<Row<'_>> {
                 last.syncs += step.syncs;
             }
             _ => rows.push(Row {
-                number,
+                line,
                 step,
                 times: 1,
                 syncs: step.syncs,
@@ -123,7 +124,7 @@ impl Row<'_> {
         };
         html! {
             tr {
-                td { (self.number) }
+                td { @if let Some(number) = step.number { (number) } }
                 td { (seconds(step.at_ns.saturating_sub(origin_ns))) }
                 td.lanes { svg width=(width) role="img" aria-label=(step) {
                     @for (role, node) in self.lanes.iter().zip(1..) {

@@ -66,6 +66,8 @@ pub(crate) struct ShrinkOptions<'a> {
     pub budget: Duration,
     /// Called for each run that has a failure, whether this one or another.
     pub on_failure: &'a (dyn Fn(&RunResult) -> Result<()> + Sync),
+    /// Called with each smaller scenario that has failed, because shrinking may be killed before its result.
+    pub on_smaller: &'a (dyn Fn(Reproduction) -> Result<()> + Sync),
 }
 
 /// The result of shrinking.
@@ -261,13 +263,13 @@ impl Shrinker<'_> {
             }
             if trials[0].is_accepted() {
                 let mut trial = trials.remove(0);
-                self.keep_best_start(&trial);
+                self.keep_best_start(&trial)?;
                 self.save()?;
                 // These can be the most expensive runs, so a second hit is enough. More run only if there are
                 // idle CPUs.
                 trial.goal = Goal { hits: 2, tries: trial.attempts + HITS_FOR_RATE, ..goal };
                 trials = self.run(Question::Rate, vec![trial])?;
-                self.keep_best_start(&trials[0]);
+                self.keep_best_start(&trials[0])?;
                 self.state.has_begun =
                     trials[0].is_accepted() && 2 * trials[0].rate.hits >= trials[0].rate.runs;
             }
@@ -287,7 +289,7 @@ impl Shrinker<'_> {
         self.save()
     }
 
-    fn keep_best_start(&mut self, trial: &Trial) {
+    fn keep_best_start(&mut self, trial: &Trial) -> Result<()> {
         if self.state.stepped_start.is_none() {
             self.state.stepped_start = trial.last_hit.clone().filter(|hit| hit.is_stepped);
         }
@@ -296,6 +298,14 @@ impl Shrinker<'_> {
         if self.state.accepted.first().is_none_or(is_better) {
             self.state.accepted = vec![trial.clone()];
         }
+        self.announce_smallest()
+    }
+
+    fn announce_smallest(&self) -> Result<()> {
+        let Trial { edit, last_hit, .. } = self.smallest();
+        let hit = last_hit.as_ref().expect("a candidate is accepted for a failed run");
+        let reproduction = edit.candidate.reproduction(self.task.plan, &hit.faults);
+        (self.task.on_smaller)(Reproduction { seed: hit.seed, ..reproduction })
     }
 
     /// The number of runs without a fault that must pass before it is called a cause.
@@ -334,6 +344,7 @@ impl Shrinker<'_> {
                 Some(first) => {
                     self.state.accepted.push(trials.swap_remove(first));
                     self.state.undecided.clear();
+                    self.announce_smallest()?;
                 }
                 None => self.state.undecided = trials,
             }

@@ -178,12 +178,17 @@ impl Round<'_> {
     ) -> Result<()> {
         let sought = self.task.failure;
         let ran = match ran {
-            Ok(Some(ran)) if !ran.is_cut_short || ran.found.has_failure() => ran,
+            Ok(Some(ran)) if !ran.is_cut_short => ran,
+            // A run that was cut short is never a hit, because a hit must be a record that a replay can repeat.
             Ok(cut_short) => {
                 if time > self.run_time_max {
                     trial.attempts = trial.goal.tries;
                 }
-                return cut_short.map_or(Ok(()), RunResult::prune);
+                return match cut_short {
+                    Some(ran) if ran.found.has_failure() => (self.task.on_failure)(&ran),
+                    Some(ran) => ran.prune(),
+                    None => Ok(()),
+                };
             }
             Err(_) if is_interrupted() => return Ok(()),
             // The candidate cannot run, for example because the cluster does not boot with its size.
@@ -200,7 +205,7 @@ impl Round<'_> {
         }
         if let Some(same) = RunFailure::find(&ran.run, &sought.occurrence.lead().symptom)? {
             trial.rate.count(true);
-            trial.shown_ms = trial.shown_ms.max(same.shown_ms);
+            trial.shown_ms = trial.shown_ms.max(same.proven.map(|time| time.div_ceil(1_000_000)));
             let (run, faults) =
                 (ran.run.path().to_owned(), &same.occurrence.lead().faults & &trial.edit.candidate.faults());
             let (seed, is_stepped) = (same.plan.seed, same.plan.stepped);
@@ -213,7 +218,7 @@ impl Round<'_> {
             .iter()
             .any(|(other, _)| other.is_of_system() && other.checker == sought.symptom.checker);
         let is_clear = ran.found.is_judged() && !is_similar;
-        if !ran.is_cut_short && (is_clear || trial.edit.removes.is_none()) {
+        if is_clear || trial.edit.removes.is_none() {
             trial.rate.count(false);
         }
         ran.prune()

@@ -21,7 +21,7 @@ use crate::run::overload::elapsed;
 const STOP_LIMIT: Duration = Duration::from_nanos(checkers::STOP_LIMIT);
 /// The minimum time between two reported errors of a node. Of the errors in between, the last one is
 /// reported.
-const ERROR_PERIOD: Duration = Duration::from_secs(1);
+pub(crate) const ERROR_PERIOD: Duration = Duration::from_secs(1);
 /// How often the same panic of a node is reported.
 const REPETITIONS_MAX: usize = 3;
 /// A report of a crash that is still incomplete after this time is taken as it is. Symbols for a backtrace

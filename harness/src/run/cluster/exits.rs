@@ -30,7 +30,7 @@ use crate::os::periodic::Periodic;
 use crate::run::history_writer::Recorder;
 
 /// Time between two checks for nodes that ended by themselves.
-const SUPERVISION_PERIOD: Duration = Duration::from_millis(50);
+pub(crate) const SUPERVISION_PERIOD: Duration = Duration::from_millis(50);
 /// Time between the end of a node and its restart. This delay limits the restart rate of a node that ends as
 /// soon as it starts.
 const RESTART_DELAY: Duration = Duration::from_millis(500);

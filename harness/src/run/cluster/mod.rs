@@ -56,7 +56,8 @@ mod stacks;
 mod states;
 mod steps;
 
-pub(crate) use exits::UnexpectedExit;
+pub(crate) use errors::ERROR_PERIOD;
+pub(crate) use exits::{SUPERVISION_PERIOD, UnexpectedExit};
 pub(super) use spins::SpinWatch;
 pub(super) use stacks::Intrusion;
 

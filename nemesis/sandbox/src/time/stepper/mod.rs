@@ -49,6 +49,7 @@ mod file_times;
 mod idle;
 mod order;
 mod processor;
+mod release;
 mod request;
 mod scheduler;
 mod sockets;
@@ -80,6 +81,7 @@ use crate::time::skew::tracee::Tracee;
 use crate::time::{Child, Clock};
 pub use breakpoints::{ThreadCommand, ThreadReport};
 pub use order::{Inexact, check_exactness};
+pub use release::HostProcess;
 use request::StepperRequest;
 use scheduler::Stepper;
 
@@ -301,9 +303,23 @@ pub fn limit_to_real_time(is_limited: bool) {
     StepperRequest::LimitToRealTime(is_limited).send();
 }
 
-/// Freezes the time until the stepper receives SIGINT, SIGTERM or SIGHUP. The caller continues.
-pub fn freeze_time() {
-    StepperRequest::FreezeTime.send();
+/// Returns when nothing else is left to do in the current tick. Unlike [`wait_until_idle`], it also waits for
+/// the harness's own timers. Only one thread may call it.
+pub fn await_end_of_tick() {
+    StepperRequest::AwaitEndOfTick.send();
+}
+
+/// Stops the time and the nodes for good, so that a debugger can attach to them. The caller continues. At
+/// SIGINT, SIGTERM or SIGHUP, the stepper kills the whole run, and exits with the status 0.
+pub fn freeze() {
+    StepperRequest::Freeze.send();
+}
+
+/// The processes of this node, counted from 1; of a node with dozens, only the first ones.
+pub fn processes(node: usize) -> Vec<HostProcess> {
+    let mut message: ThreadMessage = [0; _];
+    StepperRequest::ListProcesses { machine: node, address: message.as_mut_ptr() as u64 }.send();
+    postcard::from_bytes(&message).expect("the stepper has written its answer")
 }
 
 /// Changes the number of FUSE replies that frozen disks withhold.

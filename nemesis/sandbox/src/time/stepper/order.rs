@@ -198,10 +198,13 @@ pub fn check_exactness() -> Result<(), MissingCapability> {
     };
     match in_child(trial) {
         Ok(Some(Ok(()))) => Ok(()),
+        // `ulimit -r` would allow the policy, but Debian's kernel also reserves perf_event_open for root.
+        Ok(Some(Err(reason))) if !nix::unistd::geteuid().is_root() => {
+            Err(MissingCapability::new(&reason, "use `sudo`"))
+        }
         Ok(Some(Err(Inexact::NoFifo))) => Err(MissingCapability::new(
             &Inexact::NoFifo,
-            "use `sudo`, or raise `ulimit -r` to 3; a container needs `--cap-add SYS_NICE`, and under \
-             cgroup v1 also `--cpu-rt-runtime`",
+            "a container needs `--cap-add SYS_NICE`, and under cgroup v1 also `--cpu-rt-runtime`",
         )),
         Ok(Some(Err(reason))) => Err(MissingCapability::new(&reason, remedy())),
         Ok(None) | Err(_) => Err(MissingCapability::new(&"the test of SCHED_FIFO has failed", remedy())),

@@ -25,8 +25,13 @@ pub(super) enum StepperRequest {
     Join {
         machine: usize,
     },
-    /// Stops all clocks until the stepper receives SIGINT, SIGTERM or SIGHUP.
-    FreezeTime,
+    AwaitEndOfTick,
+    Freeze,
+    /// The stepper writes a `Vec<HostProcess>` into the [`ThreadMessage`](super::ThreadMessage) at `address`.
+    ListProcesses {
+        machine: usize,
+        address: u64,
+    },
     /// Changes the number of FUSE replies that frozen disks withhold.
     AddWithheldReplies(i64),
     /// Lets time pass for this machine only: the processes of one node, which share their clocks.

@@ -48,7 +48,7 @@ use super::order::{FixedOrder, Inexact, set_preemptive};
 use super::processor::Processor;
 use super::request::StepperRequest;
 use super::sockets::{self, Sockets};
-use super::{HARNESS, ThreadMessage, hash};
+use super::{HARNESS, ThreadMessage, hash, release};
 use crate::time::skew::arch::Registers;
 use crate::time::skew::arguments::{SECOND_NS, timespec};
 use crate::time::skew::inject::find_auxiliary;
@@ -110,6 +110,8 @@ pub(super) struct Stepper {
     idle_waiters: VecDeque<Pid>,
     /// The thread that stays stopped until the [alarm](super::await_alarm).
     alarm_waiter: Option<Pid>,
+    /// The thread that stays stopped until the [end of this tick](super::await_end_of_tick).
+    tick_waiter: Option<Pid>,
     /// The threads that have stopped and wait for the stepper, the oldest first, each with its wait status.
     stops: Vec<(Pid, i32)>,
     /// The thread that runs [alone](super::alone).
@@ -128,7 +130,7 @@ pub(super) struct Stepper {
     elapsed_ns: i64,
     /// The value of `elapsed_ns` at the last search for timers that run in real time.
     checked_ns: i64,
-    /// Whether the time is frozen until the next signal from the user.
+    /// Whether the run is [frozen](super::freeze).
     is_frozen: bool,
     /// While stepped time must not pass faster than real time: the real time that corresponds to the current
     /// stepped time.
@@ -178,6 +180,8 @@ enum TimerKind {
     Wait { rank: u64, thread: Pid },
     /// A timer of timerfd_create(2).
     TimerFd(TimerId),
+    /// This thread waits for the end of the tick, and so comes last.
+    EndOfTick(Pid),
 }
 
 impl Stepper {
@@ -201,6 +205,7 @@ impl Stepper {
             cpu_limit: FREE_COMPUTING,
             idle_waiters: VecDeque::new(),
             alarm_waiter: None,
+            tick_waiter: None,
             stops: Vec::new(),
             alone: None,
             order: None,
@@ -246,6 +251,11 @@ impl Stepper {
                 // This fails only if the process has ended.
                 let _ = kill(process, Signal::SIGKILL);
             }
+            // A node to which a debugger is attached is reaped only when that lets go, and its pid namespace
+            // waits for that.
+            if self.is_frozen {
+                break;
+            }
             let Some(events) = pending_events(true) else { break };
             left = events
                 .into_iter()
@@ -269,6 +279,10 @@ impl Stepper {
             let is_idle = self.wait_until_idle(&signals)?;
             if let Some(status) = self.exit_status {
                 return Ok(status);
+            }
+            if self.is_frozen {
+                std::thread::sleep(MEASUREMENT_PERIOD);
+                continue;
             }
             self.update_busy_machines(is_idle)?;
             if is_idle {
@@ -399,6 +413,9 @@ impl Stepper {
 
     /// Whether a machine seems to be busy-waiting for the time to pass.
     fn needs_tick(&self) -> bool {
+        if self.is_frozen {
+            return false;
+        }
         for (machine, busy) in self.table.busy.iter().enumerate() {
             let Machine { tracer, polls, .. } = &self.machines[machine];
             let readings = tracer.page.readings();
@@ -458,13 +475,15 @@ impl Stepper {
         if signal.ssi_signo == Signal::SIGTSTP as u32 {
             return self.suspend();
         }
+        if self.is_frozen {
+            self.exit_status = Some(0);
+            return Ok(());
+        }
         // Under `nohup`, the run ignores SIGHUP.
         if signal.ssi_signo != Signal::SIGHUP as u32 {
             self.signalled_at.get_or_insert_with(Instant::now);
         }
-        // The shutdown needs stepped time, which neither a freeze, a blocked terminal nor a busy node may
-        // hold up.
-        self.is_frozen = false;
+        // The shutdown needs stepped time, which neither a blocked terminal nor a busy node may hold up.
         self.alone = None;
         self.table.is_signalled = true;
         self.cpu_limit = CPU_PER_TICK_MAX;
@@ -702,7 +721,26 @@ impl Stepper {
                 }
                 self.real_time_limit = is_limited.then(Instant::now);
             }
-            Some(StepperRequest::FreezeTime) => self.is_frozen = true,
+            Some(StepperRequest::Freeze) => {
+                self.is_frozen = true;
+                self.end_fixed_order(None);
+                release::release_nodes(&mut self.table);
+                self.stops.retain(|(thread, _)| self.table.threads.contains_key(thread));
+                // A person may look for hours, so another run may take the CPU.
+                self.processor.iter_mut().for_each(Processor::release);
+            }
+            Some(StepperRequest::ListProcesses { machine, address }) => {
+                let mut message: ThreadMessage = [0; _];
+                let processes = release::processes(&self.table, machine);
+                caller.write(
+                    address,
+                    postcard::to_slice(&processes, &mut message).map_err(io::Error::other)?,
+                )?;
+            }
+            Some(StepperRequest::AwaitEndOfTick) => {
+                self.tick_waiter = Some(caller.0);
+                return Ok(());
+            }
             Some(StepperRequest::WaitUntilIdle) => {
                 self.idle_waiters.push_back(caller.0);
                 return Ok(());
@@ -761,13 +799,6 @@ impl Stepper {
             }
         }
         match (self.next_timer(None), self.idle_waiters.front()) {
-            _ if self.is_frozen => {
-                // The requests of a user still reach the nodes.
-                match self.alarm().filter(|alarm| alarm.ticks == 0) {
-                    Some(alarm) => self.fire_timer(alarm)?,
-                    None => std::thread::sleep(Duration::from_millis(10)),
-                }
-            }
             // A node with a due timer still has work in this tick, which those who wait for idleness must
             // see.
             (Some(timer), _) if timer.ticks == 0 && !timer.is_of_harness => self.fire_timer(timer)?,
@@ -809,7 +840,14 @@ impl Stepper {
     /// Returns the timer that fires next. With `solo`, only the timers on the MONOTONIC clock of that machine
     /// count.
     fn next_timer(&self, solo: Option<usize>) -> Option<PendingTimer> {
-        let mut pending = Vec::from_iter(self.alarm().filter(|_| solo.is_none()));
+        let mut pending = Vec::new();
+        if solo.is_none() {
+            pending.extend(self.alarm());
+            if let Some(thread) = self.tick_waiter {
+                let kind = TimerKind::EndOfTick(thread);
+                pending.push(PendingTimer { ticks: 0, is_of_harness: true, machine: HARNESS, kind });
+            }
+        }
         for (machine, Machine { tracer, .. }) in self.machines.iter().enumerate() {
             let page = &tracer.page;
             for (kind, clock, fake_ns) in self.deadlines(tracer) {
@@ -877,6 +915,11 @@ impl Stepper {
                     unless_ended(ptrace::cont(thread, None))?;
                 }
             }
+            TimerKind::EndOfTick(thread) => {
+                self.tick_waiter = None;
+                self.table.wake(thread);
+                unless_ended(ptrace::cont(thread, None))?;
+            }
             TimerKind::TimerFd(id) => {
                 if let Err(error) = tracer.timers.expire(id, &tracer.page) {
                     self.report_unsteppable(format!(
@@ -924,7 +967,7 @@ impl Stepper {
     /// time can pass much faster than such a timer, so a correct node could look stuck.
     fn check_steppable(&mut self) {
         let stepped = Duration::from_nanos((self.elapsed_ns + self.solo_ticks * TICK_NS) as u64);
-        if self.table.used > BOOT_CPU_MAX + stepped * CPU_PER_SECOND_MAX && !self.is_frozen {
+        if self.table.used > BOOT_CPU_MAX + stepped * CPU_PER_SECOND_MAX {
             // Reset the sum, so that the report is not repeated in every round.
             let used = std::mem::take(&mut self.table.used);
             self.report_unsteppable(format!(
