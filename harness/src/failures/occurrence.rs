@@ -11,7 +11,7 @@ use checkers::Verdict;
 use checkers::explain::narrative::StoryLine;
 use checkers::finding::{Harm, ViolationKind};
 use evidence::history::NodeId;
-use evidence::text::joined;
+use evidence::text::listed;
 use serde::{Deserialize, Serialize};
 use systems::names::is_plain_name;
 use systems::program::sha256_of;
@@ -192,8 +192,8 @@ impl Occurrence {
 
     /// Says what is known about its faults.
     pub(crate) fn cause(&self) -> String {
-        let needed = joined(&Vec::from_iter(self.needed()), " and ");
-        let untested = joined(&Vec::from_iter(&self.faults - &self.needed()), ", ");
+        let needed = in_words(&self.needed());
+        let untested = in_words(&(&self.faults - &self.needed()));
         match (needed.is_empty(), untested.is_empty()) {
             (true, true) if self.shrunk.is_none() => {
                 "no fault is known to have taken effect before it".to_owned()
@@ -201,7 +201,7 @@ impl Occurrence {
             (true, true) => "needs no fault".to_owned(),
             (false, true) => format!("needs {needed}"),
             (false, false) => format!("needs {needed}, and perhaps {untested}"),
-            (true, false) => format!("after {untested}, which it may not need"),
+            (true, false) => format!("occurred after {untested}; the cause is not confirmed"),
         }
     }
 
@@ -210,4 +210,15 @@ impl Occurrence {
         let known = self.symptoms();
         self.violations.extend(other.violations.iter().filter(|new| !known.contains(&new.symptom)).cloned());
     }
+}
+
+/// As in `a kill and an inbound partition`.
+fn in_words(faults: &FaultNames) -> String {
+    let mut phrases = Vec::new();
+    for name in faults {
+        let noun = nemesis::faults::noun(name);
+        let article = if noun.starts_with(['a', 'e', 'i', 'o', 'u']) { "an" } else { "a" };
+        phrases.push(format!("{article} {noun}"));
+    }
+    listed(&phrases)
 }

@@ -3,7 +3,7 @@
 //! One run cannot show whether a setting such as PreVote helps, because elections are random. The sign test
 //! over the pairs is sequential, so an entry can end as soon as it shows a difference.
 
-use evidence::text::count;
+use evidence::text::{count, listed};
 use serde::Serialize;
 
 use super::suite::SuiteEntry;
@@ -220,13 +220,6 @@ fn amount(counter: &str, value: f64) -> Option<String> {
     } else {
         format!("{} {what}{}", number(value), if value == 1.0 { "" } else { "s" })
     })
-}
-
-fn listed(items: &[String]) -> String {
-    match items {
-        [others @ .., last] if !others.is_empty() => format!("{} and {last}", others.join(", ")),
-        _ => items.concat(),
-    }
 }
 
 /// Formats a number with one decimal place. Integers and numbers of at least 100 get none.

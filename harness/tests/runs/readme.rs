@@ -118,7 +118,7 @@ fn the_history_of_the_readme_s_failure_shrinks_to_one_partition_despite_ctrl_c()
     let text = maintainer.run(0, "shrink history.jsonl");
     assert_in_order(
         &text,
-        &["needs partition", "partition leader", "no further simplification", "continuing after"],
+        &["needs a partition", "partition leader", "no further simplification", "continuing after"],
     );
     assert!(!text.contains("  also "), "{text}");
 }

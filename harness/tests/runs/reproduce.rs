@@ -14,7 +14,7 @@ fn a_shrunk_scenario_keeps_its_parameters_and_its_replay_has_the_statuses_of_git
     checkout.write("build", "loss-at-restart");
     checkout.run(1, &format!("{TEST} --param sync=on --seed 1"));
     let text = checkout.run(0, "shrink results/latest --jobs 1");
-    assert!(text.contains("sync=on") && text.contains("needs kill\n"), "{text}");
+    assert!(text.contains("sync=on") && text.contains("needs a kill\n"), "{text}");
     let command = |label: &str| {
         let line = text.lines().find(|line| line.starts_with(label)).expect(label);
         Vec::from_iter(line.split_whitespace().skip(2)).join(" ")

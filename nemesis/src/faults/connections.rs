@@ -22,6 +22,7 @@ use crate::target::Target;
 
 pub(crate) const PARTITION_REFUSE: Fault = Fault {
     name: "partition-refuse",
+    noun: "rejecting firewall",
     about: "cut the target nodes off as a firewall that rejects packets does: connections are reset and refused",
     affected_nodes: |size, targets| nodes_outside_core(around, size, targets),
     mechanism: Mechanism::Custom(
@@ -35,6 +36,7 @@ pub(crate) const PARTITION_REFUSE: Fault = Fault {
 
 pub(crate) const RESET_CONNECTIONS: Fault = Fault {
     name: "reset-connections",
+    noun: "connection reset",
     about: "reset the connections between the target nodes and the other nodes, repeatedly; new ones succeed",
     group: "packets",
     targets: &[Target::Leader, Target::One, Target::Minority],

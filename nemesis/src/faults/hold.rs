@@ -15,6 +15,7 @@ use crate::target::Target;
 
 pub(super) const HOLD: Fault = Fault {
     name: "hold",
+    noun: "forced message order",
     about: "keep the messages of the target nodes or links in the switch, so that a scenario can deliver them and advance single clocks",
     targets: &[Target::All, Target::Leader],
     takes_links: true,

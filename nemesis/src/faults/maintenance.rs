@@ -25,6 +25,7 @@ use crate::target::Target;
 /// it refuses a read at a discarded revision.
 pub(super) const COMPACT: Fault = Fault {
     name: "compact",
+    noun: "compaction",
     about: "repeatedly ask the target node to take a snapshot or to discard old revisions",
     targets: &[Target::One, Target::Leader],
     params: &[Param::number("period_ms", [50, 600_000], &[200, 500, 1000])
@@ -39,6 +40,7 @@ pub(super) const COMPACT: Fault = Fault {
 /// interrupt it.
 pub(super) const DEFRAGMENT: Fault = Fault {
     name: "defragment",
+    noun: "defragmentation",
     about: "ask the target nodes to rewrite their files without their free space",
     targets: &[Target::Leader, Target::One],
     mechanism: Mechanism::Custom(
@@ -51,6 +53,7 @@ pub(super) const DEFRAGMENT: Fault = Fault {
 /// Reads the whole state of nodes while they serve.
 pub(super) const BACKUP: Fault = Fault {
     name: "backup",
+    noun: "backup",
     about: "take a backup through the target nodes",
     targets: &[Target::Leader, Target::One],
     mechanism: Mechanism::Custom(
@@ -68,6 +71,7 @@ pub(super) const BACKUP: Fault = Fault {
 /// of the node.
 pub(super) const CHANGE_VERSION: Fault = Fault {
     name: "change-version",
+    noun: "version change",
     about: "kill the target nodes, then restart them as the other version (`--other-version`)",
     targets: &[Target::One, Target::Leader, Target::Minority],
     takes_down: true,

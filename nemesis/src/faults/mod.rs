@@ -113,6 +113,8 @@ pub const BASIC_FAULTS: [&str; 3] = ["kill", "pause", "partition"];
 pub struct Fault {
     /// The name of the fault on the command line, in plans and in histories.
     pub name: &'static str,
+    /// What reports call it. The noun must fit into "the failure needs a …".
+    pub noun: &'static str,
     /// What the fault does, as one line for `harness list`.
     pub about: &'static str,
     /// The part of the cluster that this fault changes. If the cluster does not provide this part, the
@@ -188,6 +190,7 @@ impl Fault {
     const fn on(needs: Needs) -> Self {
         Self {
             name: "",
+            noun: "",
             about: "",
             needs,
             group: needs.group(),
@@ -483,6 +486,11 @@ pub fn nearest<'a>(wanted: &str, names: &[&'a str], synonyms: &[(&str, &[&str])]
     (word.len() >= 3 && longer.len() == 1).then(|| longer[0])
 }
 
+/// Returns the [noun](Fault::noun) of a fault, or its name if a record has a fault that this build lacks.
+pub fn noun(name: &str) -> &str {
+    FAULTS.iter().find(|fault| fault.name == name).map_or(name, |fault| fault.noun)
+}
+
 #[cfg(test)]
 mod tests {
     use std::collections::BTreeSet;
@@ -494,6 +502,7 @@ mod tests {
         for fault in FAULTS {
             assert_eq!(find(fault.name).expect("it is in the list").name, fault.name);
             assert!(!fault.about.is_empty() && !fault.about.ends_with('.'), "{}", fault.name);
+            assert!(!fault.noun.is_empty(), "{} has no noun", fault.name);
             assert!(!fault.targets.is_empty(), "{} has no targets", fault.name);
         }
         let names = FAULTS.iter().map(|fault| fault.name).collect::<BTreeSet<_>>();

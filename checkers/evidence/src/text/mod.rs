@@ -31,6 +31,14 @@ pub fn names(nodes: &[impl ToString]) -> String {
     joined(nodes, " ")
 }
 
+/// Formats items for a sentence: `a, b and c`.
+pub fn listed(items: &[String]) -> String {
+    match items {
+        [others @ .., last] if !others.is_empty() => format!("{} and {last}", others.join(", ")),
+        _ => items.concat(),
+    }
+}
+
 /// Formats items with a separator between them.
 pub fn joined(items: &[impl ToString], separator: &str) -> String {
     items.iter().map(ToString::to_string).collect::<Vec<_>>().join(separator)

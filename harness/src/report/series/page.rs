@@ -97,7 +97,7 @@ impl SearchGrid<'_> {
             p.note { "Each square is one fault (column) in one phase (row). A missing square means that the search has no such test." }
             ul.legend { @for (class, state) in [COVERED, EARLIER, MISSED, WAITING] { li { i class=(class) {} (state) } } }
             div.wide { table {
-                (table_head(&[&[""], &columns[..]].concat()))
+                thead { tr { td {} @for fault in &columns { th scope="col" title=(fault) { (nemesis::faults::noun(fault)) } } } }
                 tbody { @for row in rows { tr {
                     th scope="row" { (one_line(&row.name)) }
                     @for fault in &columns { td { @if let Some(name) = row.combination(fault) { (self.cell(&name)) } } }

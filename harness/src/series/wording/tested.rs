@@ -128,7 +128,10 @@ impl SeriesSummary {
         parts[0].extend((sum.inconclusive > 0).then(|| format!(" ({} inconclusive)", sum.inconclusive)));
         let kinds = match faults.len() {
             1..=KINDS_NAMED => {
-                format!("({})", Vec::from_iter(faults.iter().map(|(name, _)| *name)).join(", "))
+                format!(
+                    "({})",
+                    Vec::from_iter(faults.iter().map(|(name, _)| nemesis::faults::noun(name))).join(", ")
+                )
             }
             kinds => format!("of {}", count(kinds, "kind")),
         };

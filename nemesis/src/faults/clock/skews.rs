@@ -25,6 +25,7 @@ const CLOCK: Param = Param::choice("clock", &["realtime", "monotonic", "both"], 
 /// less time left than the offset ends immediately.
 pub(crate) const CLOCK_STEP: Fault = Fault {
     name: "clock-step",
+    noun: "clock jump",
     about: "step the clocks of the target nodes by an offset",
     params: &[
         CLOCK,
@@ -45,6 +46,7 @@ pub(crate) const CLOCK_STEP: Fault = Fault {
 /// slow clock may serve stale reads.
 pub(crate) const CLOCK_RATE: Fault = Fault {
     name: "clock-rate",
+    noun: "drifting clock",
     about: "make the clocks of the target nodes run faster or slower",
     params: &[
         CLOCK,
@@ -64,6 +66,7 @@ pub(crate) const CLOCK_RATE: Fault = Fault {
 /// Unlike a paused node, a node with a stopped clock looks healthy to the other nodes.
 pub(crate) const CLOCK_FREEZE: Fault = Fault {
     name: "clock-freeze",
+    noun: "frozen clock",
     about: "stop the clocks of the target nodes",
     params: &[CLOCK],
     mechanism: Mechanism::Skew(|params| at_rate(params, 0)),
@@ -78,6 +81,7 @@ pub(crate) const CLOCK_FREEZE: Fault = Fault {
 /// backward, so it cannot strobe.
 pub(crate) const CLOCK_STROBE: Fault = Fault {
     name: "clock-strobe",
+    noun: "oscillating clock",
     about: "switch the time of day of the target nodes between the correct time and an offset, repeatedly",
     params: &[
         Param::number("offset_ms", [-86_400_000, 86_400_000], &[-5_000, -200, 200, 5_000])

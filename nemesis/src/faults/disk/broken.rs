@@ -34,6 +34,7 @@ const SYNCS_POLL: Duration = Duration::from_millis(5);
 /// unsynced data.
 pub(crate) const LOST_WRITE: Fault = Fault {
     name: "lost-write",
+    noun: "ignored fsync",
     about: "make fsync on the target nodes succeed without writing anything, then cut their power",
     opt_in_reason: Some("a node that loses synced data may lose a vote or an acknowledged entry"),
     params: &[MODE, PATH, SYNCS],
@@ -47,6 +48,7 @@ const SYNCS: Param = Param::number("syncs", [1, 1_000_000], &[1, 10, 100])
 /// Flips one bit in one file of each target.
 pub(crate) const BIT_FLIP: Fault = Fault {
     name: "bit-flip",
+    noun: "flipped bit",
     about: "kill the target nodes, flip one bit in a file, then restart them; the heal flips the bit back",
     opt_in_reason: Some("a flipped bit in the last record of a log makes a node lose synced data"),
     params: &[PATH, SPARED],

@@ -53,6 +53,7 @@ const BEFORE_OPERATION: Fault = Fault {
 
 pub(crate) const POWER_LOSS: Fault = Fault {
     name: "power-loss",
+    noun: "power loss",
     about: "kill the target nodes and discard their unsynced data, as in a power loss, then restart them",
     params: &[MODE],
     targets: &[Target::Majority, Target::Leader, Target::One, Target::All],
@@ -66,6 +67,7 @@ pub(crate) const POWER_LOSS: Fault = Fault {
 
 pub(crate) const TORN_WRITE: Fault = Fault {
     name: "torn-write",
+    noun: "torn write",
     about: "cut the power of the target nodes during a sync, so that only parts of the unsynced data reach the disk",
     params: &[MODE, PATH, NTH, SURVIVE, UNIT],
     mechanism: Mechanism::CutPower(|params| {
@@ -81,6 +83,7 @@ pub(crate) const TORN_WRITE: Fault = Fault {
 
 pub(crate) const DISK_CRASH: Fault = Fault {
     name: "disk-crash",
+    noun: "crash during disk I/O",
     about: "kill the target nodes just before a chosen disk operation, with or without losing unsynced data",
     params: &[MODE, PATH, OPERATION, NTH, UNSYNCED],
     mechanism: Mechanism::CutPower(|params| {

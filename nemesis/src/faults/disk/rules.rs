@@ -32,6 +32,7 @@ const PROBES_MAX: usize = 5;
 
 pub(crate) const DISK_EIO: Fault = Fault {
     name: "disk-eio",
+    noun: "disk error",
     about: "make disk operations of the target nodes fail with EIO",
     params: &[PATH, OPERATION, NTH, TIMES, PERCENT],
     mechanism: Mechanism::DiskRule(|params| {
@@ -43,6 +44,7 @@ pub(crate) const DISK_EIO: Fault = Fault {
 
 pub(crate) const FSYNC_ERROR: Fault = Fault {
     name: "fsync-error",
+    noun: "failed fsync",
     about: "make fsync fail with EIO on the target nodes, and optionally drop the unsynced pages",
     params: &[PATH, NTH, TIMES, PAGES],
     mechanism: Mechanism::DiskRule(|params| {
@@ -55,6 +57,7 @@ pub(crate) const FSYNC_ERROR: Fault = Fault {
 
 pub(crate) const DISK_FULL: Fault = Fault {
     name: "disk-full",
+    noun: "full disk",
     about: "make writes of the target nodes fail with ENOSPC, as on a full disk",
     params: &[PATH],
     mechanism: Mechanism::DiskRule(|params| {
@@ -66,6 +69,7 @@ pub(crate) const DISK_FULL: Fault = Fault {
 
 pub(crate) const SLOW_FSYNC: Fault = Fault {
     name: "slow-fsync",
+    noun: "slow fsync",
     about: "delay each fsync of the target nodes",
     params: &[PATH, DELAY],
     // A slow disk does not make a node stop.
@@ -78,6 +82,7 @@ pub(crate) const SLOW_FSYNC: Fault = Fault {
 
 pub(crate) const DISK_HANG: Fault = Fault {
     name: "disk-hang",
+    noun: "hanging disk",
     about: "make each sync of the target nodes wait until the fault ends",
     params: &[PATH],
     mechanism: Mechanism::Custom(hang, Some(|_, injection, _| FaultModel::Disk(hanging(injection.params)))),

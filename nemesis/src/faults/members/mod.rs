@@ -42,6 +42,7 @@ const RESTORED_WITHIN: Duration = Duration::from_secs(60);
 /// safe in this case, because a new member has not voted before.
 pub(crate) const REMOVE_MEMBER: Fault = Fault {
     name: "remove-member",
+    noun: "removed member",
     about: "remove the target nodes from the cluster, then add them again",
     targets: &[Target::Leader, Target::One],
     params: &[STAY, EXPECT, ASK],
@@ -61,6 +62,7 @@ pub(crate) const REMOVE_MEMBER: Fault = Fault {
 /// itself, but they report a node that votes twice in a term.
 pub(crate) const WIPE: Fault = Fault {
     name: "wipe",
+    noun: "wiped node",
     about: "remove the target nodes from the cluster, delete their data, then add them as new members",
     opt_in_reason: Some("a node that loses its votes but keeps its id may vote twice in a term"),
     targets: &[Target::One, Target::Leader],

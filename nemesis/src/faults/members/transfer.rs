@@ -27,6 +27,7 @@ use crate::target::Target;
 
 pub(crate) const TRANSFER_LEADERSHIP: Fault = Fault {
     name: "transfer-leadership",
+    noun: "leadership transfer",
     about: "transfer leadership from the leader to another node; a target such as `leader->n2` names the successor",
     takes_links: true,
     params: &[EXPECT],

@@ -26,6 +26,7 @@ const PACKETS: Fault = Fault {
 /// become older.
 pub(crate) const DELAY: Fault = Fault {
     name: "delay",
+    noun: "packet delay",
     needs: Needs::Links,
     about: "delay packets on the links of the target nodes",
     params: &[
@@ -65,6 +66,7 @@ pub(crate) const DELAY: Fault = Fault {
 /// that loses 20 % of its packets still works, but slowly.
 pub(crate) const LOSS: Fault = Fault {
     name: "loss",
+    noun: "lossy link",
     about: "drop packets at random on the links of the target nodes, individually or in bursts",
     params: &[
         Param::number("percent", [1, 100], &[5, 10, 20]).about("the percentage of packets that are dropped"),
@@ -87,6 +89,7 @@ pub(crate) const LOSS: Fault = Fault {
 /// TCP discards the copy of a packet. Programs that use UDP receive both packets.
 pub(crate) const DUPLICATE: Fault = Fault {
     name: "duplicate",
+    noun: "duplicated packet",
     about: "duplicate packets on the links of the target nodes",
     params: &[
         Param::number("percent", [1, 100], &[5, 20, 50])
@@ -104,6 +107,7 @@ pub(crate) const DUPLICATE: Fault = Fault {
 /// it unnecessarily.
 pub(crate) const REORDER: Fault = Fault {
     name: "reorder",
+    noun: "reordered packet",
     about: "hold back some packets on the links of the target nodes, so that later packets overtake them",
     params: &[
         Param::number("percent", [1, 50], &[5, 10, 25])
@@ -128,6 +132,7 @@ pub(crate) const REORDER: Fault = Fault {
 /// data that programs receive, use [`CORRUPT_DATA`].
 pub(crate) const CORRUPT: Fault = Fault {
     name: "corrupt",
+    noun: "corrupted packet",
     about: "corrupt packets on the links of the target nodes; the receivers detect the wrong checksum and discard them",
     params: &[
         Param::number("percent", [1, 100], &[2, 5, 10]).about("the percentage of packets that are corrupted"),
@@ -147,6 +152,7 @@ pub(crate) const CORRUPT: Fault = Fault {
 /// useful for systems that claim to detect corrupt messages.
 pub(crate) const CORRUPT_DATA: Fault = Fault {
     name: "corrupt-data",
+    noun: "corrupted payload",
     about: "corrupt data on the links of the target nodes and correct the checksums, so that programs receive it",
     opt_in_reason: Some("only systems with checksums in their own messages can detect the corrupt data"),
     params: &[
@@ -165,6 +171,7 @@ pub(crate) const CORRUPT_DATA: Fault = Fault {
 /// because they wait in the same queue behind large transfers such as snapshots.
 pub(crate) const BANDWIDTH: Fault = Fault {
     name: "bandwidth",
+    noun: "bandwidth limit",
     about: "limit the bandwidth of the links of the target nodes; packets are queued, and dropped if the queue is full",
     params: &[
         Param::number("kbit_s", [64, 20_000], &[1000, 4000, 16_000])
@@ -187,6 +194,7 @@ pub(crate) const BANDWIDTH: Fault = Fault {
 /// packet.
 pub(crate) const FLAP: Fault = Fault {
     name: "flap",
+    noun: "flapping link",
     about: "take the links of the target nodes down and up again, repeatedly",
     params: &[
         Param::number("down_ms", [10, 2000], &[100, 200, 300]).about("the time for which a link is down"),

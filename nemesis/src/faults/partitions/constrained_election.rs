@@ -30,6 +30,7 @@ use crate::target::Target;
 
 pub(crate) const CONSTRAINED_ELECTION: Fault = Fault {
     name: "constrained-election",
+    noun: "constrained election",
     about: "isolate the target node; the only node connected to a majority lacks recently committed entries",
     targets: &[Target::Leader, Target::One],
     params: &[Param::number("lag_ms", [0, 10_000], &[300, 600])

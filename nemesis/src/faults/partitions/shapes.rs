@@ -30,6 +30,7 @@ const SHAPE: Fault = Fault {
 /// the handling of uncommitted entries after the heal.
 pub(crate) const PARTITION: Fault = Fault {
     name: "partition",
+    noun: "partition",
     about: "cut the target nodes off from all other nodes, in both directions; clients still reach all nodes",
     takes_links: true,
     mechanism: Mechanism::Cut(ExpectedService::Majority, crate::faults::connections::around),
@@ -45,6 +46,7 @@ pub(crate) const PARTITION: Fault = Fault {
 /// time.
 pub(crate) const PARTITION_ONE_WAY: Fault = Fault {
     name: "partition-one-way",
+    noun: "outbound partition",
     about: "drop all packets from the target nodes to other nodes; packets to the target nodes still arrive",
     mechanism: Mechanism::Cut(ExpectedService::Uncertain, |nodes, targets, _| {
         all_links(nodes).filter(|link| is_among(targets, link.from) && !is_among(targets, link.to)).collect()
@@ -61,6 +63,7 @@ pub(crate) const PARTITION_ONE_WAY: Fault = Fault {
 /// and the other nodes receive its vote requests.
 pub(crate) const PARTITION_DEAF: Fault = Fault {
     name: "partition-deaf",
+    noun: "inbound partition",
     about: "drop all packets from other nodes to the target nodes; packets from the target nodes still arrive",
     mechanism: Mechanism::Cut(ExpectedService::Uncertain, |nodes, targets, _| {
         all_links(nodes).filter(|link| !is_among(targets, link.from) && is_among(targets, link.to)).collect()
@@ -91,6 +94,7 @@ pub(crate) const PARTITION_DEAF: Fault = Fault {
 /// directions, so no leader can keep its quorum and an outage is permitted.
 pub(crate) const PARTITION_RING: Fault = Fault {
     name: "partition-ring",
+    noun: "ring partition",
     about: "cut links so that every node receives messages from a majority, but no two nodes from the same one",
     targets: &[Target::All],
     nodes_min: 3,
@@ -128,6 +132,7 @@ pub(super) fn ring(nodes: &[NodeId], _: &[NodeId], rng: &mut Rng) -> BTreeSet<Li
 /// two halves at random, and one half may have one node more.
 pub(crate) const PARTITION_BRIDGE: Fault = Fault {
     name: "partition-bridge",
+    noun: "bridge partition",
     about: "split the other nodes into two halves that are connected only through the target nodes",
     targets: &[Target::One, Target::Leader],
     nodes_min: 3,
@@ -158,6 +163,7 @@ pub(super) fn bridge(nodes: &[NodeId], targets: &[NodeId], rng: &mut Rng) -> BTr
 /// the target is the middle node of the chain.
 pub(crate) const PARTITION_CHAIN: Fault = Fault {
     name: "partition-chain",
+    noun: "cut link",
     about: "cut the link between the target node and one other node; both stay connected to all other nodes",
     targets: &[Target::Leader, Target::One],
     nodes_min: 3,
@@ -188,6 +194,7 @@ pub(super) fn chain(nodes: &[NodeId], targets: &[NodeId], rng: &mut Rng) -> BTre
 /// are random.
 pub(crate) const PARTITION_HUB: Fault = Fault {
     name: "partition-hub",
+    noun: "hub partition",
     about: "connect three nodes with each other, and every other node to only one of them",
     targets: &[Target::All],
     nodes_min: 5,
@@ -228,6 +235,7 @@ pub(super) fn hub(nodes: &[NodeId], targets: &[NodeId], rng: &mut Rng) -> BTreeS
 /// are a majority, so the old leader stays the leader.
 pub(crate) const PARTITION_STAR: Fault = Fault {
     name: "partition-star",
+    noun: "star partition",
     about: "connect all nodes only to one central node, which is not the target",
     targets: &[Target::Leader, Target::One],
     nodes_min: 3,
@@ -249,6 +257,7 @@ pub(super) fn star(nodes: &[NodeId], targets: &[NodeId], rng: &mut Rng) -> BTree
 /// before the heal, the system has a bug.
 pub(crate) const PARTITION_HALVES: Fault = Fault {
     name: "partition-halves",
+    noun: "split into halves",
     about: "split the cluster into two halves without a majority; if the number of nodes is odd, one node is isolated",
     targets: &[Target::All],
     mechanism: Mechanism::Cut(ExpectedService::Unavailable, halves),
@@ -272,6 +281,7 @@ pub(super) fn halves(nodes: &[NodeId], _: &[NodeId], rng: &mut Rng) -> BTreeSet<
 /// to handle the uncommitted entries.
 pub(crate) const PARTITION_ISLAND: Fault = Fault {
     name: "partition-island",
+    noun: "fully isolated node",
     about: "cut the target nodes off from all other nodes and from clients, in both directions",
     mechanism: Mechanism::Cut(ExpectedService::Majority, |nodes, targets, _| {
         let to_other_nodes =
@@ -288,6 +298,7 @@ pub(crate) const PARTITION_ISLAND: Fault = Fault {
 /// the clients.
 pub(crate) const PARTITION_CLIENTS: Fault = Fault {
     name: "partition-clients",
+    noun: "partition from clients",
     about: "cut the target nodes off from clients, in both directions; all nodes stay connected with each other",
     targets: &[Target::Leader, Target::One],
     nodes_min: 1,

@@ -24,6 +24,7 @@ use crate::target::Target;
 
 pub(crate) const CRASH_AT: Fault = Fault {
     name: "crash-at",
+    noun: "crash at a failpoint",
     about: "crash the target nodes at a chosen point in their code, then restart them",
     targets: &[Target::Leader, Target::One],
     params: &[

@@ -25,6 +25,7 @@ use crate::target::Target;
 /// other nodes notice the crash.
 pub(crate) const KILL: Fault = Fault {
     name: "kill",
+    noun: "kill",
     about: "kill the target nodes with SIGKILL, then restart them",
     targets: &[Target::Leader, Target::One, Target::Minority, Target::Majority, Target::All],
     params: &[NAMED_PROCESS, BEFORE],
@@ -45,6 +46,7 @@ const NO_PROCESS: Identity = Identity { pid: Pid::from_raw(0), start_ticks: 0 };
 /// Stops nodes as a service manager does. Only this fault runs the code with which a node shuts down.
 pub(crate) const STOP: Fault = Fault {
     name: "stop",
+    noun: "shutdown",
     about: "stop the target nodes with SIGTERM, and with SIGKILL after a deadline, then restart them",
     params: &[Param::number("deadline_ms", [1, 600_000], &[3_000]).about("the time from SIGTERM to SIGKILL")],
     mechanism: Mechanism::Custom(stop_targets, Some(|_, _, _| FaultModel::Stop)),
@@ -83,6 +85,7 @@ fn stop_targets(cx: &mut FaultContext<'_>, injection: &InjectionParams<'_>, _: &
 /// it starts, its next start must succeed.
 pub(crate) const RESTART_STORM: Fault = Fault {
     name: "restart-storm",
+    noun: "restart storm",
     about: "kill the target nodes with SIGKILL and restart them at once, repeatedly",
     params: &[Param::number("period_ms", [50, 60_000], &[200, 500, 1_200])
         .about("the time between two restarts of a node")],

@@ -22,6 +22,7 @@ use crate::faults::{Fault, InjectionParams, Mechanism, Needs, Param};
 
 pub(crate) const NEW_ADDRESS: Fault = Fault {
     name: "new-address",
+    noun: "new address",
     about: "kill the target nodes, then restart them with their names and data at new IP addresses",
     needs: Needs::Packets,
     opt_in_reason: Some(

@@ -24,6 +24,7 @@ use crate::target::Target;
 
 pub(crate) const PAUSE: Fault = Fault {
     name: "pause",
+    noun: "pause",
     about: "pause the target nodes with SIGSTOP, then resume them with SIGCONT",
     targets: &[Target::Leader, Target::One, Target::Minority, Target::Majority],
     params: &[NAMED_PROCESS],

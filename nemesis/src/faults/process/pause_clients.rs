@@ -22,6 +22,7 @@ use crate::target::Target;
 
 pub(crate) const PAUSE_CLIENTS: Fault = Fault {
     name: "pause-clients",
+    noun: "paused client",
     about: "pause the clients of the target nodes, as a long garbage collection does, then resume them",
     opt_in_reason: Some("a client that is paused does not notice that its lease has expired"),
     group: "process",

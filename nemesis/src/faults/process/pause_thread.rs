@@ -32,6 +32,7 @@ use crate::target::Target;
 
 pub(crate) const PAUSE_THREAD: Fault = Fault {
     name: "pause-thread",
+    noun: "paused thread",
     about: "pause one thread of the target nodes at a place in their program while the others continue; needs a stepped run",
     targets: &[Target::Leader, Target::One, Target::All],
     params: &[

@@ -22,6 +22,7 @@ use crate::faults::{Fault, FaultModel, InjectionParams, Mechanism, Param};
 
 pub(crate) const SLOW: Fault = Fault {
     name: "slow",
+    noun: "slow CPU",
     about: "limit the CPU time of the target nodes by alternating SIGSTOP and SIGCONT many times per second",
     params: &[Param::number("percent", [1, 90], &[10, 25, 50])
         .about("the percentage of the time for which the target nodes run")],
