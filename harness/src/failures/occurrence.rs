@@ -49,6 +49,8 @@ pub(crate) struct Occurrence {
     pub is_cut_short: bool,
     /// The faults of the scripts during which it happened; once it is shrunk, those of the smallest scenario.
     pub faults: FaultNames,
+    /// In a search, the combinations that ran between its onset and its proof.
+    pub combinations: BTreeSet<String>,
     pub shrunk: Option<Shrunk>,
     pub violations: Vec<SavedViolation>,
     pub reproduction: Reproduction,

@@ -95,6 +95,8 @@ impl RunFailure {
             let mut recent = injections(evidence, proof);
             let injection = recent.keys().last().copied();
             recent.retain(|number, _| script_of(number) >= first_script);
+            let goals = recent.keys().filter_map(|number| recorded.search.get(script_of(number)?));
+            let combinations = goals.map(|goal| goal.combination.clone()).collect();
             let mut faults = &FaultNames::from_iter(recent.into_values()) & &violations[0].faults;
             if faults.is_empty() {
                 faults.clone_from(&violations[0].faults);
@@ -102,7 +104,10 @@ impl RunFailure {
 
             let plan = targeted(recorded, evidence, injection);
             all.push(Self {
-                occurrence: occurrence(&plan, &place, violations, faults, symptom.is_assertion()),
+                occurrence: Occurrence {
+                    combinations,
+                    ..occurrence(&plan, &place, violations, faults, symptom.is_assertion())
+                },
                 injection,
                 proven: period.map(|(_, proven)| proven),
                 ends_early: is_incomplete && symptom.checker == LINEARIZABLE.name,

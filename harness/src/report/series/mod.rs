@@ -12,7 +12,7 @@ mod text;
 use checkers::explain::narrative::StoryLine;
 use evidence::Evidence;
 
-use crate::failures::SeriesVerdict;
+use crate::failures::{Occurrence, SeriesVerdict};
 use crate::search::{Coverage, Grid};
 
 /// A text with a label of at most eight letters, such as `warning`. An empty label continues the line before.
@@ -84,6 +84,8 @@ pub(crate) struct SearchGrid<'a> {
     pub grid: &'a Grid,
     pub covered: &'a Coverage,
     pub earlier: &'a Coverage,
+    /// The violations that its runs have found.
+    pub found: Vec<&'a Occurrence>,
 }
 
 /// A case, or an error of the whole series, as CI servers list it.

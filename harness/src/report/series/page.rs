@@ -10,9 +10,11 @@ use crate::report::page::frame::{self, commands, table_head};
 use crate::search::{Row, RowKind};
 
 /// The states of a cell of the grid, each with its class.
-const COVERED: (&str, &str) = ("covered", "tested, with or without a failure");
+const FAILED: (&str, &str) = ("failed", "failed");
+const SUSPECT: (&str, &str) = ("suspect", "one of several that may have caused a failure");
+const COVERED: (&str, &str) = ("covered", "tested");
 const EARLIER: (&str, &str) = ("earlier", "tested in an earlier night");
-const MISSED: (&str, &str) = ("missed", "tried, but the fault or the phase did not occur");
+const MISSED: (&str, &str) = ("missed", "tried, but inconclusive");
 const WAITING: (&str, &str) = ("waiting", "not tried yet");
 
 impl SeriesReport<'_> {
@@ -92,10 +94,14 @@ impl SearchGrid<'_> {
         let columns = self.grid.columns();
         let (scenarios, rows): (Vec<&Row>, _) =
             self.grid.rows.iter().partition(|row| row.kind == RowKind::Scenario);
+        let mut legend = vec![COVERED, EARLIER, MISSED, WAITING];
+        if !self.found.is_empty() {
+            legend.extend([FAILED, SUSPECT]);
+        }
         html! { section.grid {
             h2 { (one_line(&self.title)) }
             p.note { "Each square is one fault (column) in one phase (row). A missing square means that the search has no such test." }
-            ul.legend { @for (class, state) in [COVERED, EARLIER, MISSED, WAITING] { li { i class=(class) {} (state) } } }
+            ul.legend { @for (class, state) in legend { li { i class=(class) {} (state) } } }
             div.wide { table {
                 thead { tr { td {} @for fault in &columns { th scope="col" title=(fault) { (nemesis::faults::noun(fault)) } } } }
                 tbody { @for row in rows { tr {
@@ -113,12 +119,20 @@ impl SearchGrid<'_> {
 
     fn cell(&self, name: &str) -> Markup {
         let visits = self.covered.visits(name);
+        let found = Vec::from_iter(self.found.iter().filter(|own| own.combinations.contains(name)));
+        // A violation may end its run before the combination counts as covered.
         let (class, state) = match visits {
+            _ if found.iter().any(|own| own.combinations.len() == 1) => FAILED,
+            _ if !found.is_empty() => SUSPECT,
             _ if visits.covered > 0 => COVERED,
             _ if self.earlier.is_covered(name) => EARLIER,
             _ if visits.attempts > 0 => MISSED,
             _ => WAITING,
         };
-        html! { i class=(class) role="img" title={ (one_line(name)) ": " (state) " (" (visits.covered) " of " (visits.attempts) " attempts)" } {} }
+        let detail = match found.first() {
+            Some(occurrence) => occurrence.lead().symptom.title(),
+            None => format!("{} of {} attempts", visits.covered, visits.attempts),
+        };
+        html! { i class=(class) role="img" title=(one_line(&format!("{name}: {state} ({detail})"))) {} }
     }
 }

@@ -3,12 +3,13 @@
 use std::collections::BTreeSet;
 use std::path::Path;
 
+use checkers::Verdict;
 use evidence::Exception;
 use evidence::text::count;
 use evidence::timeline::Counter;
 use systems::shell::quoted;
 
-use crate::failures::{Failure, SeriesVerdict};
+use crate::failures::{Failure, SeriesVerdict, Source};
 use crate::report::series::{Labelled, SearchGrid};
 use crate::search::Gap;
 use crate::series::covered::Dimension;
@@ -172,11 +173,17 @@ impl SeriesSummary {
         for case in self.searches() {
             let name = if self.cases.len() > 1 { format!(" by {}", case.name) } else { String::new() };
             let title = format!("Tested{name}: {}", coverage(case).unwrap_or_default());
+            let mut found = Vec::from_iter(self.failures.iter().flat_map(|failure| &failure.new));
+            // Replays and the shrinker's runs have other scripts than the search gave them.
+            found.retain(|own| {
+                own.case == case.name && own.source == Source::Ordinary && own.verdict() == Verdict::Invalid
+            });
             grids.extend(case.grid.as_ref().map(|(grid, earlier)| SearchGrid {
                 title,
                 grid,
                 covered: &case.tally.search,
                 earlier,
+                found,
             }));
         }
         grids
