@@ -150,8 +150,10 @@ pub(super) fn answer(labels: [&str; 2], rows: &[CounterRow]) -> String {
     let mut sentences = Vec::new();
     for side in [0, 1] {
         let lower = rows.iter().filter(|row| row.is_higher(1 - side));
-        // Only for the decisive counters do we know that less is better.
-        let (known, others): (Vec<_>, Vec<_>) = lower.partition(|row| phrase(&row.counter).is_some());
+        // Only for the decisive counters do we know that less is better. If most pairs are tied, the
+        // median difference is zero, and no amount was avoided per run.
+        let (known, others): (Vec<_>, Vec<_>) =
+            lower.partition(|row| phrase(&row.counter).is_some() && row.difference.value != 0.0);
         if let Some(pairs) = known.iter().map(|row| row.higher[1 - side]).min() {
             let all = known.iter().map(|row| row.pairs).max().unwrap_or(pairs);
             let avoided = known.iter().filter_map(|row| amount(&row.counter, row.difference.value.abs()));
@@ -162,13 +164,15 @@ pub(super) fn answer(labels: [&str; 2], rows: &[CounterRow]) -> String {
             ));
         }
         for row in others {
+            let difference = row.difference.value.abs();
+            let by =
+                if difference > 0.0 { format!(", by {} per run", number(difference)) } else { String::new() };
             sentences.push(format!(
-                "`{}` was higher with {} in {} of {} pairs of runs, by {} per run",
+                "`{}` was higher with {} in {} of {} pairs of runs{by}",
                 row.counter,
                 labels[1 - side],
                 row.higher[1 - side],
                 row.pairs,
-                number(row.difference.value.abs())
             ));
         }
     }
@@ -216,10 +220,15 @@ fn phrase(counter: &str) -> Option<&'static str> {
 fn amount(counter: &str, value: f64) -> Option<String> {
     let what = phrase(counter)?;
     Some(if counter.ends_with("_ms") {
-        format!("{:.1} s {what}", value / 1000.0)
+        format!("{} {what}", duration(value))
     } else {
         format!("{} {what}{}", number(value), if value == 1.0 { "" } else { "s" })
     })
+}
+
+/// Formats a time in seconds, unless that would round it to nearly nothing.
+pub(super) fn duration(ms: f64) -> String {
+    if ms > 0.0 && ms < 100.0 { format!("{} ms", number(ms)) } else { format!("{:.1} s", ms / 1000.0) }
 }
 
 /// Formats a number with one decimal place. Integers and numbers of at least 100 get none.

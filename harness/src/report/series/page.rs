@@ -58,7 +58,7 @@ impl Item {
                 @for line in &self.lines { p { (one_line(line)) } }
                 (frame::story(&self.story))
                 @if let Some(path) = &self.example { p { a href={ (path) "/report.html" } { "Timeline and logs of one run" } } }
-                @if !self.nights.is_empty() {
+                @if self.nights.len() > 1 {
                     ol.nights aria-label="Occurrences in the last nights" { @for (night, occurred) in &self.nights {
                         li.occurred[occurred.is_some()] { span { (one_line(night)) } (occurred.as_deref().unwrap_or("not seen")) }
                     } }

@@ -10,7 +10,7 @@ use crate::report::series::{Item, Section, Table, TypicalRun};
 use crate::report::statistics::{Estimate, median};
 use crate::results::evidence::read_evidence;
 use crate::results::run_dir::RunDir;
-use crate::series::compare::{CounterRow, DECISIVE, number};
+use crate::series::compare::{CounterRow, DECISIVE, duration, number};
 use crate::series::examples;
 use crate::series::rules::RuleState;
 use crate::series::summary::{AcceptanceResult, CaseOutcome, CaseResult, SeriesSummary};
@@ -29,15 +29,15 @@ impl SeriesSummary {
         let list = |title: &str, items| Section { title: title.to_owned(), table: None, items };
         let mut sections = vec![table("Rules", self.rule_table()), table("Cases", self.case_table())];
         for (position, entry) in self.header.entries.iter().enumerate() {
-            let Some(answer) = self.answer(position) else { continue };
+            let Some(rows) = self.comparisons.get(&entry.name) else { continue };
             let story = |case: &CaseResult| {
                 let (seed, sample) = self.typical(case)?;
                 let title = format!("{}, seed {seed}", case.case.label());
                 Some(Item { title, story: sample.story.clone(), ..Item::default() })
             };
             sections.push(Section {
-                title: format!("{}: {answer}", entry.name),
-                table: comparison_table(self.labels(position), &self.comparisons[&entry.name]),
+                title: format!("{}: all counters, and a typical pair of runs", entry.name),
+                table: comparison_table(self.labels(position), rows),
                 items: self.cases_of(position).into_iter().filter_map(story).collect(),
             });
         }
@@ -54,15 +54,10 @@ impl SeriesSummary {
                 .push(list(title, groups.iter().map(|group| self.group_item(directory, group)).collect()));
         }
         sections.push(list("Committed files", self.committed_items()));
-        let mut tested = Vec::new();
-        if self.cases.len() > 1 && !self.gaps().is_empty() {
-            tested.push(Item::new("gaps of the whole series", self.gaps()));
-        }
-        tested.extend(self.cases.iter().map(|case| match self.header.inapplicable.get(&case.name) {
-            Some(reason) => Item::new(&case.name, vec![format!("does not apply: {reason}")]),
-            None => Item::new(&case.name, case.details()),
-        }));
-        sections.extend([list("What was tested, and all gaps", tested), table("Nights", self.trend())]);
+        sections.extend([
+            list("What was tested, and all gaps", self.tested_items()),
+            table("Nights", self.trend()),
+        ]);
         sections.retain(|section| section.table.is_some() || !section.items.is_empty());
         sections
     }
@@ -83,7 +78,7 @@ impl SeriesSummary {
                 None => row.counter.clone(),
             });
             for ((_, cells), value) in sides.iter_mut().zip([row.a.value, row.b.value]) {
-                cells.push(if is_time { format!("{:.1} s", value / 1000.0) } else { number(value) });
+                cells.push(if is_time { duration(value) } else { number(value) });
             }
         }
         let note = Some("Times omit outages that the faults force, as by cutting off all clients.");

@@ -10,7 +10,7 @@ use evidence::timeline::Counter;
 use systems::shell::quoted;
 
 use crate::failures::{Failure, SeriesVerdict, Source};
-use crate::report::series::{Labelled, SearchGrid};
+use crate::report::series::{Item, Labelled, SearchGrid};
 use crate::search::Gap;
 use crate::series::covered::Dimension;
 use crate::series::examples;
@@ -50,26 +50,30 @@ impl SeriesSummary {
         }
         facts.push(("tested", self.amount(&self.sum())));
         facts.extend(self.missing_faults.iter().map(|missing| ("left out", missing.to_string())));
-        // A night or a search always leaves many gaps, and no single one stands for them. Its page has all.
-        let shows_gap = self.header.night().is_none() && self.searches().is_empty() && !self.is_interrupted;
-        if let Some((largest, others)) = self.gaps().split_first().filter(|_| shows_gap) {
-            let more = if others.is_empty() {
-                String::new()
-            } else {
-                " (more in the details of the report)".to_owned()
-            };
-            facts.push(("gap", format!("{largest}{more}")));
-        }
+        facts.extend(self.largest_gap().map(|gap| ("gap", gap)));
         if self.header.night().is_some() && self.is_first_night() {
-            facts.push((
-                "nights",
-                format!(
-                    "no history in {}: this is the first night, or the earlier ones are lost",
-                    self.nightly_state.directory.display()
-                ),
-            ));
+            let history = self.nightly_state.directory.display();
+            facts.push(("nights", format!("the history in {history} begins with this night")));
         }
         facts
+    }
+
+    /// The gap for the first screen. The details have all.
+    fn largest_gap(&self) -> Option<String> {
+        // A night or a search always leaves many gaps, and no single one stands for them.
+        if self.header.night().is_some() || !self.searches().is_empty() || self.is_interrupted {
+            return None;
+        }
+        let mut gaps = self.waived_rules();
+        // A comparison or a list of rules asks its own question, to which other gaps do not matter.
+        if self.header.entries.iter().all(|entry| entry.compare.is_empty() && entry.rules.is_empty()) {
+            gaps = self.gaps();
+            for promise in self.sum().not_checked() {
+                gaps.push(format!("no run had the evidence to check “{promise}”"));
+            }
+        }
+        let more = if gaps.len() > 1 { " (more in the details of the report)" } else { "" };
+        Some(format!("{}{more}", gaps.first()?))
     }
 
     /// A night that is repeated, or has stored a failure early, finds its own files in the history.
@@ -147,11 +151,30 @@ impl SeriesSummary {
         parts.join(" · ")
     }
 
-    /// What no run of the series has tested, the largest gap first.
-    pub(super) fn gaps(&self) -> Vec<String> {
+    fn waived_rules(&self) -> Vec<String> {
         let waived = self.cases.iter().flat_map(|case| &case.rules).filter(|rule| rule.is_waived);
-        let mut gaps =
-            Vec::from_iter(waived.map(|rule| format!("not checked: {} ({})", rule.about, rule.evidence)));
+        waived.map(|rule| format!("not checked: {} ({})", rule.about, rule.evidence)).collect()
+    }
+
+    /// The gaps of the whole series, and then what each case has tested.
+    pub(super) fn tested_items(&self) -> Vec<Item> {
+        let gaps = self.gaps();
+        let mut items = vec![
+            Item::new("gaps of the whole series", gaps.clone()),
+            Item::new("promises that no run had the evidence to check", self.sum().not_checked()),
+        ];
+        for case in self.cases.iter().filter(|case| case.outcome != CaseOutcome::DoesNotApply) {
+            let mut lines = case.details();
+            lines.retain(|line| !gaps.contains(line));
+            items.push(Item::new(&case.name, lines));
+        }
+        items.retain(|item| !item.lines.is_empty());
+        items
+    }
+
+    /// The rules, faults and cases that the series has not tested, the largest gap first.
+    fn gaps(&self) -> Vec<String> {
+        let mut gaps = self.waived_rules();
         gaps.extend(self.sum().gaps());
         gaps.extend(
             self.header.inapplicable.iter().map(|(case, reason)| format!("{case} does not apply: {reason}")),
@@ -219,7 +242,7 @@ impl CaseResult {
         gaps
     }
 
-    /// All that its runs have tested, and all their gaps.
+    /// All that its runs have tested, and the faults and phases that they have missed.
     pub(super) fn details(&self) -> Vec<String> {
         let tally = &self.tally;
         let counts = |kind, phrase: &dyn Fn(&str) -> Option<String>| {
@@ -285,9 +308,6 @@ impl Tally {
         if let faults @ [_, ..] = &self.covered.never(Dimension::Faults)[..] {
             gaps.push(format!("planned, but never took effect: {}", faults.join(", ")));
         }
-        gaps.extend(
-            self.not_checked().iter().map(|promise| format!("no run had the evidence to check “{promise}”")),
-        );
         gaps.extend(self.left_out.iter().flat_map(LeftOut::lines).map(|line| format!("left out {line}")));
         gaps
     }
