@@ -104,6 +104,7 @@ pub fn explain(checkers: &[&Checker], evidence: &Evidence, findings: &[Finding],
     let rule = checkers.iter().filter(|checker| checker.name == name);
     let rule = rule.map(|checker| format!("{name}: {}", checker.about));
     section("Violated rule", rule.chain(case.role_of_reader().unwrap_or_default()).collect());
+    section("Patterns of the description that match the quoted log lines", patterns(evidence, violation));
     section("Details of the exit", log);
     text
 }
@@ -119,6 +120,21 @@ fn result_without_failure(findings: &[Finding]) -> Vec<String> {
         lines.push("No violation was found.".to_owned());
     }
     lines
+}
+
+/// The patterns that derived a violation's events from log lines. One that matches too much looks like a bug of
+/// the system.
+fn patterns(evidence: &Evidence, violation: &Violation) -> Vec<String> {
+    let events = Vec::from_iter(&violation.events);
+    let mut patterns = BTreeSet::new();
+    for trace in &evidence.traces {
+        for (place, _) in trace.named(&events) {
+            if let Some(source) = place.source() {
+                patterns.extend(source.patterns.iter().cloned());
+            }
+        }
+    }
+    Vec::from_iter(patterns)
 }
 
 /// A violation, with the faults and the leaders of its run.

@@ -165,7 +165,7 @@ impl<'a> Violations<'a> {
         places: &[Place<'_>],
         mut text: Vec<String>,
     ) -> Option<&mut Violation> {
-        text.extend(places.iter().flat_map(Place::quote));
+        text.extend(places.iter().filter_map(Place::quote));
         let at = at.or(places.iter().map(|&place| self.evidence.time(place)).max()).unwrap_or(0);
         let position = self.listed.partition_point(|(listed, _)| *listed <= at);
         self.found += 1;

@@ -69,7 +69,8 @@ fn a_finding_quotes_its_line_and_pattern_even_without_a_newline() {
     for system in ["old-term-line.toml", "unfinished.toml"] {
         let text = checkout.run(1, &format!("test --system {system} {ONE_NODE}"));
         assert!(text.contains("n1 logged: replication ends term=9"), "{text}");
-        assert!(text.contains("stepping down|replication ends"), "{text}");
+        let pattern = "stepping down|replication ends";
+        assert!(!text.contains(pattern) && checkout.run(1, "explain").contains(pattern), "{text}");
     }
 }
 

@@ -32,7 +32,7 @@ toy.refuses = take_lock";
         "threads in <code>File",
         "in take_lock</code>",
         "like this one: <code>[INFO] failed to lock",
-        "Last lines",
+        "Log around",
         "href=\"nodes/n1/stacks.txt\"",
     ] {
         assert!(page.contains(part), "{part}");
@@ -129,6 +129,17 @@ fn the_index_lists_the_newest_runs_first() {
     let oldest = page.find("2026-12-01 08:00").expect("the oldest run is listed");
     assert!(newest < oldest);
     assert!(page.contains("stale read") && page.contains("vote lost at a restart"), "{page}");
+}
+
+#[apply(case)]
+fn a_page_has_its_proof_once_and_no_path_of_its_machine() {
+    let checkout = Checkout::new();
+    checkout.copy_record("stale-read-of-a-cut-off-leader", "run");
+    checkout.run(0, "report run");
+    let page = checkout.read("run/report.html");
+    let (_, below_timeline) = page.split_once("</script>").expect("the data of the timeline");
+    assert_eq!(below_timeline.matches("473 directly follows 463").count(), 1);
+    assert!(page.contains("<code>harness replay run</code>"));
 }
 
 /// Keys and log lines come from the tested system. They must appear as text in the report, the picture and

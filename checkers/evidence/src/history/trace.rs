@@ -640,14 +640,9 @@ impl Place<'_> {
         self.trace.sources.get(&self.index)
     }
 
-    /// Quotes this line and its patterns, because a pattern that matches too much looks like a bug of the
-    /// system.
-    pub fn quote(&self) -> Vec<String> {
-        let Some(source) = self.source() else { return Vec::new() };
-        vec![
-            format!("{} logged: {}", self.node(), crate::text::log_lines::readable(&source.line)),
-            format!("This line matches {}", source.patterns.join(", ")),
-        ]
+    /// Quotes that line.
+    pub fn quote(&self) -> Option<String> {
+        Some(format!("{} logged: {}", self.node(), crate::text::log_lines::readable(&self.source()?.line)))
     }
 
     /// Returns the place of the previous event of the same trace.

@@ -58,11 +58,18 @@ const LINES_MAX: usize = 15;
 /// to trace events.
 pub fn draw(evidence: &Evidence, finding: &Finding) -> Option<String> {
     let violation = finding.violations.first()?;
-    let mut core = Counterexample::of(evidence, violation);
-    // In a long counterexample, the last operations and events matter most.
-    core.operations.drain(..core.operations.len().saturating_sub(CORE_MAX));
-    core.trace.drain(..core.trace.len().saturating_sub(EVENTS_MAX));
-    (!core.times().is_empty()).then(|| Picture::new(evidence, core).draw(finding, violation))
+    let mut picture = Picture::of(evidence, violation)?;
+    picture.title(finding, violation);
+    picture.rows();
+    picture.explanation(violation);
+    Some(picture.finish())
+}
+
+/// Like [`draw`], but without the title and the explanation, for a page that has those as text.
+pub fn draw_without_text(evidence: &Evidence, violation: &Violation) -> Option<String> {
+    let mut picture = Picture::of(evidence, violation)?;
+    picture.rows();
+    Some(picture.finish())
 }
 
 struct Picture<'a> {
@@ -75,11 +82,15 @@ struct Picture<'a> {
 }
 
 impl<'a> Picture<'a> {
-    fn new(evidence: &'a Evidence, core: Counterexample) -> Self {
+    fn of(evidence: &'a Evidence, violation: &Violation) -> Option<Self> {
+        let mut core = Counterexample::of(evidence, violation);
+        // In a long counterexample, the last operations and events matter most.
+        core.operations.drain(..core.operations.len().saturating_sub(CORE_MAX));
+        core.trace.drain(..core.trace.len().saturating_sub(EVENTS_MAX));
         let mut important = core.times();
         // Include the last election: a stale read is easier to understand if the picture shows when the
         // leader was replaced.
-        let last = important.iter().copied().max().unwrap_or_default();
+        let last = important.iter().copied().max()?;
         let intervals = leadership_intervals(evidence);
         let elections = intervals.iter().map(|interval| interval.from).filter(|from| *from <= last);
         important.extend(elections.max());
@@ -88,18 +99,19 @@ impl<'a> Picture<'a> {
         others.extend(known.iter().filter_map(|known| known.ended));
         others.extend(intervals.iter().flat_map(|interval| [interval.from, interval.until]));
         let scale = Scale::new(&important, &others, LEFT, RIGHT);
-        Picture { evidence, core, scale, svg: Svg::default(), y: 30.0 }
+        Some(Picture { evidence, core, scale, svg: Svg::default(), y: 30.0 })
     }
 
-    fn draw(mut self, finding: &Finding, violation: &Violation) -> String {
-        self.title(finding, violation);
+    fn rows(&mut self) {
         self.leaders();
         let first_row = self.faults();
         let spots = self.processes();
         self.arrows(&spots);
         self.nodes();
         self.axis(first_row);
-        self.explanation(violation);
+    }
+
+    fn finish(mut self) -> String {
         self.legend();
         self.svg.finish(WIDTH, self.y + 12.0)
     }

@@ -12,7 +12,7 @@ mod nodes;
 mod sequence;
 mod stacks;
 
-use checkers::{Diagnosis, Finding, Verdict};
+use checkers::{Diagnosis, Finding, Verdict, picture};
 use evidence::Evidence;
 use evidence::text::plain::one_line;
 use evidence::text::{count, joined};
@@ -44,7 +44,6 @@ pub(crate) struct RunPage<'a> {
     failures: &'a [Vec<Diagnosis>],
     /// The symptom at which the page opens.
     diagnosis: Option<&'a Diagnosis>,
-    picture: Option<&'a str>,
     narrative: &'a [checkers::explain::narrative::StoryLine],
     /// The model of another tool's history.
     judged_as: Option<&'a str>,
@@ -59,7 +58,6 @@ impl<'a> RunPage<'a> {
             failures: &judgement.failures,
             diagnosis: judgement.diagnosis(),
             narrative: &judgement.narrative,
-            picture: judgement.picture.as_deref(),
             judged_as: judgement.judged_as.as_ref().map(|(model, _)| model.as_str()),
         }
     }
@@ -70,18 +68,19 @@ impl<'a> RunPage<'a> {
         let nodes = self.record.run.as_ref().map(|run| NodeSections::new(self, run, &chart));
         chart.logs = nodes.as_ref().map(NodeSections::timeline_lines).unwrap_or_default();
         let summary = self.summary(&nodes.as_ref().map(NodeSections::hints).unwrap_or_default());
+        let picture =
+            self.diagnosis.and_then(|shown| picture::draw_without_text(self.evidence, shown.violation()));
         let below = html! {
-            @if let Some(picture) = self.picture {
-                figure #counterexample tabindex="0" role="group" aria-label="Picture of the counterexample" { (PreEscaped(picture)) }
-            }
+            @if let Some(shown) = self.diagnosis { (proof(shown, picture.as_deref())) }
             (self.findings(&chart))
             @if let Some(nodes) = &nodes { (nodes.to_html()) }
             (self.steps(&chart))
             (self.faults_and_plan(&chart))
         };
         let title = format!("{}: {}", checkers::verdict(self.findings), self.title());
-        let style =
-            self.picture.and_then(|picture| Some(picture.split_once("<style>")?.1.split_once("</style>")?.0));
+        let style = picture
+            .as_ref()
+            .and_then(|picture| Some(picture.split_once("<style>")?.1.split_once("</style>")?.0));
         let mut page = String::new();
         for limit in OPERATIONS_MAX {
             chart.list_operations(self.evidence, limit);
@@ -185,9 +184,11 @@ impl<'a> RunPage<'a> {
         let symptoms = self.failures.iter().flatten().zip(chart.findings.iter().enumerate());
         html! {
             section #findings {
-                h2 { "Findings" }
+                h2 { @if self.diagnosis.is_some() { "Other findings" } @else { "Findings" } }
                 table { tbody {
-                    @for (symptom, place) in symptoms { (finding_row(&symptom.finding, Some(place))) }
+                    @for (symptom, place) in symptoms {
+                        @if Some(symptom) != self.diagnosis { (finding_row(&symptom.finding, Some(place))) }
+                    }
                     @for finding in undecided { (finding_row(finding, None)) }
                 } }
                 details {
@@ -278,6 +279,24 @@ impl<'a> RunPage<'a> {
         );
         let versions = vec![row("harness", plan.harness.clone()), (plan.system.clone(), version)];
         [("Run", run), ("Settings", settings.collect()), ("Versions", versions)]
+    }
+}
+
+/// The evidence for the symptom at which the page opens, without the lines that the summary has.
+fn proof(shown: &Diagnosis, picture: Option<&str>) -> Markup {
+    let mut lines = Vec::from_iter(shown.violation().text.iter().skip(1));
+    lines.retain(|line| !shown.circumstances.contains(line));
+    if lines.is_empty() && picture.is_none() {
+        return html!();
+    }
+    html! {
+        section #proof {
+            h2 { "Evidence" }
+            pre { @for line in lines { (chart::short(line)) "\n" } }
+        }
+        @if let Some(picture) = picture {
+            figure #counterexample tabindex="0" role="group" aria-label="Picture of the counterexample" { (PreEscaped(picture)) }
+        }
     }
 }
 

@@ -125,8 +125,9 @@ impl<'a> NodeSections<'a> {
     fn section(&self, node: &NodeSection) -> Markup {
         let run = self.run;
         let further = [run.stacks(node.id), run.trace(node.id), run.disk_journal(node.id)];
-        let last = node.around(Time::MAX, LAST_LINES);
-        let at_onset = node.around(self.onset, ONSET_LINES);
+        let at_onset = if self.page.diagnosis.is_some() { node.around(self.onset, ONSET_LINES) } else { &[] };
+        let mut last = node.around(Time::MAX, LAST_LINES).to_vec();
+        last.retain(|line| !at_onset.contains(line));
         html! {
             (self.links(run.logs(node.id).into_iter().chain(further)))
             @if !node.stacks.is_empty() {
@@ -141,15 +142,15 @@ impl<'a> NodeSections<'a> {
                 h3 { "Repeated most from " (seconds(stall.from)) " to " (seconds(stall.until)) ": " (times) " times" }
                 pre { (shown(line)) }
             }
-            @if self.page.diagnosis.is_some() && at_onset != last {
+            @if !at_onset.is_empty() {
                 h3 { "Log around " (seconds(self.onset)) }
                 (excerpt(at_onset))
             }
-            @if last.is_empty() {
+            @if node.lines.is_empty() {
                 p.note { "The run has no log lines from this node." }
-            } @else {
+            } @else if !last.is_empty() {
                 h3 { "Last lines" }
-                (excerpt(last))
+                (excerpt(&last))
             }
         }
     }
