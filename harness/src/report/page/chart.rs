@@ -53,6 +53,7 @@ pub(crate) struct Chart {
     leaders: Vec<Mark>,
     terms: Vec<Span>,
     elections: Vec<Span>,
+    pre_votes: Vec<Span>,
     /// Notable events of the cluster, such as the installation of a snapshot.
     events: Vec<Span>,
     traces: Vec<Span>,
@@ -154,6 +155,7 @@ impl Chart {
             leaders: leaders(evidence, failures, last),
             terms: traces().flat_map(|trace| terms(evidence, trace, last)).collect(),
             elections: elections(evidence),
+            pre_votes: pre_votes(evidence),
             events: events.collect(),
             traces: traces().flat_map(|trace| trace_events(evidence, trace, focus)).collect(),
             commits: traces().map(|trace| (trace.node().to_string(), commits(evidence, trace))).collect(),
@@ -361,6 +363,16 @@ fn elections(evidence: &Evidence) -> Vec<Span> {
         .iter()
         .map(|&(place, _)| Span::at(evidence.time(place), [place.node()], "started an election"))
         .collect()
+}
+
+fn pre_votes(evidence: &Evidence) -> Vec<Span> {
+    let mut rounds = Vec::new();
+    for (place, event) in evidence.events() {
+        if matches!(event, TraceEvent::PreVote { .. }) {
+            rounds.push(Span::at(evidence.time(place), [place.node()], "asked for PreVotes"));
+        }
+    }
+    rounds
 }
 
 /// Returns the commit index over time, without changes that are too close to each other to be visible.

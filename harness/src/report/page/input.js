@@ -228,7 +228,8 @@ new ResizeObserver(redraw).observe($("plot"));
 
 $("timeline").hidden = false;
 $("omitted").textContent = main.chart.note;
-$("failure").hidden = $("violation").hidden = !main.marks.length;
+$("failure").hidden = $("violation").hidden = !main.findings.length;
+$("pre-vote").hidden = runs.every((run) => !run.pre_votes.length);
 show(...firstView);
 select(main.marks.find((mark) => mark.tint !== "lead") ?? null);
 openAddress();

@@ -31,7 +31,7 @@ function load(chart, side) {
       byAddress.set(item.address, item);
       return item;
     });
-  for (const kind of ["mark", "finding", "fault", "leader", "term", "election", "event", "trace", "log"])
+  for (const kind of ["mark", "finding", "fault", "leader", "term", "election", "pre_vote", "event", "trace", "log"])
     run[`${kind}s`] = add(kind, chart[`${kind}s`]);
   const operation = ([id, process, node, from, until, outcome, key, title]) => ({
     ...{ id, process, from, until, outcome, key, title },
@@ -177,10 +177,14 @@ function flagTrack(name, all, lanesMax, style) {
 
 function roleTrack(terms, leaders, elections) {
   const paint = (top) => {
-    for (const term of terms.filter(isVisible)) bar(term, top, 15, "line", term.title);
+    for (const term of terms.filter(isVisible)) {
+      // The terms of a node that campaigns in vain are short, and their numbers matter most.
+      const hasRoom = c.measureText(term.title).width <= edges(term)[1] - 10;
+      bar(term, top, 15, "line", hasRoom ? term.title : term.title.split(" ").at(-1));
+    }
     for (const leader of leaders.filter(isVisible)) bar(leader, top, 15, leader.tint, leader.title);
     for (const election of elections.filter(isVisible)) {
-      write("▲", x(election.from) - 5, top + 8, 14);
+      write(election.kind === "pre_vote" ? "△" : "▲", x(election.from) - 5, top + 8, 14);
       targets.push([x(election.from) - 5, top, x(election.from) + 5, top + 15, election]);
     }
   };
@@ -285,7 +289,7 @@ function nodeGroup(run, node) {
   const ofProof = (op) =>
     op.id === culprit ? ["violation", `✗ ${operationLabel(op)}`] : [OUTCOMES[op.outcome], operationLabel(op)];
   const tracks = [
-    roleTrack(here(run.terms), here(run.leaders), here(run.elections)),
+    roleTrack(here(run.terms), here(run.leaders), here([...run.pre_votes, ...run.elections])),
     flagTrack("faults", faults, 3, (fault) => [fault.is_exit ? "faint" : "fault", fault.labels[node]]),
     clockTrack(faults.filter((fault) => fault.clock)),
     flagTrack("evidence", operations.filter((op) => proof.includes(op.id)), 3, ofProof),
@@ -377,7 +381,8 @@ function paintTracks(ticks) {
   targets = [];
   for (const at of ticks) box("line", Math.round(x(at)), 0, 1, bottom, 0.5);
   for (const { paintAt, top, isOpen } of placed) paintAt(top, isOpen);
-  for (const mark of main.marks) box(mark.tint, x(mark.from), 0, 1, bottom, 0.7);
+  // A line across both sides of a comparison would suggest that its event happened in both.
+  if (!isComparison) for (const mark of main.marks) box(mark.tint, x(mark.from), 0, 1, bottom, 0.7);
   if (selected && selected.kind !== "mark") box("ink", x(selected.from), 0, 1, bottom, 0.4);
   const [left, top, right, low] = targets.find((target) => target[4] === selected) ?? [];
   if (right) outline("ink", left - 2, top - 1, right - left + 4, low - top + 2);
