@@ -13,6 +13,7 @@ use evidence::text::plain;
 use systems::error::{Error, Result};
 use systems::shell::quoted;
 
+use crate::os::short_path;
 use crate::os::wrap;
 use crate::plan::Plan;
 use crate::report::{NextSteps, live};
@@ -250,15 +251,6 @@ fn program() -> String {
 fn path_argument(path: &Path) -> String {
     let path = short_path(path);
     quoted(if path.starts_with('-') { format!("./{path}") } else { path })
-}
-
-/// Returns the path relative to the working directory if the path is inside this directory. Otherwise,
-/// returns the path unchanged.
-fn short_path(path: &Path) -> String {
-    let relative =
-        std::env::current_dir().ok().and_then(|dir| path.strip_prefix(dir).ok().map(ToOwned::to_owned));
-    let path = relative.as_deref().unwrap_or(path);
-    if path.as_os_str().is_empty() { ".".to_owned() } else { path.display().to_string() }
 }
 
 /// Returns the record that a path stands for, and says on standard error which one that is.

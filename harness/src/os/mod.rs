@@ -62,3 +62,12 @@ pub(crate) fn append_to(path: &Path) -> std::io::Result<std::fs::File> {
 pub(crate) fn is_disk_full(path: &Path) -> bool {
     resources::free_disk_space(path) < 1 << 20 || resources::free_inodes(path) == 0
 }
+
+/// Returns the path relative to the working directory if the path is inside this directory. Otherwise,
+/// returns the path unchanged.
+pub(crate) fn short_path(path: &Path) -> String {
+    let relative =
+        std::env::current_dir().ok().and_then(|dir| path.strip_prefix(dir).ok().map(ToOwned::to_owned));
+    let path = relative.as_deref().unwrap_or(path);
+    if path.as_os_str().is_empty() { ".".to_owned() } else { path.display().to_string() }
+}

@@ -60,8 +60,9 @@ pub(crate) fn locate(path: &Path) -> Result<PathBuf> {
     if let Some(name) = failure_name(path) {
         let example = find_failure(Path::new("results"), name).or_else(|| find_failure(Path::new("."), name));
         return example.ok_or_else(|| {
-            Error::usage(format!("no report below this directory lists the failure {name}"))
-                .help("if the night ran in CI, download its results first; --results names their directory")
+            Error::usage(format!("no report below this directory lists the failure {name}")).help(format!(
+                "download or copy the report into this directory, or give the path REPORT/examples/{name}"
+            ))
         });
     }
     if !path.exists() || is_run(path) {
@@ -99,6 +100,14 @@ pub(crate) fn failure_name(argument: &Path) -> Option<&str> {
     let name = argument.to_str().filter(|name| is_plain_name(name) && !argument.exists())?;
     let (_, digest) = name.rsplit_once('-')?;
     (digest.len() == 6 && digest.bytes().all(|digit| digit.is_ascii_hexdigit())).then_some(name)
+}
+
+/// Returns the name of the failure whose example is in this directory.
+pub(crate) fn name_of_example(directory: &Path) -> Option<&str> {
+    if !directory.parent()?.ends_with(EXAMPLES) || !directory.join(FAILURE).exists() {
+        return None;
+    }
+    failure_name(Path::new(directory.file_name()?))
 }
 
 /// Returns the example of a failure in the latest report below a directory.

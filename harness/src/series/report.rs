@@ -12,6 +12,7 @@ use systems::error::{Error, Result};
 use super::examples;
 use super::journal::{REPORTS, Shard};
 use super::summary::SeriesSummary;
+use super::wording::Reader;
 use crate::failures::{Failure, State};
 use crate::results::locate::make_latest;
 use crate::series::NightlyOptions;
@@ -45,7 +46,7 @@ pub(crate) fn write(
         summary.add_error(format!("{}; the next night would forget its failures", error.message));
     }
     write_examples(&summary, shards, directory);
-    let report = summary.to_report(directory, results);
+    let report = summary.to_report(directory, Reader::Anywhere);
     // In the order of `REPORTS`.
     let texts =
         [report.to_markdown(), report.to_junit(), report.to_page(), super::encode::json(&summary) + "\n"];
@@ -62,6 +63,7 @@ pub(crate) fn write(
             .and_then(|mut file| file.write_all(markdown.as_bytes()))
             .map_err(|error| Error::io("write", &path, &error))?;
     }
+    let report = summary.to_report(directory, Reader::Here(results));
     let [text, verbose_text] =
         [false, true].map(|verbose| report.to_text(&directory.to_string_lossy(), verbose));
     Ok(SeriesOutput { text, verbose_text, json, status: summary.status })

@@ -12,6 +12,7 @@ import base64
 import json
 import os
 import pathlib
+import shlex
 import shutil
 import subprocess
 import sys
@@ -182,6 +183,9 @@ def check(browser, path, load_ms_max):
 
     is_run = browser.evaluate("Boolean(document.getElementById('summary'))")
     yield from check_run(browser, links) if is_run else check_series(browser, has_timeline)
+    if browser.evaluate("Boolean(document.getElementById('record'))"):
+        command = browser.evaluate("document.querySelector('#record code').textContent")
+        yield "commands name the record where it is now", shlex.split(command)[2] in str(path.resolve()), command
     if has_timeline:
         yield from check_links(browser)
         yield from check_keyboard(browser)

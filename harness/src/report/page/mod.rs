@@ -25,9 +25,11 @@ use systems::shell::quoted;
 use self::chart::{Chart, ShownFault, Span};
 use self::frame::table_head;
 use self::nodes::NodeSections;
+use crate::os::short_path;
 use crate::plan::Plan;
 use crate::results::argument::Record;
 use crate::results::judgement::Judgement;
+use crate::results::locate::name_of_example;
 use crate::results::run_dir::date_of;
 
 /// The maximum size of a report, in bytes.
@@ -162,7 +164,7 @@ impl<'a> RunPage<'a> {
                         }
                         @if self.evidence.expectations.lacks_logs { p { "Logs: " (super::WITHOUT_LOGS) } }
                     }
-                    (frame::commands(&self.commands(verdict)))
+                    (self.commands(verdict))
                 }
                 div #story .story tabindex="0" {
                     @if !self.narrative.is_empty() { h2 { "What happened" } }
@@ -229,14 +231,25 @@ impl<'a> RunPage<'a> {
         }
     }
 
-    fn commands(&self, verdict: Verdict) -> Vec<(&'static str, String)> {
-        let run = quoted(self.record.path.display().to_string());
+    /// A page may be read on another machine. The name of a failure works there too; a path is relative to the
+    /// checkout, and the script corrects it if the page has moved.
+    fn commands(&self, verdict: Verdict) -> Markup {
         let commands: &[_] = match verdict {
             Verdict::Invalid if self.record.plan.is_none() => &["explain"],
             Verdict::Invalid => &["explain", "replay", "shrink"],
             Verdict::Valid | Verdict::Unknown => &["check"],
         };
-        commands.iter().map(|&command| (command, format!("harness {command} {run}"))).collect()
+        let list = |argument: &str| {
+            frame::commands(&Vec::from_iter(
+                commands.iter().map(|&command| (command, format!("harness {command} {}", quoted(argument)))),
+            ))
+        };
+        if let Some(name) = name_of_example(&self.record.path) {
+            return list(name);
+        }
+        let path = short_path(&self.record.path);
+        let suffix = if self.record.run.is_some() { "/report.html" } else { ".html" };
+        html! { div #record data-path=(one_line(&path)) data-suffix=(suffix) { (list(&path)) } }
     }
 
     fn tables(plan: &Plan) -> [(&'static str, Vec<(String, String)>); 3] {

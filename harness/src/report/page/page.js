@@ -18,6 +18,20 @@ function button(text, onClick) {
   return made;
 }
 
+/** If a run's page was moved together with its record, makes its commands name the new place. */
+function followRecord(record) {
+  const { path, suffix } = record.dataset;
+  const page = decodeURIComponent(location.pathname);
+  if (!page.endsWith(suffix) || `/${page}`.endsWith(`/${path}${suffix}`)) return;
+  const quoted = `'${page.slice(0, -suffix.length).replaceAll("'", "'\\''")}'`;
+  for (const code of record.querySelectorAll("code")) {
+    const [program, command] = code.textContent.split(" ");
+    code.textContent = `${program} ${command} ${quoted}`;
+  }
+}
+
+if ($("record") && location.protocol === "file:") followRecord($("record"));
+
 for (const code of document.querySelectorAll(".commands code")) {
   const copy = button("Copy", async () => {
     try {

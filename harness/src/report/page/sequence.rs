@@ -49,7 +49,7 @@ pub(super) fn draw(steps: &[StepRecord], nodes: usize, origin_ns: u64, until_ns:
             h2 { "Steps" }
             p.note {
                 "→ delivery, ✕ loss, ◷ timer, ▤ sync, ▶ start, ■ end. A leader's lane is thick, a candidate's dotted. "
-                "steps.jsonl has all steps; " code { "harness replay --until STEP" } " stops at one."
+                "steps.jsonl has all steps; " code { "--until STEP" } " stops a replay at one."
             }
             div tabindex="0" role="group" aria-label="Sequence diagram" {
                 table {

@@ -7,6 +7,7 @@ use checkers::Verdict;
 use evidence::text::{count, joined};
 use systems::shell::quoted;
 
+use super::Reader;
 use crate::failures::{Failure, Mismatch, SavedSymptom, SeriesVerdict, Source, State};
 use crate::report::series::{Item, Labelled};
 use crate::reproduce::listing::is_in_checkout;
@@ -18,12 +19,12 @@ use crate::series::summary::{SeriesSummary, count_runs, hits};
 const NIGHTS_SHOWN: usize = 10;
 
 impl SeriesSummary {
-    pub(super) fn failure_item(&self, failure: &Failure, directory: &Path, results: &Path) -> Item {
+    pub(super) fn failure_item(&self, failure: &Failure, directory: &Path, reader: Reader<'_>) -> Item {
         let (example, lead) = (&failure.example, failure.example.lead());
         let caption =
             if example.is_shrunk() { "Smallest scenario" } else { "All steps that may have led to it" };
         if lead.symptom == SavedSymptom::lost_history() {
-            return self.loss_item(failure, results);
+            return self.loss_item(failure, reader);
         }
         let mut item = Item {
             verdict: Some(match (failure.state, example.verdict()) {
@@ -35,7 +36,7 @@ impl SeriesSummary {
             lines: vec![lead.summary.clone()],
             story: lead.story.clone(),
             more: self.failure_details(failure),
-            commands: self.commands(failure, directory, results),
+            commands: self.commands(failure, directory, reader),
             scenario: Some((caption, example.reproduction.scenario.clone()))
                 .filter(|(_, text)| !text.is_empty()),
             nights: Vec::new(),
@@ -48,13 +49,13 @@ impl SeriesSummary {
     }
 
     /// Describes what is lost of the history. There is no run to replay, and no rule may accept it.
-    fn loss_item(&self, failure: &Failure, results: &Path) -> Item {
+    fn loss_item(&self, failure: &Failure, reader: Reader<'_>) -> Item {
         let losses = failure.occurrences().map(|own| own.lead().summary.clone());
         let advice =
             "a failure may have been forgotten: look for it in the earlier reports, and then close this one";
         Item {
             verdict: Some(SeriesVerdict::Unknown),
-            commands: vec![self.settle("close", failure, results)],
+            commands: vec![self.settle("close", failure, reader)],
             ..Item::new("part of the history is lost", losses.take(3).chain([advice.to_owned()]).collect())
         }
     }
@@ -161,18 +162,19 @@ impl SeriesSummary {
     }
 
     /// In a night, the second command is the likely way to make the next night pass.
-    fn commands(&self, failure: &Failure, directory: &Path, results: &Path) -> Vec<Labelled> {
+    fn commands(&self, failure: &Failure, directory: &Path, reader: Reader<'_>) -> Vec<Labelled> {
         // The names of a shard are not final.
         let is_night = self.header.night().is_some() && self.header.shard == Shard::WHOLE;
-        let example = if is_night && results == Path::new("results") {
-            failure.name.clone()
-        } else {
-            quoted(directory.join(examples::path(&failure.name)))
+        let example = match reader {
+            Reader::Here(results) if !is_night || results != Path::new("results") => {
+                quoted(directory.join(examples::path(&failure.name)))
+            }
+            Reader::Here(_) | Reader::Anywhere => failure.name.clone(),
         };
         let plain = |command| (command, format!("harness {command} {example}"));
         let mut commands = vec![plain("replay")];
         if is_night {
-            let [accept, close] = ["accept", "close"].map(|command| self.settle(command, failure, results));
+            let [accept, close] = ["accept", "close"].map(|command| self.settle(command, failure, reader));
             commands.extend(match failure.state {
                 State::Open if failure.new.is_empty() => vec![close, accept],
                 State::Open => vec![accept, close],
@@ -187,9 +189,11 @@ impl SeriesSummary {
     }
 
     /// The command `accept` or `close` for a failure.
-    fn settle(&self, command: &'static str, failure: &Failure, results: &Path) -> Labelled {
+    fn settle(&self, command: &'static str, failure: &Failure, reader: Reader<'_>) -> Labelled {
         let mut text = format!("harness {command} {} REASON", failure.name);
-        if results != Path::new("results") {
+        if let Reader::Here(results) = reader
+            && results != Path::new("results")
+        {
             text += &format!(" --results {}", quoted(results));
         }
         if !is_in_checkout(self.saved()) {

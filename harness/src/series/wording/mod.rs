@@ -30,9 +30,18 @@ use crate::results::run_dir::start_of_day;
 /// More systems than this are only counted.
 const SYSTEMS_NAMED: usize = 3;
 
+/// Where the commands of a report must work.
+#[derive(Clone, Copy)]
+pub(super) enum Reader<'a> {
+    /// At the terminal of the series, which had this directory for its results.
+    Here(&'a Path),
+    /// In any checkout that has a copy of the report. Commands find a failure there by its name.
+    Anywhere,
+}
+
 impl SeriesSummary {
-    /// `directory` has the examples, and is inside `results`.
-    pub(super) fn to_report(&self, directory: &Path, results: &Path) -> SeriesReport<'_> {
+    /// `directory` has the examples.
+    pub(super) fn to_report(&self, directory: &Path, reader: Reader<'_>) -> SeriesReport<'_> {
         let header = &self.header;
         let shard = (header.shard != Shard::WHOLE).then(|| format!("shard {}", header.shard));
         let night = header.night().map(|_| header.label.clone());
@@ -50,12 +59,15 @@ impl SeriesSummary {
                 .failures
                 .iter()
                 .filter(|failure| failure.state != State::Closed)
-                .map(|failure| self.failure_item(failure, directory, results))
+                .map(|failure| self.failure_item(failure, directory, reader))
                 .collect(),
             notices: self.notices(),
             medians: self.medians(),
             facts: self.facts(directory),
-            timelines: self.typical_runs(),
+            timelines: match reader {
+                Reader::Here(_) => Vec::new(),
+                Reader::Anywhere => self.typical_runs(),
+            },
             grids: self.grids(),
             details: self.details(directory),
             tests: self.tests(),

@@ -10,6 +10,7 @@ use evidence::timeline::Counter;
 use systems::shell::quoted;
 
 use crate::failures::{Failure, SeriesVerdict, Source};
+use crate::os::short_path;
 use crate::report::series::{Item, Labelled, SearchGrid};
 use crate::search::Gap;
 use crate::series::covered::Dimension;
@@ -44,9 +45,9 @@ impl SeriesSummary {
             let example = groups.find_map(|own| examples::linked(directory, &own.id.directory_name()));
             // The versions of one system share their examples.
             let example = example.filter(|path| example_paths.insert(path.clone()));
-            facts.extend(
-                example.map(|path| ("explain", format!("harness explain {}", quoted(directory.join(path))))),
-            );
+            facts.extend(example.map(|path| {
+                ("explain", format!("harness explain {}", quoted(short_path(&directory.join(path)))))
+            }));
         }
         facts.push(("tested", self.amount(&self.sum())));
         facts.extend(self.missing_faults.iter().map(|missing| ("left out", missing.to_string())));
