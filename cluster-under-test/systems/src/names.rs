@@ -25,6 +25,7 @@ const SYNONYMS: &[(&str, &[&str])] = &[
     ("register", &["lin-kv", "cas-register"]),
     ("txn", &["list-append", "txn-list-append"]),
     ("returning-leader", &["old-leader", "stale-leader", "zombie-leader"]),
+    ("follower-returns", &["prevote", "pre-vote", "pre_vote", "disruptive-server"]),
     ("half-quorum", &["two-leaders", "split-brain"]),
     ("ack-before-commit", &["lost-write", "lost-writes", "data-loss"]),
 ];

@@ -1,5 +1,7 @@
 //! Replaces clap's suggestions for a mistyped option with those of [`nearest`], because clap offers `--rate`
-//! for `--duration`.
+//! for `--duration`. Also suggests `--system` for a description that lacks its option.
+
+use std::path::Path;
 
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{Command, Error};
@@ -32,6 +34,11 @@ pub(super) fn correct(error: &mut Error, mut program: Command) {
         _ => return,
     };
     let wanted = error.get(wrong).map(ToString::to_string).unwrap_or_default();
+    let is_description = !wanted.starts_with('-') && Path::new(&wanted).extension() == Some("toml".as_ref());
+    if is_description && names.iter().any(|name| name == "--system") {
+        let tip = format!("if this file describes your system, use '--system {wanted}'");
+        error.insert(ContextKind::Suggested, ContextValue::StyledStrs(vec![tip.into()]));
+    }
     match nearest(&wanted, &Vec::from_iter(names.iter().map(String::as_str))) {
         Some(name) => error.insert(suggested, ContextValue::String(name.to_owned())),
         None => error.remove(suggested),

@@ -146,7 +146,8 @@ impl Suite {
     }
 
     fn parse(name: &str, text: &str) -> Result<Self> {
-        let help = "`harness init` writes an example with comments";
+        let help =
+            "`harness init` writes an example of a suite; the description of a system belongs after --system";
         let SuiteFile { about, saved, defaults, entries } =
             toml::from_str(text).map_err(|error| Error::usage(error).help(help))?;
         let entries =

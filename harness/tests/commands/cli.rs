@@ -35,6 +35,9 @@ fn mistyped_names_and_the_words_of_jepsen_get_a_hint() {
         ("test --faults skew", "`clock`"),
         ("test --faults bridge", "`partition-bridge`"),
         ("test --bug two-leaders", "`half-quorum`"),
+        ("test mykv.toml", "'--system mykv.toml'"),
+        ("doctor mykv.toml", "'--system mykv.toml'"),
+        ("test --scenario prevote", "`follower-returns`"),
         ("check missing/run", "results/latest"),
     ];
     assert_refused(&Checkout::new(), &cases);
