@@ -95,7 +95,11 @@ pub(crate) struct ObservedSymptom {
 pub(crate) fn failures(findings: &[Finding]) -> Vec<Vec<ObservedSymptom>> {
     let owned = |found: checkers::finding::Symptom<'_>| ObservedSymptom {
         symptom: Symptom::of(found.finding, found.violation),
-        text: found.violation.headline(),
+        // Reports put this line under a heading that names its kind.
+        text: match found.violation.text.first() {
+            Some(line) if found.violation.title == found.violation.kind.title() => line.clone(),
+            _ => found.violation.headline(),
+        },
         period: found.period(),
         nodes: found.nodes,
     };
