@@ -48,7 +48,7 @@ pub(super) fn run(args: &ExplainArgs) -> Result<ExitCode> {
     } else {
         format!("{}\n", one_line(&super::short_path(&record.path)))
     };
-    let Record { evidence, plan, .. } = record;
+    let Record { evidence, plan, run, .. } = record;
     let symptoms = judgement.failures.iter().flatten().count();
     if let Some(number) = args.symptom.filter(|number| number.get() > symptoms) {
         return Err(Error::usage(format!("there is no symptom {number}; the run has {symptoms}"))
@@ -56,6 +56,11 @@ pub(super) fn run(args: &ExplainArgs) -> Result<ExitCode> {
     }
     let shown = args.symptom.map_or(judgement.shown, |number| number.get() - 1);
     let mut text = explain(checkers::CHECKERS, &evidence, &judgement.findings, shown);
+    if let Some(run) = &run
+        && let Some(symptom) = judgement.failures.iter().flatten().nth(shown)
+    {
+        text.extend(crate::report::logs::before_violation(run, &evidence, symptom));
+    }
     // Describe the faults, for example whether clients can still reach an isolated node.
     let injected = judgement.summary.faults.iter().filter(|fault| fault.installed + fault.indeterminate > 0);
     let faults = injected.filter_map(|fault| nemesis::faults::find(&fault.name).ok());

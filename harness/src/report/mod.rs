@@ -10,6 +10,7 @@ pub mod files;
 pub(crate) mod index;
 mod json;
 pub(crate) mod live;
+pub(crate) mod logs;
 pub(crate) mod page;
 pub(crate) mod replay;
 pub(crate) mod series;

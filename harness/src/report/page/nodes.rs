@@ -8,29 +8,25 @@ use std::path::PathBuf;
 use checkers::finding::Stall;
 use checkers::{Diagnosis, Finding, Verdict};
 use evidence::history::{NodeId, Time};
-use evidence::text::log_lines::{is_logged_error, printable, readable};
-use evidence::text::plain::one_line;
+use evidence::text::log_lines::is_logged_error;
 use evidence::text::{count, identity, seconds};
 use maud::{Markup, html};
 
 use super::RunPage;
 use super::chart::{Chart, Span, ns};
 use super::stacks::{self, Code, StackGroup};
-use crate::os::{logs, untrusted};
+use crate::os::untrusted;
 use crate::plan::Plan;
+use crate::report::logs::{self, TimedLine, shown};
 use crate::results::run_dir::RunDir;
 
 /// The number of lines of a node around the beginning of the failure: in the timeline, and in its section.
 const TIMELINE_LINES: usize = 200;
 const ONSET_LINES: usize = 60;
 const LAST_LINES: usize = 12;
-/// The maximum length of a line, in characters.
-const LINE_CHARS: usize = 400;
 /// The number of different stacks of a node that are shown, and of those that are not folded.
 const STACKS_MAX: usize = 30;
 const OPEN_STACKS: usize = 4;
-
-type TimedLine = (Time, String);
 
 /// The logs and stacks of all nodes, beginning with those that take part in the violation.
 pub(super) struct NodeSections<'a> {
@@ -64,14 +60,9 @@ impl<'a> NodeSections<'a> {
         for id in record.plan.iter().flat_map(Plan::node_ids) {
             let stacks =
                 stacks::group(&untrusted::read_text(run.path(), &run.stacks(id)).unwrap_or_default());
-            let mut lines =
-                Vec::from_iter(run.logs(id)[..2].iter().flat_map(|log| logs::timed_lines(run.path(), log)));
-            for (at, _) in &mut lines {
-                *at = evidence.history.time_of(*at);
-            }
+            let mut lines = logs::of_node(run, evidence, id);
             // The last dump follows the end of the run.
-            lines.retain(|(at, line)| !line.trim().is_empty() && (stacks.is_empty() || *at <= ns(chart.end)));
-            lines.sort_by_key(|(at, _)| *at);
+            lines.retain(|(at, _)| stacks.is_empty() || *at <= ns(chart.end));
             let is_involved = involved.contains(&id) || (involved.is_empty() && !is_valid);
             let repeated = stall.and_then(|stall| most_repeated(&lines, stall));
             nodes.push(NodeSection { id, is_involved, lines, repeated, stacks });
@@ -188,10 +179,6 @@ fn most_repeated(lines: &[TimedLine], stall: Stall) -> Option<(usize, String)> {
     }
     let (times, _, line) = counts.into_values().max()?;
     (times > 2).then(|| (times, line.clone()))
-}
-
-fn shown(line: &str) -> String {
-    one_line(&printable(&readable(line), LINE_CHARS)).into_owned()
 }
 
 fn excerpt(lines: &[TimedLine]) -> Markup {
