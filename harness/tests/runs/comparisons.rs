@@ -63,6 +63,7 @@ fn each_side_of_a_comparison_runs_its_own_scenario() {
     }
     let text = checkout.output("compare --a scenario=./kill.toml --b scenario=./pause.toml --mode stepped --runs 1 --rate 20 --jobs 2");
     assert_contains(&text, &["the sides had different faults in 1 pair"]);
+    assert_contains(&checkout.read("results/latest/index.html"), &[r#""title":"asked for PreVotes""#]);
     let mut sides = BTreeSet::new();
     for file in checkout.find("results", "plan.json") {
         let plan = checkout.read_json(&file);

@@ -67,6 +67,25 @@ fn a_combination_is_covered_only_if_its_phase_and_its_fault_have_occurred() {
 }
 
 #[apply(case)]
+fn the_page_marks_the_failed_combination_and_its_commands_work_in_another_checkout() {
+    let checkout = Checkout::new();
+    write_search(&checkout, "raft-kv", "leading+kill", &format!("bug = 'forget-vote', {SHORT}"));
+    checkout.edit("search.toml", "search = true", "search = true, expect = 'valid'");
+    let results = checkout.path("out");
+    let summary =
+        night(&checkout, 1, 1, &format!("--runs 1 --shrink-budget 0 --results {}", results.display()));
+    let name = summary["failures"][0]["name"].as_str().expect("a failure");
+
+    let laptop = Checkout::new();
+    std::fs::rename(results.join("nightly/2027-01-01-1of1"), laptop.path("artifact"))
+        .expect("one file system");
+    let command = format!("<code>harness explain {name}</code>");
+    assert_contains(&laptop.read("artifact/index.html"), &["leading+kill: failed", &command]);
+    assert_contains(&laptop.read(&format!("artifact/examples/{name}/report.html")), &[&command]);
+    assert_contains(&laptop.run(1, &format!("explain {name}")), &["logged before the violation"]);
+}
+
+#[apply(case)]
 fn a_night_continues_the_visits_of_the_one_before() {
     require(Needs::Disks);
     let checkout = Checkout::new();
