@@ -24,7 +24,7 @@ KEYS = {"Tab": 9, "Enter": 13, "Escape": 27, "ArrowRight": 39, "ArrowDown": 40}
 # The elements that the summary consists of. Any other one came from the text of a run.
 SUMMARY_TAGS = (
     "header section h1 h2 h3 p span a dl dt dd code button div pre details summary "
-    "table caption thead tbody tr th td article ol ul li i time"
+    "table caption thead tbody tr th td article ol ul li i time strong em"
 ).split()
 
 

@@ -77,7 +77,7 @@ pub(crate) fn table_head(columns: &[impl AsRef<str>]) -> Markup {
 /// The lines of a story, with their times in a column.
 pub(crate) fn story(lines: &[StoryLine]) -> Markup {
     html! { @if !lines.is_empty() {
-        ol.lines { @for line in lines {
+        ol.lines tabindex="0" { @for line in lines {
             @match line {
                 StoryLine::Event { time, text } => li { time { (one_line(time)) } (one_line(text)) },
                 StoryLine::Heading { part } => li { span {} strong { (one_line(part)) } },

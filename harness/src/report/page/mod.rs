@@ -166,7 +166,7 @@ impl<'a> RunPage<'a> {
                     }
                     (self.commands(verdict))
                 }
-                div #story .story tabindex="0" {
+                div #story {
                     @if !self.narrative.is_empty() { h2 { "What happened" } }
                     (frame::story(self.narrative))
                 }

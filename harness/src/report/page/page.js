@@ -47,3 +47,14 @@ for (const code of document.querySelectorAll(".commands code")) {
   copy.setAttribute("aria-label", `Copy: ${code.textContent}`);
   code.after(copy);
 }
+
+// Many browsers hide their scroll bars, so a story that does not fit would seem to be complete.
+for (const story of document.querySelectorAll(".lines")) {
+  if (story.scrollHeight <= story.clientHeight + 1) continue;
+  const expand = button(`Show all ${story.children.length} lines`, () => {
+    story.classList.add("whole");
+    story.focus();
+    expand.remove();
+  });
+  story.after(expand);
+}

@@ -53,9 +53,10 @@ impl SeriesReport<'_> {
 impl Item {
     fn to_html(&self) -> Markup {
         html! { article class=[self.verdict] {
+            h2 { @if self.verdict.is_some() { span.verdict { (self.label()) } " " } (one_line(&self.title)) }
             div {
-                h2 { @if self.verdict.is_some() { span.verdict { (self.label()) } " " } (one_line(&self.title)) }
                 @for line in &self.lines { p { (one_line(line)) } }
+                @if self.verdict.is_some() && !self.story.is_empty() { h3 { "What happened" } }
                 (frame::story(&self.story))
                 @if let Some(path) = &self.example { p { a href={ (path) "/report.html" } { "Timeline and logs of one run" } } }
                 @if self.nights.len() > 1 {
