@@ -12,8 +12,6 @@ runs by workload: fresh-register ×1 · unguarded-append ×1
 runs by checker: at-most-once ×2 · availability ×1 · coverage ×2 · crashes ×2 · durable-commit ×2 · durable-votes ×2 · election-safety ×2 · elections ×2 · leader-append-only ×2 · leader-completeness ×2 · linearizable ×2 · log-matching ×2 · monotone ×2 · pre-vote ×2 · read-quorum ×1 · reads ×2 · recovery ×2 · replication ×2 · same-configuration ×2 · snapshot-matches-log ×2 · stable-leader ×2 · state-machine-safety ×2 · transactions ×1
 runs stopped early, without a failure until then: 1
 this search needs a higher --budget to try 39 phases: deposed, installing, following, voting, ahead, truncating, restarting, quiet, founding, campaigning, resuming, absent, transferring, removing, joining, learning, idle, outage, single, bursting, large, paired, figure-8, rounds, all-crash, rounds-among-snapshots, rounds-with-a-learner, answer-outlives-its-term, rival-changes, snapshot-before-a-lost-change, delay-while-installing, message-outlives-its-connection, voter-restarts-between-candidates, long-tail-campaigns, minority-removes-the-others, leader-restarts-at-once, pre-votes-one-by-one, old-term-meets-new-term, minority-keeps-asking
-no run had the evidence to check “a leader without a quorum steps down”
-no run had the evidence to check “safe membership changes”
 left out pause-clients: a client that is paused does not notice that its lease has expired; to inject it anyway, name it with --faults
 left out bit-flip: a flipped bit in the last record of a log makes a node lose synced data; to inject it anyway, name it with --faults
 left out wipe: a node that loses its votes but keeps its id may vote twice in a term; to inject it anyway, name it with --faults
@@ -36,13 +34,7 @@ never observed: PreVote or campaign against a healthy leader · snapshot install
 runs by number of nodes: 5 ×1
 runs by mode: real-time ×1
 runs by workload: register ×1
-runs by checker: at-most-once ×1 · availability ×1 · coverage ×1 · crashes ×1 · durable-commit ×1 · durable-votes ×1 · election-safety ×1 · elections ×1 · leader-append-only ×1 · leader-completeness ×1 · linearizable ×1 · log-matching ×1 · monotone ×1 · pre-vote ×1 · reads ×1 · recovery ×1 · same-configuration ×1 · state-machine-safety ×1
-no run had the evidence to check “a leader without a quorum steps down”
-no run had the evidence to check “safe membership changes”
-no run had the evidence to check “reads need a quorum”
-no run had the evidence to check “followers catch up”
-no run had the evidence to check “snapshots match the log”
-no run had the evidence to check “no needless elections”</system-out></testcase>
+runs by checker: at-most-once ×1 · availability ×1 · coverage ×1 · crashes ×1 · durable-commit ×1 · durable-votes ×1 · election-safety ×1 · elections ×1 · leader-append-only ×1 · leader-completeness ×1 · linearizable ×1 · log-matching ×1 · monotone ×1 · pre-vote ×1 · reads ×1 · recovery ×1 · same-configuration ×1 · state-machine-safety ×1</system-out></testcase>
 <testcase name="pre-vote, pre-vote=on" classname="nightly" time="13.531"><system-out>options: --nodes 3 --pre-vote on --scenario returning-leader
 faults that took effect: partition ×2
 counters: answers ×2379 · appends ×2446 · campaigns ×2 · commits ×2411 · deposed_reads ×1 · leader_changes ×2 · leader_losses ×2 · step_downs ×2 · successor_writes ×2 · successors ×2 · timeouts ×4 · truncations ×2 · two_leaders ×1 · votes ×4
@@ -51,14 +43,7 @@ never observed: PreVote or campaign against a healthy leader · snapshot install
 runs by number of nodes: 3 ×1
 runs by mode: real-time ×1
 runs by workload: register ×1
-runs by checker: at-most-once ×1 · availability ×1 · bounds ×1 · coverage ×1 · crashes ×1 · durable-commit ×1 · durable-votes ×1 · election-safety ×1 · elections ×1 · leader-append-only ×1 · leader-completeness ×1 · linearizable ×1 · log-matching ×1 · monotone ×1 · pre-vote ×1 · reads ×1 · recovery ×1 · same-configuration ×1 · state-machine-safety ×1
-no run had the evidence to check “a leader without a quorum steps down”
-no run had the evidence to check “votes survive restarts”
-no run had the evidence to check “safe membership changes”
-no run had the evidence to check “reads need a quorum”
-no run had the evidence to check “followers catch up”
-no run had the evidence to check “snapshots match the log”
-no run had the evidence to check “no needless elections”</system-out></testcase>
+runs by checker: at-most-once ×1 · availability ×1 · bounds ×1 · coverage ×1 · crashes ×1 · durable-commit ×1 · durable-votes ×1 · election-safety ×1 · elections ×1 · leader-append-only ×1 · leader-completeness ×1 · linearizable ×1 · log-matching ×1 · monotone ×1 · pre-vote ×1 · reads ×1 · recovery ×1 · same-configuration ×1 · state-machine-safety ×1</system-out></testcase>
 <testcase name="pre-vote, pre-vote=off" classname="nightly" time="12.754"><system-out>options: --nodes 3 --pre-vote off --scenario returning-leader
 faults that took effect: partition ×2
 counters: answers ×2324 · appends ×2335 · campaigns ×2 · commits ×2289 · deposed_reads ×2 · leader_changes ×2 · leader_losses ×2 · step_downs ×2 · successor_writes ×2 · successors ×2 · timeouts ×2 · truncations ×2 · two_leaders ×2 · votes ×4
@@ -67,14 +52,7 @@ never observed: PreVote or campaign against a healthy leader · snapshot install
 runs by number of nodes: 3 ×1
 runs by mode: real-time ×1
 runs by workload: register ×1
-runs by checker: at-most-once ×1 · availability ×1 · bounds ×1 · coverage ×1 · crashes ×1 · durable-commit ×1 · durable-votes ×1 · election-safety ×1 · elections ×1 · leader-append-only ×1 · leader-completeness ×1 · linearizable ×1 · log-matching ×1 · monotone ×1 · reads ×1 · recovery ×1 · same-configuration ×1 · state-machine-safety ×1
-no run had the evidence to check “a leader without a quorum steps down”
-no run had the evidence to check “votes survive restarts”
-no run had the evidence to check “safe membership changes”
-no run had the evidence to check “reads need a quorum”
-no run had the evidence to check “followers catch up”
-no run had the evidence to check “snapshots match the log”
-no run had the evidence to check “no needless elections”</system-out></testcase>
+runs by checker: at-most-once ×1 · availability ×1 · bounds ×1 · coverage ×1 · crashes ×1 · durable-commit ×1 · durable-votes ×1 · election-safety ×1 · elections ×1 · leader-append-only ×1 · leader-completeness ×1 · linearizable ×1 · log-matching ×1 · monotone ×1 · reads ×1 · recovery ×1 · same-configuration ×1 · state-machine-safety ×1</system-out></testcase>
 <testcase name="self-test" classname="nightly" time="18.674"><system-out>options: --bug forget-vote --faults kill --time-limit 15s
 faults that took effect: kill ×3
 counters: answers ×2117 · appends ×3065 · campaigns ×3 · commits ×3036 · exits ×7 · leader_changes ×3 · leader_losses ×2 · member_changes ×7 · quorum_losses ×1 · successor_writes ×2 · successors ×2 · timeouts ×6 · truncations ×1 · votes ×12
@@ -83,10 +61,4 @@ never observed: PreVote or campaign against a healthy leader · snapshot install
 runs by number of nodes: 5 ×1
 runs by mode: real-time ×1
 runs by workload: register ×1
-runs by checker: at-most-once ×1 · availability ×1 · coverage ×1 · crashes ×1 · durable-commit ×1 · durable-votes ×1 · election-safety ×1 · elections ×1 · leader-append-only ×1 · leader-completeness ×1 · linearizable ×1 · log-matching ×1 · monotone ×1 · pre-vote ×1 · reads ×1 · recovery ×1 · same-configuration ×1 · state-machine-safety ×1
-no run had the evidence to check “a leader without a quorum steps down”
-no run had the evidence to check “safe membership changes”
-no run had the evidence to check “reads need a quorum”
-no run had the evidence to check “followers catch up”
-no run had the evidence to check “snapshots match the log”
-no run had the evidence to check “no needless elections”</system-out></testcase></testsuite></testsuites>
+runs by checker: at-most-once ×1 · availability ×1 · coverage ×1 · crashes ×1 · durable-commit ×1 · durable-votes ×1 · election-safety ×1 · elections ×1 · leader-append-only ×1 · leader-completeness ×1 · linearizable ×1 · log-matching ×1 · monotone ×1 · pre-vote ×1 · reads ×1 · recovery ×1 · same-configuration ×1 · state-machine-safety ×1</system-out></testcase></testsuite></testsuites>

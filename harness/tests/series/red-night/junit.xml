@@ -20,16 +20,4 @@ runs by mode: real-time ×1 · stepped ×1
 runs by workload: fresh-register ×1 · set ×1
 runs by checker: availability ×1 · coverage ×2 · crashes ×2 · durable-votes ×2 · election-safety ×2 · elections ×2 · leader-append-only ×2 · leader-completeness ×2 · linearizable ×2 · log-matching ×1 · lost-writes ×2 · monotone ×2 · pre-vote ×2 · recovery ×2 · replication ×2 · same-configuration ×2 · same-states ×2 · stable-leader ×1
 ignored: expected exit of a node ×8 · optional fault or wait that did not happen ×1
-runs stopped early, without a failure until then: 1
-no run had the evidence to check “each request is applied once”
-no run had the evidence to check “a leader without a quorum steps down”
-no run had the evidence to check “commits are on a majority of disks”
-no run had the evidence to check “the entries of new leaders are the committed ones”
-no run had the evidence to check “equal terms mean equal entries”
-no run had the evidence to check “no operation is logged twice”
-no run had the evidence to check “safe membership changes”
-no run had the evidence to check “campaigns after a change of members”
-no run had the evidence to check “reads need a quorum”
-no run had the evidence to check “reads wait for the commit index”
-no run had the evidence to check “snapshots match the log”
-no run had the evidence to check “nodes apply the same entries”</system-out></testcase></testsuite></testsuites>
+runs stopped early, without a failure until then: 1</system-out></testcase></testsuite></testsuites>
