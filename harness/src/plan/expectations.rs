@@ -99,6 +99,7 @@ impl Plan {
     pub(crate) fn expect_drawn_scripts(&mut self) {
         self.time_limit_ms = self.schedule.length_ms(0).max(1);
         self.deadline_ms = None;
+        self.expectations.is_told_in_full = false;
         self.expect_scripts(|name, times| if BASIC_FAULTS.contains(&name) { times / 2 } else { 0 });
     }
 

@@ -30,6 +30,8 @@ pub(crate) struct Side {
 impl Comparison {
     /// Returns `None` unless the directory has the journal of a comparison with a usable pair.
     pub(crate) fn read(directory: &Path) -> Option<Self> {
+        // The path may be the link `latest`, which the next run moves.
+        let directory = &directory.canonicalize().ok()?;
         let (header, ..) = journal::read(directory).ok()?;
         if header.entries.len() != 1 || header.night().is_some() {
             return None;

@@ -215,7 +215,7 @@ fn ctrl_c_says_interrupted_unless_a_violation_is_already_recorded() {
         finish(status, child)
     };
     let text = interrupt("", &format!("{TEST} --workload register --seed 1"), "results", 2);
-    assert!(text.contains("UNKNOWN  interrupted; no violation so far\n  story"), "{text}");
+    assert!(text.contains("UNKNOWN  interrupted; no violation so far\n  report"), "{text}");
     interrupt("loss-at-restart", "replay", "results/replay", 1);
 }
 

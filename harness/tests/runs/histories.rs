@@ -90,6 +90,10 @@ fn a_violation_that_only_the_logs_prove_is_unknown_and_a_replay_looks_for_it() {
         &checkout.run(2, "check bug.gz"),
         &["term lost at a restart", "cannot confirm", "replay bug.gz"],
     );
+    let explained = checkout.run(2, "explain bug.gz");
+    let first_section = explained.split("\n\n").nth(1).unwrap_or_default();
+    assert_contains(first_section, &["Recorded violation", "term lost at a restart on n"]);
+    assert_contains(&explained, &["s  recorded violation: term lost at a restart"]);
     assert_contains(
         &checkout.run(1, "replay bug.gz --jobs 1"),
         &["term lost at a restart", "the failure has recurred", "explain results/replay/"],

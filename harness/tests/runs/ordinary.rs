@@ -65,6 +65,11 @@ fn the_tour_shows_that_each_refusing_follower_has_rejoined() {
     let checkout = with_ordinary("correct");
     let text = checkout.run(0, &format!("{TEST} --seed 1"));
     assert_contains(&text, &["a returning node deposes no leader (", "after the faults (3 nodes)"]);
+    let (story, _) = text.split_once("  VALID").expect("it has a verdict");
+    assert_contains(
+        story,
+        &["leader-returns:", "follower-returns:", "was killed", "was paused", "bare-majorities:"],
+    );
     assert!(!has_done_harm(&checkout));
 
     let record = RecordedRun::read(&checkout.path("results/latest"));

@@ -33,6 +33,27 @@ const TWO_LEADERS: &str =
     "--bug half-quorum --nodes 3 --faults partition-halves --time-limit 4 --recovery-limit 3s";
 
 #[apply(case)]
+#[ignore = "a whole tour of five nodes"]
+fn the_tour_is_told_completely_under_the_names_of_its_parts() {
+    require(Needs::Steps);
+    let checkout = Checkout::new();
+    let text = checkout.run(0, "test --mode stepped --seed 1 --rate 20 --election-timeout 300ms");
+    let parts: [&[&str]; 7] = [
+        &["leader-returns:", "was cut off", "won term"],
+        &["follower-returns:", "asked for PreVotes", "was reconnected", "was still the leader"],
+        &["kill:", "was killed", "was restarted"],
+        &["pause:", "was paused"],
+        &["clock-skew:", "ran at 1500 %"],
+        &["bare-majorities:", "were cut off"],
+        &["VALID"],
+    ];
+    assert_in_order(&text, &parts.concat());
+    let explained = checkout.run(0, "explain");
+    let (_, happened) = explained.split_once("What happened\n").expect("it has that section");
+    assert_in_order(&text, &Vec::from_iter(happened.lines().take_while(|line| !line.is_empty())));
+}
+
+#[apply(case)]
 fn a_valid_run_shows_how_the_old_leader_returned() {
     let checkout = Checkout::new();
     assert_in_order(&checkout.simulate(0, "--scenario returning-leader --rate 50"), &LEADER_RETURNS);
@@ -56,7 +77,7 @@ fn a_run_shows_what_pre_vote_did_to_a_returning_follower() {
 fn a_story_gives_the_rate_of_a_slow_clock() {
     let checkout = Checkout::new();
     let text = checkout.simulate(1, "--scenario ./slow-leader-clock.toml --reads lease");
-    assert_in_order(&text, &["INVALID  stale read", "the clock of the leader n", "ran at 10 %", "won term"]);
+    assert_in_order(&text, &["the clock of the leader n", "ran at 10 %", "won term", "INVALID  stale read"]);
     assert_in_order(&checkout.run(1, "explain results/latest"), &["ran at 10 %"]);
 }
 
@@ -69,7 +90,7 @@ fn the_worst_harm_is_the_headline_and_the_first_broken_rule_follows() {
     assert!(headline.contains("lost write") || headline.contains("committed entry"), "{text}");
     assert_in_order(
         &text,
-        &[headline, "origin   probably leader without a majority", "already led the same term"],
+        &["already led the same term", headline, "origin   probably leader without a majority"],
     );
     let explained = checkout.run(1, "explain results/latest");
     let symptom = explained.lines().find_map(|line| line.strip_prefix("Symptom: ")).unwrap_or_default();
@@ -87,8 +108,8 @@ fn the_commands_that_open_the_readme_show_their_cases() {
     let mut run = |status| checkout.run(status, commands.next().expect("the README has four commands"));
     assert_in_order(&run(0), &LEADER_RETURNS);
     assert_in_order(&run(0), &[&WITHOUT_PRE_VOTE[..], &WITH_PRE_VOTE].concat());
-    assert_in_order(&run(1), &["INVALID  stale read", "the clock of the leader n", "ran at"]);
-    assert_in_order(&run(1), &["INVALID", "two leaders in one term", "origin", "already led the same term"]);
+    assert_in_order(&run(1), &["the clock of the leader n", "ran at", "INVALID  stale read"]);
+    assert_in_order(&run(1), &["already led the same term", "INVALID", "two leaders in one term", "origin"]);
 }
 
 #[apply(case)]

@@ -46,7 +46,10 @@ fn stretch(lines: &[Line], onset: Time, proven: Time) -> Range<usize> {
     let before_onset = lines.partition_point(|line| line.at < onset);
     let until_proven = lines.partition_point(|line| line.at <= proven);
     let start = before_onset.saturating_sub(LEAD_LINES).min(until_proven.saturating_sub(STRETCH_LINES));
-    start..until_proven.min(start + STRETCH_LINES)
+    // If there is room, it goes on to the later violations, which are often the harm that this one has done.
+    let limit = lines.len().min(start + STRETCH_LINES);
+    let last_violation = lines[..limit].iter().rposition(|line| line.topic == Topic::Violation);
+    start..last_violation.map_or(0, |position| position + 1).max(until_proven).min(limit)
 }
 
 /// Returns what stands for these lines in a story. A single line takes no more room than a note about it.

@@ -3,13 +3,13 @@
 use evidence::Evidence;
 use evidence::history::{NodeId, Time, is_write};
 
-use super::{Line, Topic};
+use super::{Line, Topic, tenths};
 use crate::explain::counterexample::Counterexample;
 use crate::explain::diagnosis::{Diagnosis, headline};
 use crate::explain::recorded::unconfirmed;
 
-/// Of a longer proof, only the last events get a line. `explain` has a section with all of them.
-const PROOF_LINES_MAX: usize = 4;
+/// A longer proof is left to its own section of `explain`, because a part of it can suggest the opposite.
+const PROOF_LINES_MAX: usize = 8;
 
 /// Says when the origin and the worst symptoms of each failure were proven, and the `shown` symptom.
 pub(super) fn lines(
@@ -49,9 +49,16 @@ pub(super) fn proof(evidence: &Evidence, symptom: &Diagnosis, told: &[Line]) -> 
     let core = Counterexample::of(evidence, symptom.violation());
     let mut lines = Vec::new();
     for operation in &core.operations {
-        let Some(at) = evidence.history.operations()[operation.index].returned() else { continue };
+        let recorded = &evidence.history.operations()[operation.index];
+        let Some(at) = recorded.returned() else { continue };
         let node = operation.node.map_or("the system".to_owned(), |node| node.to_string());
-        let text = format!("proof: {node} answered {}{}", operation.text, operation.op.on_key());
+        let verb = if is_write(recorded) { "acknowledged" } else { "answered" };
+        let mut text = format!("proof: {node} {verb} {}{}", operation.text, operation.op.on_key());
+        // A request that has waited through a fault or an election is often the clue.
+        let sent = tenths(recorded.invoked_at);
+        if sent != tenths(at) && told.iter().any(|line| (recorded.invoked_at..at).contains(&line.at)) {
+            text += &format!(", sent at {sent}");
+        }
         lines.push(Line::new(at, Topic::Proof, text));
     }
     for event in &core.trace {
@@ -63,8 +70,7 @@ pub(super) fn proof(evidence: &Evidence, symptom: &Diagnosis, told: &[Line]) -> 
             ));
         }
     }
-    lines.sort_by_key(|line| line.at);
-    lines.split_off(lines.len().saturating_sub(PROOF_LINES_MAX))
+    if lines.len() <= PROOF_LINES_MAX { lines } else { Vec::new() }
 }
 
 /// Returns when the `shown` symptom began and when it was proven, or else the same for a recorded violation.
