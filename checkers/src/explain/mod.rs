@@ -11,6 +11,7 @@ use evidence::disturbance::{Disturbance, until_healed};
 use evidence::history::trace::{Trace, TraceEvent};
 use evidence::history::{Completion, Event, EventRef, FaultAction, NodeId, OpKind, Outcome, Time};
 use evidence::text::plain::one_line;
+use evidence::text::wording::Wordings;
 use evidence::text::{joined, seconds};
 use evidence::timeline::{LeadershipInterval, leadership_intervals};
 use evidence::{Evidence, Observable};
@@ -45,8 +46,15 @@ const LONG_NS: Time = 50_000_000;
 const LINES_MAX: usize = 60;
 
 /// Describes a run, and explains the symptom at the position `shown` among those of all failures, if there is
-/// one. `checkers` contains the checkers of the findings, which describe the violated rule.
-pub fn explain(checkers: &[&Checker], evidence: &Evidence, findings: &[Finding], shown: usize) -> String {
+/// one. `checkers` contains the checkers of the findings, which describe the violated rule, and `wordings`
+/// describes the faults.
+pub fn explain(
+    checkers: &[&Checker],
+    wordings: Wordings,
+    evidence: &Evidence,
+    findings: &[Finding],
+    shown: usize,
+) -> String {
     let header = evidence.history.header();
     let (system, workload) = (one_line(&header.system), one_line(&header.workload));
     let verdict = crate::finding::verdict(findings);
@@ -66,7 +74,8 @@ pub fn explain(checkers: &[&Checker], evidence: &Evidence, findings: &[Finding],
         }
     };
     let shown = failures.iter().flatten().nth(shown);
-    let happened = Vec::from_iter(narrative::all(evidence, &failures, shown).iter().map(ToString::to_string));
+    let happened =
+        Vec::from_iter(narrative::all(evidence, wordings, &failures, shown).iter().map(ToString::to_string));
     let recorded = recorded::headings(evidence, &failures);
     let Some(diagnosis) = shown else {
         section("Recorded violation", recorded);

@@ -4,6 +4,7 @@
 use checkers::picture::{BYTES_MAX, draw};
 use checkers::{Budget, CHECKERS, Finding, check};
 use evidence::history::{History, NodeId};
+use evidence::text::wording::Wording;
 use evidence::trace::Trace;
 use evidence::{Evidence, Expectations};
 
@@ -135,7 +136,7 @@ fn a_violation_without_client_operations_is_drawn_from_the_traces() {
 fn the_log_of_a_crash_is_readable_and_follows_the_events() {
     let exit = r#"{"time":1,"type":"unexpected-exit","node":"n1","status":"SIGABRT","crash":true,"log":["{\"level\":\"fatal\",\"msg\":\"no WAL\"}"]}"#;
     let evidence = evidence(&format!("{exit}\n"), &[]);
-    let text = checkers::explain::explain(&[], &evidence, &judged(&evidence), 0);
+    let text = checkers::explain::explain(&[], |_| Wording::OF_EFFECT, &evidence, &judged(&evidence), 0);
     assert!(text.contains("Events around") && text.ends_with("n1: FATAL no WAL\n"), "{text}");
 }
 

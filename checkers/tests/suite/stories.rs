@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 
 use checkers::explain::narrative;
 use checkers::{CHECKERS, Finding, Verdict};
+use evidence::text::wording::Wording;
 
 use crate::story::Story;
 
@@ -87,8 +88,18 @@ fn narratives(story: &Story) -> String {
     checkers.retain(|checker| checker.name == "lost-writes");
     let findings = checkers::check(&checkers, &story.evidence, story.budget);
     let failures = checkers::diagnose(&story.evidence, &findings);
-    let lines = narrative::story(&story.evidence, &failures, failures.iter().flatten().next());
+    let lines = narrative::story(&story.evidence, wording, &failures, failures.iter().flatten().next());
     lines.iter().map(|line| format!("{line}\n")).collect()
+}
+
+/// Stands in for the definitions of the faults, which this crate does not know.
+fn wording(fault: &str) -> Wording {
+    match fault {
+        "delay" => Wording::new("PACKETS were delayed", "PACKETS were on time again"),
+        "disk-full" => Wording::new("the disk of NODES was full", "the disk of NODES had space again"),
+        "transfer-leadership" => Wording::TRANSFER,
+        _ => Wording::OF_EFFECT,
+    }
 }
 
 fn count(story: &Story) -> String {

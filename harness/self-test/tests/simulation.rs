@@ -229,11 +229,12 @@ fn the_search_causes_no_alarm_and_covers_every_phase_and_aim() {
 fn check_story(evidence: &Evidence, findings: &[Finding]) {
     let failures = checkers::diagnose(evidence, findings);
     let shown = failures.iter().flatten().next();
-    let all = narrative::all(evidence, &failures, shown);
+    let all = narrative::all(evidence, nemesis::faults::wording, &failures, shown);
     let text = Vec::from_iter(all.iter().map(ToString::to_string)).join("\n");
     // Between two notes about omitted lines, a story has no hole.
     let whole = Vec::from_iter(all.iter().map(StoryLine::from));
-    for piece in narrative::story(evidence, &failures, shown).split(|line| matches!(line, StoryLine::Note(_)))
+    for piece in narrative::story(evidence, nemesis::faults::wording, &failures, shown)
+        .split(|line| matches!(line, StoryLine::Note(_)))
     {
         assert!(piece.is_empty() || whole.windows(piece.len()).any(|own| own == piece), "{piece:?}\n{text}");
     }

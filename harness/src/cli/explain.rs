@@ -55,7 +55,8 @@ pub(super) fn run(args: &ExplainArgs) -> Result<ExitCode> {
             .help("omit --symptom for a list"));
     }
     let shown = args.symptom.map_or(judgement.shown, |number| number.get() - 1);
-    let mut text = explain(checkers::CHECKERS, &evidence, &judgement.findings, shown);
+    let mut text =
+        explain(checkers::CHECKERS, nemesis::faults::wording, &evidence, &judgement.findings, shown);
     if let Some(run) = &run
         && let Some(symptom) = judgement.failures.iter().flatten().nth(shown)
     {
@@ -90,7 +91,12 @@ fn both_sides(comparison: &Comparison) -> String {
             && let Ok(record) = RunDir::open(run).and_then(|run| Record::of_run(&run))
         {
             let judgement = record.judge(Budget::default());
-            let all = narrative::all(&record.evidence, &judgement.failures, judgement.diagnosis());
+            let all = narrative::all(
+                &record.evidence,
+                nemesis::faults::wording,
+                &judgement.failures,
+                judgement.diagnosis(),
+            );
             lines = vec![super::short_path(run)];
             lines.extend(all.iter().map(ToString::to_string));
         }

@@ -70,7 +70,8 @@ impl Judgement {
             .position(|found| Symptom::of(&found.finding, found.violation()) == meant)
             .unwrap_or(self.shown);
         self.picture = self.diagnosis().and_then(|shown| picture::draw(evidence, &shown.finding));
-        self.narrative = narrative::story(evidence, &self.failures, self.diagnosis());
+        self.narrative =
+            narrative::story(evidence, nemesis::faults::wording, &self.failures, self.diagnosis());
     }
 }
 
@@ -102,7 +103,7 @@ pub(super) fn judgement(
     let worst = first.and_then(|failure| checkers::headline(failure).first().copied());
     let shown = failures.iter().flatten().position(|symptom| Some(symptom) == worst).unwrap_or(0);
     let picture = worst.and_then(|worst| picture::draw(evidence, &worst.finding));
-    let narrative = narrative::story(evidence, &failures, worst);
+    let narrative = narrative::story(evidence, nemesis::faults::wording, &failures, worst);
     let (summary, levels) = (Summary::of(evidence), transactions::boundary(evidence, &findings, budget));
     Judgement {
         verdict,

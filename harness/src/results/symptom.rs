@@ -132,7 +132,7 @@ pub(crate) fn backgrounds(evidence: &Evidence, findings: &[Finding]) -> BTreeMap
     let failures = checkers::diagnose(evidence, findings);
     for diagnosis in failures.iter().flatten() {
         let background = Background {
-            story: narrative::story(evidence, &failures, Some(diagnosis)),
+            story: narrative::story(evidence, nemesis::faults::wording, &failures, Some(diagnosis)),
             circumstances: diagnosis.circumstances.iter().take(5).cloned().collect(),
         };
         all.insert(Symptom::of(&diagnosis.finding, diagnosis.violation()), background);

@@ -502,8 +502,8 @@ impl<'a> Worker<'a> {
             if !entry.compare.is_empty() {
                 let failures = checkers::diagnose(evidence, &found.findings);
                 let worst = failures.first().map(|failure| checkers::headline(failure)[0]);
-                sample.story = narrative::story(evidence, &failures, worst);
-                let lines = narrative::all(evidence, &[], None);
+                sample.story = narrative::story(evidence, nemesis::faults::wording, &failures, worst);
+                let lines = narrative::all(evidence, nemesis::faults::wording, &[], None);
                 sample.has_deposal = lines.iter().any(|line| matches!(line.topic, Topic::Deposal(_)));
             }
             tally.samples.insert(plan.seed, sample);

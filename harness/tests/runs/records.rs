@@ -47,7 +47,7 @@ fn a_saved_stale_read_is_explained() {
     let found = read_findings(&place).expect("findings are saved with the failure");
     let run = RunDir::open(&place).expect("it has a history");
     let (evidence, _) = read_evidence(&run).expect("it can be read");
-    let text = explain(checkers::CHECKERS, &evidence, &found.findings, 0);
+    let text = explain(checkers::CHECKERS, nemesis::faults::wording, &evidence, &found.findings, 0);
     for expected in [
         "Symptom: stale read (failed check: linearizable)",
         "the others elected ",

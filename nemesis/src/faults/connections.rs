@@ -8,6 +8,7 @@ use std::mem::take;
 
 use evidence::history::NodeId;
 use evidence::history::Source::{File, Nemesis, TcpInfo};
+use evidence::text::wording::Wording;
 use sandbox::net::{Link, Resets, Rule};
 
 use super::context::FaultContext;
@@ -38,6 +39,7 @@ pub(crate) const RESET_CONNECTIONS: Fault = Fault {
     name: "reset-connections",
     noun: "connection reset",
     about: "reset the connections between the target nodes and the other nodes, repeatedly; new ones succeed",
+    wording: Wording::new("the connections of NODES began to be reset", "the resets on NODES ended"),
     group: "packets",
     targets: &[Target::Leader, Target::One, Target::Minority],
     takes_links: true,

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use evidence::history::Source;
+use evidence::text::wording::Wording;
 use sandbox::net::{Link, Resets};
 
 use super::context::FaultContext;
@@ -17,6 +18,7 @@ pub(super) const HOLD: Fault = Fault {
     name: "hold",
     noun: "forced message order",
     about: "keep the messages of the target nodes or links in the switch, so that a scenario can deliver them and advance single clocks",
+    wording: Wording::new("the harness began to order the messages of NODES", "messages flowed freely again"),
     targets: &[Target::All, Target::Leader],
     takes_links: true,
     params: &[CONNECTIONS],

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use evidence::history::NodeId;
 use evidence::history::Source::{File, Nemesis, Response};
+use evidence::text::wording::Wording;
 use nix::unistd::Pid;
 
 use super::context::FaultContext;
@@ -27,6 +28,7 @@ pub(super) const COMPACT: Fault = Fault {
     name: "compact",
     noun: "compaction",
     about: "repeatedly ask the target node to take a snapshot or to discard old revisions",
+    wording: Wording::new("NODES WAS asked to compact", "the compactions on NODES ended"),
     targets: &[Target::One, Target::Leader],
     params: &[Param::number("period_ms", [50, 600_000], &[200, 500, 1000])
         .about("the time between two compactions")],
@@ -42,6 +44,7 @@ pub(super) const DEFRAGMENT: Fault = Fault {
     name: "defragment",
     noun: "defragmentation",
     about: "ask the target nodes to rewrite their files without their free space",
+    wording: Wording::new("NODES WAS asked to defragment", "the defragmentation of NODES ended"),
     targets: &[Target::Leader, Target::One],
     mechanism: Mechanism::Custom(
         |cx, injection, _| ask_each(cx, injection, |system, node| system.defragment(node)),
@@ -55,6 +58,7 @@ pub(super) const BACKUP: Fault = Fault {
     name: "backup",
     noun: "backup",
     about: "take a backup through the target nodes",
+    wording: Wording::new("a backup was taken through NODES", "the backup through NODES ended"),
     targets: &[Target::Leader, Target::One],
     mechanism: Mechanism::Custom(
         |cx, injection, _| ask_each(cx, injection, |system, node| system.back_up(node)),
@@ -73,6 +77,7 @@ pub(super) const CHANGE_VERSION: Fault = Fault {
     name: "change-version",
     noun: "version change",
     about: "kill the target nodes, then restart them as the other version (`--other-version`)",
+    wording: Wording::new("NODES WAS stopped", "NODES WAS restarted as the other version").with_handover(),
     targets: &[Target::One, Target::Leader, Target::Minority],
     takes_down: true,
     mechanism: Mechanism::Custom(replace, None),

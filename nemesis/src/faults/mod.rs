@@ -29,6 +29,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use evidence::history::{NodeId, Outcome, Receipt};
+use evidence::text::wording::Wording;
 use rand::RngExt;
 use sandbox::net::{self, Link};
 use sandbox::time::{Clock, ClockChange};
@@ -117,6 +118,8 @@ pub struct Fault {
     pub noun: &'static str,
     /// What the fault does, as one line for `harness list`.
     pub about: &'static str,
+    /// How the story of a run describes the fault.
+    pub wording: Wording,
     /// The part of the cluster that this fault changes. If the cluster does not provide this part, the
     /// harness refuses the fault before the run.
     pub needs: Needs,
@@ -192,6 +195,7 @@ impl Fault {
             name: "",
             noun: "",
             about: "",
+            wording: Wording::OF_EFFECT,
             needs,
             group: needs.group(),
             targets: &[],
@@ -431,6 +435,11 @@ pub fn find(name: &str) -> Result<&'static Fault, Unknown> {
             FAULTS.iter().map(|fault| fault.name).chain(selection::GROUPS.iter().map(|(group, _)| *group));
         Unknown { name: name.to_owned(), suggestion: suggestion(name, names) }
     })
+}
+
+/// Returns the wording of a recorded fault, which this version may not know.
+pub fn wording(name: &str) -> Wording {
+    find(name).map_or(Wording::OF_EFFECT, |fault| fault.wording)
 }
 
 /// There is no fault with this name.

@@ -3,6 +3,7 @@
 mod identity;
 pub mod log_lines;
 pub mod plain;
+pub mod wording;
 
 pub use identity::identity;
 

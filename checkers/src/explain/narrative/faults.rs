@@ -1,7 +1,6 @@
 //! The two lines about a fault: what it did to which nodes, and its heal.
 //!
-//! The wording is derived from the recorded effect if that is specific enough, and otherwise comes from
-//! [`PHRASES`].
+//! Each fault has its own [`Wording`], so this file knows no fault by name.
 
 use std::collections::BTreeSet;
 
@@ -9,9 +8,10 @@ use evidence::Evidence;
 use evidence::disturbance::Disturbance;
 use evidence::history::trace::TraceEvent;
 use evidence::history::{Event, EventIndex, FaultAction, NodeId, Source, Time};
+use evidence::text::wording::{Phrases, Remark, Wording};
 use evidence::timeline::LeadershipInterval;
 
-use super::nodes::{FOLLOWER, HANDOVERS, Nodes};
+use super::nodes::{FOLLOWER, Nodes};
 use super::{Line, TimedFault, Topic, listed, tenths};
 
 /// More links than this are only counted.
@@ -19,52 +19,12 @@ const LINKS_MAX: usize = 6;
 /// The history may date the start of an injection or a heal this much too early.
 const ROUNDING: Time = 1_000_000;
 
-/// What a fault did, and what its heal did. `NODES` stands for its targets, `WAS` for the verb that agrees
-/// with them, and `PACKETS` for those on its links.
-const PHRASES: &[(&str, &str, &str)] = &[
-    ("stop", "NODES got SIGTERM", "NODES WAS restarted"),
-    ("power-loss", "NODES lost power", "NODES WAS restarted"),
-    ("torn-write", "NODES lost power during a sync", "NODES WAS restarted"),
-    ("lost-write", "NODES lost power after syncs that wrote nothing", "NODES WAS restarted"),
-    ("bit-flip", "a bit was flipped in a file of NODES", "the bit was restored on NODES"),
-    ("new-address", "NODES WAS killed", "NODES WAS restarted at a new address"),
-    ("change-version", "NODES WAS stopped", "NODES WAS restarted as the other version"),
-    ("restart-storm", "NODES began to be killed and restarted repeatedly", "the restarts of NODES ended"),
-    ("slow", "NODES WAS starved of CPU time", "NODES got the full CPU again"),
-    ("pause-thread", "one thread of NODES was paused", "that thread of NODES was resumed"),
-    ("pause-clients", "the clients of NODES were paused", "the clients of NODES were resumed"),
-    ("hold", "the harness began to order the messages of NODES", "messages flowed freely again"),
-    ("delay", "PACKETS were delayed", "PACKETS were on time again"),
-    ("loss", "some PACKETS were dropped", "PACKETS were no longer dropped"),
-    ("duplicate", "some PACKETS were duplicated", "PACKETS were no longer duplicated"),
-    ("reorder", "some PACKETS were reordered", "PACKETS were in order again"),
-    ("corrupt", "some PACKETS were corrupted", "PACKETS were intact again"),
-    ("corrupt-data", "data in some PACKETS was altered", "PACKETS were intact again"),
-    ("bandwidth", "PACKETS were throttled", "PACKETS were no longer throttled"),
-    ("flap", "the links of NODES began to flap", "the links of NODES were stable again"),
-    ("reset-connections", "the connections of NODES began to be reset", "the resets on NODES ended"),
-    ("clock-freeze", "the clock of NODES stopped", "the clock of NODES ran again"),
-    (
-        "clock-strobe",
-        "the clock of NODES began to jump back and forth",
-        "the clock of NODES was steady again",
-    ),
-    ("disk-eio", "the disk of NODES began to return errors", "the disk of NODES worked again"),
-    ("fsync-error", "syncs began to fail on NODES", "syncs worked again on NODES"),
-    ("disk-full", "the disk of NODES was full", "the disk of NODES had space again"),
-    ("slow-fsync", "syncs became slow on NODES", "syncs were fast again on NODES"),
-    ("disk-hang", "syncs began to hang on NODES", "syncs worked again on NODES"),
-    ("wipe", "the harness began to remove and wipe NODES", "the harness began to add NODES back"),
-    ("compact", "NODES WAS asked to compact", "the compactions on NODES ended"),
-    ("defragment", "NODES WAS asked to defragment", "the defragmentation of NODES ended"),
-    ("backup", "a backup was taken through NODES", "the backup through NODES ended"),
-];
-
 /// Finds the times of a fault's lines.
 pub(super) fn timed(
     evidence: &Evidence,
     leaders: &[LeadershipInterval],
     mut fault: Disturbance,
+    wording: Wording,
 ) -> TimedFault {
     // Nodes can act as soon as a heal begins, long before its evidence is complete.
     let mut healed = None;
@@ -76,7 +36,7 @@ pub(super) fn timed(
     // Several nodes die one after the other, and a crash point is only armed when its fault begins. But a
     // node that shuts down in order acts before it exits.
     let mut from = fault.began;
-    if !HANDOVERS.contains(&&*fault.fault) {
+    if !wording.may_hand_over {
         for &node in &fault.effect.down {
             let exit = evidence
                 .of_node(node)
@@ -84,7 +44,7 @@ pub(super) fn timed(
             from = exit.map_or(from, |(at, _)| at.max(from));
         }
     }
-    TimedFault { fault, from, healed: healed.map(|at| at.max(from)) }
+    TimedFault { fault, wording, from, healed: healed.map(|at| at.max(from)) }
 }
 
 /// Returns when the injection or the heal with this `record` began.
@@ -124,11 +84,11 @@ pub(super) fn lines(
     number: usize,
     nodes: &Nodes<'_>,
 ) -> Vec<Line> {
-    let TimedFault { fault, from, healed } = &faults[number];
-    let (injection, heal) = match PHRASES.iter().find(|(name, ..)| *name == fault.fault) {
-        Some(&(_, injection, heal)) => (injection.to_owned(), heal.to_owned()),
-        None if fault.fault == "transfer-leadership" => (transfer(fault, nodes), String::new()),
-        None => phrases_of_effect(evidence, faults, number, nodes),
+    let TimedFault { fault, wording, from, healed } = &faults[number];
+    let (injection, heal) = match wording.phrases {
+        Phrases::Fixed(injection, heal) => (injection.to_owned(), heal.to_owned()),
+        Phrases::Transfer => (transfer(fault, nodes), String::new()),
+        Phrases::OfEffect => phrases_of_effect(evidence, faults, number, nodes),
     };
     let fill = |phrase: &str, role: &dyn Fn(NodeId) -> Option<&'static str>| {
         let targets = targets(evidence, &fault.nodes, role);
@@ -143,14 +103,12 @@ pub(super) fn lines(
         phrase.replace("PACKETS", &packets).replace("NODES", &targets).replace("WAS", was)
     };
     let mut text = fill(&injection, &|node| nodes.role_at(node, fault.began));
-    // A hang lasts until its heal, so its delay is only a very large number.
-    let delay_ms = fault.effect.sync_delay_ms.or(fault.effect.packet_delay_ms);
-    if let Some(delay_ms) = delay_ms.filter(|ms| *ms > 0 && fault.fault != "disk-hang") {
-        text += &format!(" (up to {delay_ms} ms)");
-    } else if fault.effect.lost_unsynced.is_empty() && fault.fault == "power-loss" {
-        text += ", but no unsynced data";
-    } else if ["disk-crash", "crash-at", "pause-thread"].contains(&&*fault.fault) {
-        text += &format!(" ({})", settings(evidence, fault));
+    let delay_ms = fault.effect.sync_delay_ms.or(fault.effect.packet_delay_ms).unwrap_or(0);
+    match wording.remark {
+        Remark::Delay if delay_ms > 0 => text += &format!(" (up to {delay_ms} ms)"),
+        Remark::NoLoss if fault.effect.lost_unsynced.is_empty() => text += ", but no unsynced data",
+        Remark::Settings => text += &format!(" ({})", settings(evidence, fault)),
+        Remark::Delay | Remark::NoLoss | Remark::Nothing => {}
     }
     if !fault.shown {
         text += " (not confirmed)";
@@ -172,7 +130,7 @@ fn transfer(fault: &Disturbance, nodes: &Nodes<'_>) -> String {
     }
 }
 
-/// Like an item of [`PHRASES`], for any other fault.
+/// Derives the phrases about a fault and its heal from its recorded effect.
 fn phrases_of_effect(
     evidence: &Evidence,
     faults: &[TimedFault],
@@ -227,7 +185,7 @@ fn phrases_of_effect(
 
 /// Describes the heal of a partition. Nodes are only reconnected if no other fault keeps their links cut.
 fn end_of_cut(evidence: &Evidence, faults: &[TimedFault], number: usize, nodes: &Nodes<'_>) -> String {
-    let TimedFault { fault, from, healed } = &faults[number];
+    let TimedFault { fault, from, healed, .. } = &faults[number];
     let Some(healed) = *healed else { return String::new() };
     let mut still_cut = BTreeSet::new();
     for (position, other) in faults.iter().enumerate() {

@@ -27,6 +27,7 @@ use evidence::Evidence;
 use evidence::disturbance::{Disturbance, until_healed};
 use evidence::history::{NodeId, RunStage, Time};
 use evidence::text::plain::message;
+use evidence::text::wording::{Wording, Wordings};
 use evidence::timeline::leadership_intervals;
 use serde::{Deserialize, Serialize};
 
@@ -127,6 +128,7 @@ impl fmt::Display for StoryLine {
 /// A fault, with the times of its two lines.
 struct TimedFault {
     fault: Disturbance,
+    wording: Wording,
     from: Time,
     /// When its heal began; `None` if it has no lasting effect, or was never healed.
     healed: Option<Time>,
@@ -144,11 +146,16 @@ impl TimedFault {
 }
 
 /// Returns all lines about a run with these `failures`, including the proof of the `shown` symptom.
-pub fn all(evidence: &Evidence, failures: &[Vec<Diagnosis>], shown: Option<&Diagnosis>) -> Vec<Line> {
+pub fn all(
+    evidence: &Evidence,
+    wordings: Wordings,
+    failures: &[Vec<Diagnosis>],
+    shown: Option<&Diagnosis>,
+) -> Vec<Line> {
     if !evidence.history.has_times() {
         return Vec::new();
     }
-    let mut lines = events(evidence, &timed_faults(evidence));
+    let mut lines = events(evidence, &timed_faults(evidence, wordings));
     // Without other events, these lines would only repeat the proof that every report has.
     if let Some(shown) = shown
         && !lines.is_empty()
@@ -162,23 +169,32 @@ pub fn all(evidence: &Evidence, failures: &[Vec<Diagnosis>], shown: Option<&Diag
 
 /// Returns [`all`] lines of a short run. Of a long one, returns those around the `shown` symptom, or without a
 /// violation only their number.
-pub fn story(evidence: &Evidence, failures: &[Vec<Diagnosis>], shown: Option<&Diagnosis>) -> Vec<StoryLine> {
-    let lines = all(evidence, failures, shown);
+pub fn story(
+    evidence: &Evidence,
+    wordings: Wordings,
+    failures: &[Vec<Diagnosis>],
+    shown: Option<&Diagnosis>,
+) -> Vec<StoryLine> {
+    let lines = all(evidence, wordings, failures, shown);
     let events = lines.iter().filter(|line| !matches!(line.topic, Topic::Part | Topic::Proof)).count();
     if events <= EVENTS_MAX || evidence.expectations.is_told_in_full {
         return lines.iter().map(StoryLine::from).collect();
     }
     match violations::period(evidence, shown) {
-        Some((onset, proven)) => excerpt::around(&lines, &timed_faults(evidence), onset, proven),
+        Some((onset, proven)) => excerpt::around(&lines, &timed_faults(evidence, wordings), onset, proven),
         None => Vec::from_iter(excerpt::gap(&lines)),
     }
 }
 
-fn timed_faults(evidence: &Evidence) -> Vec<TimedFault> {
-    let mut all = until_healed(evidence);
-    all.retain(|fault| !fault.is_unexpected_exit());
+fn timed_faults(evidence: &Evidence, wordings: Wordings) -> Vec<TimedFault> {
     let leaders = leadership_intervals(evidence);
-    let mut timed = Vec::from_iter(all.into_iter().map(|fault| faults::timed(evidence, &leaders, fault)));
+    let mut timed = Vec::new();
+    for fault in until_healed(evidence) {
+        if !fault.is_unexpected_exit() {
+            let wording = wordings(&fault.fault);
+            timed.push(faults::timed(evidence, &leaders, fault, wording));
+        }
+    }
     timed.sort_by_key(|fault| fault.from);
     timed
 }

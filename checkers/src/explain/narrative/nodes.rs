@@ -15,9 +15,6 @@ use crate::explain::read::LOG_DELAY;
 pub(super) const FOLLOWER: &str = "follower";
 /// Most nodes ask for PreVotes in a failover. Up to this many rounds are part of the election that follows.
 const USUAL_ROUNDS: usize = 2;
-/// Under these faults, a leader may ask another node to take over.
-pub(super) const HANDOVERS: [&str; 5] =
-    ["transfer-leadership", "stop", "remove-member", "wipe", "change-version"];
 
 /// The events of the nodes that a line can mention.
 pub(super) struct Nodes<'a> {
@@ -203,8 +200,8 @@ impl<'a> Nodes<'a> {
             self.of_node(leader.node, leader.from, leader.until).rev().find_map(|(_, event)| {
                 if let TraceEvent::Transfer { progress, .. } = event { Some(*progress) } else { None }
             });
-        let is_asked = |TimedFault { fault, .. }: &TimedFault| {
-            HANDOVERS.contains(&&*fault.fault)
+        let is_asked = |TimedFault { fault, wording, .. }: &TimedFault| {
+            wording.may_hand_over
                 && fault.nodes.contains(&leader.node)
                 && fault.touches(leader.until.saturating_sub(LOG_DELAY), leader.until)
         };

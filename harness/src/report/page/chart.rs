@@ -319,7 +319,7 @@ fn leaders(evidence: &Evidence, failures: &[Vec<Diagnosis>], last: Time) -> Vec<
 
 fn deposals(evidence: &Evidence) -> Vec<Mark> {
     let mut marks = Vec::new();
-    for line in narrative::all(evidence, &[], None) {
+    for line in narrative::all(evidence, nemesis::faults::wording, &[], None) {
         if let Topic::Deposal(leader) = line.topic {
             marks.push(Mark { span: Span::at(line.at, [leader], &line.text), tint: "unknown" });
         }

@@ -1,5 +1,6 @@
 //! The clock faults: their parameters, and the changes of the clocks that result from them.
 
+use evidence::text::wording::Wording;
 use sandbox::time::{Clock, ClockChange, ClockLevel};
 
 use crate::faults::{Fault, Mechanism, Needs, Param, Params};
@@ -68,6 +69,7 @@ pub(crate) const CLOCK_FREEZE: Fault = Fault {
     name: "clock-freeze",
     noun: "frozen clock",
     about: "stop the clocks of the target nodes",
+    wording: Wording::new("the clock of NODES stopped", "the clock of NODES ran again"),
     params: &[CLOCK],
     mechanism: Mechanism::Skew(|params| at_rate(params, 0)),
     ..CLOCKS
@@ -83,6 +85,10 @@ pub(crate) const CLOCK_STROBE: Fault = Fault {
     name: "clock-strobe",
     noun: "oscillating clock",
     about: "switch the time of day of the target nodes between the correct time and an offset, repeatedly",
+    wording: Wording::new(
+        "the clock of NODES began to jump back and forth",
+        "the clock of NODES was steady again",
+    ),
     params: &[
         Param::number("offset_ms", [-86_400_000, 86_400_000], &[-5_000, -200, 200, 5_000])
             .about("the offset of the time of day"),

@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use evidence::history::NodeId;
 use evidence::history::Source::{DiskJournal, Mount, Nemesis, Processes};
+use evidence::text::wording::Wording;
 use rand::RngExt;
 use sandbox::disk::{DiskAction, DiskOperation, DiskRule, Pattern, Unsynced};
 
@@ -36,6 +37,7 @@ pub(crate) const LOST_WRITE: Fault = Fault {
     name: "lost-write",
     noun: "ignored fsync",
     about: "make fsync on the target nodes succeed without writing anything, then cut their power",
+    wording: Wording::new("NODES lost power after syncs that wrote nothing", "NODES WAS restarted"),
     opt_in_reason: Some("a node that loses synced data may lose a vote or an acknowledged entry"),
     params: &[MODE, PATH, SYNCS],
     mechanism: Mechanism::Custom(lose_writes, Some(model)),
@@ -50,6 +52,7 @@ pub(crate) const BIT_FLIP: Fault = Fault {
     name: "bit-flip",
     noun: "flipped bit",
     about: "kill the target nodes, flip one bit in a file, then restart them; the heal flips the bit back",
+    wording: Wording::new("a bit was flipped in a file of NODES", "the bit was restored on NODES"),
     opt_in_reason: Some("a flipped bit in the last record of a log makes a node lose synced data"),
     params: &[PATH, SPARED],
     takes_down: false,

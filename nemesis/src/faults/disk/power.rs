@@ -15,6 +15,7 @@ use std::time::Duration;
 
 use evidence::history::NodeId;
 use evidence::history::Source::{DiskJournal, DiskLoss, File, Mount};
+use evidence::text::wording::{Remark, Wording};
 use sandbox::disk::{DiskAction, DiskOperation, DiskRule, FaultyDisk, FileId, Losses, Mode, Unsynced};
 use sandbox::net::Resets;
 
@@ -55,6 +56,7 @@ pub(crate) const POWER_LOSS: Fault = Fault {
     name: "power-loss",
     noun: "power loss",
     about: "kill the target nodes and discard their unsynced data, as in a power loss, then restart them",
+    wording: Wording::new("NODES lost power", "NODES WAS restarted").with(Remark::NoLoss),
     params: &[MODE],
     targets: &[Target::Majority, Target::Leader, Target::One, Target::All],
     mechanism: Mechanism::CutPower(|params| PowerCut {
@@ -69,6 +71,7 @@ pub(crate) const TORN_WRITE: Fault = Fault {
     name: "torn-write",
     noun: "torn write",
     about: "cut the power of the target nodes during a sync, so that only parts of the unsynced data reach the disk",
+    wording: Wording::new("NODES lost power during a sync", "NODES WAS restarted"),
     params: &[MODE, PATH, NTH, SURVIVE, UNIT],
     mechanism: Mechanism::CutPower(|params| {
         let survive_percent = params.get(SURVIVE.name);
@@ -85,6 +88,7 @@ pub(crate) const DISK_CRASH: Fault = Fault {
     name: "disk-crash",
     noun: "crash during disk I/O",
     about: "kill the target nodes just before a chosen disk operation, with or without losing unsynced data",
+    wording: Wording::OF_EFFECT.with(Remark::Settings),
     params: &[MODE, PATH, OPERATION, NTH, UNSYNCED],
     mechanism: Mechanism::CutPower(|params| {
         let operations = match params.word(OPERATION.name) {

@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use evidence::history::NodeId;
 use evidence::history::Source::{DiskJournal, DiskProbe, Nemesis};
+use evidence::text::wording::{Remark, Wording};
 use nix::errno::Errno;
 use parking_lot::Mutex;
 use rand::RngExt;
@@ -34,6 +35,7 @@ pub(crate) const DISK_EIO: Fault = Fault {
     name: "disk-eio",
     noun: "disk error",
     about: "make disk operations of the target nodes fail with EIO",
+    wording: Wording::new("the disk of NODES began to return errors", "the disk of NODES worked again"),
     params: &[PATH, OPERATION, NTH, TIMES, PERCENT],
     mechanism: Mechanism::DiskRule(|params| {
         let rule = with_occurrences(params, operation(params), DiskAction::Fail(Errno::EIO));
@@ -46,6 +48,7 @@ pub(crate) const FSYNC_ERROR: Fault = Fault {
     name: "fsync-error",
     noun: "failed fsync",
     about: "make fsync fail with EIO on the target nodes, and optionally drop the unsynced pages",
+    wording: Wording::new("syncs began to fail on NODES", "syncs worked again on NODES"),
     params: &[PATH, NTH, TIMES, PAGES],
     mechanism: Mechanism::DiskRule(|params| {
         let fail =
@@ -59,6 +62,7 @@ pub(crate) const DISK_FULL: Fault = Fault {
     name: "disk-full",
     noun: "full disk",
     about: "make writes of the target nodes fail with ENOSPC, as on a full disk",
+    wording: Wording::new("the disk of NODES was full", "the disk of NODES had space again"),
     params: &[PATH],
     mechanism: Mechanism::DiskRule(|params| {
         let operations = vec![DiskOperation::Write, DiskOperation::Create];
@@ -71,6 +75,7 @@ pub(crate) const SLOW_FSYNC: Fault = Fault {
     name: "slow-fsync",
     noun: "slow fsync",
     about: "delay each fsync of the target nodes",
+    wording: Wording::new("syncs became slow on NODES", "syncs were fast again on NODES"),
     params: &[PATH, DELAY],
     // A slow disk does not make a node stop.
     takes_down: false,
@@ -84,6 +89,9 @@ pub(crate) const DISK_HANG: Fault = Fault {
     name: "disk-hang",
     noun: "hanging disk",
     about: "make each sync of the target nodes wait until the fault ends",
+    // A hang lasts until its heal, so its delay is only a very large number.
+    wording: Wording::new("syncs began to hang on NODES", "syncs worked again on NODES")
+        .with(Remark::Nothing),
     params: &[PATH],
     mechanism: Mechanism::Custom(hang, Some(|_, injection, _| FaultModel::Disk(hanging(injection.params)))),
     ..SLOW_FSYNC

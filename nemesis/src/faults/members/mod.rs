@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use evidence::history::NodeId;
 use evidence::history::Source::{MemberList, Nemesis, Processes};
+use evidence::text::wording::Wording;
 
 use super::context::FaultContext;
 use super::error::{FaultError, FaultResult};
@@ -44,6 +45,7 @@ pub(crate) const REMOVE_MEMBER: Fault = Fault {
     name: "remove-member",
     noun: "removed member",
     about: "remove the target nodes from the cluster, then add them again",
+    wording: Wording::OF_EFFECT.with_handover(),
     targets: &[Target::Leader, Target::One],
     params: &[STAY, EXPECT, ASK],
     nodes_min: 2,
@@ -64,6 +66,11 @@ pub(crate) const WIPE: Fault = Fault {
     name: "wipe",
     noun: "wiped node",
     about: "remove the target nodes from the cluster, delete their data, then add them as new members",
+    wording: Wording::new(
+        "the harness began to remove and wipe NODES",
+        "the harness began to add NODES back",
+    )
+    .with_handover(),
     opt_in_reason: Some("a node that loses its votes but keeps its id may vote twice in a term"),
     targets: &[Target::One, Target::Leader],
     nodes_min: 3,

@@ -13,6 +13,7 @@ use std::time::Duration;
 
 use evidence::history::NodeId;
 use evidence::history::Source::{Nemesis, Response, Traces};
+use evidence::text::wording::Wording;
 use rand::seq::SliceRandom;
 use sandbox::net::Endpoint;
 
@@ -29,6 +30,7 @@ pub(crate) const TRANSFER_LEADERSHIP: Fault = Fault {
     name: "transfer-leadership",
     noun: "leadership transfer",
     about: "transfer leadership from the leader to another node; a target such as `leader->n2` names the successor",
+    wording: Wording::TRANSFER,
     takes_links: true,
     params: &[EXPECT],
     targets: &[Target::Leader],

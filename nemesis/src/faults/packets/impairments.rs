@@ -1,5 +1,6 @@
 //! The packet faults: their parameters, and the rule for the switch that results from them.
 
+use evidence::text::wording::Wording;
 use sandbox::net::{Flap, Rule, Spread};
 
 use super::{DIRECTION, RAMP};
@@ -29,6 +30,7 @@ pub(crate) const DELAY: Fault = Fault {
     noun: "packet delay",
     needs: Needs::Links,
     about: "delay packets on the links of the target nodes",
+    wording: Wording::new("PACKETS were delayed", "PACKETS were on time again"),
     params: &[
         Param::number("delay_ms", [10, 10_000], &[20, 50, 100]).about("the mean delay of a packet"),
         Param::number("jitter_ms", [0, 10_000], &[0, 5, 20]).about(
@@ -68,6 +70,7 @@ pub(crate) const LOSS: Fault = Fault {
     name: "loss",
     noun: "lossy link",
     about: "drop packets at random on the links of the target nodes, individually or in bursts",
+    wording: Wording::new("some PACKETS were dropped", "PACKETS were no longer dropped"),
     params: &[
         Param::number("percent", [1, 100], &[5, 10, 20]).about("the percentage of packets that are dropped"),
         Param::number("burst", [1, 10], &[1, 1, 4]).about(
@@ -91,6 +94,7 @@ pub(crate) const DUPLICATE: Fault = Fault {
     name: "duplicate",
     noun: "duplicated packet",
     about: "duplicate packets on the links of the target nodes",
+    wording: Wording::new("some PACKETS were duplicated", "PACKETS were no longer duplicated"),
     params: &[
         Param::number("percent", [1, 100], &[5, 20, 50])
             .about("the percentage of packets that are duplicated"),
@@ -109,6 +113,7 @@ pub(crate) const REORDER: Fault = Fault {
     name: "reorder",
     noun: "reordered packet",
     about: "hold back some packets on the links of the target nodes, so that later packets overtake them",
+    wording: Wording::new("some PACKETS were reordered", "PACKETS were in order again"),
     params: &[
         Param::number("percent", [1, 50], &[5, 10, 25])
             // The maximum is 50, because few packets are overtaken if most packets are held back.
@@ -134,6 +139,7 @@ pub(crate) const CORRUPT: Fault = Fault {
     name: "corrupt",
     noun: "corrupted packet",
     about: "corrupt packets on the links of the target nodes; the receivers detect the wrong checksum and discard them",
+    wording: Wording::new("some PACKETS were corrupted", "PACKETS were intact again"),
     params: &[
         Param::number("percent", [1, 100], &[2, 5, 10]).about("the percentage of packets that are corrupted"),
         DIRECTION,
@@ -154,6 +160,7 @@ pub(crate) const CORRUPT_DATA: Fault = Fault {
     name: "corrupt-data",
     noun: "corrupted payload",
     about: "corrupt data on the links of the target nodes and correct the checksums, so that programs receive it",
+    wording: Wording::new("data in some PACKETS was altered", "PACKETS were intact again"),
     opt_in_reason: Some("only systems with checksums in their own messages can detect the corrupt data"),
     params: &[
         Param::number("percent", [1, 100], &[1, 2, 5])
@@ -173,6 +180,7 @@ pub(crate) const BANDWIDTH: Fault = Fault {
     name: "bandwidth",
     noun: "bandwidth limit",
     about: "limit the bandwidth of the links of the target nodes; packets are queued, and dropped if the queue is full",
+    wording: Wording::new("PACKETS were throttled", "PACKETS were no longer throttled"),
     params: &[
         Param::number("kbit_s", [64, 20_000], &[1000, 4000, 16_000])
             .about("the bandwidth of each link in each direction, including IP headers"),
@@ -196,6 +204,7 @@ pub(crate) const FLAP: Fault = Fault {
     name: "flap",
     noun: "flapping link",
     about: "take the links of the target nodes down and up again, repeatedly",
+    wording: Wording::new("the links of NODES began to flap", "the links of NODES were stable again"),
     params: &[
         Param::number("down_ms", [10, 2000], &[100, 200, 300]).about("the time for which a link is down"),
         Param::number("up_ms", [10, 2000], &[300, 500])

@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use evidence::history::NodeId;
 use evidence::history::Source::{Processes, Waitid};
+use evidence::text::wording::{Remark, Wording};
 use rand::seq::SliceRandom;
 
 use super::{all_running, require_ended, running_target};
@@ -26,6 +27,7 @@ pub(crate) const CRASH_AT: Fault = Fault {
     name: "crash-at",
     noun: "crash at a failpoint",
     about: "crash the target nodes at a chosen point in their code, then restart them",
+    wording: Wording::OF_EFFECT.with(Remark::Settings),
     targets: &[Target::Leader, Target::One],
     params: &[
         Param::new("point", Range::Text(&[ANY]))

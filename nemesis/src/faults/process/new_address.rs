@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use evidence::history::NodeId;
 use evidence::history::Source::{File, LinkProbe, Nemesis};
+use evidence::text::wording::Wording;
 use sandbox::net::Rule;
 
 use super::kill::{KILL, kill};
@@ -24,6 +25,7 @@ pub(crate) const NEW_ADDRESS: Fault = Fault {
     name: "new-address",
     noun: "new address",
     about: "kill the target nodes, then restart them with their names and data at new IP addresses",
+    wording: Wording::new("NODES WAS killed", "NODES WAS restarted at a new address"),
     needs: Needs::Packets,
     opt_in_reason: Some(
         "only nodes that know each other by name, or that announce their addresses, can find each other again",

@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use evidence::history::NodeId;
 use evidence::history::Source::{Nemesis, SwitchCounters};
+use evidence::text::wording::Wording;
 use sandbox::net::{Endpoint, Link};
 
 use crate::Rng;
@@ -24,6 +25,7 @@ pub(crate) const PAUSE_CLIENTS: Fault = Fault {
     name: "pause-clients",
     noun: "paused client",
     about: "pause the clients of the target nodes, as a long garbage collection does, then resume them",
+    wording: Wording::new("the clients of NODES were paused", "the clients of NODES were resumed"),
     opt_in_reason: Some("a client that is paused does not notice that its lease has expired"),
     group: "process",
     targets: &[Target::One, Target::Minority],

@@ -17,6 +17,7 @@ use std::time::Duration;
 
 use evidence::history::NodeId;
 use evidence::history::Source::{File, Processes};
+use evidence::text::wording::{Remark, Wording};
 use rand::RngExt;
 use sandbox::time::stepper::{self, ThreadCommand, ThreadReport};
 
@@ -34,6 +35,8 @@ pub(crate) const PAUSE_THREAD: Fault = Fault {
     name: "pause-thread",
     noun: "paused thread",
     about: "pause one thread of the target nodes at a place in their program while the others continue; needs a stepped run",
+    wording: Wording::new("one thread of NODES was paused", "that thread of NODES was resumed")
+        .with(Remark::Settings),
     targets: &[Target::Leader, Target::One, Target::All],
     params: &[
         Param::choice("code", &["usual", "rare"], &["usual"]).about(

@@ -10,6 +10,7 @@ use std::time::{Duration, Instant};
 
 use evidence::history::NodeId;
 use evidence::history::Source::{File, Nemesis, Processes};
+use evidence::text::wording::Wording;
 use sandbox::os::Throttle;
 
 use super::pause::resume;
@@ -24,6 +25,7 @@ pub(crate) const SLOW: Fault = Fault {
     name: "slow",
     noun: "slow CPU",
     about: "limit the CPU time of the target nodes by alternating SIGSTOP and SIGCONT many times per second",
+    wording: Wording::new("NODES WAS starved of CPU time", "NODES got the full CPU again"),
     params: &[Param::number("percent", [1, 90], &[10, 25, 50])
         .about("the percentage of the time for which the target nodes run")],
     mechanism: Mechanism::Custom(
