@@ -25,6 +25,7 @@ pub(crate) const PARTITION_REFUSE: Fault = Fault {
     name: "partition-refuse",
     noun: "rejecting firewall",
     about: "cut the target nodes off as a firewall that rejects packets does: connections are reset and refused",
+    simpler: Some(&PARTITION),
     affected_nodes: |size, targets| nodes_outside_core(around, size, targets),
     mechanism: Mechanism::Custom(
         refuse,

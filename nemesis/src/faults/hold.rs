@@ -12,12 +12,14 @@ use super::partitions::all_links;
 use super::{Fault, InjectionParams, Mechanism, Needs, Param, Range};
 use crate::Rng;
 use crate::cluster::{ActiveFault, ClusterError};
+use crate::faults::partitions::shapes::PARTITION;
 use crate::target::Target;
 
 pub(super) const HOLD: Fault = Fault {
     name: "hold",
     noun: "forced message order",
     about: "keep the messages of the target nodes or links in the switch, so that a scenario can deliver them and advance single clocks",
+    simpler: Some(&PARTITION),
     wording: Wording::new("the harness began to order the messages of NODES", "messages flowed freely again"),
     targets: &[Target::All, Target::Leader],
     takes_links: true,

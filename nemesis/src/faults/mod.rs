@@ -120,6 +120,9 @@ pub struct Fault {
     pub about: &'static str,
     /// How the story of a run describes the fault.
     pub wording: Wording,
+    /// The simpler fault that this one includes, as a power loss includes a kill. Shrinking tries that
+    /// instead. This only chooses which runs to try, so it may be generous.
+    pub simpler: Option<&'static Fault>,
     /// The part of the cluster that this fault changes. If the cluster does not provide this part, the
     /// harness refuses the fault before the run.
     pub needs: Needs,
@@ -196,6 +199,7 @@ impl Fault {
             noun: "",
             about: "",
             wording: Wording::OF_EFFECT,
+            simpler: None,
             needs,
             group: needs.group(),
             targets: &[],

@@ -212,16 +212,8 @@ impl EditList<'_> {
     }
 }
 
-/// Returns the simpler fault that this one includes, as a power loss includes a kill. This only chooses which
-/// runs to try, so it may be generous.
 fn simpler_fault(name: &str) -> Option<&'static str> {
-    match name {
-        "disk-crash" | "torn-write" => Some("power-loss"),
-        "power-loss" | "stop" | "restart-storm" | "crash-at" | "pause-thread" | "disk-eio"
-        | "fsync-error" | "disk-full" => Some("kill"),
-        "flap" | "constrained-election" | "hold" => Some("partition"),
-        _ => name.starts_with("partition-").then_some("partition"),
-    }
+    Some(nemesis::faults::find(name).ok()?.simpler?.name)
 }
 
 /// Whether `fault` is `other`, or a stronger variant that does all that `other` does.

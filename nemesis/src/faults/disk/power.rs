@@ -24,6 +24,7 @@ use crate::Rng;
 use crate::cluster::Cluster;
 use crate::faults::context::FaultContext;
 use crate::faults::error::FaultResult;
+use crate::faults::process::kill::KILL;
 use crate::faults::process::kill::kill;
 use crate::faults::process::running;
 use crate::faults::{Fault, FaultError, Mechanism, Needs, Param, Params};
@@ -56,6 +57,7 @@ pub(crate) const POWER_LOSS: Fault = Fault {
     name: "power-loss",
     noun: "power loss",
     about: "kill the target nodes and discard their unsynced data, as in a power loss, then restart them",
+    simpler: Some(&KILL),
     wording: Wording::new("NODES lost power", "NODES WAS restarted").with(Remark::NoLoss),
     params: &[MODE],
     targets: &[Target::Majority, Target::Leader, Target::One, Target::All],
@@ -71,6 +73,7 @@ pub(crate) const TORN_WRITE: Fault = Fault {
     name: "torn-write",
     noun: "torn write",
     about: "cut the power of the target nodes during a sync, so that only parts of the unsynced data reach the disk",
+    simpler: Some(&POWER_LOSS),
     wording: Wording::new("NODES lost power during a sync", "NODES WAS restarted"),
     params: &[MODE, PATH, NTH, SURVIVE, UNIT],
     mechanism: Mechanism::CutPower(|params| {
@@ -88,6 +91,7 @@ pub(crate) const DISK_CRASH: Fault = Fault {
     name: "disk-crash",
     noun: "crash during disk I/O",
     about: "kill the target nodes just before a chosen disk operation, with or without losing unsynced data",
+    simpler: Some(&POWER_LOSS),
     wording: Wording::OF_EFFECT.with(Remark::Settings),
     params: &[MODE, PATH, OPERATION, NTH, UNSYNCED],
     mechanism: Mechanism::CutPower(|params| {

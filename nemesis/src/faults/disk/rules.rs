@@ -22,6 +22,7 @@ use crate::Rng;
 use crate::cluster::{ActiveFault, Answer};
 use crate::faults::context::{FaultContext, ReceiptBuilder};
 use crate::faults::error::{FaultError, FaultResult};
+use crate::faults::process::kill::KILL;
 use crate::faults::{Fault, FaultModel, InjectionParams, Mechanism, Needs, Param, Params};
 
 /// The minimum of the parameter `delay_ms`.
@@ -35,6 +36,7 @@ pub(crate) const DISK_EIO: Fault = Fault {
     name: "disk-eio",
     noun: "disk error",
     about: "make disk operations of the target nodes fail with EIO",
+    simpler: Some(&KILL),
     wording: Wording::new("the disk of NODES began to return errors", "the disk of NODES worked again"),
     params: &[PATH, OPERATION, NTH, TIMES, PERCENT],
     mechanism: Mechanism::DiskRule(|params| {
@@ -48,6 +50,7 @@ pub(crate) const FSYNC_ERROR: Fault = Fault {
     name: "fsync-error",
     noun: "failed fsync",
     about: "make fsync fail with EIO on the target nodes, and optionally drop the unsynced pages",
+    simpler: Some(&KILL),
     wording: Wording::new("syncs began to fail on NODES", "syncs worked again on NODES"),
     params: &[PATH, NTH, TIMES, PAGES],
     mechanism: Mechanism::DiskRule(|params| {
@@ -62,6 +65,7 @@ pub(crate) const DISK_FULL: Fault = Fault {
     name: "disk-full",
     noun: "full disk",
     about: "make writes of the target nodes fail with ENOSPC, as on a full disk",
+    simpler: Some(&KILL),
     wording: Wording::new("the disk of NODES was full", "the disk of NODES had space again"),
     params: &[PATH],
     mechanism: Mechanism::DiskRule(|params| {

@@ -4,6 +4,7 @@ use evidence::text::wording::Wording;
 use sandbox::net::{Flap, Rule, Spread};
 
 use super::{DIRECTION, RAMP};
+use crate::faults::partitions::shapes::PARTITION;
 use crate::faults::port::PORT;
 use crate::faults::{Fault, Mechanism, Needs, Param, Params};
 use crate::target::Target;
@@ -204,6 +205,7 @@ pub(crate) const FLAP: Fault = Fault {
     name: "flap",
     noun: "flapping link",
     about: "take the links of the target nodes down and up again, repeatedly",
+    simpler: Some(&PARTITION),
     wording: Wording::new("the links of NODES began to flap", "the links of NODES were stable again"),
     params: &[
         Param::number("down_ms", [10, 2000], &[100, 200, 300]).about("the time for which a link is down"),

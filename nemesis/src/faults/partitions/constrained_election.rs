@@ -32,6 +32,7 @@ pub(crate) const CONSTRAINED_ELECTION: Fault = Fault {
     name: "constrained-election",
     noun: "constrained election",
     about: "isolate the target node; the only node connected to a majority lacks recently committed entries",
+    simpler: Some(&super::shapes::PARTITION),
     targets: &[Target::Leader, Target::One],
     params: &[Param::number("lag_ms", [0, 10_000], &[300, 600])
         .about("how long the node is isolated while the others commit entries")],

@@ -48,6 +48,7 @@ pub(crate) const PARTITION_ONE_WAY: Fault = Fault {
     name: "partition-one-way",
     noun: "outbound partition",
     about: "drop all packets from the target nodes to other nodes; packets to the target nodes still arrive",
+    simpler: Some(&PARTITION),
     mechanism: Mechanism::Cut(ExpectedService::Uncertain, |nodes, targets, _| {
         all_links(nodes).filter(|link| is_among(targets, link.from) && !is_among(targets, link.to)).collect()
     }),
@@ -65,6 +66,7 @@ pub(crate) const PARTITION_DEAF: Fault = Fault {
     name: "partition-deaf",
     noun: "inbound partition",
     about: "drop all packets from other nodes to the target nodes; packets from the target nodes still arrive",
+    simpler: Some(&PARTITION),
     mechanism: Mechanism::Cut(ExpectedService::Uncertain, |nodes, targets, _| {
         all_links(nodes).filter(|link| !is_among(targets, link.from) && is_among(targets, link.to)).collect()
     }),
@@ -96,6 +98,7 @@ pub(crate) const PARTITION_RING: Fault = Fault {
     name: "partition-ring",
     noun: "ring partition",
     about: "cut links so that every node receives messages from a majority, but no two nodes from the same one",
+    simpler: Some(&PARTITION),
     targets: &[Target::All],
     nodes_min: 3,
     mechanism: Mechanism::Cut(ExpectedService::Uncertain, ring),
@@ -134,6 +137,7 @@ pub(crate) const PARTITION_BRIDGE: Fault = Fault {
     name: "partition-bridge",
     noun: "bridge partition",
     about: "split the other nodes into two halves that are connected only through the target nodes",
+    simpler: Some(&PARTITION),
     targets: &[Target::One, Target::Leader],
     nodes_min: 3,
     mechanism: Mechanism::Cut(ExpectedService::Uncertain, bridge),
@@ -165,6 +169,7 @@ pub(crate) const PARTITION_CHAIN: Fault = Fault {
     name: "partition-chain",
     noun: "cut link",
     about: "cut the link between the target node and one other node; both stay connected to all other nodes",
+    simpler: Some(&PARTITION),
     targets: &[Target::Leader, Target::One],
     nodes_min: 3,
     mechanism: Mechanism::Cut(ExpectedService::Majority, chain),
@@ -196,6 +201,7 @@ pub(crate) const PARTITION_HUB: Fault = Fault {
     name: "partition-hub",
     noun: "hub partition",
     about: "connect three nodes with each other, and every other node to only one of them",
+    simpler: Some(&PARTITION),
     targets: &[Target::All],
     nodes_min: 5,
     mechanism: Mechanism::Cut(ExpectedService::Uncertain, hub),
@@ -237,6 +243,7 @@ pub(crate) const PARTITION_STAR: Fault = Fault {
     name: "partition-star",
     noun: "star partition",
     about: "connect all nodes only to one central node, which is not the target",
+    simpler: Some(&PARTITION),
     targets: &[Target::Leader, Target::One],
     nodes_min: 3,
     mechanism: Mechanism::Cut(ExpectedService::Uncertain, star),
@@ -259,6 +266,7 @@ pub(crate) const PARTITION_HALVES: Fault = Fault {
     name: "partition-halves",
     noun: "split into halves",
     about: "split the cluster into two halves without a majority; if the number of nodes is odd, one node is isolated",
+    simpler: Some(&PARTITION),
     targets: &[Target::All],
     mechanism: Mechanism::Cut(ExpectedService::Unavailable, halves),
     ..SHAPE
@@ -283,6 +291,7 @@ pub(crate) const PARTITION_ISLAND: Fault = Fault {
     name: "partition-island",
     noun: "fully isolated node",
     about: "cut the target nodes off from all other nodes and from clients, in both directions",
+    simpler: Some(&PARTITION),
     mechanism: Mechanism::Cut(ExpectedService::Majority, |nodes, targets, _| {
         let to_other_nodes =
             all_links(nodes).filter(|link| is_among(targets, link.from) != is_among(targets, link.to));
@@ -300,6 +309,7 @@ pub(crate) const PARTITION_CLIENTS: Fault = Fault {
     name: "partition-clients",
     noun: "partition from clients",
     about: "cut the target nodes off from clients, in both directions; all nodes stay connected with each other",
+    simpler: Some(&PARTITION),
     targets: &[Target::Leader, Target::One],
     nodes_min: 1,
     mechanism: Mechanism::Cut(ExpectedService::Majority, |_, targets, _| client_links(targets).collect()),

@@ -27,6 +27,7 @@ pub(crate) const CRASH_AT: Fault = Fault {
     name: "crash-at",
     noun: "crash at a failpoint",
     about: "crash the target nodes at a chosen point in their code, then restart them",
+    simpler: Some(&super::kill::KILL),
     wording: Wording::OF_EFFECT.with(Remark::Settings),
     targets: &[Target::Leader, Target::One],
     params: &[

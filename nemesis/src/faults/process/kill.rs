@@ -49,6 +49,7 @@ pub(crate) const STOP: Fault = Fault {
     name: "stop",
     noun: "shutdown",
     about: "stop the target nodes with SIGTERM, and with SIGKILL after a deadline, then restart them",
+    simpler: Some(&KILL),
     wording: Wording::new("NODES got SIGTERM", "NODES WAS restarted").with_handover(),
     params: &[Param::number("deadline_ms", [1, 600_000], &[3_000]).about("the time from SIGTERM to SIGKILL")],
     mechanism: Mechanism::Custom(stop_targets, Some(|_, _, _| FaultModel::Stop)),
@@ -89,6 +90,7 @@ pub(crate) const RESTART_STORM: Fault = Fault {
     name: "restart-storm",
     noun: "restart storm",
     about: "kill the target nodes with SIGKILL and restart them at once, repeatedly",
+    simpler: Some(&KILL),
     wording: Wording::new("NODES began to be killed and restarted repeatedly", "the restarts of NODES ended"),
     params: &[Param::number("period_ms", [50, 60_000], &[200, 500, 1_200])
         .about("the time between two restarts of a node")],

@@ -35,6 +35,7 @@ pub(crate) const PAUSE_THREAD: Fault = Fault {
     name: "pause-thread",
     noun: "paused thread",
     about: "pause one thread of the target nodes at a place in their program while the others continue; needs a stepped run",
+    simpler: Some(&super::kill::KILL),
     wording: Wording::new("one thread of NODES was paused", "that thread of NODES was resumed")
         .with(Remark::Settings),
     targets: &[Target::Leader, Target::One, Target::All],
