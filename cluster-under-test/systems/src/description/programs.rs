@@ -2,6 +2,7 @@
 
 use std::ffi::OsString;
 use std::io;
+use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
@@ -358,7 +359,17 @@ impl Placeholders<'_> {
     /// Like [`command`](Self::command), for a program of this machine.
     pub(super) fn host_command(&self, field: &str, arguments: &[CommandArgument]) -> io::Result<Command> {
         let path = self.program(field, arguments).map_err(|error| io::Error::other(error.message))?;
-        let mut command = self.with_environment(path);
+        let mut command = self.with_environment(path.clone());
+        // etcd logs its arguments, so the length of the cache's path would move its garbage collections. The
+        // directory of a download comes first in `PATH`, so its program can be started by name, as by a shell.
+        let is_downloaded =
+            self.node.program.as_ref().is_some_and(|own| own.package.is_some() && own.path == path);
+        if is_downloaded
+            && sandbox::time::stepper::is_on()
+            && let Some(name) = path.file_name()
+        {
+            command.arg0(name);
+        }
         command.args(self.arguments(&arguments[1..]));
         Ok(command)
     }
