@@ -19,7 +19,6 @@ use crate::plan::Plan;
 use crate::report::{NextSteps, live};
 use crate::results::judgement::Judgement;
 use crate::results::locate::locate;
-use crate::spec::left_out::LeftOut;
 use crate::spec::refuse_unused;
 
 mod check;
@@ -187,16 +186,6 @@ fn print(text: &str) -> Result<()> {
 /// Prints sentences, which wrap at the width of the terminal. JSON, files and commands must not wrap.
 fn print_wrapped(text: &str) -> Result<()> {
     print(&wrap::for_stream(text, io::stdout()))
-}
-
-/// Prints the report of repeated runs, as JSON or as text, with what the runs have left out.
-fn print_report(is_json: bool, mut object: serde_json::Value, text: &str, left_out: &LeftOut) -> Result<()> {
-    object["left_out"] = serde_json::json!(left_out);
-    if is_json {
-        print(&format!("{object}\n"))
-    } else {
-        print_wrapped(&format!("{text}{}", left_out.to_text()))
-    }
 }
 
 /// What the user can do after the verdict.

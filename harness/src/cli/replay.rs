@@ -19,6 +19,7 @@ use crate::failures::Occurrence;
 use crate::report::{self, labelled, print_labelled, print_progress};
 use crate::reproduce::failure::RunFailure;
 use crate::reproduce::local::LocalSystem;
+use crate::reproduce::named::Named;
 use crate::reproduce::plans::Plans;
 use crate::reproduce::recurrence::{Caveat, Conclusion, RecurrenceTest, Sample, TestResult};
 use crate::reproduce::replay::{ReplayOutcome, Replays};
@@ -86,10 +87,23 @@ fn as_recorded(argument: clap::Arg) -> clap::Arg {
     argument.help(text).long_help(None).hide(is_refused).help_heading("In place of the recorded options")
 }
 
+impl ReplayArgs {
+    /// The arguments with which another command opens the same failure.
+    fn subject(&self) -> String {
+        let results = &self.locations.results;
+        let mut words = super::path_argument(self.run.as_ref().unwrap_or(&results.join("latest")));
+        if results != "results" {
+            words += &format!(" --results {}", super::path_argument(results));
+        }
+        words
+    }
+}
+
 pub(super) fn run(args: &ReplayArgs) -> Result<ExitCode> {
     let (replacements, settings) = settings::divide(&args.options)?;
     let path = args.locations.or_latest(args.run.as_ref())?;
-    let mut named = args.locations.open_shrunk(&path)?;
+    let mut named =
+        if args.until.is_some() { Named::open(&path)? } else { args.locations.open_shrunk(&path)? };
     let recorded_plan = named.record.as_ref().and_then(|record| record.plan.as_ref());
     let stays_stepped =
         recorded_plan.is_some_and(|plan| plan.stepped) && args.options.mode != Some(Mode::RealTime);
@@ -126,7 +140,7 @@ pub(super) fn run(args: &ReplayArgs) -> Result<ExitCode> {
     };
     cancel_on_signals()?;
     let result = test.run()?;
-    print_result(&result, test.failure, &plans, &changes.to_options(), args.json)
+    print_result(&result, test.failure, &plans, &changes.to_options(), args)
 }
 
 /// Says, before any run, that this machine will not repeat a stepped record, and what would help.
@@ -193,14 +207,15 @@ fn print_result(
     failure: Option<&Occurrence>,
     plans: &Plans,
     changes: &str,
-    as_json: bool,
+    args: &ReplayArgs,
 ) -> Result<ExitCode> {
     let TestResult { conclusion, caveat, sample, unchanged, in_real_time } = result;
     let Sample { replays, planned, failed, exactness, .. } = sample;
     let verdict = conclusion.verdict();
     let warning = caveat.as_ref().map(warning);
 
-    let mut text = plans.local.as_ref().map(LocalSystem::to_text).unwrap_or_default();
+    let mut text = plans.recorded.left_out.to_text();
+    text += &plans.local.as_ref().map(LocalSystem::to_text).unwrap_or_default();
     let mut add = |label: &str, lines: &[String]| text.push_str(&labelled(label, 9, lines));
     add("failure", failure.map(Occurrence::title).as_slice());
     add("replays", &replays.lines());
@@ -219,18 +234,20 @@ fn print_result(
         Vec::from_iter(replays.0.iter().filter(|replay| replay.outcome == ReplayOutcome::Recurred));
     let first = recurred.first().and_then(|replay| replay.run.as_deref());
     if let Some(run) = first.or(failed.as_ref().map(RunDir::path)) {
-        for command in ["explain", "shrink"] {
-            add(command, &[format!("{} {command} {}", super::program(), super::path_argument(run))]);
-        }
+        // `replay` and `close` find a shrunk scenario by its failure, and the new run would be another one.
+        let is_same_failure = *conclusion == Conclusion::Recurred && args.options == RunSpec::default();
+        let subject = if is_same_failure { args.subject() } else { super::path_argument(run) };
+        add("explain", &[format!("{} explain {}", super::program(), super::path_argument(run))]);
+        add("shrink", &[format!("{} shrink {subject}", super::program())]);
     }
 
     let object = json!({
         "format": 2, "verdict": verdict, "conclusion": conclusion, "reproduced": recurred.len(),
         "rate": replays.rate(), "planned": planned, "runs": replays, "exact": exactness,
         "in_real_time": in_real_time, "ran": plans.local, "warning": warning, "changes": changes,
-        "unchanged": unchanged,
+        "unchanged": unchanged, "left_out": plans.recorded.left_out,
     });
-    let printed = super::print_report(as_json, object, &text, &plans.recorded.left_out);
+    let printed = if args.json { super::print(&format!("{object}\n")) } else { super::print_wrapped(&text) };
     if verdict == Verdict::Unknown && failure.is_some() {
         return printed.map(|()| ExitCode::from(INCONCLUSIVE));
     }

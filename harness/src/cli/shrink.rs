@@ -148,6 +148,13 @@ fn failure_in(named: &Named, path: &Path, args: &ShrinkArgs) -> Result<RunFailur
     if let Some(first) = named.failures.iter().find(|failure| failure.symptom.is_of_system()) {
         return Ok(first.clone());
     }
+    if let Some(doubt) = named.failures.first() {
+        let message = format!(
+            "{} is an unknown result, and only violations and exits can be shrunk",
+            doubt.occurrence.title()
+        );
+        return Err(Error::usage(message).help("`replay` and `close` use its scenario as it was recorded"));
+    }
     let (Some(stored), None) = (&named.stored, &named.record) else { return Err(named::no_failure(path)) };
     print_progress("the file has no run, so its scenario runs until it fails");
     let programs = programs_for(stored, &args.replacements, args.allow_programs)?;

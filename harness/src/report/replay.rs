@@ -39,7 +39,7 @@ pub(crate) fn summary(exactness: &Exactness) -> String {
     }
     let same = format!("the same run as the record ({})", compared.join(", "));
     match exactness.until {
-        Some(time) => format!("{same} until {}, when one of them was stopped", seconds(time)),
+        Some(time) => format!("{same} before {}, when one of them was stopped", seconds(time)),
         None => same,
     }
 }
@@ -126,7 +126,7 @@ fn whereabouts(FrozenNode { processes, directory, .. }: &FrozenNode) -> String {
     let mut parts = Vec::new();
     for process in processes {
         let obstacle =
-            if process.is_released { "" } else { " (stuck in the kernel, so no debugger can attach)" };
+            if process.is_released { "" } else { " (waits in the kernel; a debugger needs another moment)" };
         let name = if processes.len() > 1 { format!(" {}", process.name) } else { String::new() };
         parts.push(format!("pid {}{name}{obstacle}", process.pid));
     }

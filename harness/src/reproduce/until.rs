@@ -3,8 +3,10 @@
 use std::str::FromStr;
 use std::time::Duration;
 
-use evidence::history::{Event, History, Time};
+use evidence::Evidence;
+use evidence::history::{Event, History, NodeId, Time};
 use evidence::text::seconds;
+use evidence::trace::TraceEvent;
 use systems::error::{Error, Result};
 
 use super::failure::RunFailure;
@@ -12,6 +14,8 @@ use crate::results::argument::Record;
 use crate::run::cluster::{ERROR_PERIOD, SUPERVISION_PERIOD};
 use crate::run::freeze::FreezePoint;
 use crate::spec::Span;
+
+const MS: Time = 1_000_000;
 
 /// The value of `--until`.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -64,9 +68,7 @@ impl Until {
                     return Err(Error::usage("--until violation: the record has no violation with a time")
                         .help("name a step, or a time that `harness explain` prints"));
                 };
-                let delay = detection_delay(&record.evidence.history, proven);
-                let earliest = Duration::from_nanos(proven).saturating_sub(delay);
-                Ok(FreezePoint::Millisecond((earliest.as_millis() as u64).saturating_sub(1)))
+                Ok(FreezePoint::Millisecond(millisecond_before(&record.evidence, proven)))
             }
             (Self::Violation, None) => Err(Error::usage(
                 "--until violation needs the record of a stepped run with the same settings",
@@ -85,7 +87,7 @@ fn check_within(point: FreezePoint, record: &Record) -> Result<()> {
     let last_step = last.number.unwrap_or_default();
     let is_within = match point {
         FreezePoint::Step(number) => number <= last_step,
-        FreezePoint::Millisecond(ms) => ms <= end / 1_000_000,
+        FreezePoint::Millisecond(ms) => ms <= end / MS,
     };
     if is_within {
         return Ok(());
@@ -93,17 +95,40 @@ fn check_within(point: FreezePoint, record: &Record) -> Result<()> {
     Err(Error::usage(format!("--until: the run has only {last_step} steps, and ends at {}", seconds(end))))
 }
 
-/// How long before its proof a violation can have happened. The harness polls for crashes, and a debugger needs
-/// the process while it is still alive.
-fn detection_delay(history: &History, proven: Time) -> Duration {
-    let incident = history.incidents().iter().find(|(_, event)| event.time() == proven);
-    match incident {
-        Some((_, Event::UnexpectedExit { .. })) => 2 * SUPERVISION_PERIOD,
-        Some((_, Event::NodeError { .. } | Event::ChildCrash { .. })) => {
-            2 * SUPERVISION_PERIOD + ERROR_PERIOD
+/// The last millisecond that certainly precedes the violation that was proven at this time.
+fn millisecond_before(evidence: &Evidence, proven: Time) -> u64 {
+    let before_proof = (proven / MS).saturating_sub(1);
+    let Some((node, delay)) = crash_noticed_at(&evidence.history, proven) else { return before_proof };
+    // A debugger needs the process alive, and many crashes come right after a restart.
+    let mut started = 0;
+    for trace in evidence.traces.iter().filter(|trace| trace.node() == node) {
+        for line in trace.lines() {
+            let time = evidence.history.time_of(line.at_ns);
+            if matches!(line.event, TraceEvent::Boot { .. }) && time < proven {
+                started = time / MS;
+            }
         }
-        _ => Duration::ZERO,
     }
+    before_proof.saturating_sub(delay.as_millis() as u64).max(started)
+}
+
+/// If a crash was recorded at this time, returns its node, and how much earlier it can have happened: the
+/// harness polls for exits, and waits whether one follows a panic.
+fn crash_noticed_at(history: &History, time: Time) -> Option<(NodeId, Duration)> {
+    let mut survived = None;
+    for (_, event) in history.incidents() {
+        if event.time() < time || event.time() / MS > time / MS {
+            continue;
+        }
+        match *event {
+            Event::UnexpectedExit { node, .. } => return Some((node, 2 * SUPERVISION_PERIOD)),
+            Event::NodeError { node, panic: true, .. } | Event::ChildCrash { node, .. } => {
+                survived = Some((node, 2 * SUPERVISION_PERIOD + ERROR_PERIOD));
+            }
+            _ => {}
+        }
+    }
+    survived
 }
 
 #[cfg(test)]

@@ -13,7 +13,7 @@ use systems::error::Result;
 use super::cluster::RunningCluster;
 use super::event::{self, FrozenNode, FrozenRun, Stage};
 use super::step_controller::Trigger;
-use super::{monotonic_ns, warn};
+use super::{monotonic_ns, stepping, warn};
 use crate::results::argument::Record;
 use crate::results::exact::Exactness;
 use crate::results::run_dir::RunDir;
@@ -68,6 +68,6 @@ impl FreezeRequest {
 
     fn compare(&self, run: &RunDir, time: Time) -> Result<Option<Exactness>> {
         let Some(record) = &self.record else { return Ok(None) };
-        Exactness::of_frozen(record, &Record::of_run(run)?, time).map(Some)
+        Exactness::of_frozen(record, &Record::of_run(run)?, &stepping::circumstances(), time).map(Some)
     }
 }

@@ -55,7 +55,19 @@ pub(super) fn with_outer_paths(mut error: Error, seen_by_nodes: &RunDir, run: &R
 /// Ends the fixed order of the threads, and returns what the history must say about the run. `inexact` is a
 /// reason that the stepper cannot know.
 pub(super) fn finish(inexact: Option<String>, stopped: Option<Time>, options: RunOptions<'_>) -> Stepping {
-    let inexact = stepper::end_fixed_order().map(|reason| reason.to_string()).or(inexact);
+    let circumstances = circumstances();
+    Stepping {
+        inexact: circumstances.inexact.or(inexact),
+        stopped,
+        keep_going: options.keep_going,
+        watched: options.until.map(|symptom| serde_json::json!(symptom).to_string()),
+        ..circumstances
+    }
+}
+
+/// Ends the fixed order, and returns what may differ between two machines.
+pub(super) fn circumstances() -> Stepping {
+    let inexact = stepper::end_fixed_order().map(|reason| reason.to_string());
     let read = |path| std::fs::read_to_string(path).unwrap_or_default();
     let cpus = read("/proc/cpuinfo");
     let model = cpus.lines().find_map(|line| line.strip_prefix("model name")?.split_once(':'));
@@ -63,12 +75,10 @@ pub(super) fn finish(inexact: Option<String>, stopped: Option<Time>, options: Ru
     harness.truncate(16);
     Stepping {
         inexact,
-        stopped,
-        keep_going: options.keep_going,
         path: sha256_of(std::env::var_os("PATH").unwrap_or_default().as_encoded_bytes())[..16].to_owned(),
-        watched: options.until.map(|symptom| serde_json::json!(symptom).to_string()),
         harness,
         kernel: read("/proc/sys/kernel/osrelease").trim().to_owned(),
         cpu: model.map_or("", |(_, name)| name.trim()).to_owned(),
+        ..Stepping::default()
     }
 }

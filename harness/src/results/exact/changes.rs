@@ -3,6 +3,7 @@
 use std::fmt;
 use std::path::PathBuf;
 
+use evidence::history::Stepping;
 use evidence::text::log_lines::printable;
 use serde::Serialize;
 
@@ -28,11 +29,12 @@ pub(crate) enum Change {
     Cpu,
 }
 
-pub(super) fn between(recorded: &Record, replayed: &Record) -> Vec<Change> {
+/// `stepping` is that of the replay, whose history does not have it yet if it is frozen.
+pub(super) fn between(recorded: &Record, replayed: &Record, stepping: Option<&Stepping>) -> Vec<Change> {
     let mut changes = Vec::new();
-    let inexact = |record: &Record| record.stepping()?.inexact.clone();
-    changes.extend(inexact(recorded).map(Change::RecordIsInexact));
-    changes.extend(inexact(replayed).map(Change::ReplayIsInexact));
+    let inexact = |stepping: Option<&Stepping>| stepping?.inexact.clone();
+    changes.extend(inexact(recorded.stepping()).map(Change::RecordIsInexact));
+    changes.extend(inexact(stepping).map(Change::ReplayIsInexact));
     let mut add = |change, has_changed: bool| changes.extend(has_changed.then_some(change));
 
     if let (Some(one), Some(other)) = (&recorded.plan, &replayed.plan) {
@@ -42,7 +44,7 @@ pub(super) fn between(recorded: &Record, replayed: &Record) -> Vec<Change> {
         add(Change::Description, old != new);
         add(Change::Settings, one.settings != other.settings);
     }
-    if let (Some(one), Some(other)) = (recorded.stepping(), replayed.stepping()) {
+    if let (Some(one), Some(other)) = (recorded.stepping(), stepping) {
         add(Change::Harness, one.harness != other.harness);
         add(Change::SearchPath, one.path != other.path);
         add(Change::Kernel, one.kernel != other.kernel);

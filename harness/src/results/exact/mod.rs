@@ -101,16 +101,31 @@ impl Exactness {
         } else {
             Ends::new(recorded_end, replayed_end)
         };
-        Self::compare(recorded, replayed, ends)
+        Self::compare(recorded, replayed, replayed.stepping(), ends)
     }
 
     /// Compares a replay that is frozen at this time. A freeze after a step holds back the rest of its
     /// millisecond, so that one is left out.
-    pub(crate) fn of_frozen(recorded: &Record, replayed: &Record, time: Time) -> Result<Self> {
-        Self::compare(recorded, replayed, Ends::new(recorded.early_end(), Some(whole_ms(time))))
+    pub(crate) fn of_frozen(
+        recorded: &Record,
+        replayed: &Record,
+        stepping: &Stepping,
+        time: Time,
+    ) -> Result<Self> {
+        Self::compare(
+            recorded,
+            replayed,
+            Some(stepping),
+            Ends::new(recorded.early_end(), Some(whole_ms(time))),
+        )
     }
 
-    fn compare(recorded: &Record, replayed: &Record, ends: Ends) -> Result<Self> {
+    fn compare(
+        recorded: &Record,
+        replayed: &Record,
+        stepping: Option<&Stepping>,
+        ends: Ends,
+    ) -> Result<Self> {
         let end = ends.recorded.max(ends.replayed);
         let history = &recorded.evidence.history;
         let mut exactness = Self {
@@ -119,7 +134,7 @@ impl Exactness {
             until: (end < whole_ms(Time::MAX)).then_some(end),
             divergence: None,
             logs: Logs::NotCompared,
-            changes: changes::between(recorded, replayed),
+            changes: changes::between(recorded, replayed, stepping),
         };
         // A run that was killed has not written its last steps.
         if recorded.stepping().is_some()

@@ -11,6 +11,8 @@ use serde::{Deserialize, Serialize};
 
 use super::HARNESS;
 use super::idle::ThreadTable;
+use crate::os::proc;
+use crate::time::probe;
 use crate::time::skew::unhooked::name;
 
 /// The real time that threads get to stop. One that waits for a frozen disk never does, and stays traced.
@@ -60,9 +62,15 @@ pub(super) fn processes(table: &ThreadTable, machine: usize) -> Vec<HostProcess>
     let is_traced = |pid: Pid| table.threads.values().any(|thread| thread.process == pid);
     let mut processes = Vec::new();
     for (&pid, process) in &table.processes {
-        if process.machine == machine && processes.len() < LISTED_MAX {
+        if process.machine == machine && !is_clock_probe(pid) && processes.len() < LISTED_MAX {
             processes.push(HostProcess { pid: pid.as_raw(), name: name(pid), is_released: !is_traced(pid) });
         }
     }
     processes
+}
+
+/// The probe shares the clocks of a node, but belongs to the harness.
+fn is_clock_probe(pid: Pid) -> bool {
+    let arguments = proc::text(pid, "cmdline").ok().flatten().unwrap_or_default();
+    arguments.split('\0').next() == Some(probe::ARGUMENT)
 }
