@@ -209,16 +209,23 @@ impl<'a> Nodes<'a> {
     }
 
     /// Counts the campaigns that a node lost, at the time of the last. Even one matters, as it raises the term.
-    fn lost_campaigns(&self, node: NodeId, from: Time, until: Time) -> Option<Line> {
+    fn lost_campaigns(&self, node: NodeId, from: Time, until: Time) -> Vec<Line> {
         let has_won = |term| self.leaders.iter().any(|leader| leader.node == node && leader.term == term);
         let mut lost = self.campaigns(node, from, until);
         lost.retain(|&(_, term)| self.known(term).is_some() && !has_won(term));
-        let &(at, term) = lost.last()?;
-        let text = match lost.len() {
-            1 => format!("{node} campaigned in vain for term {term}"),
-            number => format!("{node} had campaigned in vain {number} times, up to term {term}"),
-        };
-        Some(Line::new(at, Topic::Detail, text))
+        // A count that spanned an election would move the earlier campaigns behind it.
+        let has_election =
+            |from, until| self.leaders.iter().any(|leader| (from..until).contains(&leader.from));
+        let mut lines = Vec::new();
+        for series in lost.chunk_by(|one, next| !has_election(one.0, next.0)) {
+            let (at, term) = series[series.len() - 1];
+            let text = match series.len() {
+                1 => format!("{node} campaigned in vain for term {term}"),
+                number => format!("{node} had campaigned in vain {number} times, up to term {term}"),
+            };
+            lines.push(Line::new(at, Topic::Detail, text));
+        }
+        lines
     }
 
     /// Counts a node's rounds of PreVotes, at the time of the last.
@@ -304,17 +311,24 @@ impl<'a> Nodes<'a> {
     /// Describes the nodes that exited without a fault that ends them. The restart is part of the same line,
     /// so that no story can leave it out.
     fn exits(&self, stretch: &Range<Time>) -> Vec<Line> {
-        let mut exits = BTreeMap::<NodeId, (Line, usize)>::new();
+        // Exits with and without a restart are counted apart, or a dead node would seem to have recovered.
+        let mut exits = BTreeMap::<(NodeId, bool), (Line, usize)>::new();
         for (_, event) in self.evidence.history.incidents() {
             if let Event::UnexpectedExit { time, node, crash, .. } = *event
                 && stretch.contains(&time)
             {
                 let mut text = format!("{node} {}", if crash { "crashed" } else { "exited by itself" });
                 let mut later = self.of_node(node, time, Time::MAX);
-                if let Some((at, _)) = later.find(|(_, event)| matches!(event, TraceEvent::Boot { .. })) {
+                let restart = later.find(|(_, event)| matches!(event, TraceEvent::Boot { .. }));
+                if let Some((at, _)) = restart {
                     text += &format!(", and was down until {}", tenths(at));
+                } else if exits.contains_key(&(node, true)) {
+                    text += " again, and stayed down";
                 }
-                exits.entry(node).or_insert((Line::new(time, Topic::Damage, text), 0)).1 += 1;
+                exits
+                    .entry((node, restart.is_some()))
+                    .or_insert((Line::new(time, Topic::Damage, text), 0))
+                    .1 += 1;
             }
         }
         exits.into_values().map(first_of).collect()

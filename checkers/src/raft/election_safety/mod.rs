@@ -79,7 +79,10 @@ fn report<'a>(violations: &mut Violations<'a>, group: RaftGroup<'_>, term: Term,
     let mut text = vec![headline];
     text.extend(places.iter().map(|&place| format!("{} became leader", when(evidence, place))));
     text.extend(pattern_hint(evidence, places));
-    violations.add_text(kind, None, places, text);
+
+    // The violation is dated by the end of its proof, and later wins of the term add nothing to that.
+    let second = places.iter().position(|place| place.node() != places[0].node()).unwrap_or(1);
+    violations.add_text(kind, None, &places[..=second], text);
 }
 
 /// Returns a hint that the violation may be a false alarm. If the terms and roles were read from the log

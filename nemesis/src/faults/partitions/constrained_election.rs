@@ -17,6 +17,7 @@
 use std::collections::BTreeSet;
 
 use evidence::history::NodeId;
+use evidence::text::wording::Wording;
 use rand::seq::IndexedRandom;
 use sandbox::net::Link;
 
@@ -33,6 +34,11 @@ pub(crate) const CONSTRAINED_ELECTION: Fault = Fault {
     noun: "constrained election",
     about: "isolate the target node; the only node connected to a majority lacks recently committed entries",
     simpler: Some(&super::shapes::PARTITION),
+    // The recorded effect has only the second cut.
+    wording: Wording::new(
+        "a node was cut off until it lagged; then NODES WAS cut off, and the rest reached only the lagging node",
+        "the cuts of that constrained election were healed",
+    ),
     targets: &[Target::Leader, Target::One],
     params: &[Param::number("lag_ms", [0, 10_000], &[300, 600])
         .about("how long the node is isolated while the others commit entries")],
