@@ -89,8 +89,8 @@ fn boot_in_sandbox(sandbox: &Sandbox, directory: &Path, seed: u64) -> Result<Dur
     let began = Instant::now();
     let network = harness::run::network(&plan, sandbox, None)?;
     let cluster = RunningCluster::new(&plan, &run, network)?;
-    cluster.node_ids().into_iter().try_for_each(|node| cluster.start_first(node))?;
-    first_write(cluster.spec(NodeId(1)), began)
+    cluster.specs.ids().into_iter().try_for_each(|node| cluster.nodes.start_first(node))?;
+    first_write(cluster.specs.of(NodeId(1)), began)
 }
 
 /// Boots the nodes without the sandbox. Each node is a plain process with its own loopback address.

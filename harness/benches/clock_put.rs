@@ -97,8 +97,8 @@ fn puts(
         let admitted = harness::plan::consent::Admitted::plan(plan.clone(), false)?;
         let cluster = harness::run::cluster::RunningCluster::new(&admitted, &run, network)?;
         harness::run::boot::boot(&plan, &cluster, &StopRequest::default()).await?;
-        let node = cluster.spec(NodeId(1));
-        let mut client = cluster.system().client(node, plan.client_options());
+        let node = cluster.specs.of(NodeId(1));
+        let mut client = cluster.specs.system().client(node, plan.client_options());
         let mut times = Vec::new();
         for value in 0..WARM_UP + PUTS {
             let began = Instant::now();
@@ -109,7 +109,7 @@ fn puts(
                 other => return Err(format!("a put ended as {other:?}").into()),
             }
         }
-        cluster.stop_all();
+        cluster.nodes.stop_all();
         Ok(times)
     })
 }

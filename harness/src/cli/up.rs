@@ -90,14 +90,14 @@ pub(super) fn run(args: &UpArgs) -> Result<ExitCode> {
         let logs = super::short_path(directory.path());
         super::print(&format!("  logs     {logs}\n  stop     Ctrl-C\n"))?;
 
-        let mut last_leader = cluster.observer().leader();
+        let mut last_leader = cluster.observer.leader();
         while stop.sleep(POLL_INTERVAL).await {
-            for exit in cluster.unexpected_exits() {
+            for exit in cluster.supervisor.unexpected_exits() {
                 let log = exit.log.iter().map(|line| format!("           {}\n", plain::one_line(line)));
                 let log = log.collect::<String>();
                 super::print(&format!("  died     {}: {}\n{log}", exit.node, exit.status))?;
             }
-            let leader = cluster.observer().leader();
+            let leader = cluster.observer.leader();
             if let Some((node, term)) = leader
                 && leader != last_leader
             {
@@ -106,7 +106,7 @@ pub(super) fn run(args: &UpArgs) -> Result<ExitCode> {
                 last_leader = leader;
             }
         }
-        cluster.stop_all();
+        cluster.nodes.stop_all();
         directory.free_space(&plan);
         Ok(ExitCode::SUCCESS)
     })

@@ -55,22 +55,22 @@ pub async fn boot(plan: &Plan, cluster: &RunningCluster, stop: &StopRequest) -> 
     let probe = Probe::of(plan)?;
     let began = Instant::now();
     // The servers may need the other nodes, so they come last.
-    let servers = cluster.server_ids();
-    let mut all = cluster.node_ids();
+    let servers = cluster.specs.servers();
+    let mut all = cluster.specs.ids();
     all.sort_by_key(|node| servers.contains(node));
     let mut nodes = all.clone();
     let late = plan.schedule.late_founder();
     nodes.retain(|&node| Some(node) != late);
-    let in_order = |node| cluster.system_of(node).starts_in_order();
+    let in_order = |node| cluster.specs.system_of(node).starts_in_order();
     for &node in &nodes {
         if !in_order(node) {
-            cluster.start_first(node)?;
+            cluster.nodes.start_first(node)?;
         }
     }
     let serve = async |nodes: &[NodeId]| {
         for &node in nodes {
             if in_order(node) {
-                cluster.start_first(node)?;
+                cluster.nodes.start_first(node)?;
             }
             let is_last = nodes.last() == Some(&node);
             tokio::select! {
@@ -83,13 +83,13 @@ pub async fn boot(plan: &Plan, cluster: &RunningCluster, stop: &StopRequest) -> 
     match late {
         None => serve(&nodes).await?,
         Some(late) => {
-            let limit = Duration::from_secs(cluster.system().node.boot_limit_s) / LATE_FOUNDER_PART;
+            let limit = Duration::from_secs(cluster.specs.system().node.boot_limit_s) / LATE_FOUNDER_PART;
             match timeout(limit, serve(&nodes)).await {
                 Ok(served) => served?,
                 // Some systems do not serve until all initial members have started. Start the last one too;
                 // its fault is skipped.
                 Err(_) => {
-                    cluster.start_first(late)?;
+                    cluster.nodes.start_first(late)?;
                     nodes = all;
                     serve(&nodes).await?;
                 }
@@ -100,7 +100,7 @@ pub async fn boot(plan: &Plan, cluster: &RunningCluster, stop: &StopRequest) -> 
     prepare_clients(plan, cluster, first).await?;
     // The observer reads the leader from the traces, so it finds the leader with a short delay.
     let waiting_since = Instant::now();
-    while cluster.observer().leader().is_none() && waiting_since.elapsed() < OBSERVER_LIMIT {
+    while cluster.observer.leader().is_none() && waiting_since.elapsed() < OBSERVER_LIMIT {
         sleep(RETRY_PERIOD).await;
     }
     event::enter(Stage::Booted {
@@ -115,27 +115,27 @@ pub async fn boot(plan: &Plan, cluster: &RunningCluster, stop: &StopRequest) -> 
 /// Lets a client of each workload prepare the system, through this node.
 async fn prepare_clients(plan: &Plan, cluster: &RunningCluster, node: NodeId) -> Result<()> {
     for workload in plan.workloads() {
-        let mut client = cluster.client(node, plan.client_options_for(workload));
+        let mut client = cluster.specs.client(node, plan.client_options_for(workload));
         client.prepare().await.map_err(|reason| {
             Error::harness(format!("all nodes serve, but the preparation of the clients failed: {reason}"))
-                .help(log_excerpts(cluster.specs(), node))
+                .help(log_excerpts(cluster.specs.iter(), node))
         })?;
     }
     Ok(())
 }
 
 pub(super) fn leader(cluster: &RunningCluster) -> Option<Leader> {
-    let (node, term) = cluster.observer().leader()?;
-    Some(Leader { node, term: cluster.system().has_terms().then_some(term) })
+    let (node, term) = cluster.observer.leader()?;
+    Some(Leader { node, term: cluster.specs.system().has_terms().then_some(term) })
 }
 
 /// Without namespaces, the nodes share the ports of this machine. They would report a conflict later, and
 /// less clearly.
 fn check_client_port(cluster: &RunningCluster) -> Result<()> {
-    let Some(port) = cluster.system().client.port() else {
+    let Some(port) = cluster.specs.system().client.port() else {
         return Ok(());
     };
-    foreign::check_port((cluster.network().address(Endpoint::Harness), port).into()).map_err(|error| {
+    foreign::check_port((cluster.network.address(Endpoint::Harness), port).into()).map_err(|error| {
         Error::harness(format!("the nodes cannot listen on port {port}: {error}"))
             .help("use another port, from 1024; or let the program that has it listen only on 127.0.0.1")
     })
@@ -151,17 +151,18 @@ async fn wait_until_serving(
     began: Instant,
     stop: &StopRequest,
 ) -> Result<()> {
-    let limit_s = cluster.system().of_each_group().map(|group| group.node.boot_limit_s).max().unwrap_or(0);
+    let limit_s =
+        cluster.specs.system().of_each_group().map(|group| group.node.boot_limit_s).max().unwrap_or(0);
     let mut options = first_probe_options(plan);
-    let mut client = cluster.client(node, options);
+    let mut client = cluster.specs.client(node, options);
     let mut marker = Marker::of(plan, cluster, node);
     let (mut last_exit, mut exits) = (None::<UnexpectedExit>, BTreeMap::<NodeId, usize>::new());
     event::enter(Stage::Booting { node, obstacle: None });
     for attempt in 1.. {
         let sent = Instant::now();
-        let obstacle = match cluster.pending_step(node) {
-            Some(step) => Err(format!("{step} (see {})", cluster.spec(node).steps_log().display())),
-            None if !cluster.server_ids().contains(&node) => Ok(()),
+        let obstacle = match cluster.nodes.pending_step(node) {
+            Some(step) => Err(format!("{step} (see {})", cluster.specs.of(node).steps_log().display())),
+            None if !cluster.specs.servers().contains(&node) => Ok(()),
             None => match (probe.send(&mut *client, &format!("boot-{node}-{attempt}")).await, &mut marker) {
                 (Err(error), _) => Err(format!("its client's last error: {error}")),
                 (Ok(()), Some(marker)) => marker.show(&mut *client, attempt).await,
@@ -175,7 +176,7 @@ async fn wait_until_serving(
         if began.elapsed() > USUAL_BOOT {
             event::enter(Stage::Booting { node, obstacle: Some(obstacle.clone()) });
         }
-        for exit in cluster.exits_while_booting() {
+        for exit in cluster.supervisor.exits_while_booting() {
             *exits.entry(exit.node).or_default() += 1;
             last_exit = Some(exit);
         }
@@ -196,7 +197,7 @@ async fn wait_until_serving(
         let longer = plan.client_options().timeout.min(2 * sent.elapsed());
         if longer > options.timeout {
             options.timeout = longer;
-            client = cluster.client(node, options);
+            client = cluster.specs.client(node, options);
         }
         sleep(RETRY_PERIOD).await;
     }
@@ -218,7 +219,7 @@ fn is_fatal(
     exits: &BTreeMap<NodeId, usize>,
     awaited: NodeId,
 ) -> bool {
-    if !cluster.system_of(exit.node).node.restart && exit.intent != Some(ExitIntent::Retry) {
+    if !cluster.specs.system_of(exit.node).node.restart && exit.intent != Some(ExitIntent::Retry) {
         return true;
     }
     // A crash loop of another node is not fatal yet, because that node may be waiting for the awaited one. It
@@ -231,14 +232,14 @@ fn is_fatal(
 
 /// The error for a node that has ended while booting.
 fn exit_error(cluster: &RunningCluster, exit: &UnexpectedExit, exits: usize) -> Error {
-    let system = cluster.system_of(exit.node);
+    let system = cluster.specs.system_of(exit.node);
     let times = if system.node.restart { format!(" {exits} times") } else { String::new() };
     let message = format!("{} ended{times} while booting: {}", exit.node, exit.status);
     let origin = if exit.crash { ErrorOrigin::Machine } else { ErrorOrigin::ExitAtBoot };
-    let has_one_user = system.node.image.is_some() && cluster.network().kind() == SandboxKind::User;
+    let has_one_user = system.node.image.is_some() && cluster.network.kind() == SandboxKind::User;
     let hint = if has_one_user && system.node.user.is_none() { ONE_USER } else { "" };
     Error { origin, ..Error::harness(message) }
-        .help(cluster.unsupported().to_text() + hint + &log_excerpts(cluster.specs(), exit.node))
+        .help(cluster.unsupported().to_text() + hint + &log_excerpts(cluster.specs.iter(), exit.node))
 }
 
 /// The error for a node that does not serve in time, with the possible causes.
@@ -249,8 +250,11 @@ fn timeout_error(
     others_serve: bool,
     last_exit: Option<&UnexpectedExit>,
 ) -> Error {
-    let origin =
-        if cluster.has_failed_while_booting() { ErrorOrigin::Machine } else { ErrorOrigin::SlowBoot };
+    let origin = if cluster.supervisor.has_failed_while_booting() {
+        ErrorOrigin::Machine
+    } else {
+        ErrorOrigin::SlowBoot
+    };
     let mut help = cluster.unsupported().to_text();
     if let Some(limit) = memory::limit() {
         help += &format!("the nodes may lack memory within {limit}\n");
@@ -261,19 +265,19 @@ fn timeout_error(
     if let Some(exit) = last_exit {
         help += &format!("{} ended and was restarted: {}\n", exit.node, exit.status);
     }
-    help += &log_excerpts(cluster.specs(), node);
+    help += &log_excerpts(cluster.specs.iter(), node);
     Error { origin, ..Error::harness(message) }.help(help)
 }
 
 /// Whether another node serves while the description has no `not_leader` pattern. This node is then probably
 /// a follower that refuses requests.
 async fn serves_elsewhere(plan: &Plan, cluster: &RunningCluster, probe: &Probe, node: NodeId) -> bool {
-    let system = cluster.system();
+    let system = cluster.specs.system();
     if system.client.store().is_none_or(|store| store.not_leader.is_some()) {
         return false;
     }
-    for other in cluster.server_ids().into_iter().filter(|&other| other != node) {
-        if probe.send(&mut *cluster.client(other, plan.client_options()), "boot").await.is_ok() {
+    for other in cluster.specs.servers().into_iter().filter(|&other| other != node) {
+        if probe.send(&mut *cluster.specs.client(other, plan.client_options()), "boot").await.is_ok() {
             return true;
         }
     }
@@ -283,17 +287,21 @@ async fn serves_elsewhere(plan: &Plan, cluster: &RunningCluster, probe: &Probe, 
 /// Fails until the node reports all nodes as voters, if the description lists members. A system may serve
 /// while it still promotes its members, but it then tolerates fewer faults.
 fn all_vote(cluster: &RunningCluster, node: NodeId) -> std::result::Result<(), String> {
-    let nodes = cluster.member_ids();
+    let nodes = cluster.specs.members();
     let node = if nodes.contains(&node) {
         node
     } else {
-        cluster.observer().leader().map_or(nodes[0], |(leader, _)| leader)
+        cluster.observer.leader().map_or(nodes[0], |(leader, _)| leader)
     };
-    if !cluster.system().file.has(Action::Members) {
+    if !cluster.specs.system().file.has(Action::Members) {
         return Ok(());
     }
-    let voters =
-        cluster.configuration(node).map_err(|reason| format!("actions.members: {reason}"))?.members.voters;
+    let voters = cluster
+        .queries
+        .configuration(node)
+        .map_err(|reason| format!("actions.members: {reason}"))?
+        .members
+        .voters;
     if voters == nodes {
         Ok(())
     } else {
@@ -357,8 +365,8 @@ impl<'a> Marker<'a> {
     /// Returns `None` if the workload cannot read a key, or if a read and the list of members prove as much.
     /// Writes would only change the indexes that scenarios count on.
     fn of(plan: &'a Plan, cluster: &'a RunningCluster, node: NodeId) -> Option<Self> {
-        let has_proof = cluster.system().file.has(Action::Members)
-            && !cluster.system().starts_in_order()
+        let has_proof = cluster.specs.system().file.has(Action::Members)
+            && !cluster.specs.system().starts_in_order()
             && plan.expectations.consistency == Consistency::Linearizable;
         if has_proof || plan.servers() == 1 {
             return None;
@@ -381,11 +389,11 @@ impl<'a> Marker<'a> {
         };
         if let Completion::Fail { reason } | Completion::Info { reason } = completion {
             // Perhaps only the leader accepts writes.
-            let servers = self.cluster.server_ids();
-            let next = servers.iter().find(|&&next| next > writer && self.cluster.pid(next).is_some());
+            let servers = self.cluster.specs.servers();
+            let next = servers.iter().find(|&&next| next > writer && self.cluster.nodes.pid(next).is_some());
             let next = *next.unwrap_or(&servers[0]);
-            self.other =
-                (next != self.node).then(|| (next, self.cluster.client(next, self.plan.client_options())));
+            self.other = (next != self.node)
+                .then(|| (next, self.cluster.specs.client(next, self.plan.client_options())));
             let reason = printable(&reason.text, REASON_CHARS);
             return Err(format!("it answers reads, but no node accepts a write; {writer}: {reason}"));
         }

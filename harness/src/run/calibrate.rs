@@ -115,7 +115,8 @@ impl Calibrator<'_> {
         failures: &mut Vec<Result<RunResult>>,
     ) -> Result<TrialResult> {
         let stored = open_stored(&key(trial, plan)?, self.is_over);
-        if let Some(file) = stored.as_ref().filter(|_| !self.is_anew)
+        if !self.is_anew
+            && let Some(file) = &stored
             && let Ok(result) = serde_json::from_reader(file)
         {
             return Ok(result);

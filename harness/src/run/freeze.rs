@@ -43,7 +43,7 @@ impl FreezeRequest {
             FreezePoint::Step(number) => Trigger::AfterStep(number),
             FreezePoint::Millisecond(ms) => Trigger::After(began + Duration::from_millis(ms)),
         };
-        let controller = cluster.step_controller().expect("only a stepped run is frozen");
+        let controller = cluster.step_controller.as_deref().expect("only a stepped run is frozen");
         let cluster = cluster.clone();
         let run = run.clone();
         let perform = move |step| self.perform(&cluster, &run, step, monotonic_ns() - origin_ns);
@@ -53,9 +53,9 @@ impl FreezeRequest {
     /// Freezes the run, says how to reach its nodes, and waits until the stepper kills this process.
     fn perform(&self, cluster: &RunningCluster, run: &RunDir, step: usize, time: Time) {
         stepper::freeze();
-        warn(cluster.copy_disks_to_run_dir());
+        warn(cluster.disks.copy_to_run_dir());
         let mut nodes = Vec::new();
-        for node in cluster.node_ids() {
+        for node in cluster.specs.ids() {
             let processes = stepper::processes(node.0.into());
             nodes.push(FrozenNode { node, processes, directory: run.node(node) });
         }

@@ -28,7 +28,7 @@ pub(crate) use stepping::on_seeded_thread;
 
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::time::{Duration, Instant, UNIX_EPOCH};
+use std::time::Instant;
 
 use evidence::Consistency;
 use evidence::history::{Header, Object};
@@ -37,6 +37,7 @@ use sandbox::os::DEFECT_HELP;
 use systems::error::{Error, Result};
 
 use crate::os::clock::monotonic_ns;
+use crate::os::periodic::Periodic;
 use crate::os::stop::StopRequest;
 use crate::plan::consent::Admitted;
 use crate::plan::{Plan, RandomStream};
@@ -50,6 +51,7 @@ use crate::run::event::Stage;
 use crate::run::freeze::FreezeRequest;
 use crate::run::history_writer::Recorder;
 use crate::run::step_controller::StepController;
+use crate::run::stepping::TimeMode;
 use crate::spec::left_out::{LeftOut, Omitted};
 
 /// Options of a run that are not part of the plan.
@@ -81,54 +83,39 @@ pub(crate) async fn run(
     options: RunOptions<'_>,
     stop: &StopRequest,
 ) -> Result<EndedRun> {
-    let began = Instant::now();
-    let header = Header {
-        origin_ns: monotonic_ns(),
-        system: plan.system_label(),
-        workload: plan.workload.clone(),
-        seed: plan.seed,
-    };
-    let recorder = Arc::new(Recorder::create(&run.history(), &header, plan, stop.clone())?);
-    let (seen_by_nodes, inexact) =
-        match plan.stepped.then(|| stepping::at_fixed_path(run, sandbox, plan.seed)) {
-            Some(Ok(fixed)) => (fixed, None),
-            Some(Err(reason)) => (run.clone(), Some(reason)),
-            None => (run.clone(), None),
-        };
-    let context = RunContext { plan, run, sandbox, options, stop, recorder, inexact };
-    let cluster = RunningCluster::new(plan, &seen_by_nodes, network(plan, sandbox, Some(run.pcap()))?)?;
-    if let Some(freeze) = options.freeze {
-        freeze.clone().arrange(&cluster, run, began, header.origin_ns);
-    }
-    let monitor = || overload::monitor(Arc::clone(&context.recorder), &run.history());
-    let monitor = (!plan.stepped).then(monitor).transpose()?;
+    let context = RunContext::begin(plan, run, sandbox, options, stop)?;
+    let cluster = context.create_cluster()?;
+
+    // From the boot on, errors are kept for later: the nodes must be stopped, and their record checked.
+    let monitor = context.time.monitor_overload(&context.recorder, run)?;
     let driven = match context.boot(&cluster).await {
-        Ok(()) if !cluster.cannot_be_stepped() => tokio::select! {
-            biased;
-            error = cluster.tracer_failure() => Err(error),
-            driven = context.drive(&cluster) => driven,
-            never = event::tick() => never,
-        },
-        booted => cluster.record_failed_boot(Arc::clone(&context.recorder)).and(booted),
+        Ok(Boot::Serving) => context.drive(&cluster).await,
+        Ok(Boot::NotSteppable) => context.record_failed_boot(&cluster),
+        Err(error) => context.record_failed_boot(&cluster).and(Err(error)),
     };
     drop(monitor);
-    let has_switch = cluster.network().is_running();
+
+    let network_lasted = context.check_network(&cluster.network);
     if driven.is_err() {
         // The harness itself may have been refused a resource.
-        cluster.record_shortages(&context.recorder, &[]);
+        cluster.shortages.record(&context.recorder, &[]);
     }
     let stopped = context.stop(cluster);
-    if !has_switch {
-        return Err(Error::harness(
-            "the switch or the relay ended unexpectedly, which cut all links; the run cannot be judged",
-        )
-        .help(format!("the cause may be in {}", run.log().display())));
-    }
-    let error = driven.and(stopped).err().map(|error| stepping::with_outer_paths(error, &seen_by_nodes, run));
-    Ok(EndedRun { record: context.read_record()?, error })
+    network_lasted?;
+
+    let record = context.read_record()?;
+    let error = driven.and(stopped).err().map(|error| context.time.with_outer_paths(error, run));
+    Ok(EndedRun { record, error })
 }
 
-/// What the parts of a run (boot, drive, stop, check) share.
+/// How a boot has ended without an error.
+enum Boot {
+    Serving,
+    /// The history will contain the reason.
+    NotSteppable,
+}
+
+/// What the stages of a run share.
 struct RunContext<'a> {
     plan: &'a Admitted<Plan>,
     run: &'a RunDir,
@@ -136,36 +123,108 @@ struct RunContext<'a> {
     options: RunOptions<'a>,
     stop: &'a StopRequest,
     recorder: Arc<Recorder>,
-    /// Why the sandbox keeps a stepped run from being exact.
-    inexact: Option<String>,
+    time: TimeMode,
+    began: Instant,
+    /// The same moment on the clock of the traces.
+    origin_ns: u64,
 }
 
-impl RunContext<'_> {
-    /// Starts the nodes, and waits until all serve, or until they turn out not to be steppable.
-    async fn boot(&self, cluster: &RunningCluster) -> Result<()> {
-        let booted = tokio::select! {
-            biased;
-            () = cluster.await_obstacle_to_stepping(), if self.plan.stepped => return Ok(()),
-            booted = boot(self.plan, cluster, self.stop) => booted,
+impl<'a> RunContext<'a> {
+    /// Begins the history.
+    fn begin(
+        plan: &'a Admitted<Plan>,
+        run: &'a RunDir,
+        sandbox: &'a Sandbox,
+        options: RunOptions<'a>,
+        stop: &'a StopRequest,
+    ) -> Result<Self> {
+        let began = Instant::now();
+        let header = Header {
+            origin_ns: monotonic_ns(),
+            system: plan.system_label(),
+            workload: plan.workload.clone(),
+            seed: plan.seed,
         };
-        if let Err(mut error) = booted {
-            if self.plan.stepped {
-                // A certificate or a licence may not be valid on that day.
-                let date = UNIX_EPOCH + Duration::from_secs(self.plan.date.min(u32::MAX.into()));
-                let date = humantime::format_rfc3339_seconds(date);
-                error.message += &format!(" (the run was stepped, and its clocks began at {date})");
+        let recorder = Arc::new(Recorder::create(&run.history(), &header, plan, stop.clone())?);
+        let time = TimeMode::prepare(plan, run, sandbox);
+        Ok(Self { plan, run, sandbox, options, stop, recorder, time, began, origin_ns: header.origin_ns })
+    }
+
+    /// Creates the network, and the cluster on it, without starting the nodes.
+    fn create_cluster(&self) -> Result<RunningCluster> {
+        let network = network(self.plan, self.sandbox, Some(self.run.pcap()))?;
+        let cluster = RunningCluster::new(self.plan, self.time.seen_by_nodes(self.run), network)?;
+        if let Some(freeze) = self.options.freeze {
+            freeze.clone().arrange(&cluster, self.run, self.began, self.origin_ns);
+        }
+        Ok(cluster)
+    }
+
+    /// Starts the nodes, and waits until all serve, or until they turn out not to be steppable.
+    async fn boot(&self, cluster: &RunningCluster) -> Result<Boot> {
+        tokio::select! {
+            biased;
+            () = self.time.obstacle_to_stepping(&cluster.supervisor) => {}
+            booted = boot(self.plan, cluster, self.stop) => {
+                booted.map_err(|error| self.time.explain_failed_boot(error))?;
+                if cluster.specs.system().of_each_group().any(|group| group.node.sync_after_boot) {
+                    cluster.disks.sync()?;
+                }
+                cluster.shortages.measure_normal_usage();
             }
-            return Err(error);
         }
-        if cluster.system().of_each_group().any(|group| group.node.sync_after_boot) {
-            cluster.sync_disks()?;
+        // Nodes can serve before the next poll would have found the obstacle.
+        if cluster.supervisor.cannot_be_stepped() { Ok(Boot::NotSteppable) } else { Ok(Boot::Serving) }
+    }
+
+    fn record_failed_boot(&self, cluster: &RunningCluster) -> Result<()> {
+        cluster.supervisor.record_failed_boot(Arc::clone(&self.recorder))
+    }
+
+    /// Drives the cluster to the end of the plan, unless the tracer of a node fails first.
+    async fn drive(&self, cluster: &RunningCluster) -> Result<()> {
+        tokio::select! {
+            biased;
+            error = cluster.clocks.tracer_failure() => Err(error),
+            driven = self.drive_and_examine(cluster) => driven,
+            never = event::tick() => never,
         }
-        cluster.measure_normal_usage();
-        Ok(())
     }
 
     /// Runs the clients and the nemesis, and then asks the nodes for their final states.
-    async fn drive(&self, cluster: &RunningCluster) -> Result<()> {
+    async fn drive_and_examine(&self, cluster: &RunningCluster) -> Result<()> {
+        let watch = self.watch_for_violations()?;
+        // A node can also crash while it answers the last requests.
+        let supervisor = cluster.supervisor.start(Arc::clone(&self.recorder))?;
+        let spins = SpinWatch::start(self.plan, &cluster.cpu_meter, &cluster.observer, &self.recorder)?;
+        let queries = cluster.queries.working();
+
+        let driver = self.driver(cluster)?;
+        let drive::DriveOutcome { packets, has_recovered, mut is_stuck } = Arc::new(driver).drive().await?;
+        drop(watch);
+        warn(self.run.write_traffic(packets, cluster.nodes.processor_time()));
+
+        // A node that does not serve has been waited for already.
+        if has_recovered {
+            is_stuck |= cluster.queries.record_stuck_nodes(&queries, self.stop)?;
+        }
+        cluster.states.record_final(!is_stuck && !self.stop.requested())?;
+        cluster.audit.record(&cluster.specs)?;
+        if cluster.specs.system().file.has(systems::Action::Members) && !self.stop.requested() {
+            cluster.queries.record_configurations()?;
+        }
+        let spinning = spins.finish(self.stop).await;
+        // A Go program exits when it dumps its stacks. Stop the supervisor first, so that this is not
+        // recorded as a crash.
+        drop(supervisor);
+        if is_stuck || !spinning.is_empty() {
+            warn(cluster.stacks.record(Intrusion::Abort, &spinning));
+        }
+        Ok(())
+    }
+
+    /// Lets a violation end the run early, as far as the options ask for that.
+    fn watch_for_violations(&self) -> Result<Option<Periodic>> {
         let workload = self.plan.main_workload();
         // Only linearizability of registers can be checked during the run.
         let can_judge = workload.object == Object::Register
@@ -173,18 +232,16 @@ impl RunContext<'_> {
         if can_judge && !self.options.keep_going {
             self.recorder.judge_live();
         }
-        let watch =
-            |sought: &Symptom| watch::start(self.run.clone(), sought.clone(), Arc::clone(&self.recorder));
-        let watch = self.options.until.map(watch).transpose()?;
-        // A node can also crash while it answers the last requests.
-        let supervisor = cluster.supervise(Arc::clone(&self.recorder))?;
-        let spins = SpinWatch::start(cluster, &self.recorder)?;
-        let queries = cluster.working_queries();
+        let Some(sought) = self.options.until else { return Ok(None) };
+        watch::start(self.run.clone(), sought.clone(), Arc::clone(&self.recorder)).map(Some)
+    }
+
+    fn driver(&self, cluster: &RunningCluster) -> Result<drive::Driver> {
         let mut generators = Vec::new();
         for workload in self.plan.workloads() {
             generators.push(self.plan.start_generator(workload)?.into());
         }
-        let driver = drive::Driver {
+        Ok(drive::Driver {
             plan: Plan::clone(self.plan),
             duration: self.plan.duration(),
             run: self.run.clone(),
@@ -194,48 +251,36 @@ impl RunContext<'_> {
             stop: self.stop.clone(),
             last_acknowledged: Default::default(),
             kinds: Default::default(),
-        };
-        let drive::DriveOutcome { packets, has_recovered, mut is_stuck } = Arc::new(driver).drive().await?;
-        drop(watch);
-        warn(self.run.write_traffic(packets, cluster.processor_time()));
-        // A node that does not serve has been waited for already.
-        if has_recovered {
-            is_stuck |= cluster.record_stuck_nodes(&queries, self.stop)?;
+        })
+    }
+
+    /// Fails if the network has stopped forwarding, because the nodes would be blamed for that.
+    fn check_network(&self, network: &Network) -> Result<()> {
+        if network.is_running() {
+            return Ok(());
         }
-        cluster.record_states(!is_stuck && !self.stop.requested())?;
-        cluster.record_requests()?;
-        if cluster.system().file.has(systems::Action::Members) && !self.stop.requested() {
-            cluster.record_configurations()?;
-        }
-        let spinning = spins.finish(self.stop).await;
-        // A Go program exits when it dumps its stacks. Stop the supervisor first, so that this is not
-        // recorded as a crash.
-        drop(supervisor);
-        if is_stuck || !spinning.is_empty() {
-            warn(cluster.record_stacks(Intrusion::Abort, &spinning));
-        }
-        Ok(())
+        Err(Error::harness(
+            "the switch or the relay ended unexpectedly, which cut all links; the run cannot be judged",
+        )
+        .help(format!("the cause may be in {}", self.run.log().display())))
     }
 
     /// Ends the nodes, and completes the files of the run.
     fn stop(&self, cluster: RunningCluster) -> Result<()> {
-        for (endpoint, packets) in cluster.network().interface_drops() {
+        for (endpoint, packets) in cluster.network.interface_drops() {
             tracing::warn!(%endpoint, packets, "a network interface dropped packets without a fault");
         }
-        let steps_recorded = cluster.step_controller().map_or(Ok(()), StepController::finish);
-        cluster.stop_all();
+        let steps_recorded = cluster.step_controller.as_deref().map_or(Ok(()), StepController::finish);
+        cluster.nodes.stop_all();
         let mut completed = Plan::clone(self.plan);
         completed.left_out.set_features(&cluster.unsupported());
         completed.left_out.extend(&lacking(self.sandbox));
         if completed.left_out != self.plan.left_out {
             warn(completed.write(&self.run.plan()));
         }
-        let observed = cluster.observer().finish().and(steps_recorded);
-        if self.plan.stepped {
-            let stopped = self.recorder.stopped_at();
-            self.recorder.stepping(stepping::finish(self.inexact.clone(), stopped, self.options));
-        }
-        warn(cluster.copy_disks_to_run_dir());
+        let observed = cluster.observer.finish().and(steps_recorded);
+        self.time.finish(&self.recorder, self.options);
+        warn(cluster.disks.copy_to_run_dir());
         drop(cluster);
         for node in self.plan.node_ids() {
             // The mount point exists only if the plan contains disk faults.
@@ -273,7 +318,9 @@ pub(crate) fn warn<T>(result: Result<T>) -> Option<T> {
 /// What a sandbox without namespaces lacks, and how to get it.
 fn lacking(sandbox: &Sandbox) -> LeftOut {
     let mut lacking = LeftOut::default();
-    if let Some((_, missing)) = sandbox.refusals.first().filter(|_| !sandbox.kind().has_namespaces()) {
+    if !sandbox.kind().has_namespaces()
+        && let Some((_, missing)) = sandbox.refusals.first()
+    {
         let features = "packet and disk faults, packet capture, a host name and /tmp per node";
         lacking.add(Omitted::Feature, features, format!("{missing}; {}", missing.help));
     }

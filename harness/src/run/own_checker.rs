@@ -39,9 +39,10 @@ pub(crate) fn check(
     history: &History,
 ) -> Result<Option<CheckerOutput>> {
     let system = plan.system();
-    let Some(table) = system.workload.as_ref().filter(|_| history.object() == Object::Custom) else {
+    let Some(table) = &system.workload else { return Ok(None) };
+    if history.object() != Object::Custom {
         return Ok(None);
-    };
+    }
     let [_, check] = table.commands();
     let mut command = system.file.workload_command(check, plan.program.as_ref())?;
     if let Some(run) = run {
@@ -112,7 +113,8 @@ fn line(operation: &Operation, is_final: bool) -> serde_json::Value {
     line["final"] = json!(is_final);
     line["invoked"] = json!(operation.invoked_at);
     // An operation with an unknown outcome may take effect at any later time.
-    line["completed"] = json!(operation.completed_at.filter(|_| !operation.is_uncertain()));
+    let completed_at = if operation.is_uncertain() { None } else { operation.completed_at };
+    line["completed"] = json!(completed_at);
     line["type"] = json!(match operation.completion {
         Some(Completion::Ok(_)) => "ok",
         Some(Completion::Fail { .. }) => "fail",

@@ -1,6 +1,12 @@
-//! The harness's part in making a stepped run repeat exactly. [`sandbox::time::stepper`] does the rest.
+//! How a stepped run differs from one in real time. [`sandbox::time::stepper`] does the stepping itself.
+//!
+//! The stages of a run call [`TimeMode`], and do not ask which kind of run they are in. The other differences
+//! are settings: the [network](super::network) and the parts of the cluster choose theirs when they are
+//! created, and [`drive`](super::drive) chooses the pace of the clients and of outages.
 
 use std::path::Path;
+use std::sync::Arc;
+use std::time::{Duration, UNIX_EPOCH};
 
 use evidence::history::{Stepping, Time};
 use sandbox::machine::mount_at;
@@ -9,8 +15,94 @@ use sandbox::time::stepper;
 use systems::error::Error;
 use systems::program::{sha256, sha256_of};
 
-use super::RunOptions;
+use super::cluster::Supervisor;
+use super::history_writer::Recorder;
+use super::{RunOptions, overload};
+use crate::os::periodic::Periodic;
+use crate::plan::Plan;
 use crate::results::run_dir::RunDir;
+
+/// The time between two checks whether the booting nodes can be stepped.
+const OBSTACLE_PERIOD: Duration = Duration::from_millis(250);
+
+/// The time in which a run takes place.
+pub(super) enum TimeMode {
+    Real,
+    Stepped {
+        /// The run directory as the nodes see it, or why it has no fixed path, which makes the run inexact.
+        fixed: Result<RunDir, String>,
+        /// The date at which the clocks begin, in seconds since 1970.
+        date: u64,
+    },
+}
+
+impl TimeMode {
+    /// For a stepped plan, mounts the run directory at its fixed path.
+    pub(super) fn prepare(plan: &Plan, run: &RunDir, sandbox: &Sandbox) -> Self {
+        if plan.stepped {
+            Self::Stepped { fixed: at_fixed_path(run, sandbox, plan.seed), date: plan.date }
+        } else {
+            Self::Real
+        }
+    }
+
+    /// The run directory at the path that the nodes get.
+    pub(super) fn seen_by_nodes<'a>(&'a self, run: &'a RunDir) -> &'a RunDir {
+        match self {
+            Self::Stepped { fixed: Ok(fixed), .. } => fixed,
+            Self::Stepped { fixed: Err(_), .. } | Self::Real => run,
+        }
+    }
+
+    /// Records overloads until the returned value is dropped. They delay nothing in stepped time.
+    pub(super) fn monitor_overload(
+        &self,
+        recorder: &Arc<Recorder>,
+        run: &RunDir,
+    ) -> Result<Option<Periodic>, Error> {
+        match self {
+            Self::Real => overload::monitor(Arc::clone(recorder), &run.history()).map(Some),
+            Self::Stepped { .. } => Ok(None),
+        }
+    }
+
+    /// Waits until the nodes turn out not to be steppable. In real time, it never returns.
+    pub(super) async fn obstacle_to_stepping(&self, supervisor: &Supervisor) {
+        if let Self::Real = self {
+            return std::future::pending().await;
+        }
+        while !supervisor.cannot_be_stepped() {
+            tokio::time::sleep(OBSTACLE_PERIOD).await;
+        }
+    }
+
+    /// Adds the date of a stepped run, because a certificate or a licence may not be valid on that day.
+    pub(super) fn explain_failed_boot(&self, mut error: Error) -> Error {
+        if let Self::Stepped { date, .. } = *self {
+            let date = UNIX_EPOCH + Duration::from_secs(date.min(u32::MAX.into()));
+            let date = humantime::format_rfc3339_seconds(date);
+            error.message += &format!(" (the run was stepped, and its clocks began at {date})");
+        }
+        error
+    }
+
+    /// Lets an error name the files of the run by the paths that they have outside of it.
+    pub(super) fn with_outer_paths(&self, mut error: Error, run: &RunDir) -> Error {
+        let [inner, outer] = [self.seen_by_nodes(run), run].map(|run| run.path().to_string_lossy());
+        for text in error.help.iter_mut().chain([&mut error.message]) {
+            *text = text.replace(&*inner, &outer);
+        }
+        error
+    }
+
+    /// Ends the exact part of a stepped run, and records what a replay must know about it.
+    pub(super) fn finish(&self, recorder: &Recorder, options: RunOptions<'_>) {
+        if let Self::Stepped { fixed, .. } = self {
+            let inexact = fixed.as_ref().err().cloned();
+            recorder.stepping(end_stepping(inexact, recorder.stopped_at(), options));
+        }
+    }
+}
 
 /// Does the work of a run on a new thread if it is stepped. The calling thread has drawn the keys of its hash
 /// tables before the stepper could choose them, and tokio's `select!` would draw its order from those.
@@ -32,7 +124,7 @@ pub(crate) fn on_seeded_thread<T: Send>(work: impl FnOnce() -> T + Send) -> T {
 /// Returns the directory of a stepped run at the path at which its nodes see it, or why it has no such path.
 /// The mere length of a path can change when a program collects its garbage, so the path depends only on the
 /// plan.
-pub(super) fn at_fixed_path(run: &RunDir, sandbox: &Sandbox, seed: u64) -> Result<RunDir, String> {
+fn at_fixed_path(run: &RunDir, sandbox: &Sandbox, seed: u64) -> Result<RunDir, String> {
     if !sandbox.kind().has_namespaces() {
         return Err("the machine refuses namespaces".to_owned());
     }
@@ -43,18 +135,9 @@ pub(super) fn at_fixed_path(run: &RunDir, sandbox: &Sandbox, seed: u64) -> Resul
     }
 }
 
-/// Lets an error name the files of the run by the paths that they have outside of it.
-pub(super) fn with_outer_paths(mut error: Error, seen_by_nodes: &RunDir, run: &RunDir) -> Error {
-    let [inner, outer] = [seen_by_nodes, run].map(|run| run.path().to_string_lossy());
-    for text in error.help.iter_mut().chain([&mut error.message]) {
-        *text = text.replace(&*inner, &outer);
-    }
-    error
-}
-
 /// Ends the fixed order of the threads, and returns what the history must say about the run. `inexact` is a
 /// reason that the stepper cannot know.
-pub(super) fn finish(inexact: Option<String>, stopped: Option<Time>, options: RunOptions<'_>) -> Stepping {
+fn end_stepping(inexact: Option<String>, stopped: Option<Time>, options: RunOptions<'_>) -> Stepping {
     let circumstances = circumstances();
     Stepping {
         inexact: circumstances.inexact.or(inexact),

@@ -1,4 +1,4 @@
-//! Pauses clients. This simulates a long garbage collection in a client.
+//! What the nemesis asks of the clients: extra requests, and pauses, which simulate a long garbage collection.
 //!
 //! All clients are tasks of the harness process, so a signal cannot stop only the clients of one node.
 //! Instead, the future of a client is not polled while the clients of its node are paused. Responses that
@@ -9,16 +9,54 @@ use std::future::Future;
 
 use evidence::history::NodeId;
 use nemesis::cluster::Clients;
-use tokio::sync::watch;
+use tokio::sync::{Notify, watch};
 
-use super::RunningCluster;
-
+/// The requests that the nemesis wants the clients to send.
 #[derive(Default)]
-pub(super) struct PausedClients(watch::Sender<BTreeSet<NodeId>>);
+pub(crate) struct WantedRequests {
+    /// Gets a notification just before a fault hits.
+    fault_is_near: Notify,
+    /// How many passes over all keys the nemesis has asked for that are not finished.
+    read_backs: watch::Sender<usize>,
+}
+
+impl WantedRequests {
+    pub(super) fn announce_fault(&self) {
+        self.fault_is_near.notify_one();
+    }
+
+    pub(super) fn request_read_back(&self) {
+        self.read_backs.send_modify(|passes| *passes += 1);
+    }
+
+    pub(super) fn is_reading_back(&self) -> bool {
+        *self.read_backs.borrow() > 0
+    }
+
+    /// Waits until a fault is about to hit.
+    pub(crate) async fn next_fault(&self) {
+        self.fault_is_near.notified().await;
+    }
+
+    /// Waits until the nemesis wants every key to be read.
+    pub(crate) async fn next_read_back(&self) {
+        let mut wanted = self.read_backs.subscribe();
+        wanted.wait_for(|&passes| passes > 0).await.expect("`self` owns the sender");
+    }
+
+    /// Tells the nemesis that every key has been read.
+    pub(crate) fn finish_read_back(&self) {
+        self.read_backs.send_modify(|passes| *passes -= 1);
+    }
+}
+
+/// The nodes whose clients are paused. Clones share this set.
+#[derive(Clone, Default)]
+pub(crate) struct PausedClients(watch::Sender<BTreeSet<NodeId>>);
 
 impl PausedClients {
     /// Polls `work` only while the clients of this node are not paused.
-    async fn run<T>(&self, node: NodeId, work: impl Future<Output = T>) -> T {
+    pub(crate) async fn run<T>(&self, node: NodeId, work: impl Future<Output = T>) -> T {
         let mut paused = self.0.subscribe();
         let mut work = std::pin::pin!(work);
         loop {
@@ -33,21 +71,13 @@ impl PausedClients {
     }
 }
 
-impl Clients for RunningCluster {
+impl Clients for PausedClients {
     fn pause(&mut self, node: NodeId) {
-        self.shared.paused_clients.0.send_if_modified(|paused| paused.insert(node));
+        self.0.send_if_modified(|paused| paused.insert(node));
     }
 
     fn resume(&mut self, node: NodeId) {
-        self.shared.paused_clients.0.send_if_modified(|paused| paused.remove(&node));
-    }
-}
-
-impl RunningCluster {
-    /// Runs `work` as a client of this node. While the clients of this node are paused, `work` makes no
-    /// progress.
-    pub(crate) async fn as_client<T>(&self, node: NodeId, work: impl Future<Output = T>) -> T {
-        self.shared.paused_clients.run(node, work).await
+        self.0.send_if_modified(|paused| paused.remove(&node));
     }
 }
 

@@ -1,36 +1,30 @@
-//! Detects and records each [`UnexpectedExit`] of a node, and decides whether each was a
-//! crash.
+//! Decides whether the end of a node is an [`UnexpectedExit`], whether it is a crash, and whether the node is
+//! restarted. The [supervisor](super::supervisor) records and restarts.
 //!
 //! Not every exit is a bug: a node may stop deliberately after a disk error, after its removal from the
 //! cluster, or because its clock is skewed. So this module combines the exit status with the end of the log
 //! and with the faults on the node.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::os::unix::process::ExitStatusExt;
 use std::process::ExitStatus;
 use std::sync::{Arc, LazyLock};
 use std::time::{Duration, Instant};
 
-use evidence::history::{Event, ExitIntent, NodeId, Resource};
-use nemesis::cluster::{ClusterError, Processes};
+use evidence::history::{ExitIntent, NodeId, Resource};
 use nix::sys::signal::Signal;
-use parking_lot::MutexGuard;
+use parking_lot::Mutex;
 use regex::Regex;
-use sandbox::disk::FaultyDisk;
 use sandbox::net::SandboxKind;
 use sandbox::os::memory;
-use sandbox::time::{NodeClock, Notice};
-use systems::error::Result;
 
-use super::RunningCluster;
 use super::crash_report::Severity;
-use super::errors::{Errors, LoggedEnd, is_crash_signal};
-use super::machine::{NodeEnd, RunningNode};
-use crate::os::periodic::Periodic;
-use crate::run::history_writer::Recorder;
+use super::error_logs::ErrorLogs;
+use super::errors::{LoggedEnd, is_crash_signal};
+use super::machine::NodeEnd;
+use super::removals::Removals;
+use super::specs::NodeSpecs;
 
-/// Time between two checks for nodes that ended by themselves.
-pub(crate) const SUPERVISION_PERIOD: Duration = Duration::from_millis(50);
 /// Time between the end of a node and its restart. This delay limits the restart rate of a node that ends as
 /// soon as it starts.
 const RESTART_DELAY: Duration = Duration::from_millis(500);
@@ -52,7 +46,7 @@ static INTERRUPTION: LazyLock<Regex> = LazyLock::new(|| {
     Regex::new(r"(?i)interrupted system call|\bEINTR\b").expect("a test compiles the pattern")
 });
 
-const FROM_RELAY: &str = ", perhaps because of the relay (repeat the run with namespaces)";
+pub(super) const FROM_RELAY: &str = ", perhaps because of the relay (repeat the run with namespaces)";
 
 /// The end of a node that was not killed by the harness.
 #[derive(Clone, Debug)]
@@ -65,7 +59,7 @@ pub(crate) struct UnexpectedExit {
     pub crash: bool,
     /// Whether it may only have rejected its configuration: it exited without a signal or a panic, at most
     /// with a fatal log message.
-    may_be_refusal: bool,
+    pub may_be_refusal: bool,
     /// The message and the place with which the node ended; empty if its log shows none.
     pub cause: String,
     /// Why the node may have ended on purpose.
@@ -76,170 +70,122 @@ pub(crate) struct UnexpectedExit {
     pub log: Vec<String>,
 }
 
-impl RunningCluster {
-    /// Returns the nodes that ended by themselves since the last call. If a system normally runs under a
-    /// service manager, this function also restarts ended nodes after a short delay.
-    pub(crate) fn unexpected_exits(&self) -> Vec<UnexpectedExit> {
-        self.reap();
-        let due = self.states().restarts.extract_if(.., |_, at| *at <= Instant::now()).collect::<Vec<_>>();
-        due.into_iter().for_each(|(node, _)| self.restart(node));
-        std::mem::take(&mut self.states().unreported)
-    }
+/// The ends of nodes that the harness has not killed.
+pub(crate) struct Exits {
+    specs: Arc<NodeSpecs>,
+    errors: Arc<ErrorLogs>,
+    removals: Arc<Removals>,
+    sandbox: SandboxKind,
+    state: Mutex<ExitState>,
+}
 
-    fn restart(&self, node: NodeId) {
-        match self.clone().start(node) {
-            // `Up` means that the nemesis has already restarted the node to heal a fault.
-            Ok(_) | Err(ClusterError::Up(_)) => (),
-            Err(error) => tracing::warn!(%node, %error, "failed to restart a node that had ended"),
+#[derive(Default)]
+struct ExitState {
+    /// The unexpected exits that the supervisor has not taken yet.
+    unreported: Vec<UnexpectedExit>,
+    /// The nodes that will be restarted as by a service manager, each with the time of its restart.
+    restarts: BTreeMap<NodeId, Instant>,
+    /// The nodes that have ended by themselves, and that no service manager restarts.
+    exited: BTreeSet<NodeId>,
+    /// The nodes that have ended after SIGTERM, each with its exit status.
+    terminated: BTreeMap<NodeId, String>,
+    /// The nodes with armed failpoints.
+    armed: BTreeSet<NodeId>,
+    /// The nodes that exited at a failpoint, each with its exit status.
+    at_failpoint: BTreeMap<NodeId, String>,
+}
+
+impl Exits {
+    pub(super) fn new(
+        specs: &Arc<NodeSpecs>,
+        errors: &Arc<ErrorLogs>,
+        removals: &Arc<Removals>,
+        sandbox: SandboxKind,
+    ) -> Self {
+        Self {
+            specs: Arc::clone(specs),
+            errors: Arc::clone(errors),
+            removals: Arc::clone(removals),
+            sandbox,
+            state: Mutex::default(),
         }
-    }
-
-    /// Like [`unexpected_exits`](Self::unexpected_exits), before the history is recorded. The unexpected
-    /// exits are kept, so that the supervisor records them.
-    pub(crate) fn exits_while_booting(&self) -> Vec<UnexpectedExit> {
-        let exits = self.unexpected_exits();
-        let kept =
-            exits.iter().map(|exit| UnexpectedExit { intent: Some(ExitIntent::Booting), ..exit.clone() });
-        self.states().boot_exits.extend(kept);
-        exits
-    }
-
-    /// Records the exits and errors of the nodes after a failed boot. Nothing has shown that the description
-    /// is correct, so a node that only refuses to start does not count as a crash.
-    pub(crate) fn record_failed_boot(&self, recorder: Arc<Recorder>) -> Result<()> {
-        self.exits_while_booting();
-        // Measure while the other nodes still hold their resources.
-        for node in self.node_ids() {
-            drop(self.errors(node, false));
-        }
-        let exited = Vec::from_iter(self.states().boot_exits.iter().map(|exit| exit.node));
-        self.record_shortages(&recorder, &exited);
-        // Stop all nodes now. A later exit would be recorded like that of a node which had booted.
-        self.states().restarts.clear();
-        self.stop_all();
-        for exit in &mut self.states().boot_exits {
-            exit.crash &= !exit.may_be_refusal;
-            exit.intent = None;
-        }
-        // A supervisor checks the nodes when it is dropped.
-        self.supervise(recorder).map(drop)
-    }
-
-    /// Returns whether any node has ended or logged a panic during the boot.
-    pub(crate) fn has_failed_while_booting(&self) -> bool {
-        let has_panicked = |node| self.errors(node, true).has_unreported_panic();
-        self.node_ids().into_iter().any(has_panicked) || !self.states().boot_exits.is_empty()
-    }
-
-    /// The nodes that have ended by themselves and stay down, so that no wait for them can succeed.
-    pub(crate) fn exited(&self) -> BTreeSet<NodeId> {
-        self.states().exited.clone()
-    }
-
-    /// Detects nodes that ended by themselves.
-    pub(super) fn reap(&self) {
-        self.shared.machines.lock().retain(|&node, machine| {
-            let has_ended = self.has_ended(node, machine);
-            !has_ended
-                .inspect_err(|error| tracing::warn!(%node, %error, "failed to check the processes of a node"))
-                .unwrap_or(false)
-        });
-    }
-
-    /// Returns whether a node has ended by itself, and if so, handles its end. The caller must then remove
-    /// the machine.
-    pub(super) fn has_ended(&self, node: NodeId, machine: &mut RunningNode) -> std::io::Result<bool> {
-        let Some(end) = machine.try_wait()? else { return Ok(false) };
-        self.shared.observer.down(node);
-        self.ended_by_itself(node, end);
-        Ok(true)
     }
 
     /// Handles a node that ended although the harness did not kill it. An exit at an armed failpoint belongs
     /// to its fault. So does an orderly end after SIGTERM. Any other end is recorded as an unexpected exit.
     pub(super) fn ended_by_itself(&self, node: NodeId, end: NodeEnd) {
         let _span = tracing::info_span!("node", %node).entered();
-        let NodeEnd { status, in_background, was_stopped } = end;
-        let system = self.system_of(node);
-        let logged = self.errors(node, true).end(status.code() == Some(system.node.panic_status));
+        let NodeEnd { status, was_stopped, .. } = end;
+        let system = self.specs.system_of(node);
+        let logged = self.errors.read(node, true).end(status.code() == Some(system.node.panic_status));
         let intent = self.intent(node, status, &logged);
         let may_abort = logged.after_disk_error && !system.node.handles_disk_errors;
-        let is_reported = logged.report.as_ref().is_some_and(|(severity, _)| match severity {
-            Severity::MemoryError | Severity::Survived => true,
-            Severity::Panic | Severity::Signal => !may_abort,
-            // Python exits with a status after an exception that nothing handled.
-            Severity::Traceback if signal(status).is_some() => false,
-            // Many programs log every exit as fatal, including a deliberate one.
-            Severity::Fatal | Severity::Traceback => {
-                intent.is_none()
-                    && !(was_stopped && (status.success() || signal(status) == Some(Signal::SIGTERM)))
-            }
-        });
-        let crash = is_reported || is_crash(status, system.node.panic_status, may_abort);
+        let crash = reports_crash(&logged, end, intent, may_abort)
+            || is_crash(status, system.node.panic_status, may_abort);
         // The tracer has seen the same signal end a process of the node. Report it only once, as the exit of
         // the node.
         if let Some(signal) = signal(status) {
-            self.errors(node, true).forget_children(signal);
+            self.errors.read(node, true).forget_children(signal);
         }
         if was_stopped {
-            self.states().terminated.insert(node, describe_status(status));
+            self.state.lock().terminated.insert(node, describe_status(status));
             if !crash {
                 return;
             }
         } else if intent == Some(ExitIntent::Retry)
             || (system.node.restart && intent != Some(ExitIntent::Removed))
         {
-            self.states().restarts.insert(node, Instant::now() + RESTART_DELAY);
+            self.state.lock().restarts.insert(node, Instant::now() + RESTART_DELAY);
         }
         let at_point = system.failpoints.as_ref().map(|points| points.exit_status);
-        if at_point.is_some() && status.code() == at_point && self.states().armed.contains(&node) {
-            self.states().at_failpoint.insert(node, describe_status(status));
+        if at_point.is_some() && status.code() == at_point && self.state.lock().armed.contains(&node) {
+            self.state.lock().at_failpoint.insert(node, describe_status(status));
             return;
         }
         if intent.is_none() && !may_abort && !was_stopped && !system.node.restart {
-            self.states().exited.insert(node);
+            self.state.lock().exited.insert(node);
         }
-        let mut status_seen = describe_status(status);
-        if in_background {
-            status_seen = format!(
-                "an unknown status, while running in the background (its main process had ended with {status_seen})"
-            );
-        }
+
         let may_be_refusal = signal(status).is_none()
             && matches!(logged.report, None | Some((Severity::Fatal | Severity::Traceback, _)));
-        let log = logged.log.clone();
-        let cause = cause(status, logged);
-        let may_be_ours = self.may_be_from_relay(&cause);
-        if may_be_ours {
-            status_seen += FROM_RELAY;
-        }
-        let lack = memory::lack().filter(|_| signal(status) == Some(Signal::SIGKILL));
-        if let Some(reason) = &lack {
-            status_seen += &format!(", {reason}");
-            self.errors(node, true).refusals.insert(Resource::Memory, Instant::now());
-        }
-        let exit = UnexpectedExit {
+        let mut exit = UnexpectedExit {
             node,
-            status: status_seen,
-            crash: crash && !may_be_ours && lack.is_none(),
+            status: describe_end(end),
+            crash,
             may_be_refusal,
             intent,
             after_disk_error: may_abort,
-            cause,
-            log,
+            log: logged.log.clone(),
+            cause: cause(status, logged),
         };
-        self.states().unreported.push(exit);
+        self.excuse_outside_causes(&mut exit, status);
+        self.state.lock().unreported.push(exit);
+    }
+
+    /// An exit is no crash if the relay or the kernel's out-of-memory killer may have caused it.
+    fn excuse_outside_causes(&self, exit: &mut UnexpectedExit, status: ExitStatus) {
+        if self.may_be_from_relay(&exit.cause) {
+            exit.status += FROM_RELAY;
+            exit.crash = false;
+        }
+        if let Some(reason) = memory::lack()
+            && signal(status) == Some(Signal::SIGKILL)
+        {
+            exit.status += &format!(", {reason}");
+            exit.crash = false;
+            self.errors.read(exit.node, true).refusals.insert(Resource::Memory, Instant::now());
+        }
     }
 
     /// A signal can interrupt a call that waits for the relay, such as `bind`, which never happens on a real
     /// machine.
-    fn may_be_from_relay(&self, cause: &str) -> bool {
-        self.network().kind() == SandboxKind::Loopback && INTERRUPTION.is_match(cause)
+    pub(super) fn may_be_from_relay(&self, cause: &str) -> bool {
+        self.sandbox == SandboxKind::Loopback && INTERRUPTION.is_match(cause)
     }
 
     /// Returns why a node may have ended on purpose.
     fn intent(&self, node: NodeId, status: ExitStatus, logged: &LoggedEnd) -> Option<ExitIntent> {
-        let system = self.system_of(node);
+        let system = self.specs.system_of(node);
         let is_orderly = signal(status).is_none() && status.code() != Some(system.node.panic_status);
         // The kernel sends SIGKILL when memory runs out.
         if logged.after_disk_error && signal(status) != Some(Signal::SIGKILL) {
@@ -247,7 +193,7 @@ impl RunningCluster {
         }
         // A node may announce a deliberate exit as fatal, but a fatal error about anything else is a crash.
         let is_about = |topic: &Regex| logged.report.as_ref().is_none_or(|(_, text)| topic.is_match(text));
-        if is_orderly && self.states().removed.contains(&node) && is_about(&REMOVAL) {
+        if is_orderly && self.removals.is_removed(node) && is_about(&REMOVAL) {
             return Some(ExitIntent::Removed);
         }
 
@@ -262,117 +208,77 @@ impl RunningCluster {
         None
     }
 
-    /// Starts a thread that records the errors of the nodes, and each node that ends by itself.
-    pub(crate) fn supervise(&self, recorder: Arc<Recorder>) -> Result<Periodic> {
-        let (cluster, mut stopped) = (self.clone(), Vec::new());
-        let check = move |is_last| {
-            if is_last {
-                // The crash of a main process must not count as that of a child.
-                cluster.reap();
-            }
-            let mut exits = std::mem::take(&mut cluster.states().boot_exits);
-            exits.extend(cluster.unexpected_exits());
-            let is_due = cluster.states().shortages.is_due();
-            if is_due || !exits.is_empty() {
-                cluster.record_shortages(&recorder, &Vec::from_iter(exits.iter().map(|exit| exit.node)));
-            }
-            for node in cluster.node_ids() {
-                cluster.record_errors(node, &recorder, is_last);
-            }
-            for UnexpectedExit { node, status, crash, cause, intent, after_disk_error, log, .. } in exits {
-                tracing::warn!(%node, status, "node died by itself");
-                recorder.record(|time| Event::UnexpectedExit {
-                    time,
-                    node,
-                    status,
-                    crash,
-                    cause,
-                    intent,
-                    log,
-                });
-                if after_disk_error {
-                    stopped.push(node);
-                }
-            }
-            let obstacle = cluster.states().obstacle_to_stepping.take();
-            if let Some(text) = obstacle {
-                recorder.record_and_stop(|time| Event::NotSteppable { time, text });
-            }
-            // Restart nodes that stopped deliberately, once their faults are healed. The heal of a disk fault
-            // restarts only nodes that had stopped by then.
-            let is_healed = |node: &mut NodeId| {
-                !is_last && recorder.in_force().iter().all(|(_, nodes)| !nodes.contains(node))
-            };
-            for node in stopped.extract_if(.., is_healed) {
-                cluster.restart(node);
-            }
-        };
-        Periodic::start("supervisor", SUPERVISION_PERIOD, Box::new(check))
+    /// The nodes that have ended by themselves and stay down, so that no wait for them can succeed.
+    pub(crate) fn exited(&self) -> BTreeSet<NodeId> {
+        self.state.lock().exited.clone()
     }
 
-    /// Records the errors that a node has logged since the previous call, and the crashes of its children.
-    fn record_errors(&self, node: NodeId, recorder: &Recorder, is_last: bool) {
-        let mut errors = self.errors(node, is_last);
-        let children = errors.take_crashed_children(is_last);
-        let lines = errors.take(is_last);
-        drop(errors);
-        if !children.is_empty() || lines.iter().any(|&(panic, _)| panic) {
-            self.record_shortages(recorder, &[node]);
-        }
-        for text in children {
-            recorder.record(|time| Event::ChildCrash { time, node, text });
-        }
-        for (panic, text) in lines {
-            if panic && self.may_be_from_relay(&text) {
-                // A part of the node has ended, so the run is neither valid nor a proof of a crash.
-                let status = format!("a panic of one of its threads or processes{FROM_RELAY}");
-                recorder.record(|time| Event::UnexpectedExit {
-                    time,
-                    node,
-                    status,
-                    crash: false,
-                    cause: text,
-                    intent: None,
-                    log: Vec::new(),
-                });
-            } else {
-                recorder.record(|time| Event::NodeError { time, node, panic, text });
-            }
-        }
+    /// Notes that a node no longer stays down.
+    pub(super) fn note_start(&self, node: NodeId) {
+        self.state.lock().exited.remove(&node);
     }
 
-    /// Returns the errors of a node, after reading its logs to their end. See [`Errors::read`] for
-    /// `has_ended`.
-    pub(super) fn errors(&self, node: NodeId, has_ended: bool) -> MutexGuard<'_, Errors> {
-        // A process logs its last message before it exits. So collect the exits first, and read the logs
-        // afterwards.
-        let signalled = self.signalled_processes(node);
-        let mut errors = self.shared.errors[&node].lock();
-        errors.read(has_ended, || self.shared.disks.get(&node).map_or(0, |disk| disk.counts().failed));
-        for (program, signal) in signalled {
-            errors.add_child(program, signal);
-        }
-        errors
+    pub(super) fn take_unreported(&self) -> Vec<UnexpectedExit> {
+        std::mem::take(&mut self.state.lock().unreported)
     }
 
-    /// Reads the notices of the node's tracer, if it has one. Returns the names of the processes that a
-    /// signal has ended.
-    pub(super) fn signalled_processes(&self, node: NodeId) -> Vec<(String, Signal)> {
-        let mut signalled = Vec::new();
-        for notice in self.shared.clocks.get(&node).into_iter().flat_map(NodeClock::notices) {
-            match notice {
-                Notice::Signalled { program, signal } => {
-                    signalled.extend(Signal::try_from(signal).map(|signal| (program, signal)));
-                }
-                Notice::TracerFailed(error) => {
-                    self.shared
-                        .tracer_failure
-                        .send_replace(Some(format!("failed to trace the clocks of {node}: {error}")));
-                }
-                Notice::NotSteppable(reason) => self.states().obstacle_to_stepping = Some(reason),
-            }
+    /// Returns the nodes that the caller must restart now.
+    pub(super) fn take_due_restarts(&self) -> Vec<NodeId> {
+        let restarts = &mut self.state.lock().restarts;
+        restarts.extract_if(.., |_, at| *at <= Instant::now()).map(|(node, _)| node).collect()
+    }
+
+    pub(super) fn awaits_restart(&self, node: NodeId) -> bool {
+        self.state.lock().restarts.contains_key(&node)
+    }
+
+    pub(super) fn cancel_restarts(&self) {
+        self.state.lock().restarts.clear();
+    }
+
+    /// Returns the exit status of a node that has ended after SIGTERM.
+    pub(super) fn take_terminated(&self, node: NodeId) -> Option<String> {
+        self.state.lock().terminated.remove(&node)
+    }
+
+    /// From now on, an exit of this node at a failpoint belongs to a fault.
+    pub(super) fn expect_failpoint_exit(&self, node: NodeId) {
+        let mut state = self.state.lock();
+        state.armed.insert(node);
+        state.at_failpoint.remove(&node);
+    }
+
+    /// Returns the exit status of a node that has exited at a failpoint.
+    pub(super) fn take_failpoint_exit(&self, node: NodeId) -> Option<String> {
+        self.state.lock().at_failpoint.remove(&node)
+    }
+}
+
+/// Whether the log of a node shows that it has crashed. With `may_abort`, a panic is a deliberate stop.
+fn reports_crash(logged: &LoggedEnd, end: NodeEnd, intent: Option<ExitIntent>, may_abort: bool) -> bool {
+    let Some((severity, _)) = &logged.report else { return false };
+    let NodeEnd { status, was_stopped, .. } = end;
+    match severity {
+        Severity::MemoryError | Severity::Survived => true,
+        Severity::Panic | Severity::Signal => !may_abort,
+        // Python exits with a status after an exception that nothing handled.
+        Severity::Traceback if signal(status).is_some() => false,
+        // Many programs log every exit as fatal, including a deliberate one.
+        Severity::Fatal | Severity::Traceback => {
+            intent.is_none()
+                && !(was_stopped && (status.success() || signal(status) == Some(Signal::SIGTERM)))
         }
-        signalled
+    }
+}
+
+fn describe_end(end: NodeEnd) -> String {
+    let status = describe_status(end.status);
+    if end.in_background {
+        format!(
+            "an unknown status, while running in the background (its main process had ended with {status})"
+        )
+    } else {
+        status
     }
 }
 

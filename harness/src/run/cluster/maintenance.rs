@@ -1,23 +1,24 @@
-//! Implements [`Maintenance`] for the nemesis, with the actions of the system's description. Also records the
-//! members and settings that the nodes report after these procedures.
+//! Implements [`Maintenance`] for the nemesis, with the actions of the system's description.
 
-use std::thread;
-use std::time::{Duration, Instant};
+use std::sync::Arc;
 
 use evidence::history::NodeId;
-use evidence::trace::{Members, ReportedSettings, TraceEvent};
-use nemesis::cluster::{Answer, ClusterError, Compacted, Maintenance, Suffrage, VersionChange};
-use systems::program::Program;
+use nemesis::cluster::{Answer, ClusterError, Compacted, Maintenance, VersionChange};
 use systems::{Action, ActionError, DescriptionFile, NodeSpec};
 
-use super::RunningCluster;
+use super::next_start::NextStarts;
+use super::specs::NodeSpecs;
 use crate::os::clock::monotonic_ns;
-use crate::run::overload;
+use crate::results::run_dir::RunDir;
 
-/// Time between two comparisons of the configurations.
-const COMPARE_PERIOD: Duration = Duration::from_millis(200);
+#[derive(Clone)]
+pub(super) struct MaintenanceRequests {
+    specs: Arc<NodeSpecs>,
+    next_starts: Arc<NextStarts>,
+    run: RunDir,
+}
 
-impl Maintenance for RunningCluster {
+impl Maintenance for MaintenanceRequests {
     fn compact(&mut self, asked: NodeId) -> Answer<Compacted> {
         self.request("compact through", asked, DescriptionFile::compact)
     }
@@ -27,7 +28,7 @@ impl Maintenance for RunningCluster {
     }
 
     fn back_up(&mut self, asked: NodeId) -> Answer<()> {
-        let path = self.shared.run.path().join(format!("backup-{}", monotonic_ns()));
+        let path = self.run.path().join(format!("backup-{}", monotonic_ns()));
         self.request("take a backup through", asked, move |api, spec| {
             let taken = api.maintain(Action::Backup, spec, Some(&path));
             // A failed backup may have left nothing to remove.
@@ -39,16 +40,13 @@ impl Maintenance for RunningCluster {
     fn change_version(&mut self, node: NodeId) -> Result<VersionChange, ClusterError> {
         let action = "change the version of";
         let refused = |reason: &str| ClusterError::Refused { action, node, reason: reason.to_owned() };
-        let [Some(from), Some(to)] = self.programs(node) else {
+        let [Some(from), Some(to)] = self.next_starts.programs(node) else {
             return Err(refused("the plan has only one version"));
         };
-        if let Some(reason) = self.system().version_changes.refusal(&from.version, &to.version) {
+        if let Some(reason) = self.specs.system().version_changes.refusal(&from.version, &to.version) {
             return Err(refused(reason));
         }
-        let changed = &mut self.states().changed;
-        if !changed.remove(&node) {
-            changed.insert(node);
-        }
+        self.next_starts.swap_programs(node);
         // A node may use any file of a downloaded package. Each version has its own directory in the cache.
         let own = to.path.ancestors().take_while(|path| {
             to.package.is_some() && from.package.is_some() && !from.path.starts_with(path)
@@ -58,58 +56,9 @@ impl Maintenance for RunningCluster {
     }
 }
 
-impl RunningCluster {
-    /// Appends the members and settings that each node reports to its trace. Waits until all nodes agree, but
-    /// at most for the recovery limit.
-    ///
-    /// # Errors
-    ///
-    /// Fails if a trace cannot be written. A node that does not respond causes no error, and its trace
-    /// contains no report.
-    pub(crate) fn record_configurations(&self) -> systems::error::Result<()> {
-        let began = Instant::now();
-        let limit = Duration::from_millis(self.shared.plan.recovery_limit_ms);
-        let reports = loop {
-            let reports = self
-                .member_ids()
-                .into_iter()
-                .map(|node| self.configuration(node).ok().map(Box::new))
-                .collect::<Vec<_>>();
-            let is_complete = |report: &ReportedSettings| report.members.voters == self.member_ids();
-            if reports
-                .iter()
-                .all(|report| report.as_deref().is_some_and(is_complete) && *report == reports[0])
-                || overload::elapsed(began) >= limit
-                || !self.exited().is_empty()
-            {
-                break reports;
-            }
-            thread::sleep(COMPARE_PERIOD);
-        };
-        for (node, report) in self.member_ids().into_iter().zip(reports) {
-            self.append_to_trace(node, report.map(TraceEvent::Configuration))?;
-        }
-        Ok(())
-    }
-
-    /// Returns the members and the settings that a node reports.
-    pub(crate) fn configuration(&self, node: NodeId) -> Result<ReportedSettings, ActionError> {
-        let api = &self.system_of(node).file;
-        let all = api.members(self.spec(node))?;
-        let (voters, learners) = all.keys().partition(|node| all[*node].0 == Suffrage::Voter);
-        Ok(ReportedSettings {
-            members: Members { voters, learners },
-            settings: api.settings(self.spec(node))?,
-        })
-    }
-
-    /// Returns the program that the node runs, and the program that it does not run.
-    pub(super) fn programs(&self, node: NodeId) -> [Option<&Program>; 2] {
-        let plan = &self.shared.plan;
-        let first = self.spec(node).program.as_ref();
-        // A group with its own image has no other version.
-        let other = plan.other_program.as_ref().filter(|_| first == plan.program.as_ref());
-        if self.states().changed.contains(&node) { [other, first] } else { [first, other] }
+impl MaintenanceRequests {
+    pub(super) fn new(specs: &Arc<NodeSpecs>, next_starts: &Arc<NextStarts>, run: &RunDir) -> Self {
+        Self { specs: Arc::clone(specs), next_starts: Arc::clone(next_starts), run: run.clone() }
     }
 
     /// Performs an action in its own thread. It always uses the tools of the first version.
@@ -119,8 +68,8 @@ impl RunningCluster {
         node: NodeId,
         procedure: impl FnOnce(&DescriptionFile, &NodeSpec) -> Result<T, ActionError> + Send + 'static,
     ) -> Answer<T> {
-        let api = &self.system_of(node).file;
-        let spec = self.spec(node).clone();
+        let api = &self.specs.system_of(node).file;
+        let spec = self.specs.of(node).clone();
         Answer::of(move || {
             procedure(api, &spec).map_err(|error| ClusterError::Refused {
                 action,

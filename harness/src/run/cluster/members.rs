@@ -4,9 +4,6 @@
 //! A request may take seconds. So each request runs in its own thread, and the nemesis polls for the
 //! response. Changes are sent one after the other: a request waits until the cluster has answered all earlier
 //! changes, unless its fault is meant to overlap them.
-//!
-//! In some systems, a removed node ends by itself. A node counts as removed from the request for its removal
-//! until its start as a new member, and the harness reports no unexpected exit if it ends during this time.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -16,11 +13,25 @@ use nemesis::cluster::{Answer, ClusterError, Membership, Processes, Suffrage};
 use parking_lot::{Condvar, Mutex};
 use systems::{Action, DescriptionFile};
 
-use super::RunningCluster;
+use super::exits::Exits;
+use super::next_start::NextStarts;
+use super::processes::Nodes;
+use super::removals::Removals;
+use super::specs::NodeSpecs;
+
+#[derive(Clone)]
+pub(super) struct MemberRequests {
+    specs: Arc<NodeSpecs>,
+    nodes: Nodes,
+    exits: Arc<Exits>,
+    next_starts: Arc<NextStarts>,
+    removals: Arc<Removals>,
+    changes: Arc<MemberChanges>,
+}
 
 /// Determines the order in which changes and reads of the membership are sent.
 #[derive(Default)]
-pub(super) struct MemberChanges {
+struct MemberChanges {
     pending: Mutex<Pending>,
     answered: Condvar,
 }
@@ -72,13 +83,13 @@ impl Drop for ChangeOrder {
     }
 }
 
-impl Membership for RunningCluster {
+impl Membership for MemberRequests {
     fn members(&mut self, asked: NodeId) -> Answer<BTreeMap<NodeId, Suffrage>> {
-        if self.pid(asked).is_none() {
+        if self.nodes.pid(asked).is_none() {
             return Answer::known(Err(ClusterError::Down(asked)));
         }
-        let (api, spec) = (self.api(), self.spec(asked).clone());
-        let position = ChangeOrder::new(&self.shared.changes, None);
+        let (api, spec) = (self.api(), self.specs.of(asked).clone());
+        let position = ChangeOrder::new(&self.changes, None);
         Answer::of(move || {
             position.wait();
             let refused =
@@ -89,32 +100,32 @@ impl Membership for RunningCluster {
     }
 
     fn add(&mut self, node: NodeId) -> Answer<()> {
-        self.states().added.insert(node);
+        self.removals.note_addition(node);
         match self.api().has(Action::Add) {
             true => self.change(Action::Add, "add", node, false),
             // A node of such a system joins by itself.
-            false => Answer::known(self.rejoin(node, &self.node_ids().into_iter().collect())),
+            false => Answer::known(self.rejoin(node, &self.specs.ids().into_iter().collect())),
         }
     }
 
     /// Starts a removed node as a new member, with an empty disk and with `members` in its configuration.
     fn rejoin(&mut self, node: NodeId, members: &BTreeSet<NodeId>) -> Result<(), ClusterError> {
         // The members can change while the node retries its start.
-        if self.states().restarts.contains_key(&node) {
-            self.states().wiped.entry(node).and_modify(|known| known.clone_from(members));
+        if self.exits.awaits_restart(node) {
+            self.next_starts.set_members(node, members);
         }
-        if !self.states().removed.contains(&node) || !self.states().added.contains(&node) {
+        if !self.removals.must_rejoin(node) {
             return Ok(());
         }
         // The old process of the node may still run, or may have been restarted.
-        match self.kill(node) {
+        match self.nodes.kill(node) {
             Ok(_) | Err(ClusterError::Down(_)) => (),
             Err(error) => return Err(error),
         }
-        self.wipe(node)?;
-        self.states().wiped.insert(node, members.clone());
-        self.start(node)?;
-        self.states().removed.remove(&node);
+        self.nodes.wipe(node)?;
+        self.next_starts.set_members(node, members);
+        self.nodes.start(node)?;
+        self.removals.note_rejoin(node);
         Ok(())
     }
 
@@ -127,12 +138,9 @@ impl Membership for RunningCluster {
     }
 
     fn remove(&mut self, node: NodeId, overtakes: bool) -> Answer<()> {
-        self.states().added.remove(&node);
-        if self.api().description.node.rejoins_empty || !self.api().has(Action::Add) {
-            // Insert the node before the request is sent, because the node may end before the response
-            // arrives.
-            self.states().removed.insert(node);
-        }
+        let rejoins_empty = self.api().description.node.rejoins_empty || !self.api().has(Action::Add);
+        // Note this before the request is sent, because the node may end before the response arrives.
+        self.removals.note_removal(node, rejoins_empty);
         self.change(Action::Remove, "remove", node, overtakes)
     }
 
@@ -141,19 +149,37 @@ impl Membership for RunningCluster {
     }
 }
 
-impl RunningCluster {
+impl MemberRequests {
+    pub(super) fn new(
+        specs: &Arc<NodeSpecs>,
+        nodes: &Nodes,
+        exits: &Arc<Exits>,
+        next_starts: &Arc<NextStarts>,
+        removals: Arc<Removals>,
+    ) -> Self {
+        Self {
+            specs: Arc::clone(specs),
+            nodes: nodes.clone(),
+            exits: Arc::clone(exits),
+            next_starts: Arc::clone(next_starts),
+            removals,
+            changes: Arc::default(),
+        }
+    }
+
     fn api(&self) -> &'static DescriptionFile {
-        &self.system().file
+        &self.specs.system().file
     }
 
     /// Sends the request to the leader, because every other node would forward it to the leader.
     fn change(&self, change: Action, action: &'static str, node: NodeId, overtakes: bool) -> Answer<()> {
         let refused = move |reason| ClusterError::Refused { action, node, reason };
-        let Some(leader) = nemesis::cluster::Cluster::leader(self) else {
+        let Some(leader) = self.nodes.leader() else {
             return Answer::known(Err(refused("no leader is known".to_owned())));
         };
-        let (api, leader_spec, spec) = (self.api(), self.spec(leader).clone(), self.spec(node).clone());
-        let position = ChangeOrder::new(&self.shared.changes, Some(leader));
+        let (api, leader_spec, spec) =
+            (self.api(), self.specs.of(leader).clone(), self.specs.of(node).clone());
+        let position = ChangeOrder::new(&self.changes, Some(leader));
         Answer::of(move || {
             if !overtakes {
                 position.wait();

@@ -11,15 +11,20 @@
 //! goes unnoticed.
 
 use std::collections::BTreeMap;
-use std::sync::LazyLock;
+use std::sync::{Arc, LazyLock};
 use std::time::{Duration, Instant};
 
 use checkers::STOP_LIMIT;
 use evidence::history::{Event, NodeId, Resource};
+use nix::unistd::Pid;
+use parking_lot::Mutex;
 use regex::RegexSet;
 use sandbox::os::resources;
 
-use super::RunningCluster;
+use super::error_logs::ErrorLogs;
+use super::processes::Nodes;
+use crate::plan::Plan;
+use crate::results::run_dir::RunDir;
 use crate::run::history_writer::Recorder;
 use crate::run::overload;
 
@@ -67,52 +72,59 @@ fn smallest_node(resource: Resource) -> u64 {
     }
 }
 
-/// What has been measured so far.
-#[derive(Default)]
-pub(super) struct Shortages {
+/// Measures the machine and the nodes.
+pub(crate) struct Shortages {
+    ids: Vec<NodeId>,
+    nodes: Nodes,
+    errors: Arc<ErrorLogs>,
+    run: RunDir,
+    has_faulty_disks: bool,
+    value_bytes: u64,
     /// The size of the largest node; empty until the cluster has booted.
-    after_boot: BTreeMap<Resource, u64>,
-    measured_at: Option<Instant>,
+    after_boot: Mutex<BTreeMap<Resource, u64>>,
+    measured_at: Mutex<Option<Instant>>,
 }
 
 impl Shortages {
+    pub(super) fn new(plan: &Plan, run: &RunDir, nodes: &Nodes, errors: &Arc<ErrorLogs>) -> Self {
+        Self {
+            ids: plan.node_ids(),
+            nodes: nodes.clone(),
+            errors: Arc::clone(errors),
+            run: run.clone(),
+            has_faulty_disks: plan.has_faulty_disks(),
+            value_bytes: plan.value_bytes.unwrap_or(0).into(),
+            after_boot: Mutex::default(),
+            measured_at: Mutex::default(),
+        }
+    }
+
     /// Whether it is time for the next regular measurement.
     pub(super) fn is_due(&self) -> bool {
-        self.measured_at.is_none_or(|at| at.elapsed() >= PERIOD)
+        self.measured_at.lock().is_none_or(|at| at.elapsed() >= PERIOD)
     }
-}
 
-impl RunningCluster {
     /// Notes what the nodes normally use. Call it at the end of the boot.
     pub(crate) fn measure_normal_usage(&self) {
         let sizes = REFUSALS.map(|(resource, _)| (resource, self.largest_node(resource)));
-        self.states().shortages.after_boot = sizes.into();
+        *self.after_boot.lock() = sizes.into();
     }
 
     /// Measures the machine, and records its shortages. The `failed` nodes have just exited or crashed.
-    pub(crate) fn record_shortages(&self, recorder: &Recorder, failed: &[NodeId]) {
-        self.states().shortages.measured_at = Some(Instant::now());
+    pub(crate) fn record(&self, recorder: &Recorder, failed: &[NodeId]) {
+        *self.measured_at.lock() = Some(Instant::now());
         recorder.reserve_space();
-        // A lack of inodes and one of space cause the same error, so a leak of either explains it.
-        let has_leaked = |resource: Resource| {
-            let suspects = if resource.is_on_disk() {
-                vec![Resource::DiskSpace, Resource::Inodes]
-            } else {
-                vec![resource]
-            };
-            suspects.into_iter().any(|suspect| self.has_leaked(suspect, recorder.ok_operations()))
-        };
 
         for (resource, _) in REFUSALS {
             let free = self.free(resource);
             let is_exhausted = free < unit(resource);
             let mut nodes = Vec::new();
             if is_exhausted {
-                nodes = self.node_ids();
+                nodes.extend(&self.ids);
             } else if free < LITTLE * unit(resource) {
                 nodes.extend(failed.iter().filter(|&&node| self.was_refused(node, resource)));
             }
-            if nodes.is_empty() || has_leaked(resource) {
+            if nodes.is_empty() || self.is_explained_by_leak(resource, recorder) {
                 continue;
             }
             let event = |time| Event::Shortage { time, resource, free, nodes };
@@ -128,19 +140,29 @@ impl RunningCluster {
     /// Whether the machine has just refused the node this resource, according to its log or to the kernel.
     fn was_refused(&self, node: NodeId, resource: Resource) -> bool {
         // A faulty disk is in memory, and is full when the nemesis says so.
-        if resource.is_on_disk() && !self.shared.disks.is_empty() {
+        if resource.is_on_disk() && self.has_faulty_disks {
             return false;
         }
-        let refused_at = self.shared.errors[&node].lock().refusals.get(&resource).copied();
+        let refused_at = self.errors.refused_at(node, resource);
         refused_at.is_some_and(|at| overload::elapsed(at) <= Duration::from_nanos(STOP_LIMIT))
+    }
+
+    fn is_explained_by_leak(&self, resource: Resource, recorder: &Recorder) -> bool {
+        let has_leaked = |suspect| self.has_leaked(suspect, recorder.ok_operations());
+        if resource.is_on_disk() {
+            // A lack of inodes and one of space cause the same error, so a leak of either explains it.
+            has_leaked(Resource::DiskSpace) || has_leaked(Resource::Inodes)
+        } else {
+            has_leaked(resource)
+        }
     }
 
     /// Whether a node has grown by far more than the data of this number of operations explains.
     fn has_leaked(&self, resource: Resource, operations: u64) -> bool {
-        let Some(booted) = self.states().shortages.after_boot.get(&resource).copied() else { return false };
+        let Some(booted) = self.after_boot.lock().get(&resource).copied() else { return false };
         let mut normal = booted.max(smallest_node(resource));
         if resource.is_in_bytes() {
-            normal += operations * (OPERATION_BYTES + u64::from(self.shared.plan.value_bytes.unwrap_or(0)));
+            normal += operations * (OPERATION_BYTES + self.value_bytes);
         }
         let mut size = self.largest_node(resource);
         // Only files outlast a process. Of the rest, a node that has died of a refusal held all that is free
@@ -153,8 +175,8 @@ impl RunningCluster {
 
     fn free(&self, resource: Resource) -> u64 {
         match resource {
-            Resource::DiskSpace => resources::free_disk_space(self.shared.run.path()),
-            Resource::Inodes => resources::free_inodes(self.shared.run.path()),
+            Resource::DiskSpace => resources::free_disk_space(self.run.path()),
+            Resource::Inodes => resources::free_inodes(self.run.path()),
             Resource::Memory => resources::free_memory(),
             Resource::Threads => resources::free_threads(),
             Resource::OpenFiles => resources::free_files(),
@@ -162,28 +184,29 @@ impl RunningCluster {
     }
 
     fn largest_node(&self, resource: Resource) -> u64 {
-        self.node_ids().into_iter().map(|node| self.used_by(node, resource)).max().unwrap_or(0)
+        self.ids.iter().map(|&node| self.used_by(node, resource)).max().unwrap_or(0)
     }
 
     fn used_by(&self, node: NodeId, resource: Resource) -> u64 {
-        let processes = self.shared.machines.lock().get(&node).and_then(|machine| machine.all.list().ok());
-        let pids = || processes.iter().flatten().map(|process| process.pid);
-        let files = || {
-            let directory = self.shared.run.node(node);
-            // Looking into a faulty disk could hang, or trigger its fault.
-            let skipped = self.shared.run.mount_point(node);
-            let mut sizes = resources::file_sizes(&directory, &skipped);
-            sizes.extend(pids().flat_map(|pid| resources::deleted_file_sizes(pid, &directory, &skipped)));
-            sizes
-        };
+        let pids = self.nodes.remaining_pids(node);
         match resource {
-            Resource::DiskSpace => files().iter().sum(),
-            Resource::Inodes => files().len() as u64,
-            Resource::Memory => pids().map(resources::used_memory).sum(),
-            Resource::Threads => pids().map(resources::used_threads).sum(),
+            Resource::DiskSpace => self.file_sizes(node, &pids).iter().sum(),
+            Resource::Inodes => self.file_sizes(node, &pids).len() as u64,
+            Resource::Memory => pids.into_iter().map(resources::used_memory).sum(),
+            Resource::Threads => pids.into_iter().map(resources::used_threads).sum(),
             // Each process has its own limit, so a leak does not change what is free for a new one.
             Resource::OpenFiles => 0,
         }
+    }
+
+    /// The sizes of a node's files, including the deleted ones that its processes keep open.
+    fn file_sizes(&self, node: NodeId, pids: &[Pid]) -> Vec<u64> {
+        let directory = self.run.node(node);
+        // Looking into a faulty disk could hang, or trigger its fault.
+        let skipped = self.run.mount_point(node);
+        let mut sizes = resources::file_sizes(&directory, &skipped);
+        sizes.extend(pids.iter().flat_map(|&pid| resources::deleted_file_sizes(pid, &directory, &skipped)));
+        sizes
     }
 }
 

@@ -22,10 +22,13 @@ use sandbox::os::proc;
 use sandbox::time::FREE_COMPUTING;
 use systems::error::Result;
 
-use super::RunningCluster;
+use super::clocks::NodeClocks;
+use super::processes::Nodes;
 use crate::os::periodic::Periodic;
 use crate::os::stop::StopRequest;
+use crate::plan::Plan;
 use crate::run::history_writer::Recorder;
+use crate::run::observer::Observer;
 
 /// The time between two samples of the nodes during a run.
 const PERIOD: Duration = Duration::from_millis(250);
@@ -36,16 +39,18 @@ const SHORT_PERIOD: Duration = Duration::from_millis(10);
 const FIRST_SAMPLES: usize = 20;
 /// After this much CPU time without sleeping, a node may be spinning. A lower limit would also delay the
 /// kills that are meant to interrupt a restart or a snapshot.
-pub(super) const LONG_COMPUTATION: Duration = Duration::from_secs(1);
+const LONG_COMPUTATION: Duration = Duration::from_secs(1);
 
 /// Watches the nodes of a run, and ends the run if one spins.
-pub(in crate::run) struct SpinWatch {
+pub(crate) struct SpinWatch {
     detector: Arc<Mutex<SpinDetector>>,
     thread: Periodic,
 }
 
 struct SpinDetector {
-    cluster: RunningCluster,
+    meter: Arc<CpuMeter>,
+    observer: Arc<Observer>,
+    recovery_limit: Duration,
     recorder: Arc<Recorder>,
     nodes: BTreeMap<NodeId, Watched>,
     spinning: Vec<NodeId>,
@@ -64,15 +69,22 @@ struct Watched {
 
 impl SpinWatch {
     /// Call this after the boot and before the clients start, when a usual server has nothing to do.
-    pub(in crate::run) fn start(cluster: &RunningCluster, recorder: &Arc<Recorder>) -> Result<Self> {
+    pub(crate) fn start(
+        plan: &Plan,
+        meter: &Arc<CpuMeter>,
+        observer: &Arc<Observer>,
+        recorder: &Arc<Recorder>,
+    ) -> Result<Self> {
         let mut nodes = BTreeMap::new();
         // If any node polls, watch none: the polling may belong to the role of the leader, which any node can
         // get.
-        if cluster.do_all_sleep() {
-            nodes.extend(cluster.node_ids().into_iter().map(|node| (node, Watched::default())));
+        if meter.do_all_sleep(plan.node_ids()) {
+            nodes.extend(plan.node_ids().into_iter().map(|node| (node, Watched::default())));
         }
         let detector = SpinDetector {
-            cluster: cluster.clone(),
+            meter: Arc::clone(meter),
+            observer: Arc::clone(observer),
+            recovery_limit: Duration::from_millis(plan.recovery_limit_ms),
             recorder: Arc::clone(recorder),
             nodes,
             spinning: Vec::new(),
@@ -87,12 +99,12 @@ impl SpinWatch {
 
     /// Waits until each node has slept once more, because one thread can spin while others serve. Returns the
     /// nodes that spin.
-    pub(in crate::run) async fn finish(self, stop: &StopRequest) -> Vec<NodeId> {
+    pub(crate) async fn finish(self, stop: &StopRequest) -> Vec<NodeId> {
         drop(self.thread);
         let mut detector = Arc::into_inner(self.detector).expect("the thread has ended").into_inner();
         // The wait needs a deadline: a node that keeps starting short-lived processes neither sleeps nor
         // accumulates CPU time.
-        let limit = Duration::from_millis(detector.cluster.shared.plan.recovery_limit_ms).max(FREE_COMPUTING);
+        let limit = detector.recovery_limit.max(FREE_COMPUTING);
         let deadline = Instant::now() + limit * evidence::overload::SLOWDOWN;
         loop {
             let is_last = stop.requested() || Instant::now() > deadline;
@@ -110,29 +122,25 @@ impl SpinDetector {
     /// Samples all nodes, and records those that spin. With `is_last`, a long computation is recorded even
     /// before it reaches the limit.
     fn sample(&mut self, is_last: bool) {
-        let plan = &self.cluster.shared.plan;
-        let limit = Duration::from_millis(plan.recovery_limit_ms);
-        let counts = self.cluster.observer().counts();
+        let limit = self.recovery_limit;
+        let counts = self.observer.counts();
         let has_fault = !self.recorder.in_force().is_empty();
         for (&node, watched) in &mut self.nodes {
             let answers = counts.get("answers", Some(node));
             let is_silent = std::mem::replace(&mut watched.answers, answers) == answers;
-            let cpu = is_silent.then(|| self.cluster.cpu_if_busy(node)).flatten();
-            match (std::mem::replace(&mut watched.cpu, cpu), cpu) {
-                // A traced node also looks busy while it is paused, but then its CPU time does not rise.
-                (Some(before), Some(now)) if now > before => {
-                    *self.cluster.states().computed.entry(node).or_default() += now - before;
-                }
-                _ => drop(self.cluster.states().computed.remove(&node)),
+            let cpu = if is_silent { self.meter.cpu_if_busy(node) } else { None };
+            self.meter.note_sample(node, watched.cpu, cpu);
+            watched.cpu = cpu;
+            if has_fault {
+                watched.busy_since = None;
+                continue;
             }
-            let Some(cpu) = cpu.filter(|_| !has_fault) else {
+            let Some(cpu) = cpu else {
                 watched.busy_since = None;
                 continue;
             };
             let now = self.recorder.now();
-            // The stepper counts CPU time from the node's last sleep, and `/proc` from its start.
-            let (began, cpu_before) =
-                *watched.busy_since.get_or_insert((now, if plan.stepped { Duration::ZERO } else { cpu }));
+            let (began, cpu_before) = *watched.busy_since.get_or_insert((now, self.meter.baseline(cpu)));
             let Some(cpu) = cpu.checked_sub(cpu_before) else {
                 // A busy process has ended.
                 watched.busy_since = None;
@@ -152,30 +160,75 @@ impl SpinDetector {
     }
 }
 
-impl RunningCluster {
+/// Measures for how long each node has computed without a pause.
+pub(crate) struct CpuMeter(CpuSource);
+
+enum CpuSource {
+    /// The stepper sees every sleep, and counts CPU time from the last one.
+    Stepper(Arc<NodeClocks>),
+    /// In real time, there are only samples of `/proc`, which counts CPU time from the start of a process.
+    Samples {
+        nodes: Nodes,
+        /// The CPU time that each node has used since it was last seen to sleep. The samples can miss all
+        /// sleeps of a node under load, so an answer to a client counts as one.
+        computed: Mutex<BTreeMap<NodeId, Duration>>,
+    },
+}
+
+impl CpuMeter {
+    pub(super) fn new(nodes: &Nodes, clocks: &Arc<NodeClocks>, is_stepped: bool) -> Self {
+        if is_stepped {
+            Self(CpuSource::Stepper(Arc::clone(clocks)))
+        } else {
+            Self(CpuSource::Samples { nodes: nodes.clone(), computed: Mutex::default() })
+        }
+    }
+
+    pub(super) fn may_spin(&self, node: NodeId) -> bool {
+        let computed = match &self.0 {
+            CpuSource::Stepper(clocks) => clocks.of(node).busy(),
+            CpuSource::Samples { computed, .. } => computed.lock().get(&node).copied().unwrap_or_default(),
+        };
+        computed >= LONG_COMPUTATION
+    }
+
     /// Returns the CPU time of a node; `None` if all its threads sleep.
     fn cpu_if_busy(&self, node: NodeId) -> Option<Duration> {
-        if self.shared.plan.stepped {
-            return Some(self.clock(node).busy()).filter(|time| !time.is_zero());
+        match &self.0 {
+            CpuSource::Stepper(clocks) => Some(clocks.of(node).busy()).filter(|time| !time.is_zero()),
+            CpuSource::Samples { nodes, .. } => {
+                let pids = nodes.pids(node).ok()?;
+                let mut threads = pids.iter().flat_map(|&pid| proc::threads(pid).unwrap_or_default());
+                // A thread that waits for its tracer is in the middle of a system call.
+                threads.find(|thread| matches!(thread.state, 'R' | 't'))?;
+                Some(pids.iter().filter_map(|&pid| Some(proc::stat(pid).ok()??.cpu())).sum())
+            }
         }
-        let pids = self.pids(node).ok()?;
-        let mut threads = pids.iter().flat_map(|&pid| proc::threads(pid).unwrap_or_default());
-        // A thread that waits for its tracer is in the middle of a system call.
-        threads.find(|thread| matches!(thread.state, 'R' | 't'))?;
-        Some(pids.iter().filter_map(|&pid| Some(proc::stat(pid).ok()??.cpu())).sum())
     }
 
-    /// The CPU time that a node has used since it last slept. The stepper sees every sleep. In real time, the
-    /// samples can miss all sleeps of a node under load, so an answer to a client counts as one.
-    pub(super) fn computed_without_pause(&self, node: NodeId) -> Duration {
-        if self.shared.plan.stepped {
-            return self.clock(node).busy();
+    /// The part of a node's first busy sample that may precede its last sleep.
+    fn baseline(&self, cpu: Duration) -> Duration {
+        match self.0 {
+            CpuSource::Stepper(_) => Duration::ZERO,
+            CpuSource::Samples { .. } => cpu,
         }
-        self.states().computed.get(&node).copied().unwrap_or_default()
     }
 
-    fn do_all_sleep(&self) -> bool {
-        let mut busy = self.node_ids();
+    /// Adds the CPU time between two consecutive samples, or starts again from zero if the node has paused.
+    fn note_sample(&self, node: NodeId, before: Option<Duration>, now: Option<Duration>) {
+        let CpuSource::Samples { computed, .. } = &self.0 else { return };
+        // A traced node also looks busy while it is paused, but then its CPU time does not rise.
+        if let Some((before, now)) = before.zip(now)
+            && now > before
+        {
+            *computed.lock().entry(node).or_default() += now - before;
+        } else {
+            computed.lock().remove(&node);
+        }
+    }
+
+    fn do_all_sleep(&self, nodes: Vec<NodeId>) -> bool {
+        let mut busy = nodes;
         for _ in 0..FIRST_SAMPLES {
             busy.retain(|&node| self.cpu_if_busy(node).is_some());
             if busy.is_empty() {
@@ -184,27 +237,5 @@ impl RunningCluster {
             std::thread::sleep(SHORT_PERIOD);
         }
         false
-    }
-
-    /// Whether the boot has shown so far that the system cannot be stepped. The supervisor records the
-    /// reason.
-    pub(in crate::run) fn cannot_be_stepped(&self) -> bool {
-        for (&node, clock) in &self.shared.clocks {
-            // This also reads the notices of the stepper.
-            drop(self.errors(node, false));
-            if clock.busy() >= FREE_COMPUTING {
-                let reason =
-                    format!("{node} has not slept for {FREE_COMPUTING:?} of CPU time during its boot");
-                self.states().obstacle_to_stepping = Some(reason);
-            }
-        }
-        self.states().obstacle_to_stepping.is_some()
-    }
-
-    /// Waits until the system [cannot be stepped](Self::cannot_be_stepped).
-    pub(in crate::run) async fn await_obstacle_to_stepping(&self) {
-        while !self.cannot_be_stepped() {
-            tokio::time::sleep(PERIOD).await;
-        }
     }
 }

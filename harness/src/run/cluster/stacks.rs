@@ -4,6 +4,7 @@
 //! All nodes are asked, because a follower that does not catch up often waits for a thread of its leader.
 
 use std::io::Read;
+use std::sync::Arc;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
@@ -16,9 +17,15 @@ use sandbox::os::proc;
 use systems::Action;
 use systems::error::Result;
 
-use super::{RunningCluster, goroutines};
+use super::goroutines;
+use super::processes::Nodes;
+use super::specs::NodeSpecs;
+use super::states::StateDigests;
 use crate::os::logs::read_range;
 use crate::os::periodic::Periodic;
+use crate::plan::Plan;
+use crate::results::run_dir::RunDir;
+use crate::run::observer::Observer;
 
 /// A dump is complete when the logs have not grown for this time.
 const QUIET: Duration = Duration::from_millis(200);
@@ -29,7 +36,7 @@ const GO_NOTE: &[u8] = b"\x04\0\0\0Go\0\0";
 
 /// How much the collection of stacks may disturb a node.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(in crate::run) enum Intrusion {
+pub(crate) enum Intrusion {
     /// Only read its memory, which it cannot notice.
     Read,
     /// Also send it a request or a signal that it survives.
@@ -38,57 +45,36 @@ pub(in crate::run) enum Intrusion {
     Abort,
 }
 
-impl RunningCluster {
-    /// Starts a thread that records the stacks when a healthy majority has not written for the limit of the
-    /// checker `availability`. Each dump raises that threshold by half and overwrites the previous one, so
-    /// the stacks of the longest outage remain, and not those of a short one that the checker may ignore.
-    pub(in crate::run) fn watch_outages(&self) -> Result<Periodic> {
-        let (cluster, plan) = (self.clone(), &self.shared.plan);
-        let mut limit = match &plan.expectations.majority_service {
-            MajorityService::Required(times) => Duration::from_nanos(times.limit.total()),
-            MajorityService::NotJudged(_) => Duration::from_millis(plan.recovery_limit_ms),
-        };
-        // A signal could wake a stuck node and end the outage before the checker has enough evidence. So the
-        // first dump only reads.
-        let mut intrusion = Intrusion::Read;
-        let (mut written, mut since) = (0, Instant::now());
-        let look = move |is_last: bool| {
-            let last_write = cluster.observer().counts().last_write_request;
-            if last_write != written || !cluster.observer().has_majority() || cluster.is_comparing_states() {
-                (written, since) = (last_write, Instant::now());
-            } else if since.elapsed() >= limit && !is_last {
-                if let Err(error) = cluster.record_stacks(intrusion, &[]) {
-                    tracing::warn!(error.message, "failed to record the stacks");
-                }
-                (limit, intrusion) = (limit.mul_f64(1.5), Intrusion::Ask);
-            }
-        };
-        Periodic::start("outage watch", Duration::from_millis(plan.settings.election_ms), Box::new(look))
+pub(crate) struct Stacks {
+    specs: Arc<NodeSpecs>,
+    nodes: Nodes,
+    run: RunDir,
+}
+
+impl Stacks {
+    pub(super) fn new(specs: &Arc<NodeSpecs>, nodes: &Nodes, run: &RunDir) -> Self {
+        Self { specs: Arc::clone(specs), nodes: nodes.clone(), run: run.clone() }
     }
 
     /// Writes `stacks.txt` for each node that can be asked: the output of `actions.stacks`, and what the node
     /// has logged since. For a node that is `spinning` and cannot be asked, the file lists the threads.
-    pub(in crate::run) fn record_stacks(&self, intrusion: Intrusion, spinning: &[NodeId]) -> Result<()> {
-        let logs = |node| [self.spec(node).stdout(), self.spec(node).stderr()];
+    pub(crate) fn record(&self, intrusion: Intrusion, spinning: &[NodeId]) -> Result<()> {
+        let logs = |node| [self.specs.of(node).stdout(), self.specs.of(node).stderr()];
         let lengths = |node| logs(node).map(|log| log.metadata().map_or(0, |log| log.len()));
         let mut asked = Vec::new();
-        for node in self.node_ids() {
-            if intrusion != Intrusion::Abort {
-                let of_go = self
-                    .pids(node)
-                    .unwrap_or_default()
-                    .into_iter()
-                    .filter(|&pid| dump_signal(pid) == Some(Signal::SIGABRT));
-                if let Some(text) = of_go.filter_map(goroutines::dump).reduce(|all, next| all + &next) {
-                    crate::os::write(&self.shared.run.stacks(node), &text)?;
-                    continue;
-                }
+        for node in self.specs.ids() {
+            if intrusion != Intrusion::Abort
+                && let Some(text) = self.read_goroutines(node)
+            {
+                crate::os::write(&self.run.stacks(node), &text)?;
+                continue;
             }
             let before = lengths(node);
-            let threads = || spinning.contains(&node).then(|| self.list_threads(node));
-            asked.extend(
-                self.ask_for_stacks(node, intrusion).or_else(threads).map(|output| (node, before, output)),
-            );
+            if let Some(output) = self.ask_for_stacks(node, intrusion) {
+                asked.push((node, before, output));
+            } else if spinning.contains(&node) {
+                asked.push((node, before, self.list_threads(node)));
+            }
         }
         let deadline = Instant::now() + LIMIT;
         for (node, before, mut text) in asked {
@@ -102,15 +88,22 @@ impl RunningCluster {
             for (log, from) in logs(node).iter().zip(before) {
                 text += &String::from_utf8_lossy(&read_range(log, from, u64::MAX).unwrap_or_default());
             }
-            crate::os::write(&self.shared.run.stacks(node), &text)?;
+            crate::os::write(&self.run.stacks(node), &text)?;
         }
         Ok(())
+    }
+
+    /// Reads the stacks of a node's Go processes from their memory.
+    fn read_goroutines(&self, node: NodeId) -> Option<String> {
+        let pids = self.nodes.pids(node).unwrap_or_default();
+        let of_go = pids.into_iter().filter(|&pid| dump_signal(pid) == Some(Signal::SIGABRT));
+        of_go.filter_map(goroutines::dump).reduce(|all, next| all + &next)
     }
 
     fn list_threads(&self, node: NodeId) -> String {
         let mut text =
             "Add `actions.stacks` to the description to see the frames of these threads.\n".to_owned();
-        for pid in self.pids(node).unwrap_or_default() {
+        for pid in self.nodes.pids(node).unwrap_or_default() {
             for thread in proc::threads(pid).unwrap_or_default() {
                 let name =
                     proc::text(pid, &format!("task/{}/comm", thread.id)).ok().flatten().unwrap_or_default();
@@ -128,15 +121,77 @@ impl RunningCluster {
 
     /// Returns `None` if the node is down, or no way to ask it is known.
     fn ask_for_stacks(&self, node: NodeId, intrusion: Intrusion) -> Option<String> {
-        let pids = self.pids(node).ok().filter(|_| intrusion != Intrusion::Read)?;
-        if let Some(file) = self.system_of(node).action(Action::Stacks) {
-            let output = file.stacks(self.spec(node), pids.first()?.as_raw());
+        let pids = self.nodes.pids(node).ok()?;
+        if intrusion == Intrusion::Read {
+            return None;
+        }
+        if let Some(file) = self.specs.system_of(node).action(Action::Stacks) {
+            let output = file.stacks(self.specs.of(node), pids.first()?.as_raw());
             return Some(output.unwrap_or_else(|error| format!("actions.stacks failed: {error}\n")));
         }
         let is_allowed = |signal: &Signal| *signal != Signal::SIGABRT || intrusion == Intrusion::Abort;
         let signalled =
             pids.into_iter().filter_map(|pid| kill(pid, dump_signal(pid).filter(is_allowed)?).ok());
         (signalled.count() > 0).then(String::new)
+    }
+}
+
+/// Records the stacks when a healthy majority has not written for the limit of the checker `availability`.
+pub(crate) struct OutageWatch {
+    stacks: Arc<Stacks>,
+    states: Arc<StateDigests>,
+    observer: Arc<Observer>,
+    /// The length of an outage at which the next dump is taken.
+    limit: Duration,
+    intrusion: Intrusion,
+    last_write: u64,
+    /// The start of the current outage.
+    since: Instant,
+}
+
+impl OutageWatch {
+    /// Watches the cluster until the returned value is dropped.
+    pub(crate) fn start(
+        plan: &Plan,
+        stacks: &Arc<Stacks>,
+        states: &Arc<StateDigests>,
+        observer: &Arc<Observer>,
+    ) -> Result<Periodic> {
+        let limit = match &plan.expectations.majority_service {
+            MajorityService::Required(times) => Duration::from_nanos(times.limit.total()),
+            MajorityService::NotJudged(_) => Duration::from_millis(plan.recovery_limit_ms),
+        };
+        // A signal could wake a stuck node and end the outage before the checker has enough evidence. So the
+        // first dump only reads.
+        let intrusion = Intrusion::Read;
+        let mut watch = Self {
+            stacks: Arc::clone(stacks),
+            states: Arc::clone(states),
+            observer: Arc::clone(observer),
+            limit,
+            intrusion,
+            last_write: 0,
+            since: Instant::now(),
+        };
+        let period = Duration::from_millis(plan.settings.election_ms);
+        Periodic::start("outage watch", period, Box::new(move |is_last| watch.check(is_last)))
+    }
+
+    fn check(&mut self, is_last: bool) {
+        let last_write = self.observer.counts().last_write_request;
+        if last_write != self.last_write || !self.observer.has_majority() || self.states.are_being_compared()
+        {
+            self.last_write = last_write;
+            self.since = Instant::now();
+        } else if self.since.elapsed() >= self.limit && !is_last {
+            if let Err(error) = self.stacks.record(self.intrusion, &[]) {
+                tracing::warn!(error.message, "failed to record the stacks");
+            }
+            // Each dump overwrites the previous one. With a rising limit, the stacks of the longest outage
+            // remain, and not those of a short one that the checker may ignore.
+            self.limit = self.limit.mul_f64(1.5);
+            self.intrusion = Intrusion::Ask;
+        }
     }
 }
 

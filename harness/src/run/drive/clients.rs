@@ -50,18 +50,20 @@ impl Driver {
     /// The processes of the drive and recovery stages.
     pub(super) fn workers(self: &Arc<Self>) -> Vec<ClientProcess> {
         let plan = &self.plan;
-        let nodes = self.cluster.server_ids();
+        let nodes = self.cluster.specs.servers();
         let mut workers = Vec::new();
         for (number, &node) in (0..plan.concurrency).zip(nodes.iter().cycle()) {
             let policy = TimeoutPolicy::of(number, nodes.len());
-            let short_ms = plan.short_timeout_ms.filter(|_| policy != TimeoutPolicy::Waits);
+            let short_ms = if policy == TimeoutPolicy::Waits { None } else { plan.short_timeout_ms };
             let mut process = self.process(
                 MAIN,
                 node,
                 ClientSlot::of(number, nodes.len()),
                 short_ms.unwrap_or(plan.operation_timeout_ms),
             );
-            process.leaves_after_ms = short_ms.filter(|_| policy == TimeoutPolicy::Leaves);
+            if policy == TimeoutPolicy::Leaves {
+                process.leaves_after_ms = short_ms;
+            }
             workers.push(process);
         }
         for workload in MAIN + 1..self.generators.len() {
@@ -99,7 +101,7 @@ impl Driver {
             timeout: Duration::from_millis(timeout_ms),
             ..self.plan.client_options_for(self.plan.workloads()[workload])
         };
-        let client = self.cluster.client(node, options);
+        let client = self.cluster.specs.client(node, options);
         ClientProcess {
             id: self.recorder.new_process(workload),
             workload,
@@ -115,7 +117,7 @@ impl Driver {
     pub(super) fn processes(self: &Arc<Self>, timeout_ms: u64) -> Vec<ClientProcess> {
         let mut processes = Vec::new();
         for workload in 0..self.generators.len() {
-            for node in self.cluster.server_ids() {
+            for node in self.cluster.specs.servers() {
                 processes.push(self.process(
                     workload,
                     node,
@@ -181,7 +183,7 @@ impl Driver {
             if generator.error().is_some() {
                 self.stop.request();
             }
-            if self.cluster.system().supports(op.kind()) {
+            if self.cluster.specs.system().supports(op.kind()) {
                 return op;
             }
         }
@@ -200,7 +202,7 @@ impl ClientProcess {
         // `wait_until_due` returns at once when the clients must end, because at a low rate, the next
         // operation may be due much later.
         while self.wait_until_due(self.driver.in_volley(began, due), &end).await || self.holds().is_some() {
-            if self.driver.cluster.is_comparing_states() && self.holds().is_none() {
+            if self.driver.cluster.states.are_being_compared() && self.holds().is_none() {
                 due += period;
                 continue;
             }
@@ -208,13 +210,13 @@ impl ClientProcess {
             if !matches!(self.perform(&op).await, Completion::Ok(_)) {
                 sleep(RETRY_DELAY).await;
                 if let leaves_after_ms @ Some(timeout_ms) = self.leaves_after_ms {
-                    let servers = self.driver.cluster.server_ids();
+                    let servers = self.driver.cluster.specs.servers();
                     let next = *servers.iter().find(|&&node| node > self.node).unwrap_or(&servers[0]);
                     let mut moved = Self {
                         leaves_after_ms,
                         ..self.driver.process(self.workload, next, self.slot, timeout_ms)
                     };
-                    if self.driver.cluster.system().client.is_program() {
+                    if self.driver.cluster.specs.system().client.is_program() {
                         left.insert(self.node, self.client);
                         moved.client = left.remove(&next).unwrap_or(moved.client);
                     }
@@ -243,7 +245,7 @@ impl ClientProcess {
                 () = self.client.idle() => !end.requested(),
             }
         };
-        self.driver.cluster.as_client(self.node, waited).await
+        self.driver.cluster.paused_clients.run(self.node, waited).await
     }
 
     pub(super) async fn perform(&mut self, op: &Op) -> Completion {
@@ -251,7 +253,7 @@ impl ClientProcess {
         self.client.ready().await;
         // Only the main workload shows service. The renewal of a lease, for example, needs no commit.
         let requested_at =
-            (self.workload == MAIN).then(|| cluster.observer().follow(TimelineEvent::Request(self.node, op)));
+            (self.workload == MAIN).then(|| cluster.observer.follow(TimelineEvent::Request(self.node, op)));
         let operation = async {
             recorder.ledger.invoke(self.id, self.node, op, || recorder.invoke(self.id, self.node, op));
             let completion = self.client.invoke(op).await;
@@ -263,9 +265,9 @@ impl ClientProcess {
             (node, completion)
         };
         kinds.lock().invoke((self.workload, self.node), op);
-        let (node, completion) = cluster.as_client(self.node, operation).await;
+        let (node, completion) = cluster.paused_clients.run(self.node, operation).await;
         kinds.lock().complete((self.workload, self.node), op, &completion);
-        cluster.keep_second_responses(self.node, self.client.take_second_responses());
+        cluster.audit.keep_second_responses(self.node, self.client.take_second_responses());
         generators[self.workload].lock().completed(self.slot, op, &completion);
         match (&completion, requested_at) {
             (Completion::Ok(_), Some(requested_at)) => {
@@ -273,7 +275,7 @@ impl ClientProcess {
                 if write.is_some() {
                     *self.driver.last_acknowledged.lock() = op.key().map(str::to_owned);
                 }
-                cluster.observer().follow(TimelineEvent::Answer { first_node: self.node, node, write });
+                cluster.observer.follow(TimelineEvent::Answer { first_node: self.node, node, write });
             }
             (Completion::Info { .. }, _) => self.id = recorder.new_process(self.workload),
             _ => (),

@@ -34,7 +34,7 @@ use super::monotonic_ns;
 use crate::os::stop::StopRequest;
 use crate::plan::Plan;
 use crate::results::run_dir::RunDir;
-use crate::run::cluster::RunningCluster;
+use crate::run::cluster::{OutageWatch, RunningCluster};
 use crate::run::event::{self, DriveState, Stage};
 use crate::run::history_writer::Recorder;
 use crate::run::kinds::AnsweredKinds;
@@ -82,14 +82,14 @@ impl Driver {
     /// Runs the clients and the nemesis through all stages of a run. When this function returns, all faults
     /// are healed, even after an error.
     pub(super) async fn drive(self: Arc<Self>) -> Result<DriveOutcome> {
-        let Self { plan, recorder, stop, .. } = &*self;
+        let Self { plan, cluster, recorder, stop, .. } = &*self;
         let end_of_clients = StopRequest::default();
         let workers = self.ready(self.workers()).await;
 
         recorder.stage(RunStage::Drive);
         let mut clients = self.start_clients(workers, &end_of_clients);
         let pacing = plan.stepped.then(|| self.pace_outages()).transpose()?;
-        let outages = self.cluster.watch_outages()?;
+        let outages = OutageWatch::start(plan, &cluster.stacks, &cluster.states, &cluster.observer)?;
         let sent_before = self.packets_sent();
         tokio::select! {
             biased;
@@ -145,7 +145,7 @@ impl Driver {
     /// The number of packets that the nodes have sent to each other since boot, as counted by the network
     /// switch of the sandbox.
     fn packets_sent(&self) -> u64 {
-        let (nodes, network) = (self.cluster.node_ids(), self.cluster.network());
+        let (nodes, network) = (self.cluster.specs.ids(), &self.cluster.network);
         let links = nodes.iter().flat_map(|&from| nodes.iter().map(move |&to| (from, to)));
         links
             .filter(|(from, to)| from != to)
@@ -156,7 +156,7 @@ impl Driver {
     /// Runs the nemesis in its own thread until its schedule has ended, or a request to stop. The nemesis
     /// then heals all faults.
     async fn nemesis(self: &Arc<Self>) -> Result<()> {
-        let end = self.cluster.observer().nemesis_waker();
+        let end = self.cluster.observer.nemesis_waker();
         let time_limit = Instant::now() + Duration::from_millis(self.plan.time_limit_ms);
         let driver = Arc::clone(self);
         let ended = Arc::clone(&end);
@@ -171,7 +171,7 @@ impl Driver {
             }
             let mut record = |record: actor::FaultRecord| {
                 recorder.fault(&record);
-                cluster.observer().follow(TimelineEvent::Incident(&record.into_event(monotonic_ns())));
+                cluster.observer.follow(TimelineEvent::Incident(&record.into_event(monotonic_ns())));
             };
             let pace = actor::RealTime::new(&ended);
             actor::run(&mut cluster.clone(), &pace, execution, &mut record)
@@ -196,19 +196,20 @@ impl Driver {
 
     /// Emits the state of the run until the caller drops this future.
     async fn show_progress(&self) {
-        let (began, observer) = (Instant::now(), self.cluster.observer());
+        let (began, observer) = (Instant::now(), &self.cluster.observer);
         loop {
             event::enter(Stage::Driving(DriveState {
                 elapsed: began.elapsed(),
                 time_limit: self.duration.max(began.elapsed()),
                 ok: self.recorder.ok_operations(),
                 leader: super::boot::leader(&self.cluster),
-                has_terms: self.cluster.system().has_terms(),
+                has_terms: self.cluster.specs.system().has_terms(),
                 leader_changes: observer.counts().get("leader_changes", None),
                 in_force: self.recorder.in_force(),
                 roles: self
                     .cluster
-                    .member_ids()
+                    .specs
+                    .members()
                     .into_iter()
                     .map(|node| (node, observer.role(node)))
                     .collect(),

@@ -22,14 +22,14 @@ impl Driver {
         let driver = Arc::clone(self);
         let mut samples = VecDeque::new();
         let mut paced_ms = 0;
-        let servers = self.cluster.server_ids();
+        let servers = self.cluster.specs.servers();
         let voters = self.plan.topology().voters();
         let examine = move |is_last: bool| {
-            let observer = driver.cluster.observer();
+            let observer = &driver.cluster.observer;
             let counts = observer.counts();
             let mut progress = vec![(None, counts.last_write_request)];
-            let mut running = driver.cluster.node_ids();
-            running.retain(|&node| driver.cluster.pid(node).is_some());
+            let mut running = driver.cluster.specs.ids();
+            running.retain(|&node| driver.cluster.nodes.pid(node).is_some());
             // Without a fault, each node that has a client must answer too. Nodes that are down are ignored:
             // no timer can revive them.
             if driver.recorder.in_force().is_empty() {
@@ -41,7 +41,7 @@ impl Driver {
             }
             let has_majority = observer.has_majority()
                 && 2 * voters.iter().filter(|node| running.contains(node)).count() > voters.len();
-            if is_last || !has_majority || driver.cluster.is_comparing_states() {
+            if is_last || !has_majority || driver.cluster.states.are_being_compared() {
                 samples.clear();
             }
             // There is one sample per election timeout. An outage is any counter that has not changed over

@@ -49,7 +49,7 @@ impl Driver {
             () = async { while probes.join_next().await.is_some() {} } => (),
             () = async { while !is_late() && self.stop.sleep(PROBE_PERIOD).await {} } => (),
         }
-        let have_all_written = probes.is_empty() && self.cluster.exited().is_empty();
+        let have_all_written = probes.is_empty() && self.cluster.exits.exited().is_empty();
         // If a probe is aborted here, its last operation has no completion in the history, so the outcome of
         // this operation is unknown.
         probes.shutdown().await;
@@ -76,11 +76,11 @@ impl Driver {
     /// reach. An older status may lack the last writes, so a node that cannot get them would pass. Unless the
     /// cluster `has_recovered`, some nodes may never answer, and any one status is enough.
     pub(super) async fn wait_for_statuses(&self, has_recovered: bool) {
-        if self.cluster.system().action(Action::Status).is_none() {
+        if self.cluster.specs.system().action(Action::Status).is_none() {
             return;
         }
         let (observer, nodes, is_late) =
-            (self.cluster.observer(), self.cluster.member_ids(), self.recovery_timer());
+            (&self.cluster.observer, self.cluster.specs.members(), self.recovery_timer());
         let began = Instant::now().into_std();
         let have_reported = || {
             let mut reports = nodes.iter().map(|&node| observer.reached(node));
@@ -90,7 +90,7 @@ impl Driver {
                 reports.any(|report| report.is_some())
             }
         };
-        let can_report = || nodes.iter().any(|node| !self.cluster.exited().contains(node));
+        let can_report = || nodes.iter().any(|node| !self.cluster.exits.exited().contains(node));
         while !have_reported() && can_report() && !is_late() && self.stop.sleep(PROBE_PERIOD).await {}
     }
 
@@ -98,16 +98,16 @@ impl Driver {
     /// recovery limit has passed. The checker `replication` then decides. Returns whether all nodes have done
     /// so.
     pub(super) async fn wait_for_laggards(&self) -> bool {
-        if self.cluster.system().action(Action::Status).is_none() {
+        if self.cluster.specs.system().action(Action::Status).is_none() {
             return true;
         }
-        let (observer, nodes) = (self.cluster.observer(), self.cluster.member_ids());
+        let (observer, nodes) = (&self.cluster.observer, self.cluster.specs.members());
         let began = Instant::now().into_std();
         let target = nodes.iter().filter_map(|&node| Some(observer.reached(node)?.0)).max().unwrap_or(0);
         let has_reached =
             |&node: &NodeId| observer.reached(node).is_some_and(|(index, at)| index >= target && at > began);
         let is_late = self.recovery_timer();
-        let is_awaited = |node| !has_reached(node) && !self.cluster.exited().contains(node);
+        let is_awaited = |node| !has_reached(node) && !self.cluster.exits.exited().contains(node);
         while nodes.iter().any(is_awaited) && !is_late() && self.stop.sleep(PROBE_PERIOD).await {}
         nodes.iter().all(has_reached)
     }
@@ -191,17 +191,20 @@ impl ClientProcess {
         loop {
             let failing = find(SinceHeal::NotAnswered);
             let untried = find(SinceHeal::NotSent).or_else(|| driver.missing_kind(self.workload));
-            let wanted = failing.or(untried.filter(|_| draws < PROBE_DRAWS_MAX));
+            let wanted = if draws < PROBE_DRAWS_MAX { failing.or(untried) } else { failing };
             if written && wanted.is_none() && self.holds().is_none() {
                 return;
             }
-            draws += usize::from(written);
-            let wanted = wanted.filter(|_| written);
-            let op = wanted.and_then(|kind| driver.generators[self.workload].lock().next_of(kind, &mut rng));
+            // The search for particular kinds begins only when the node has shown that it can commit.
+            let mut op = None;
+            if written {
+                draws += 1;
+                op = wanted.and_then(|kind| driver.generators[self.workload].lock().next_of(kind, &mut rng));
+            }
             let op = op.unwrap_or_else(|| driver.next_op(self.workload, self.slot, &mut rng));
             let completion = self.perform(&op).await;
             written |= has_written(&op, &completion);
-            if driver.cluster.exited().contains(&self.node) {
+            if driver.cluster.exits.exited().contains(&self.node) {
                 return;
             }
             if !written || !matches!(completion, Completion::Ok(_)) || draws > PROBE_DRAWS_MAX {
@@ -227,7 +230,7 @@ impl ClientProcess {
                     is_late = driver.recovery_timer();
                     break;
                 }
-                if driver.cluster.exited().contains(&self.node) {
+                if driver.cluster.exits.exited().contains(&self.node) {
                     return None;
                 }
                 if is_late() {

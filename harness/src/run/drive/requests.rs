@@ -41,7 +41,7 @@ impl Driver {
         let idle = IdleProcesses::default();
         let mut written = None;
         let is_plain = self.plan.main_workload().is_plain();
-        let next_request = async || match self.cluster.step_controller() {
+        let next_request = async || match self.cluster.step_controller.as_deref() {
             Some(step_controller) => step_controller.next_request().await,
             None => std::future::pending().await,
         };
@@ -49,13 +49,10 @@ impl Driver {
             let (node, request, old_leader) = tokio::select! {
                 biased;
                 (node, request) = next_request() => (node, request, None),
-                () = self.cluster.next_fault(), if is_plain => {
-                    // A follower that forwards a request can lose or repeat it in other ways than a leader.
-                    let any = self.cluster.server_ids()[usize::from(rng.random_range(0..self.plan.servers()))];
-                    let leader = self.cluster.observer().leader().filter(|_| rng.random());
-                    (leader.map_or(any, |(node, _)| node), Request::Write, None)
+                () = self.cluster.wanted_requests.next_fault(), if is_plain => {
+                    (self.node_to_write_before_fault(&mut rng), Request::Write, None)
                 }
-                leader = self.cluster.observer().next_lost_leader(), if is_plain => {
+                leader = self.cluster.observer.next_lost_leader(), if is_plain => {
                     if self.is_holding() {
                         continue;
                     }
@@ -64,7 +61,7 @@ impl Driver {
                     }
                     continue;
                 }
-                (new, old) = self.cluster.observer().next_leader(), if is_plain => {
+                (new, old) = self.cluster.observer.next_leader(), if is_plain => {
                     if self.is_holding() {
                         continue;
                     }
@@ -84,8 +81,7 @@ impl Driver {
                     // A leader's writes just before a fault, and just after its election, are the likeliest
                     // to get lost. The others stay on the usual keys, where a write that is applied twice
                     // shows.
-                    let is_leader =
-                        self.cluster.observer().leader().is_some_and(|(leader, _)| leader == node);
+                    let is_leader = self.cluster.observer.leader().is_some_and(|(leader, _)| leader == node);
                     let write = if is_leader && !self.is_holding() {
                         self.lasting_write(node, &mut rng)
                     } else {
@@ -109,13 +105,25 @@ impl Driver {
         }
     }
 
+    /// Draws the leader or any server. A follower that forwards a request can lose or repeat it in other ways
+    /// than a leader.
+    fn node_to_write_before_fault(&self, rng: &mut Pcg64Mcg) -> NodeId {
+        let any = self.cluster.specs.servers()[usize::from(rng.random_range(0..self.plan.servers()))];
+        if let Some((leader, _)) = self.cluster.observer.leader()
+            && rng.random()
+        {
+            return leader;
+        }
+        any
+    }
+
     /// Reads every key through the leader whenever a script says `until read-back`, until the caller drops
     /// this future. Where followers forward or refuse reads, a node's state is visible only while it leads.
     pub(super) async fn read_back_on_request(self: &Arc<Self>) {
         loop {
-            self.cluster.next_read_back().await;
+            self.cluster.wanted_requests.next_read_back().await;
             // If no log shows the leader, any node leads to it.
-            let leader = self.cluster.observer().leader().map_or(NodeId(1), |(node, _)| node);
+            let leader = self.cluster.observer.leader().map_or(NodeId(1), |(node, _)| node);
             let node = self.server_for(leader);
             let mut readers = JoinSet::new();
             for (workload, generator) in self.generators.iter().enumerate() {
@@ -130,7 +138,7 @@ impl Driver {
                 }
             }
             readers.join_all().await;
-            self.cluster.finish_read_back();
+            self.cluster.wanted_requests.finish_read_back();
         }
     }
 
@@ -167,12 +175,12 @@ impl Driver {
 
     /// A leader without clients of its own gets its requests through a server.
     fn server_for(&self, node: NodeId) -> NodeId {
-        let servers = self.cluster.server_ids();
+        let servers = self.cluster.specs.servers();
         if servers.contains(&node) { node } else { servers[usize::from(node.0) % servers.len()] }
     }
 
     fn is_holding(&self) -> bool {
-        self.cluster.step_controller().is_some_and(StepController::is_holding)
+        self.cluster.step_controller.as_deref().is_some_and(StepController::is_holding)
     }
 
     /// Sends one operation, and returns whether it has succeeded. Idle processes are reused, because a new

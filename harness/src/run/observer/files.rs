@@ -72,7 +72,9 @@ impl NodeLogs {
     }
 
     pub(super) fn finish(&mut self) {
-        if let Some(path) = self.further.paths.first().filter(|_| !self.further.has_found) {
+        if !self.further.has_found
+            && let Some(path) = self.further.paths.first()
+        {
             event::warn(format!("node.logs: there was no file {}", path.display()));
         }
         self.bounded.drain(..).for_each(BoundedLog::finish);

@@ -168,8 +168,8 @@ impl Translation {
 
     fn stamp(&mut self, stamp_ns: Option<u64>, now_ns: u64) -> u64 {
         let within = |at_ns: &u64| (self.last_read_ns..=now_ns).contains(at_ns);
-        let event_ns =
-            stamp_ns.filter(|_| !stepper::is_on()).and_then(to_monotonic_ns).filter(within).unwrap_or(now_ns);
+        let logged_ns = if stepper::is_on() { None } else { stamp_ns.and_then(to_monotonic_ns) };
+        let event_ns = logged_ns.filter(within).unwrap_or(now_ns);
         self.last_ns = event_ns.max(self.last_ns);
         self.last_ns
     }
