@@ -170,7 +170,10 @@ fn failing_deletes(history: &History) -> Option<String> {
             _ => {}
         }
     }
-    let last = errors.last().filter(|_| errors.len() >= FAILED_DELETES_MIN)?;
+    if errors.len() < FAILED_DELETES_MIN {
+        return None;
+    }
+    let last = errors.last()?;
     Some(format!("no delete succeeded; the last error: {}", printable(&last.text, 200)))
 }
 
@@ -300,7 +303,10 @@ fn undeclared_replies(evidence: &Evidence) -> Option<Doubt> {
         unexplained.sort_by_key(|&(event, _)| event);
         (UnknownReason::Overload, "the machine was overloaded, and the cluster")
     };
-    let &(first, reason) = unexplained.first().filter(|_| unexplained.len() >= UNDECLARED_MIN)?;
+    if unexplained.len() < UNDECLARED_MIN {
+        return None;
+    }
+    let &(first, reason) = unexplained.first()?;
     let text = format!(
         "{cluster} gave {} undeclared replies; the first is at {}: {}; if this error is normal, add \
          `expected_errors = 'PATTERN'` at the top of the description",

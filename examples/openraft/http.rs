@@ -85,7 +85,8 @@ impl Node {
     }
 
     fn redirect(&self, to: &ForwardToLeader<Types>) -> Failure {
-        Failure::NotLeader(to.leader_node.clone().filter(|_| to.leader_id != Some(*self.raft.node_id())))
+        let names_itself = to.leader_id == Some(*self.raft.node_id());
+        Failure::NotLeader(if names_itself { None } else { to.leader_node.clone() })
     }
 
     /// Returns when the store contains every write that was acknowledged before the call.

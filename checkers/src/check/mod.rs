@@ -127,8 +127,8 @@ pub fn check_without_plan(evidence: &Evidence, budget: Budget) -> Vec<Finding> {
     let mut findings = check(&checkers, evidence, budget);
     // The history of another program need not record crashes.
     findings.retain(|finding| finding.checker != "crashes" || finding.verdict() != Verdict::Valid);
-    if let Some(last) =
-        findings.last_mut().filter(|_| evidence.history.stage_start(RunStage::Drive).is_some())
+    if evidence.history.stage_start(RunStage::Drive).is_some()
+        && let Some(last) = findings.last_mut()
     {
         last.not_checked.push(NotChecked {
             checker: "coverage".to_owned(),

@@ -75,9 +75,11 @@ fn last_reads<'a>(operations: &[&'a Operation], end: Time) -> Vec<(&'a Operation
     let mut nodes = BTreeSet::new();
     let mut reads = Vec::new();
     for &read in operations.iter().rev().filter(|operation| operation.invoked_at >= end) {
-        reads.extend(
-            Shown::by(read, operations).filter(|_| nodes.insert(read.first_node)).map(|shown| (read, shown)),
-        );
+        if let Some(shown) = Shown::by(read, operations)
+            && nodes.insert(read.first_node)
+        {
+            reads.push((read, shown));
+        }
     }
     reads.reverse();
     reads

@@ -67,8 +67,8 @@ impl<'a> FindingBuilder<'a> {
         let is_repeated =
             |at: &usize| self.violations[..*at].iter().any(|other| other.kind == self.violations[*at].kind);
         let is_new = self.violations.iter().all(|listed| listed.kind != kind);
-        let position =
-            (0..self.violations.len()).find(is_repeated).filter(|_| is_new).unwrap_or(self.violations.len());
+        let end = self.violations.len();
+        let position = if is_new { (0..end).find(is_repeated).unwrap_or(end) } else { end };
         self.violations.insert(position, Violation::new(kind, text, self.history.places(&listed)));
     }
 

@@ -443,7 +443,7 @@ fn only_writer(evidence: &Evidence, healed_at: Time) -> Option<NodeId> {
             asked.insert(node);
         }
     }
-    writers.first().copied().filter(|_| writers.len() == 1 && asked.len() > 1)
+    if writers.len() == 1 && asked.len() > 1 { writers.first().copied() } else { None }
 }
 
 /// The time limit for the recovery, with the data for the check.
@@ -501,7 +501,10 @@ impl<'a> Deadline<'a> {
 
     /// Reports a node that has served other requests since `from`, but has kept failing the operation `name`.
     fn only_errors(&self, node: NodeId, name: &str, from: Time, errors: &[&Operation]) -> Option<Violation> {
-        let last = errors.last().filter(|_| errors.len() >= ERRORS_MIN)?;
+        if errors.len() < ERRORS_MIN {
+            return None;
+        }
+        let last = errors.last()?;
         if counted_between(self.history, from, last.completed_at?) < self.limit / 2 {
             return None;
         }

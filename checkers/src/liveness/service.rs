@@ -250,7 +250,9 @@ impl<'a> Service<'a> {
         let mut groups: BTreeMap<(OpKind, NodeId), Vec<&Operation>> = BTreeMap::new();
         for &operation in &self.late {
             // A watch waits for the updates of other clients, so it can time out on a node that serves.
-            if let Some(node) = operation.first_node.filter(|_| operation.op.kind() != OpKind::Watch) {
+            if operation.op.kind() != OpKind::Watch
+                && let Some(node) = operation.first_node
+            {
                 groups.entry((operation.op.kind(), node)).or_default().push(operation);
             }
         }

@@ -107,10 +107,13 @@ pub(super) fn requests(evidence: &Evidence) -> Option<Violation> {
             overtaken.push((operation, reason, ended));
         }
     }
+    if overtaken.len() < OVERTAKEN_MIN {
+        return None;
+    }
     // The shorter waits only show that it happens repeatedly. At least one request must have waited long
     // enough to be dropped.
-    let dropped = overtaken.iter().find(|(operation, _, ended)| ended - operation.invoked_at >= patient);
-    let &(example, reason, ended) = dropped.filter(|_| overtaken.len() >= OVERTAKEN_MIN)?;
+    let &(example, reason, ended) =
+        overtaken.iter().find(|(operation, _, ended)| ended - operation.invoked_at >= patient)?;
     let text = vec![
         format!(
             "a healthy cluster left {} unanswered, while the same nodes answered later ones",

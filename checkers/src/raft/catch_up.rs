@@ -39,11 +39,10 @@ pub(super) fn limit(evidence: &Evidence) -> Time {
 /// were judged.
 pub(super) fn judge<'a>(evidence: &'a Evidence, violations: &mut Violations<'a>) -> usize {
     let history = &evidence.history;
-    let Some(began) =
-        history.stage_start(RunStage::Drive).filter(|_| super::conditions::has_all_faults(evidence))
-    else {
+    let Some(began) = history.stage_start(RunStage::Drive) else { return 0 };
+    if !super::conditions::has_all_faults(evidence) {
         return 0;
-    };
+    }
     let healed = history.stage_start(RunStage::Recovery).unwrap_or(history.last_time());
     // A link or a disk that is still faulty after its heal can keep any node behind.
     if history.incidents().iter().any(|(_, event)| receipts::failed_heal(event).is_some()) {

@@ -43,7 +43,10 @@ pub(super) struct Conditions<'a> {
 impl<'a> Conditions<'a> {
     /// Returns `None` if the settings are unknown, or the history may lack a fault.
     pub(super) fn new(evidence: &'a Evidence) -> Option<Self> {
-        let settings = evidence.expectations.raft.filter(|_| has_all_faults(evidence))?;
+        let settings = evidence.expectations.raft?;
+        if !has_all_faults(evidence) {
+            return None;
+        }
         let duration = |ms: u64| ms.clamp(1, u32::MAX.into()) * MILLISECOND;
         let heartbeat = duration(settings.heartbeat_ms);
         let election = duration(settings.election_ms);

@@ -201,7 +201,10 @@ fn kept_votes(evidence: &Evidence, violations: &mut Violations<'_>) -> usize {
                         true => campaign.won,
                         false => Some(campaign.votes.get(&*node.to_string())?.1),
                     });
-                    cast = cast.filter(|_| effect.is_some_and(|effect| effect.at_ns() < place.at_ns()));
+                    let took_effect = effect.is_some_and(|effect| effect.at_ns() < place.at_ns());
+                    if !took_effect {
+                        cast = None;
+                    }
                     has_restarted = true;
                 }
                 (&TraceEvent::VoteShown { term, vote }, Some((voted_in, candidate, voted))) => {

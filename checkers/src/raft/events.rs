@@ -236,10 +236,11 @@ impl<'a> ClusterEvents<'a> {
     /// Returns no events if a node left no trace, because the missing events could justify what the other
     /// nodes did.
     pub(super) fn new(evidence: &'a Evidence) -> Self {
-        let are_complete = super::silent_nodes(evidence).is_empty();
-        let traces = evidence.member_traces().filter(|_| are_complete);
         let voters = super::voters::fixed_voters(evidence);
-        let nodes: Vec<_> = traces.map(|trace| NodeEvents::new(trace, evidence, voters)).collect();
+        let mut nodes = Vec::new();
+        if super::silent_nodes(evidence).is_empty() {
+            nodes.extend(evidence.member_traces().map(|trace| NodeEvents::new(trace, evidence, voters)));
+        }
         let mut tenures = Vec::new();
         for NodeEvents { events, .. } in &nodes {
             for (index, event) in events.iter().enumerate() {

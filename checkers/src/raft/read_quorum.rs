@@ -23,8 +23,10 @@ pub(crate) const CHECKER: Checker = Checker {
 };
 
 fn check(evidence: &Evidence, _budget: Budget) -> Finding {
-    let conditions = Conditions::new(evidence).filter(|_| evidence.shows(Observable::ExactTimers));
-    let Some(run) = &conditions else { return without_settings(evidence) };
+    if !evidence.shows(Observable::ExactTimers) {
+        return without_settings(evidence);
+    }
+    let Some(run) = &Conditions::new(evidence) else { return without_settings(evidence) };
     let mut violations = Violations::new(evidence);
     let mut reads = 0;
     let mut has_leases = false;

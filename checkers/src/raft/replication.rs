@@ -127,9 +127,8 @@ fn commit_index<'a>(run: &Conditions<'a>, node: &NodeEvents<'a>, until: Time) ->
 fn last_reports(evidence: &Evidence, mut violations: Violations<'_>) -> Finding {
     let history = &evidence.history;
     let expected = &evidence.expectations;
-    let Some(from) = history
-        .stage_start(RunStage::FinalReads)
-        .filter(|_| history.stage_start(RunStage::Recovery).is_some())
+    let (Some(_), Some(from)) =
+        (history.stage_start(RunStage::Recovery), history.stage_start(RunStage::FinalReads))
     else {
         return Finding::skipped("the run ended early");
     };

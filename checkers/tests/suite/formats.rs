@@ -55,7 +55,7 @@ fn every_event() -> Vec<Event> {
     let process = ProcessId(0);
     let mut events = vec![Event::Stage { time: 0, stage: RunStage::Drive }];
     for ((op, completion), time) in completions.into_iter().zip(1..) {
-        let node = Some(NodeId(2)).filter(|_| time > 1);
+        let node = if time > 1 { Some(NodeId(2)) } else { None };
         events.push(Event::Invoke { time, process, node, op });
         events.push(Event::Complete { time, process, node: None, completion });
     }

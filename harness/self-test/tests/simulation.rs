@@ -254,8 +254,9 @@ fn check_story(evidence: &Evidence, findings: &[Finding]) {
     for line in &all {
         let nodes = || line.text.split([' ', ',']).filter(|word| word.parse::<NodeId>().is_ok());
         match line.topic {
+            Topic::Fault(_) if line.text.contains("not confirmed") => {}
             Topic::Fault(_) if line.text.contains(" killed") && !line.text.contains("repeatedly") => {
-                down.extend(nodes().filter(|_| !line.text.contains("not confirmed")));
+                down.extend(nodes());
             }
             Topic::Heal(_) if line.text.starts_with("all nodes were restarted") => down.clear(),
             Topic::Heal(_) if line.text.contains("restarted") => {

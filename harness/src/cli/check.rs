@@ -197,9 +197,11 @@ fn show(judged: &Judged, path: &Path, args: &Args) -> Result<()> {
         let run = record.plan.as_ref().map(|plan| JudgedRun { path: &short_path, plan });
         super::print(&format!("{}\n", report::object(judgement, run.as_ref())))
     } else {
-        // No further command can read standard input again.
-        let plan = record.plan.as_ref().filter(|_| path != Path::new(STDIN));
-        let next = plan.map(|plan| super::next_steps(judgement, &record.path, plan)).unwrap_or_default();
+        let next = match &record.plan {
+            // No further command can read standard input again.
+            Some(plan) if path != Path::new(STDIN) => super::next_steps(judgement, &record.path, plan),
+            _ => report::NextSteps::default(),
+        };
         let outcome = report::outcome(judgement, &next, args.verbose);
         super::print(&format!("{}\n{outcome}", plain::one_line(&short_path)))
     };

@@ -120,11 +120,9 @@ fn check_spec(mut spec: RunSpec) -> Result<()> {
     {
         return Err(Error::usage(format!("{} has no version {unknown}", system.name)));
     }
-    spec.cluster
-        .param
-        .iter()
-        .filter(|_| !is_described)
-        .try_for_each(|param| param.check(system, spec.cluster.nodes(system)))?;
+    if !is_described && let Some(param) = &spec.cluster.param {
+        param.check(system, spec.cluster.nodes(system))?;
+    }
     spec.scenario.as_deref().map(|list| crate::search::select(list, system)).transpose()?;
     spec.workload.as_deref().map(crate::workload::find_all).transpose()?;
     spec.faults.as_deref().map(nemesis::faults::selection::parse).transpose().map(drop).map_err(Error::usage)

@@ -46,7 +46,9 @@ impl Plan {
         let mut own = self.options();
         own.cluster.bug.clone_from(&self.settings.bug);
         // Each workload has its own promise.
-        own.consistency.take_if(|_| changes.workload.is_some());
+        if changes.workload.is_some() {
+            own.consistency = None;
+        }
         let mut options = changes.over(&own);
         options.cluster.bug.take_if(|bug| bug == NO_BUG);
         let resolved = resolve(self, &options, &RunSpec::default(), &FaultSource::Named(Vec::new()))?;

@@ -57,9 +57,14 @@ impl Admitted<RunSpec> {
         let binaries = [spec.cluster.binary.as_ref(), spec.other_binary()]
             .map(|path| path.map(|path| std::path::absolute(path).unwrap_or_default().display().to_string()));
         let mut unlisted = Vec::new();
-        let own_version = version.filter(|_| spec.cluster.binary.is_none());
-        let other_version = spec.other_version.as_deref().filter(|_| spec.other_binary().is_none());
-        for version in own_version.into_iter().chain(other_version) {
+        let mut downloaded = Vec::new();
+        if spec.cluster.binary.is_none() {
+            downloaded.extend(version);
+        }
+        if spec.other_binary().is_none() {
+            downloaded.extend(spec.other_version.as_deref());
+        }
+        for version in downloaded {
             // A version that cannot be downloaded gets a better error later.
             if !is_listed(system, version) && fetch::placeholder(system, Some(version)).is_ok() {
                 unlisted.push(format!("harness downloads {} {version}", system.name));
@@ -241,7 +246,10 @@ fn replace_by_download(system: &System, program: &mut Program) -> Result<bool> {
 
 /// Stores a consent. If that fails, the next command requires it again.
 fn remember(fingerprint: &str) {
-    let Some(path) = record_path().filter(|_| !is_allowed_before(fingerprint)) else { return };
+    let Some(path) = record_path() else { return };
+    if is_allowed_before(fingerprint) {
+        return;
+    }
     let is_full = fs::metadata(&path).is_ok_and(|found| found.len() > RECORD_BYTES_MAX);
     let mut options = OpenOptions::new();
     options.create(true).mode(0o600).custom_flags(libc::O_NOFOLLOW);

@@ -312,9 +312,10 @@ impl Plan {
 
     /// The time after which some client sends a new write if none is answered.
     fn write_timeout_ms(&self) -> u64 {
-        self.short_timeout_ms
-            .filter(|_| TimeoutPolicy::are_all_used(self.concurrency, self.servers()))
-            .unwrap_or(self.operation_timeout_ms)
+        match self.short_timeout_ms {
+            Some(short_ms) if TimeoutPolicy::are_all_used(self.concurrency, self.servers()) => short_ms,
+            _ => self.operation_timeout_ms,
+        }
     }
 
     /// Minimum number of successful operations: a tenth of the planned requests. With fewer successful
@@ -391,7 +392,7 @@ impl Plan {
 
     /// The options of the clients of a workload.
     pub(crate) fn client_options_for(&self, workload: &Workload) -> ClientOptions {
-        let value_bytes = self.value_bytes.filter(|_| workload.name == self.main_workload().name);
+        let value_bytes = if workload.name == self.main_workload().name { self.value_bytes } else { None };
         ClientOptions {
             timeout: Duration::from_millis(self.operation_timeout_ms),
             reads: self.settings.reads,

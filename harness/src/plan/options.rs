@@ -98,7 +98,8 @@ pub(super) fn resolve(
     let workloads = spec.workloads_on(system);
     let all = workload::find_all(workloads)?;
     let workload = all[0];
-    let described = system.defaults.consistency.as_ref().filter(|_| all.iter().any(|one| one.has_reads()));
+    let has_reads = all.iter().any(|one| one.has_reads());
+    let described = if has_reads { system.defaults.consistency.as_ref() } else { None };
     let consistency = match spec.consistency.as_ref().or(described) {
         Some(text) => {
             text.parse().map_err(|reason| Error::usage(format!("--consistency {text}: {reason}")))?

@@ -117,8 +117,11 @@ impl Planner {
         }
         let (allowed, left_out) = self.allowed(RunSpec::default(), &preferred.split(), &|_| Ok(()));
         let plan = resolve(&self.base, &self.given, &allowed, &self.source)?;
-        for scenario in scenarios.iter().filter(|_| self.given.cluster.nodes.is_none()) {
-            if let Some(fewest) = scenario.nodes.iter().min().filter(|&&fewest| plan.nodes < fewest) {
+        for scenario in scenarios {
+            if self.given.cluster.nodes.is_none()
+                && let Some(&fewest) = scenario.nodes.iter().min()
+                && plan.nodes < fewest
+            {
                 let message = format!(
                     "--scenario: {} needs {fewest} nodes, but the run would have {}",
                     scenario.name, plan.nodes

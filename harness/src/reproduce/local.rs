@@ -100,8 +100,8 @@ pub(crate) fn localize(
     // it.
     let mut plan = with_system(recorded, system);
     let keeps_version = version.is_none() && plan.system == recorded.system;
-    let kept =
-        recorded.program.as_ref().filter(|_| keeps_version && named.binary.is_none() && !system.is_built_in);
+    let keeps_program = keeps_version && named.binary.is_none() && !system.is_built_in;
+    let kept = if keeps_program { recorded.program.as_ref() } else { None };
     let from_record = kept.filter(|program| was_given(recorded, program));
     plan.program = if let Some(path) = &named.binary {
         Some(program_at(path)?)

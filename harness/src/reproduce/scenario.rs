@@ -64,7 +64,9 @@ impl Candidate {
     /// in a replay.
     pub(super) fn reproduction(&self, plan: &Plan, required: &FaultNames) -> Reproduction {
         let mut programs = programs_of(plan);
-        programs.other_version.take_if(|_| !self.schedule.needs(Needs::Versions));
+        if !self.schedule.needs(Needs::Versions) {
+            programs.other_version = None;
+        }
         Reproduction {
             programs,
             seed: plan.seed,
@@ -159,8 +161,10 @@ pub(crate) fn plan(reproduction: &Reproduction, programs: &Admitted<Plan>) -> Re
     }
     plan.expectations.faults.retain(|fault| !reproduction.optional_faults.contains(&fault.name));
     // Of many scripts in a row, some find nothing to act on, as in the search that has drawn them.
-    for fault in plan.expectations.faults.iter_mut().filter(|_| plan.schedule.0.len() > 1) {
-        fault.times = fault.times.div_ceil(2);
+    if plan.schedule.0.len() > 1 {
+        for fault in &mut plan.expectations.faults {
+            fault.times = fault.times.div_ceil(2);
+        }
     }
     plan.check_machine()?;
     programs.admit(plan)

@@ -138,9 +138,12 @@ impl Capabilities {
         }
         // A workload that the clients do not support needs no mention. One that only lacks a declaration gets
         // a hint.
-        for workload in options::workloads().filter(|_| self.chooses_workloads()) {
+        for workload in options::workloads() {
             let option = RunSpec::with(|spec| spec.workload = Some(workload.name.to_owned()));
-            if !self.is_promised(&option) && self.planner.with_options(&option).is_ok() {
+            if self.chooses_workloads()
+                && !self.is_promised(&option)
+                && self.planner.with_options(&option).is_ok()
+            {
                 let reason = "if the system supports such a workload, add `workload=NAME` to `defaults.vary` in its description";
                 space.left_out.add(Omitted::Preference, workload.name, reason);
             }

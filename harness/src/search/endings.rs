@@ -74,9 +74,10 @@ impl ScheduleContext<'_> {
     /// A power loss needs faulty disks, which slow down the whole run, so it is used only if the run
     /// `has_disks` anyway.
     fn crash(&mut self, target: &str, has_disks: bool) -> Option<Instruction> {
-        self.step(&format!("power-loss {target}"))
-            .filter(|_| has_disks)
-            .or_else(|| self.step(&format!("kill {target}")))
+        match self.step(&format!("power-loss {target}")) {
+            Some(power_loss) if has_disks => Some(power_loss),
+            _ => self.step(&format!("kill {target}")),
+        }
     }
 
     /// Makes each node the leader in turn, and reads every key from it. Uses the step command `elect` if
@@ -86,13 +87,14 @@ impl ScheduleContext<'_> {
         let mut script = Script { name: "each-node-leads".to_owned(), ..Script::default() };
         let read_back = Instruction::Until(Condition::ReadBack, self.plan.recovery_limit_ms);
         for node in self.plan.topology().members() {
-            if let Some(hold) = self.step("hold all").filter(|_| !self.plan.relies_on_clocks()) {
+            if let Some(hold) = self.step("hold all")
+                && !self.plan.relies_on_clocks()
+            {
                 script.steps.push(hold);
                 script.steps.extend(self.step("deliver all"));
                 script.steps.extend(self.step(&format!("elect {node}")));
-            } else if let Some(transfer) = self
-                .step(&format!("transfer-leadership leader->@next{}", node.0))
-                .filter(|_| self.shows_leader)
+            } else if let Some(transfer) = self.step(&format!("transfer-leadership leader->@next{}", node.0))
+                && self.shows_leader
             {
                 // A random target avoids the nodes of other roles, so each transfer goes to another node.
                 script.roles.insert(format!("next{}", node.0), Target::Follower);

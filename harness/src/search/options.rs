@@ -27,7 +27,8 @@ const OTHER_PRE_VOTE: f64 = 0.2;
 
 /// Returns a random one of `values` with this probability, and otherwise `None`.
 fn sometimes<T: Clone>(rng: &mut Pcg64Mcg, probability: f64, values: &[T]) -> Option<T> {
-    values.choose(rng).cloned().filter(|_| rng.random_bool(probability))
+    let value = values.choose(rng)?;
+    if rng.random_bool(probability) { Some(value.clone()) } else { None }
 }
 
 /// The workloads that a search may use. Two kinds are excluded: a bare lease is unsafe under any fault that
@@ -46,11 +47,10 @@ pub(crate) fn is_special(name: &str) -> bool {
 
 /// Draws the size of the cluster and PreVote, as one specification each.
 pub(crate) fn draw_cluster(system: &System, rng: &mut Pcg64Mcg) -> [RunSpec; 2] {
-    let other = system
-        .default_settings
-        .pre_vote
-        .filter(|_| rng.random_bool(OTHER_PRE_VOTE))
-        .map(|is_on| (!is_on).into());
+    let other = match system.default_settings.pre_vote {
+        Some(is_on) if rng.random_bool(OTHER_PRE_VOTE) => Some((!is_on).into()),
+        _ => None,
+    };
     [
         RunSpec::with(|spec| spec.cluster.nodes = sometimes(rng, LARGER, &[4, 5])),
         RunSpec::with(|spec| spec.cluster.pre_vote = other),

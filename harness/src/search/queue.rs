@@ -265,7 +265,7 @@ impl Queue {
         // The number of its visits in this series, whether finished, running or in the batch.
         let tonight = self.coverage.attempts(name) + busy;
         // The counter whose rise shows that the phase has occurred, if the phase needs load.
-        let counter = combination.load_counter().filter(|_| entry.is_provable);
+        let counter = if entry.is_provable { combination.load_counter() } else { None };
         let load_level = counter.and_then(|counter| self.coverage.load_level(counter));
         let mut visit = Visit {
             combination: combination.clone(),
@@ -280,7 +280,9 @@ impl Queue {
         // too expensive to precede all other visits.
         let attempts_max =
             if load_level == Some(1) && !self.coverage.is_covered(name) && busy == 0 { 2 } else { 1 };
-        if let Some(rank) = combination.basic_rank().filter(|_| tonight < attempts_max) {
+        if tonight < attempts_max
+            && let Some(rank) = combination.basic_rank()
+        {
             visit.number = 0;
             visit.seed = None;
             visit.is_basic = true;

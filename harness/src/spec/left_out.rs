@@ -51,9 +51,12 @@ impl LeftOut {
     /// Records that something was left out because of this error, with its advice.
     pub(crate) fn refuse(&mut self, kind: Omitted, name: &str, error: &Error) {
         let help = error.help.iter().map(|help| format!("; {help}"));
-        // The line begins with the name of the fault, so the reason need not repeat it.
-        let bare = error.bare_message.as_ref().filter(|_| kind == Omitted::Fault);
-        self.add(kind, name, bare.unwrap_or(&error.message).clone() + &String::from_iter(help));
+        let reason = match &error.bare_message {
+            // The line begins with the name of the fault, so the reason need not repeat it.
+            Some(bare) if kind == Omitted::Fault => bare,
+            _ => &error.message,
+        };
+        self.add(kind, name, reason.clone() + &String::from_iter(help));
     }
 
     /// Adds everything that `other` contains.

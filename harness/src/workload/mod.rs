@@ -118,7 +118,10 @@ impl Workload {
     pub(crate) fn plain_update(&self) -> Option<OpKind> {
         let has = |kind: &OpKind| self.operation_kinds.contains(kind);
         let is_readable = has(&OpKind::Read) && self.lease.is_none() && self.guard != Guard::Range;
-        [OpKind::Write, OpKind::Append, OpKind::Add].into_iter().find(has).filter(|_| is_readable)
+        if !is_readable {
+            return None;
+        }
+        [OpKind::Write, OpKind::Append, OpKind::Add].into_iter().find(has)
     }
 
     /// Whether its clients have leases, which they renew by their own clocks.

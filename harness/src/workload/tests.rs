@@ -141,12 +141,16 @@ proptest! {
     #[test]
     fn the_number_of_operations_per_key_is_limited(seed: u64) {
         for workload in built_in().filter(|workload| workload.consistency == Consistency::Linearizable) {
+            // Skip locks and elections, because the limit of operations per key does not count releases and
+            // repeated attempts of the owner.
+            if is_held(workload.object) {
+                continue;
+            }
             let mut operations = HashMap::<String, u32>::new();
             for (_, op) in generate(workload, seed, 7, 1999) {
-                // Skip locks and elections, because the limit of operations per key does not count releases
-                // and repeated attempts of the owner.
-                let counts = !is_held(workload.object);
-                keys(&op).into_iter().filter(|_| counts).for_each(|key| *operations.entry(key).or_default() += 1);
+                for key in keys(&op) {
+                    *operations.entry(key).or_default() += 1;
+                }
             }
             prop_assert!(operations.values().all(|&operations| operations <= 120), "{}", workload.name);
         }

@@ -265,7 +265,8 @@ impl StepDriver<'_> {
         // With the leader's links first, one pass over the links is a round trip: its requests, and then the
         // responses.
         links.sort_by_key(|link| Some(link.from) != leader.map(Endpoint::from));
-        let committed = || self.steps.committed(leader.filter(|_| until_commit)?);
+        let awaited_leader = if until_commit { leader } else { None };
+        let committed = || self.steps.committed(awaited_leader?);
         let before = committed();
         if until_commit && before.is_none() {
             return false;
@@ -273,7 +274,7 @@ impl StepDriver<'_> {
         // `!=` also ends the command if the leader stops reporting its status, because each later query would
         // take a whole timeout.
         let has_committed = || committed() != before;
-        let stop = leader.filter(|_| until_commit).map(|leader| (leader, &has_committed as _));
+        let stop = awaited_leader.map(|leader| (leader, &has_committed as _));
         // When nothing waits, advance the leader's clock: it may retry a lagging follower only at its next
         // heartbeat.
         let mut heartbeats_left = if until_commit { self.election_ms / self.heartbeat_ms } else { 2 };

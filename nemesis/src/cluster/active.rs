@@ -187,7 +187,7 @@ impl ActiveFault {
             clock_step_ms: step_ms(self.skewed.iter().map(|(&(_, clock), skewed)| (clock, skewed.change))),
             clock_rate_percent: rate_percent(self.skewed.values().map(|skewed| skewed.change)),
             faulty_disk: self.disk_rules.keys().map(|&(node, _)| node).collect(),
-            sync_delay_ms: self.sync_delay_ms.filter(|_| !self.disk_rules.is_empty()),
+            sync_delay_ms: if self.disk_rules.is_empty() { None } else { self.sync_delay_ms },
             driven: self.controlled.clone(),
             corrupted: self.flips.iter().map(|flip| flip.node).collect(),
             lost_unsynced: self.lost_unsynced.clone(),

@@ -443,7 +443,9 @@ impl Membership for TestCluster {
             return Answer::known(Err(ClusterError::Down(asked)));
         }
         let mut members = self.members.clone();
-        if let Some(removed) = self.uncommitted.filter(|_| Some(asked) == self.leader.get()) {
+        if let Some(removed) = self.uncommitted
+            && Some(asked) == self.leader.get()
+        {
             members.remove(&removed);
         }
         if !members.contains_key(&asked) {

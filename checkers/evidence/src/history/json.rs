@@ -182,7 +182,7 @@ fn field(text: &str) -> Option<(Field<'_>, &str)> {
             let end = text.bytes().position(|byte| !byte.is_ascii_digit())?;
             let is_whole =
                 matches!(text.as_bytes()[end], b',' | b'}') && (end == 1 || !text.starts_with('0'));
-            if let Some(number) = text[..end].parse().ok().filter(|_| is_whole) {
+            if is_whole && let Ok(number) = text[..end].parse() {
                 return Some((Field::Number(number), &text[end..]));
             }
         }

@@ -65,9 +65,10 @@ impl History {
     /// and error.
     pub fn row(&self, operation: &Operation) -> String {
         let node = operation.node.map_or_else(|| "-".to_owned(), |node| node.to_string());
-        let what = match operation.completion.as_ref().filter(|_| !operation.is_uncertain()) {
-            None => self.values().request(&operation.op),
-            completion => self.values().result(&operation.op, completion),
+        let what = if operation.is_uncertain() {
+            self.values().request(&operation.op)
+        } else {
+            self.values().result(&operation.op, operation.completion.as_ref())
         };
         format!(
             "  p{:<3} {node:<3} {what:<24} {}({}){}",
@@ -80,7 +81,7 @@ impl History {
 
     /// Formats the period of an operation, followed by two spaces. Empty if there is nothing to show.
     pub fn period(&self, operation: &Operation) -> String {
-        let end = operation.completed_at.filter(|_| !operation.is_uncertain());
+        let end = if operation.is_uncertain() { None } else { operation.completed_at };
         match (self.has_times(), end) {
             (true, Some(end)) => format!("{} – {}  ", seconds(operation.invoked_at), seconds(end)),
             (true, None) => format!("{} – never returned  ", seconds(operation.invoked_at)),

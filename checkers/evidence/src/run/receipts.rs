@@ -11,7 +11,7 @@ use crate::text::seconds;
 /// indeterminate as well, but the cause may be a bug of the system.
 pub fn failed_heal(event: &Event) -> Option<String> {
     let Event::Fault { receipt, .. } = event else { return None };
-    heal(event).filter(|_| contrary(receipt).is_some_and(|seen| seen.source.is_probe()))
+    if contrary(receipt)?.source.is_probe() { heal(event) } else { None }
 }
 
 /// Reports a heal if the evidence does not show that the heal worked, because the fault may still have been

@@ -242,9 +242,10 @@ impl<'a> Health<'a> {
 /// ```
 fn windows(fault: &Disturbance, expected: &Expectations) -> Vec<Window> {
     let whole = Window { from: fault.began, until: fault.ended.unwrap_or(Time::MAX) };
-    let Some(step_ms) = fault.effect.clock_step_ms.filter(|_| !expected.relies_on_clocks) else {
+    if expected.relies_on_clocks {
         return vec![whole];
-    };
+    }
+    let Some(step_ms) = fault.effect.clock_step_ms else { return vec![whole] };
     let step_ms = if expected.declares(Quirk::TimeOfDay) { step_ms } else { 0 };
     let delay = |back_ms: i64| back_ms.max(0).unsigned_abs().saturating_mul(MILLISECOND);
     let step = Window { until: fault.injected, ..whole }.extended(delay(step_ms.saturating_neg()));

@@ -316,8 +316,11 @@ impl<'a> EdnReader<'a> {
         if digits.chars().count() < 4 {
             return Err(self.unfinished());
         }
-        let unit = u16::from_str_radix(&digits, 16).ok().filter(|_| !digits.starts_with('+'));
-        let unit = unit.ok_or_else(|| self.unreadable(format!("`\\u{digits}` is not a character")))?;
+        let unit = match u16::from_str_radix(&digits, 16) {
+            // Rust accepts a sign here, and EDN does not.
+            Ok(unit) if !digits.starts_with('+') => unit,
+            _ => return Err(self.unreadable(format!("`\\u{digits}` is not a character"))),
+        };
         self.rest = &self.rest[digits.len()..];
         Ok(unit)
     }

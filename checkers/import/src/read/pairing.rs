@@ -88,7 +88,10 @@ fn sort_by_index(rows: &mut [Row]) -> Option<(usize, String)> {
             format!("this event has the same index as line {}, so the events cannot be sorted", pair[0].line);
         return Some((pair[1].line, problem));
     }
-    let line = early(rows).filter(|_| was_in_time)?;
+    if !was_in_time {
+        return None;
+    }
+    let line = early(rows)?;
     Some((line, "the index of this event contradicts its time and its position in the file".to_owned()))
 }
 

@@ -65,7 +65,7 @@ pub(super) fn read(text: &str, file: &str) -> Result<RowList, Malformed> {
     for (number, operation) in operations.iter().enumerate() {
         // Porcupine uses `ClientId` only for its picture, so the operations of one client may overlap. A
         // process must not.
-        let ended = operation.returned.filter(|_| operation.error.is_none());
+        let ended = if operation.error.is_some() { None } else { operation.returned };
         let mut process = Edn::Text(format!("operation {number}"));
         if busy_until.get(&operation.client).is_none_or(|until| *until < operation.call) {
             busy_until.insert(operation.client, ended.unwrap_or(i64::MAX));
@@ -146,7 +146,7 @@ fn operation(line: usize, form: &Edn) -> Result<Operation, String> {
     // Go writes an unset string as "", which is also the content of a key that was never written.
     let set = |form: Edn| Some(form).filter(|form| *form != Edn::Nil && form.word() != Some(""));
     let is_read = matches!(function.as_str(), "get" | "read");
-    let request = set(request).filter(|_| !is_read).unwrap_or(Edn::Nil);
+    let request = if is_read { Edn::Nil } else { set(request).unwrap_or(Edn::Nil) };
     // The zero value of a type means that there was no error. `ErrNoKey` is the result of a read of an absent
     // key.
     let is_error = |error: &Edn| match error.word() {

@@ -182,9 +182,15 @@ impl Recording {
         let (mut has_other_key, mut has_version) = (key_of_result.is_some() && key_of_result != key, false);
         for _ in 0..self.wrappers {
             let of_request = unwrap(&mut request).filter(|key| *key != Edn::Nil);
-            let of_reply = unwrap(&mut result).filter(|_| kind == Some(RowKind::Ok));
-            has_other_key |= of_request.is_some() && of_reply.is_some() && of_request != of_reply;
-            has_version |= of_request.is_none() && of_reply.is_some_and(|version| version != Edn::Nil);
+            let of_reply = unwrap(&mut result);
+            if kind == Some(RowKind::Ok)
+                && let Some(of_reply) = of_reply
+            {
+                match &of_request {
+                    Some(of_request) => has_other_key |= *of_request != of_reply,
+                    None => has_version |= of_reply != Edn::Nil,
+                }
+            }
             key = key.or(of_request);
         }
         let (outcome, partial) = match kind {

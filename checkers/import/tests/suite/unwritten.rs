@@ -79,7 +79,10 @@ fn operations(model: ModelName, rng: &mut SeededRng) -> Vec<Operation> {
 fn history(operations: &[Operation], wrong: Option<usize>) -> String {
     let mut events = Vec::new();
     for (position, operation) in operations.iter().enumerate() {
-        let reply = operation.wrong.as_ref().filter(|_| wrong == Some(position)).unwrap_or(&operation.reply);
+        let reply = match &operation.wrong {
+            Some(wrong_reply) if wrong == Some(position) => wrong_reply,
+            _ => &operation.reply,
+        };
         for (kind, value) in [("invoke", &operation.request), ("ok", reply)] {
             let event = format!(
                 "{{:process {}, :type :{kind}, :f :{}, :value {value}}}\n",

@@ -103,8 +103,10 @@ fn assign_processes(transactions: &mut Transactions, rng: &mut SeededRng) {
     let mut idle_since: Vec<Option<u64>> = Vec::new();
     for transaction in &mut transactions.list {
         let is_idle = |since: &Option<u64>| since.is_some_and(|since| since < transaction.invoked);
-        let idle = idle_since.iter().position(is_idle).filter(|_| !rng.one_in(4));
-        let process = idle.unwrap_or(idle_since.len());
+        let process = match idle_since.iter().position(is_idle) {
+            Some(idle) if !rng.one_in(4) => idle,
+            _ => idle_since.len(),
+        };
         idle_since.resize(idle_since.len().max(process + 1), None);
         idle_since[process] = transaction.returned();
         transaction.process = process as u32;

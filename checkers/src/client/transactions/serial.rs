@@ -123,10 +123,10 @@ pub(super) fn find(transactions: &Transactions, observed: &Observations, budget:
         let choice = enabled.iter().position(|&(_, at)| {
             previous[at].is_none_or(|previous| is_placed[previous]) && store.place(included[at])
         });
-        let Some(choice) = choice.filter(|_| !budget.is_stopped()) else {
-            return Serial::StuckAt(included[next - 1]);
-        };
-        is_placed[enabled.remove(choice).1] = true;
+        match choice {
+            Some(choice) if !budget.is_stopped() => is_placed[enabled.remove(choice).1] = true,
+            _ => return Serial::StuckAt(included[next - 1]),
+        }
     }
     Serial::Found
 }

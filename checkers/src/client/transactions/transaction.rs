@@ -65,7 +65,7 @@ impl Transaction {
     /// Returns the time after which the transaction has no further effect. `None` if its outcome is unknown,
     /// because it can then take effect at any later time.
     pub(super) fn returned(&self) -> Option<Time> {
-        self.completed.filter(|_| self.outcome != CommitOutcome::Unknown)
+        if self.outcome == CommitOutcome::Unknown { None } else { self.completed }
     }
 }
 

@@ -134,7 +134,10 @@ pub(crate) fn search_by<M: Model>(
             dense.positions(longer.iter().copied())
         };
         let refuted_at = || {
-            let call = sets.as_ref().filter(|_| sets_turn == TurnResult::Refuted)?.last_return()?;
+            if sets_turn != TurnResult::Refuted {
+                return None;
+            }
+            let call = sets.as_ref()?.last_return()?;
             Some(dense.calls[call as usize].returned)
         };
         let turns = [&delayed_turn, &sets_turn, &depth_turn];

@@ -366,8 +366,10 @@ impl IdenticalCalls {
         let mut used = Vec::new();
         let mut counts: Vec<u32> = Vec::new();
         let positions = dense.calls.iter().map(|call| {
-            let written = call.effect.writes().filter(|_| call.never_returned());
-            let Some(written) = written else { return (NONE, 0) };
+            if !call.never_returned() {
+                return (NONE, 0);
+            }
+            let Some(written) = call.effect.writes() else { return (NONE, 0) };
             let from = match call.effect {
                 RegisterEffect::Swap { from, .. } => Some(from),
                 _ => None,
@@ -424,8 +426,8 @@ impl PendingReads {
         }
         let broken = reductions.breaks(Reduction::LastWriter);
         let effects = dense.calls.iter().map(|call| {
-            let need = call.effect.needs().filter(|_| !call.never_returned());
-            let write = call.effect.writes().filter(|_| !(broken && call.never_returned()));
+            let need = if call.never_returned() { None } else { call.effect.needs() };
+            let write = if broken && call.never_returned() { None } else { call.effect.writes() };
             (need.unwrap_or(NONE), write.unwrap_or(NONE))
         });
         let mut pending_reads = PendingReads {

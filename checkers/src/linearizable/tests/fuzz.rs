@@ -124,7 +124,10 @@ fn history(seed: u64, operations_max: u64) -> Vec<ModelCall<Cell>> {
                     7 => CellOp::Clear,
                     // A compare-and-set with a random expected value rarely succeeds, so most
                     // compare-and-sets expect the current value.
-                    _ => CellOp::Swap(cell.0.filter(|_| rng.below(3) > 0).unwrap_or(first), second),
+                    _ => match cell.0 {
+                        Some(current) if rng.below(3) > 0 => CellOp::Swap(current, second),
+                        _ => CellOp::Swap(first, second),
+                    },
                 };
                 open[client] = Some((calls.len(), None));
                 calls.push(ModelCall { id: calls.len(), op, ret: None, invoked: time, returned: None });

@@ -53,7 +53,9 @@ fn with_blind_spots(evidence: &Evidence, winners: &Winners<'_>, mut finding: Fin
         finding = finding.without("no node is elected twice in a term", missing);
     }
     let without_term = evidence.events().find(|(_, event)| **event == TraceEvent::LeaderWithoutTerm);
-    if let Some((place, _)) = without_term.filter(|_| !evidence.is_traced()) {
+    if let Some((place, _)) = without_term
+        && !evidence.is_traced()
+    {
         let missing =
             format!("{} became leader, but `leader.term` had matched no line", when(evidence, place));
         finding = finding.skipped_if(true, &missing);

@@ -50,9 +50,10 @@ pub(super) fn judge(leader_logs: &LeaderLogs<'_>, trace: &Trace, violations: &mu
             TraceEvent::Commit { index, entry_term, .. } => committed = (index, entry_term),
             // The restore of a boot comes before the first configuration, and does not change the log.
             TraceEvent::Restore { index, .. } if in_use.is_some() => {
-                end = end
-                    .filter(|_| committed.0 == index)
-                    .and_then(|end| installed(leader_logs, end, committed));
+                end = match end {
+                    Some(end) if committed.0 == index => installed(leader_logs, end, committed),
+                    _ => None,
+                };
                 change = Some(("installed a snapshot", place));
             }
             TraceEvent::Members { index, ref voters, ref learners } => {

@@ -292,7 +292,10 @@ impl StaleRead {
     }
 
     fn complete(&mut self, op: &Op, reply: &mut Reply, invoked: Time, now: Time, is_late: bool) {
-        let Some(value_to_read) = self.value.filter(|_| !self.is_done) else { return };
+        if self.is_done {
+            return;
+        }
+        let Some(value_to_read) = self.value else { return };
         match (op, &reply) {
             (Op::Write { value, .. } | Op::Cas { to: value, .. }, _) if *value == value_to_read => {
                 self.open -= 1;

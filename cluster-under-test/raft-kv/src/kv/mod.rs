@@ -113,8 +113,10 @@ impl Kv {
             .map(|op| match op {
                 TxnOp::Put { key, value, prev_kv } => {
                     changed = true;
-                    let prev = self.put(key, value, revision, salt);
-                    OpResult::Put { prev: prev.filter(|_| *prev_kv).map(|prev| (key.clone(), prev)) }
+                    match self.put(key, value, revision, salt) {
+                        Some(prev) if *prev_kv => OpResult::Put { prev: Some((key.clone(), prev)) },
+                        _ => OpResult::Put { prev: None },
+                    }
                 }
                 TxnOp::Range { .. } => self.range(op),
                 TxnOp::DeleteRange { keys, prev_kv } => {

@@ -335,7 +335,7 @@ impl Raft {
     /// Adds term and vote to the write of this step. Term and vote are in one write, so that a crash cannot
     /// leave only one of them on disk.
     fn save_hard_state(&mut self) {
-        let vote = self.vote.filter(|_| self.rules.persists_vote);
+        let vote = if self.rules.persists_vote { self.vote } else { None };
         self.disk.save(HardState { term: self.term, vote });
     }
 

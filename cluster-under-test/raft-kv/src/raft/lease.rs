@@ -84,7 +84,10 @@ impl Raft {
     /// Returns the age of the lease in ms, or `None` if there is no valid lease.
     pub(super) fn lease_age_ms(&self) -> Option<u64> {
         let RoleState::Leader(leader) = &self.state else { return None };
-        let granted_ms = self.config.lease_ms.filter(|_| !leader.lease.ended)?;
+        if leader.lease.ended {
+            return None;
+        }
+        let granted_ms = self.config.lease_ms?;
         let start = |voter: NodeId| match voter == self.id() {
             true => self.clock_ms,
             false => leader.lease.reply_starts.get(&voter).copied().unwrap_or(0),

@@ -155,9 +155,11 @@ impl Raft {
         let founders = || Members::founders(&config.voters);
         let members = snapshot.as_ref().map_or_else(founders, |snapshot| snapshot.members.clone());
         let mut configurations = Configurations::new(base.index, members);
-        for entry in entries.iter().filter(|_| rules.recovers_members_from_log) {
-            if let Payload::Members { members, .. } = &entry.payload {
-                configurations.push(entry.index, members.clone());
+        if rules.recovers_members_from_log {
+            for entry in &entries {
+                if let Payload::Members { members, .. } = &entry.payload {
+                    configurations.push(entry.index, members.clone());
+                }
             }
         }
         // Each node uses its own random stream: equal timeouts would cause split votes.

@@ -90,7 +90,7 @@ impl Raft {
     pub(super) fn read(&mut self, request: RequestId) {
         let ready = self.may_begin_round();
         let commit = self.commit;
-        let lease_age_ms = self.lease_age_ms().filter(|_| ready);
+        let lease_age_ms = if ready { self.lease_age_ms() } else { None };
         let RoleState::Leader(leader) = &mut self.state else { return };
         let rounds = &mut leader.rounds;
         if lease_age_ms.is_some() || (ready && !self.rules.confirms_leadership_for_reads) {

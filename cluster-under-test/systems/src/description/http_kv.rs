@@ -271,8 +271,11 @@ impl HttpKv {
 
     async fn read(&mut self, own: &Values, reads: Reads) -> OpResult<(Option<Value>, Response)> {
         let store = self.store;
-        let local_read = store.local_read.as_ref().filter(|_| reads == Reads::Serializable);
-        let request = (local_read.unwrap_or(&store.read), &*store.read_body);
+        let line = match &store.local_read {
+            Some(local_read) if reads == Reads::Serializable => local_read,
+            _ => &store.read,
+        };
+        let request = (line, &*store.read_body);
         let response = self.send(request, own, None, true).await.or_else(|error| fail(error.reason))?;
         Ok((store.value(&response)?, response))
     }
@@ -297,7 +300,7 @@ impl HttpKv {
         };
         let text = |value| self.options.padding.text(op.key().unwrap_or_default(), value);
         own.extend([("value".to_owned(), text(value)), ("from".to_owned(), text(from.unwrap_or(0)))]);
-        let revision = store.revision.as_ref().filter(|_| from.is_some());
+        let revision = if from.is_some() { store.revision.as_ref() } else { None };
         let mut to = None;
         if revision.is_some() || self.reads_first {
             let (seen, response) = self.read(&own, Reads::ReadIndex).await?;

@@ -648,16 +648,21 @@ impl Description {
     /// Returns the default settings of the nodes, which command-line options override. PreVote and
     /// CheckQuorum are unknown unless the description states them or passes them to the nodes.
     pub(crate) fn default_settings(&self) -> Settings {
-        let defaults = Settings::default();
+        let mut defaults = Settings::default();
+        // A default that no placeholder passes to the nodes says nothing about them.
+        if !self.uses_placeholder("pre_vote") {
+            defaults.pre_vote = None;
+        }
+        if !self.uses_placeholder("check_quorum") {
+            defaults.check_quorum = None;
+        }
         let set = &self.settings;
         Settings {
             heartbeat_ms: set.heartbeat_ms.unwrap_or(defaults.heartbeat_ms),
             election_ms: set.election_ms.unwrap_or(defaults.election_ms),
             snapshot_entries: set.snapshot_entries.unwrap_or(defaults.snapshot_entries),
-            pre_vote: set.pre_vote.or(defaults.pre_vote.filter(|_| self.uses_placeholder("pre_vote"))),
-            check_quorum: set
-                .check_quorum
-                .or(defaults.check_quorum.filter(|_| self.uses_placeholder("check_quorum"))),
+            pre_vote: set.pre_vote.or(defaults.pre_vote),
+            check_quorum: set.check_quorum.or(defaults.check_quorum),
             ..defaults
         }
     }

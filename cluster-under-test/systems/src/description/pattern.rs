@@ -206,7 +206,9 @@ impl Alternative {
     }
 
     fn find(&self, subject: &Subject<'_>) -> Option<Groups> {
-        if let Some(pointer) = self.pointer.as_ref().filter(|_| subject.json().is_some()) {
+        if let Some(pointer) = &self.pointer
+            && subject.json().is_some()
+        {
             let value = subject.field(pointer).filter(|value| !["null", "false", ""].contains(&&**value))?;
             return Some(Groups(vec![(String::new(), value)]));
         }
@@ -224,8 +226,10 @@ impl Alternative {
                 Some((name.unwrap_or_default().to_owned(), text?.as_str().to_owned()))
             }));
         }
-        let value = |name: &str| {
-            groups.named(name).or(subject.own_id.as_deref().filter(|_| name == "own_id")).map(str::to_owned)
+        let value = |name: &str| match groups.named(name) {
+            Some(text) => Some(text.to_owned()),
+            None if name == "own_id" => subject.own_id.clone(),
+            None => None,
         };
         self.filter.as_ref().is_none_or(|filter| filter.holds(&value)).then_some(groups)
     }

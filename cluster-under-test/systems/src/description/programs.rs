@@ -134,15 +134,15 @@ impl DescriptionFile {
         let output = output
             .map_err(|error| Error::usage(format!("cannot run {}: {error}", program.path.display())))?;
         let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
-        let version = Pattern::known(r"(\d+(?:\.\d+)+)")
-            .extract(&Subject::new(&text))
-            .filter(|_| output.status.success());
+        if output.status.success()
+            && let Some(version) = Pattern::known(r"(\d+(?:\.\d+)+)").extract(&Subject::new(&text))
+        {
+            return Ok(Some(version));
+        }
         let path = program.path.display();
         let name = &self.description.name;
         let text = printable(text.trim(), 200);
-        version
-            .map(Some)
-            .ok_or_else(|| Error::usage(format!("{path} is not {name}: `version_command` prints `{text}`")))
+        Err(Error::usage(format!("{path} is not {name}: `version_command` prints `{text}`")))
     }
 
     /// Returns the program of the nodes as the description writes it.
@@ -265,10 +265,13 @@ impl Placeholders<'_> {
     pub(crate) fn working_directory(&self) -> PathBuf {
         let table = &self.file.description.node;
         let has_relative_files = table.files.keys().any(|path| !self.fill(path).starts_with('/'));
-        let default = if has_relative_files { "{files}" } else { "{data}" };
-        // With an image, `directory` is a path in it.
-        let named = table.directory.as_deref().filter(|_| table.image.is_none());
-        Path::new(&self.fill("{data}")).join(self.fill(named.unwrap_or(default)))
+        let directory = match table.directory.as_deref() {
+            // With an image, `directory` is a path in it.
+            Some(named) if table.image.is_none() => named,
+            _ if has_relative_files => "{files}",
+            _ => "{data}",
+        };
+        Path::new(&self.fill("{data}")).join(self.fill(directory))
     }
 
     /// Where the harness finds a file that the node has at this path.

@@ -238,14 +238,19 @@ impl GroupState {
         let is_acting = matches!(role, Some(Role::Candidate | Role::Leader))
             || (role == Some(Role::PreCandidate) && self.term.is_none());
         let has_won = role == Some(Role::Leader) && matches!(self.role, Some((Role::Candidate, _)));
-        let announced = self.next.take_if(|_| role.is_some_and(|role| role != Role::PreCandidate));
+        let announced = match role {
+            None | Some(Role::PreCandidate) => None,
+            Some(_) => self.next.take(),
+        };
         let entered = match logged {
             Some(term) if term < self.last && role.is_none() && self.term != Some(term) => {
                 let is_new = self.older.replace(term) != Some(term);
                 return Vec::from_iter(is_new.then_some(TraceEvent::OlderTerm { term }));
             }
             Some(term) => Some(term),
-            None => announced.filter(|_| !has_won).or(self.older).filter(|_| is_acting),
+            None if has_won => self.older,
+            None if is_acting => announced.or(self.older),
+            None => None,
         };
         let mut events = Vec::new();
         if let Some(term) = entered {
@@ -274,8 +279,16 @@ fn number(groups: &Groups, name: &str) -> Option<u64> {
 
 /// The term in a line: the group `hex`, or else the group `term`, or else the first group if `is_first`.
 fn term_in(groups: &Groups, is_first: bool) -> Option<Term> {
-    let hexadecimal = groups.named("hex").and_then(|digits| Term::from_str_radix(digits, 16).ok());
-    hexadecimal.or_else(|| groups.named("term").or(groups.first().filter(|_| is_first))?.parse().ok())
+    if let Some(digits) = groups.named("hex")
+        && let Ok(term) = Term::from_str_radix(digits, 16)
+    {
+        return Some(term);
+    }
+    match groups.named("term") {
+        Some(digits) => digits.parse().ok(),
+        None if is_first => groups.first()?.parse().ok(),
+        None => None,
+    }
 }
 
 /// The term and the index of the last entry of the voter, and those of the candidate.
@@ -477,7 +490,9 @@ impl LogReader {
 
 impl Translator for LogReader {
     fn start(&mut self, is_empty: bool) -> Vec<TraceEvent> {
-        self.groups.retain(|_, _| !is_empty);
+        if is_empty {
+            self.groups.clear();
+        }
         for state in self.groups.values_mut() {
             *state = GroupState { last: state.last, led: state.led, ..GroupState::default() }
         }

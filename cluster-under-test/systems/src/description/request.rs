@@ -224,7 +224,7 @@ impl Session {
                 ),
             };
             let subject = Subject::new(&text);
-            let location = head.headers.get("location").filter(|_| head.status.is_redirection());
+            let location = if head.status.is_redirection() { head.headers.get("location") } else { None };
             let location = location.and_then(|location| location.to_str().ok()?.parse::<Uri>().ok());
             let mut host = location.as_ref().and_then(Uri::host).map(str::to_owned);
             let mut is_not_leader = false;
@@ -250,15 +250,13 @@ impl Session {
                 _ => None,
             };
             let may_follow = (may_repeat || is_refused) && redirects < REDIRECTS_MAX;
-            let Some((_, address)) = node.filter(|_| may_follow) else {
-                let is_success = is_success && !is_not_leader;
-                return Ok(Response {
-                    is_redirect: node.is_some(),
-                    from: to,
-                    text,
-                    is_success,
-                    is_not_leader,
-                });
+            let address = match node {
+                Some((_, address)) if may_follow => address,
+                _ => {
+                    let is_redirect = node.is_some();
+                    let is_success = is_success && !is_not_leader;
+                    return Ok(Response { is_redirect, from: to, text, is_success, is_not_leader });
+                }
             };
             to = (address, location.as_ref().and_then(Uri::port_u16).unwrap_or(request.port)).into();
             if let Some(path) = location.as_ref().and_then(Uri::path_and_query) {

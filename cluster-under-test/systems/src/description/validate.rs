@@ -360,17 +360,16 @@ impl Description {
     }
 
     fn check_commands(&self) -> Checked {
-        let client = if let Protocol::Lines(options) = &self.client { Some(&options.command) } else { None };
-        let main = [
-            ("node.command", Some(&self.node.command).filter(|_| self.node.image.is_none())),
-            ("client.lines.command", client),
-        ];
-        for (field, command) in main
-            .into_iter()
-            .filter_map(|(field, command)| Some((field.to_owned(), &command?[..])))
-            .chain(self.tools())
-            .chain(self.workload_commands())
-        {
+        let mut commands = Vec::new();
+        if self.node.image.is_none() {
+            commands.push(("node.command".to_owned(), &self.node.command[..]));
+        }
+        if let Protocol::Lines(options) = &self.client {
+            commands.push(("client.lines.command".to_owned(), &options.command[..]));
+        }
+        commands.extend(self.tools());
+        commands.extend(self.workload_commands());
+        for (field, command) in commands {
             let help = r#"the first element must be the program, as a string: ["./server", "--id", "{id}"]"#;
             require(
                 matches!(command, [CommandArgument::One(program), ..] if !program.is_empty()),

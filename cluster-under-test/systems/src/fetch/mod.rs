@@ -71,15 +71,14 @@ pub fn from_file(system: &System, version: Option<&str>, option: &str, path: &Pa
         return Err(Error::usage(format!("{option}: {} is built into harness", system.name)));
     };
     let program = file.program(Some(path)).map_err(|error| error.within(option))?;
-    match version.filter(|_| file.description.version_command.is_some()) {
-        Some(version) if version != program.version => Err(Error::usage(format!(
-            "{} is {} {}, not {version}",
-            path.display(),
-            system.name,
-            program.version
-        ))),
-        Some(_) | None => Ok(program),
+    if file.description.version_command.is_some()
+        && let Some(version) = version
+        && version != program.version
+    {
+        let message = format!("{} is {} {}, not {version}", path.display(), system.name, program.version);
+        return Err(Error::usage(message));
     }
+    Ok(program)
 }
 
 fn choose(system: &System, version: Option<&str>) -> Result<Option<Package>> {

@@ -77,7 +77,7 @@ impl Entry {
         let config = &image.config;
         let has_own = !arguments.is_empty() || self.entrypoint.is_some();
         let first = self.entrypoint.iter().chain(&config.entrypoint).take(1).flatten();
-        let usual = config.cmd.iter().flatten().filter(|_| !has_own);
+        let usual = if has_own { &[] } else { config.cmd.as_deref().unwrap_or_default() };
         let mut words = first.chain(usual).map(OsString::from).chain(arguments);
         let program = words.next().ok_or_else(|| io::Error::other("it has no command; add node.command"))?;
         let mut command = Command::new(&program);

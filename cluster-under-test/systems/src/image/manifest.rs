@@ -120,10 +120,12 @@ pub(super) fn read(directory: &Path) -> Result<Manifest> {
     })
 }
 
-fn only<T>(images: Vec<T>) -> Result<T> {
+fn only<T>(mut images: Vec<T>) -> Result<T> {
     let count = images.len();
-    let only = images.into_iter().next().filter(|_| count == 1);
-    only.ok_or_else(|| format!("it has {count} images for this machine, but must have exactly one"))
+    if count != 1 {
+        return Err(format!("it has {count} images for this machine, but must have exactly one"));
+    }
+    Ok(images.remove(0))
 }
 
 /// Returns a file that the image names. It must be inside the directory, and if its name is a digest, it must

@@ -97,7 +97,7 @@ impl Image {
     /// write outside its directory.
     pub(crate) fn unpack(path: &Path) -> Result<(Self, PathBuf)> {
         let refuse = |reason| Error::usage(format!("node.image: {}: {reason}", path.display())).help(HELP);
-        let layout = path.parent().filter(|_| path.ends_with(INDEX));
+        let layout = if path.ends_with(INDEX) { path.parent() } else { None };
         // The key must determine the content. The ID does, by the digests of the layers. The hash of an index
         // does not, because a `manifest.json` beside it takes precedence.
         let key = match layout {

@@ -197,7 +197,10 @@ pub(crate) fn write_file(path: &Path, text: &str) -> io::Result<()> {
 /// Creates a directory and its missing parents durably. A node is not to blame if a power loss takes what the
 /// harness has made.
 pub(crate) fn create_directory(path: &Path) -> io::Result<()> {
-    let Some(parent) = path.parent().filter(|_| !path.exists()) else { return Ok(()) };
+    let Some(parent) = path.parent() else { return Ok(()) };
+    if path.exists() {
+        return Ok(());
+    }
     create_directory(parent)?;
     fs::create_dir_all(path)?;
     fs::File::open(path.join(".."))?.sync_all()

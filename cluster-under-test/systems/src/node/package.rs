@@ -68,10 +68,10 @@ impl Package {
     /// Returns the root that contains this program, if the path ends with [`Self::program`].
     pub(crate) fn root_of<'a>(&self, program: &'a Path) -> Option<&'a Path> {
         let inside = self.fill(&self.program);
-        program
-            .ancestors()
-            .nth(Path::new(&inside).components().count())
-            .filter(|_| program.ends_with(&inside))
+        if !program.ends_with(&inside) {
+            return None;
+        }
+        program.ancestors().nth(Path::new(&inside).components().count())
     }
 
     pub(crate) fn fill(&self, text: &str) -> String {

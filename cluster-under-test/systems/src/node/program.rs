@@ -105,7 +105,7 @@ fn cached_sha256(path: &Path, hashes: Option<&Path>) -> io::Result<String> {
     let status = file.metadata()?;
     let ctime = Duration::new(status.ctime().unsigned_abs(), status.ctime_nsec() as u32);
     let is_settled = SystemTime::UNIX_EPOCH.elapsed().is_ok_and(|now| now > ctime + TIMESTAMP_RESOLUTION);
-    let hashes = hashes.filter(|_| is_settled && status.len() >= CACHED_BYTES_MIN);
+    let hashes = if is_settled && status.len() >= CACHED_BYTES_MIN { hashes } else { None };
     let name = format!("{}-{}", status.dev(), status.ino());
     let stamp = format!("{} {} ", ctime.as_nanos(), status.len());
     if let Some(hashes) = hashes

@@ -101,15 +101,18 @@ impl System {
         let description = &self.file.description;
         let is_replaced = description.node.image.is_some()
             || (description.download.is_empty() && description.program.is_none());
-        let main = Some(("node.command".to_owned(), &description.node.command[..])).filter(|_| !is_replaced);
-        let client = match &description.client {
-            Protocol::Lines(options) => Some(("client.lines.command".to_owned(), &options.command[..])),
-            _ => None,
-        };
-        let tools = description.tools().filter(|_| description.node.image.is_none());
-        for (field, command) in
-            main.into_iter().chain(client).chain(tools).chain(description.workload_commands())
-        {
+        let mut commands = Vec::new();
+        if !is_replaced {
+            commands.push(("node.command".to_owned(), &description.node.command[..]));
+        }
+        if let Protocol::Lines(options) = &description.client {
+            commands.push(("client.lines.command".to_owned(), &options.command[..]));
+        }
+        if description.node.image.is_none() {
+            commands.extend(description.tools());
+        }
+        commands.extend(description.workload_commands());
+        for (field, command) in commands {
             let node = NodeSpec {
                 program: program.cloned(),
                 settings: settings.clone(),

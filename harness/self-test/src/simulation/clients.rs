@@ -99,8 +99,9 @@ impl SimClient {
     pub(super) fn new(number: u32, node: NodeId, job: Job, plan: &Plan, shared: &mut SimContext) -> Self {
         let (requests, posted) = mpsc::unbounded_channel();
         let patience = TimeoutPolicy::of(number, plan.nodes.into());
-        let short_ms =
-            plan.short_timeout_ms.filter(|_| matches!(job, Job::Work(_)) && patience != TimeoutPolicy::Waits);
+        let is_impatient = matches!(job, Job::Work(_)) && patience != TimeoutPolicy::Waits;
+        let short_ms = if is_impatient { plan.short_timeout_ms } else { None };
+        let leaves = short_ms.is_some() && patience == TimeoutPolicy::Leaves;
         let mut rng = Pcg64Mcg::new(shared.operations.random());
         let period = SECOND * Time::from(plan.concurrency) / Time::from(plan.rate);
         let due =
@@ -111,7 +112,7 @@ impl SimClient {
             node,
             job,
             access: ClientAccess::Open,
-            leaves_among: short_ms.filter(|_| patience == TimeoutPolicy::Leaves).map(|_| plan.nodes),
+            leaves_among: leaves.then_some(plan.nodes),
             requested_at: 0,
             alarm: due,
             process: shared.new_process(),
@@ -215,7 +216,8 @@ impl SimClient {
     fn receive(&mut self, machine: &SimMachine, now: Time) -> bool {
         let Some(OpenRequest { respond, mut call }) = self.request.take() else { return true };
         let is_open = self.access == ClientAccess::Open;
-        let outcome = if let Some((call, _)) = call.as_mut().filter(|_| is_open)
+        let outcome = if is_open
+            && let Some((call, _)) = &mut call
             && let Poll::Ready(response) = Pin::new(call).poll(&mut Context::from_waker(&self.replied))
         {
             received(response)
@@ -259,11 +261,13 @@ impl SimClient {
                 earliest + nanos(PROBE_PERIOD)
             }
             Job::Read(ref mut reads) => {
-                reads.pop_if(|_| is_ok);
+                if is_ok {
+                    reads.pop();
+                }
                 earliest
             }
         };
-        let next = self.leaves_among.filter(|_| !is_ok).map(|nodes| NodeId(self.node.0 % nodes + 1));
+        let next = if is_ok { None } else { self.leaves_among.map(|nodes| NodeId(self.node.0 % nodes + 1)) };
         if let Some(next) = next {
             (self.node, self.access, self.replied) =
                 (next, shared.access[index(next)], Arc::clone(&shared.replied[index(next)]).into());

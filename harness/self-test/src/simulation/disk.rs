@@ -121,8 +121,10 @@ impl SimDiskState {
         for (name, &file) in &self.names {
             let file = &mut self.files[file];
             for range in std::mem::take(&mut file.dirty) {
-                for start in range.clone().step_by(unit).filter(|_| survives()) {
-                    file.save(start..range.end.min(start + unit));
+                for start in range.clone().step_by(unit) {
+                    if survives() {
+                        file.save(start..range.end.min(start + unit));
+                    }
                 }
             }
             has_lost |= file.volatile != file.durable;

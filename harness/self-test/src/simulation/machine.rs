@@ -111,7 +111,10 @@ impl SimMachine {
 
     /// What the node answers to a request for its status; `None` if it does not answer.
     pub(super) fn status(&self) -> Option<Status> {
-        self.process.as_ref().filter(|_| !self.is_paused()).map(|process| process.node.status())
+        if self.is_paused() {
+            return None;
+        }
+        Some(self.process.as_ref()?.node.status())
     }
 
     pub(super) fn is_paused(&self) -> bool {
@@ -149,7 +152,11 @@ impl SimMachine {
 
     /// Lets the node shut down, unless it is paused.
     pub(super) fn stop(&mut self, shared: &mut SimContext) {
-        self.process.iter_mut().filter(|_| self.cpu_percent > 0).for_each(|process| process.node.stop());
+        if self.cpu_percent > 0
+            && let Some(process) = &mut self.process
+        {
+            process.node.stop();
+        }
         self.kill(shared);
     }
 
@@ -164,7 +171,9 @@ impl SimMachine {
     fn end(&mut self, failpoint: Option<&str>, shared: &mut SimContext) {
         self.failpoints.arm(String::new());
         let (mut writes, job) = (std::mem::take(&mut self.devices.writes), self.devices.snapshot.1.take());
-        if let Some(mut process) = self.process.take().filter(|_| !self.disk.lock().is_frozen()) {
+        if let Some(mut process) = self.process.take()
+            && !self.disk.lock().is_frozen()
+        {
             // Both threads stop after some of their disk operations. No node is left that could see the
             // errors.
             writes.truncate(self.devices.batch.1);
@@ -235,7 +244,9 @@ impl SimMachine {
     /// Lets the node handle a request at once, or never. A request that waited could take effect after its
     /// fault has ended.
     pub(super) fn administer(&mut self, request: ApiRequest, shared: &mut SimContext) {
-        if let Some(process) = self.process.as_mut().filter(|_| self.cpu_percent > 0) {
+        if self.cpu_percent > 0
+            && let Some(process) = &mut self.process
+        {
             process.requests.push_front(request);
             self.supervise(shared, Self::step);
             self.run(shared);
@@ -244,7 +255,10 @@ impl SimMachine {
 
     /// Does the work that is due, and schedules the next call.
     pub(super) fn run(&mut self, shared: &mut SimContext) {
-        let Some(process) = self.process.as_ref().filter(|_| !self.is_paused()) else { return };
+        let Some(process) = &self.process else { return };
+        if self.is_paused() {
+            return;
+        }
         let (now, due) = (shared.agenda.now, Due::Machine(self.index() as u32));
         let is_throttled =
             self.cpu_percent < 100 && now % THROTTLE_PERIOD * 100 > THROTTLE_PERIOD * self.cpu_percent;
@@ -308,7 +322,9 @@ impl SimMachine {
         let before = self.devices.monotonic.read(now);
         change(self, now);
         let reading = self.devices.monotonic.read(now);
-        if let Some(process) = self.process.as_mut().filter(|_| was_paused || reading != before) {
+        if (was_paused || reading != before)
+            && let Some(process) = &mut self.process
+        {
             process.next_tick = process.next_tick.max(reading);
         }
         self.run(shared);

@@ -210,9 +210,10 @@ impl SimNetwork {
             return self.hold(number, now);
         }
         self.unused.push(number);
-        let Some(decoder) = link.decoder.as_mut().filter(|_| link.connection == frame.connection) else {
+        if link.connection != frame.connection {
             return;
-        };
+        }
+        let Some(decoder) = &mut link.decoder else { return };
         // Now and then, a frame arrives in two parts.
         let part_bytes = if now.is_multiple_of(16) { self.rng.random_range(1..frame.bytes.len()) } else { 0 };
         let (start, rest) = frame.bytes.split_at(part_bytes);
@@ -236,7 +237,10 @@ impl SimNetwork {
             PacketAction::Blocked => self.hold(number, now),
             PacketAction::Lost => self.pass(number, Transmission::Overflowed, agenda),
             PacketAction::Sent(first, second) => {
-                if let Some(second) = second.filter(|_| self.environment.datagrams && frame.may_duplicate) {
+                if let Some(second) = second
+                    && self.environment.datagrams
+                    && frame.may_duplicate
+                {
                     let copy = self.unused_frame();
                     self.frames[copy as usize] = self.frames[number as usize].clone();
                     self.pass(copy, second, agenda);

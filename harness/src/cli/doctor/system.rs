@@ -84,11 +84,11 @@ pub(super) fn examine(name: &str, locations: &Locations) -> Result<ExitCode> {
     }
     line("run", &short_path(ran.run.path()))?;
     let search = format!("harness test --system {} --budget 10m", systems::shell::quoted(name));
+    let missing_library = if lacks_library { recognized } else { None };
     let (conclusion, next) = match verdict {
-        Verdict::Valid => (
-            format!("the description works; search with: {search}"),
-            next_step(&plan, recognized.filter(|_| lacks_library)),
-        ),
+        Verdict::Valid => {
+            (format!("the description works; search with: {search}"), next_step(&plan, missing_library))
+        }
         Verdict::Invalid => (
             "the test run shows a bug in the system, or a wrong pattern".to_owned(),
             format!("read {}", short_path(&ran.run.report())),
@@ -286,7 +286,9 @@ fn exactness(plan: &Admitted<Plan>, runner: &Runner) -> Result<Verdict> {
     let mut verdict = Verdict::Valid;
     for ran in runs {
         verdict = verdict.max(ran.found.verdict);
-        if let Some(finding) = ran.found.deciding().filter(|_| ran.found.verdict != Verdict::Valid) {
+        if ran.found.verdict != Verdict::Valid
+            && let Some(finding) = ran.found.deciding()
+        {
             line("problem", &format!("{}; see {}", finding.summary, short_path(&ran.run.report())))?;
         } else if exactness.divergence.is_some() {
             line("", &short_path(ran.run.path()))?;

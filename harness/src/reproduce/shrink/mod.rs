@@ -209,7 +209,10 @@ impl Shrinker<'_> {
         // An edit may leave the cluster stuck until all timeouts have expired. It must not use up the budget
         // of the others.
         let is_edit = question == Question::First && self.state.has_begun;
-        let longest = self.state.accepted.iter().filter_map(Trial::hit_time).max().filter(|_| is_edit);
+        let run_time_max = match self.state.accepted.iter().filter_map(Trial::hit_time).max() {
+            Some(longest) if is_edit => (3 * longest).max(self.task.budget / 6),
+            _ => Duration::MAX,
+        };
         let like = trials[0].last_hit.as_ref().or_else(|| self.state.accepted.last()?.last_hit.as_ref());
         let round = Round {
             task: self.task,
@@ -217,7 +220,7 @@ impl Shrinker<'_> {
             question,
             jobs: self.jobs(like),
             deadline: self.deadline,
-            run_time_max: longest.map_or(Duration::MAX, |time| (3 * time).max(self.task.budget / 6)),
+            run_time_max,
         };
         let attempts = Vec::from_iter(trials.iter().map(|trial| trial.attempts));
         let trials = round.run(trials)?;
@@ -366,7 +369,9 @@ impl Shrinker<'_> {
             let left = edit.candidate.faults();
             // Without its fault, a wait such as `until successor` lasts until its timeout. Cap it at the time
             // that the failure has needed so far.
-            if let Some(shown_ms) = smallest.shown_ms.filter(|_| left != faults) {
+            if left != faults
+                && let Some(shown_ms) = smallest.shown_ms
+            {
                 edit.candidate.limit_waits(shown_ms);
             }
             // Runs are expensive, so an edit that was refused for a larger candidate is not retried, unless

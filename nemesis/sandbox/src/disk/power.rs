@@ -122,8 +122,10 @@ impl Tree {
         for (number, inode) in &self.inodes {
             match &inode.kind {
                 InodeContent::File { volatile, durable, .. } => {
-                    let durable =
-                        inode.written_back.as_ref().filter(|_| mode == Mode::Ext4).unwrap_or(durable);
+                    let durable = match &inode.written_back {
+                        Some(saved) if mode == Mode::Ext4 => saved,
+                        _ => durable,
+                    };
                     let path_after = after.get(number);
                     // A file that has no name before and after the power loss exists only because a program
                     // has the file open. The data of this file does not count as lost.
@@ -183,7 +185,9 @@ impl Tree {
             match &mut inode.kind {
                 InodeContent::Special(..) => (),
                 InodeContent::File { volatile, durable, dirty } => {
-                    if let Some(saved) = inode.written_back.take().filter(|_| mode == Mode::Ext4) {
+                    if let Some(saved) = inode.written_back.take()
+                        && mode == Mode::Ext4
+                    {
                         *durable = saved;
                     }
                     let mut torn = 0;

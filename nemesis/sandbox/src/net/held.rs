@@ -242,9 +242,10 @@ impl Network {
             Vec::from_iter(self.lanes(link).flat_map(|lane| std::mem::take(&mut links[lane].segments)));
         let mut reset = Vec::new();
         for (_, Segment { ports, .. }, packet) in &lost {
-            let Some((source, destination)) = packet::ends(packet).filter(|_| !reset.contains(ports)) else {
+            if reset.contains(ports) {
                 continue;
-            };
+            }
+            let Some((source, destination)) = packet::ends(packet) else { continue };
             reset.push(*ports);
             let back = table.lane(table.link(to, from), &[ports.0, ports.1]);
             links[back].segments.retain(|(_, other, _)| other.ports != (ports.1, ports.0));

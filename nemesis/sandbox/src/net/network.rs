@@ -307,8 +307,11 @@ impl Network {
     /// These drops are not caused by a fault: the queue of the interface was full because the machine was too
     /// busy.
     pub fn interface_drops(&self) -> Vec<(Endpoint, u64)> {
+        if !self.kind().has_namespaces() {
+            return Vec::new();
+        }
         let mut drops = Vec::new();
-        for &(endpoint, _) in self.inner.hosts.iter().filter(|_| self.kind().has_namespaces()) {
+        for &(endpoint, _) in &self.inner.hosts {
             match self.inside(endpoint, interface::dropped).flatten() {
                 Ok(0) => {}
                 Ok(dropped) => drops.push((endpoint, dropped)),

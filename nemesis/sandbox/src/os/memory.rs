@@ -34,7 +34,10 @@ pub fn limit() -> Option<String> {
 /// The exit status that passes on the end of a run by this signal. After a lack of memory, it also prints an
 /// error.
 pub(crate) fn status_after(signal: i32) -> i32 {
-    let Some(reason) = lack().filter(|_| signal == libc::SIGKILL) else { return 128 + signal };
+    let reason = match lack() {
+        Some(reason) if signal == libc::SIGKILL => reason,
+        _ => return 128 + signal,
+    };
     // A closed pipe must not change the status.
     let _ = writeln!(
         io::stderr(),

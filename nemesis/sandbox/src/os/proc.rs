@@ -65,8 +65,10 @@ impl Stat {
 /// The numbers of voluntary and other context switches of a thread; `None` unless the thread is stopped.
 pub fn switches_if_stopped(thread: u32) -> Option<(u64, u64)> {
     let status: Status = parse(format!("/proc/{thread}/status")).ok()??;
-    let switches = status.voluntary_ctxt_switches.zip(status.nonvoluntary_ctxt_switches);
-    switches.filter(|_| status.state.starts_with(['T', 't']))
+    if !status.state.starts_with(['T', 't']) {
+        return None;
+    }
+    status.voluntary_ctxt_switches.zip(status.nonvoluntary_ctxt_switches)
 }
 
 /// Whether a process has been sent a SIGSTOP that none of its threads has taken yet.

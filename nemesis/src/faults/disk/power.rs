@@ -163,7 +163,7 @@ pub(in crate::faults) fn inject(
 pub(super) fn switch_off(cx: &mut FaultContext<'_>, nodes: &[NodeId]) -> FaultResult {
     for &node in nodes {
         let is_running = running(cx.cluster, node)?.is_some();
-        if let Some(tcp) = cx.cluster.links().and_then(|links| links.tcp()).filter(|_| is_running) {
+        if is_running && let Some(tcp) = cx.cluster.links().and_then(|links| links.tcp()) {
             tcp.set_power(node, false);
         }
         kill(cx, node)?;

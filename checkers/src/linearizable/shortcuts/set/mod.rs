@@ -102,7 +102,7 @@ fn check_order_of_additions(set: &Elements<'_>, report: &mut FindingBuilder<'_>)
     for read in &set.reads {
         let began = |position: &usize| {
             let element = &set.elements[*position];
-            element.attempt.filter(|_| !element.is_initial).map(|attempt| attempt.invoked_at)
+            if element.is_initial { None } else { element.attempt.map(|attempt| attempt.invoked_at) }
         };
         let Some(&last) = read.elements.iter().max_by_key(|position| began(position)) else { continue };
         // At most as many elements are skipped as the read returned.

@@ -368,8 +368,10 @@ impl EtcdGateway {
 impl Client for EtcdGateway {
     fn prepare(&mut self) -> BoxFuture<'_, crate::error::Result<()>> {
         Box::pin(async move {
-            let is_guarded = self.options.guard == Guard::Range;
-            for guards in wire::guards().filter(|_| is_guarded) {
+            if self.options.guard != Guard::Range {
+                return Ok(());
+            }
+            for guards in wire::guards() {
                 self.deadline = Instant::now() + self.options.timeout;
                 let made = self.guarded(Vec::new(), guards).await;
                 made.map_err(|completion| {

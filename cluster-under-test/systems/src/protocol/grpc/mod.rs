@@ -167,8 +167,10 @@ fn is_well_known(message: &MessageDescriptor) -> bool {
 /// The type in a wrapper such as `StringValue`. As a field, a wrapper is its value; as a whole message, it
 /// has the field `value`.
 fn wrapped(message: &MessageDescriptor) -> Option<Kind> {
-    let is_wrapper = message.parent_file().name() == "google/protobuf/wrappers.proto";
-    message.get_field(1).filter(|_| is_wrapper).map(|value| value.kind())
+    if message.parent_file().name() != "google/protobuf/wrappers.proto" {
+        return None;
+    }
+    Some(message.get_field(1)?.kind())
 }
 
 /// The type of a field, or of the values in a list or a map.

@@ -325,8 +325,8 @@ impl RedisClient {
                 None => self.connect(self.port).await,
             };
         };
-        if let Some(master) =
-            known.filter(|_| self.master_changes.as_ref().is_some_and(RedisConnection::is_quiet))
+        if let Some(master) = known
+            && self.master_changes.as_ref().is_some_and(RedisConnection::is_quiet)
         {
             return Ok(master);
         }

@@ -420,7 +420,9 @@ impl NodeSockets {
         address: AddressArgument,
     ) -> io::Result<CallAnswer> {
         // Linux ignores the destination on a connected TCP socket.
-        if let Some(destination) = address.read_ip(memory).filter(|_| !self.connected.contains(name)) {
+        if let Some(destination) = address.read_ip(memory)
+            && !self.connected.contains(name)
+        {
             let to = self.prepare_bypass(name, destination)?;
             self.relay.bypassed(self.endpoint, to, "UDP");
         } else if let Some(unix) = address.read_unix(call, memory) {

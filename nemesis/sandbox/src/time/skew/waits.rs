@@ -211,7 +211,10 @@ impl Wait {
             libc::SYS_nanosleep | libc::SYS_clock_nanosleep => Some(0),
             _ => None,
         };
-        if let Some(result) = result.filter(|_| is_over && page.is_stepped()) {
+        if let Some(result) = result
+            && is_over
+            && page.is_stepped()
+        {
             let mut registers = original.with_arguments(registers);
             registers.set_number(-1);
             registers.set_result(result.into());

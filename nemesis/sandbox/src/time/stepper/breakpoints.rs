@@ -118,7 +118,7 @@ impl Breakpoints {
         process: Option<Pid>,
         cache: &mut SymbolCache,
     ) -> (ThreadReport, Option<Pid>) {
-        let released = self.paused.take_if(|_| matches!(command, ThreadCommand::Release));
+        let released = if matches!(command, ThreadCommand::Release) { self.paused.take() } else { None };
         // A thread may have been paused since the last report. It then stays where it is, and the command
         // only reports that.
         let result = if self.paused.is_none() { self.apply(command, process, cache) } else { Ok(()) };

@@ -229,7 +229,9 @@ pub fn end_fixed_order() -> Option<Inexact> {
 
 /// `clock_gettime` of the harness. Its time of day stays real, because it names files and dates logs.
 extern "C" fn own_clock(id: i32, time: &mut libc::timespec) -> i32 {
-    if let Some(ns) = now_ns(id).filter(|_| Clock::Monotonic.ids().contains(&id)) {
+    if let Some(ns) = now_ns(id)
+        && Clock::Monotonic.ids().contains(&id)
+    {
         *time = libc::timespec { tv_sec: ns / SECOND_NS, tv_nsec: ns % SECOND_NS };
         return 0;
     }
