@@ -19,6 +19,7 @@ use systems::{Reads, Settings, System};
 pub(crate) mod faults;
 mod kind;
 pub mod left_out;
+mod merge;
 pub mod scenario;
 mod span;
 pub(crate) mod syntax;

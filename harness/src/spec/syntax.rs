@@ -5,7 +5,7 @@ use std::sync::OnceLock;
 
 use clap::Arg;
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
-use serde_json::{Map, Value as Json, json};
+use serde_json::{Map, Value as Json};
 use systems::error::{Error, Result};
 use systems::parameters::Assignments;
 use systems::{names, shell};
@@ -65,7 +65,10 @@ impl RunSpec {
     }
 
     fn from_options(options: Vec<(&str, Option<&str>)>) -> Result<Self> {
-        let mut fields = json!({});
+        let mut fields = Map::new();
+        // Unlike other options, these two add up when they are repeated.
+        let mut param = None;
+        let mut tcp = None;
         for (name, value) in options {
             let name = name.trim_start_matches('-');
             let text = value.unwrap_or_default();
@@ -73,19 +76,22 @@ impl RunSpec {
                 Some((option, key)) => (option, format!("{key}={text}")),
                 None => (name, text.to_owned()),
             };
-            if ["param", "tcp"].contains(&option) {
-                let parsed: Assignments =
-                    assignments.parse().map_err(|reason| Error::usage(format!("--{option}: {reason}")))?;
-                merge(&mut fields[option], json!(parsed));
-            } else if value.is_none() {
-                fields[name] = true.into();
-            } else if let Ok(flag) = text.parse::<bool>() {
-                fields[name] = flag.into();
-            } else {
-                fields[name] = text.parse::<u64>().map_or(text.into(), Json::from);
-            }
+            let table: &mut Option<Assignments> = match option {
+                "param" => &mut param,
+                "tcp" => &mut tcp,
+                _ => {
+                    fields.insert(name.to_owned(), field_value(value));
+                    continue;
+                }
+            };
+            let parsed: Assignments =
+                assignments.parse().map_err(|reason| Error::usage(format!("--{option}: {reason}")))?;
+            table.get_or_insert_default().0.extend(parsed.0);
         }
-        Self::from_table(Map::deserialize(fields).expect("this is an object"))
+        let mut spec = Self::from_table(fields)?;
+        spec.cluster.param = param;
+        spec.tcp = tcp;
+        Ok(spec)
     }
 
     /// Parses the fields of a table in a file. The fields have the names of the options of `harness test`.
@@ -133,22 +139,6 @@ impl RunSpec {
     fn options(&self) -> Vec<(String, Json)> {
         let mut fields = self.fields();
         Self::names().iter().filter_map(|name| fields.remove_entry(name)).collect()
-    }
-
-    /// A copy of this specification, in which the fields that are not set are taken from `base`. An empty
-    /// value, as in `bug=`, removes the option.
-    #[must_use]
-    pub fn over(&self, base: &Self) -> Self {
-        let mut fields = base.fields();
-        // These options exclude each other, so either replaces both.
-        if self.faults.is_some() || self.scenario.is_some() {
-            fields.retain(|name, _| name != "faults" && name != "scenario");
-        }
-        for (name, value) in self.fields() {
-            merge(fields.entry(name).or_insert(Json::Null), value);
-        }
-        fields.retain(|_, value| *value != "");
-        Self::from_fields(fields).expect("all fields come from valid specifications")
     }
 
     /// A specification with only the options that `set` sets.
@@ -219,6 +209,18 @@ pub(crate) fn merge(base: &mut Json, value: Json) {
     }
 }
 
+/// The value of an option as a file would contain it. An option without a value is a flag.
+fn field_value(value: Option<&str>) -> Json {
+    let Some(text) = value else { return true.into() };
+    if let Ok(flag) = text.parse::<bool>() {
+        flag.into()
+    } else if let Ok(number) = text.parse::<u64>() {
+        number.into()
+    } else {
+        text.into()
+    }
+}
+
 fn name_and_value(option: &str) -> (&str, Option<&str>) {
     option.split_once('=').map_or((option, None), |(name, value)| (name, Some(value)))
 }
@@ -255,26 +257,5 @@ mod tests {
         );
         assert!(refused("pre-vote=maybe").message.starts_with("--pre-vote: unknown variant `maybe`"));
         assert!(refused("nodes=70000").message.starts_with("--nodes: "));
-    }
-
-    #[test]
-    fn parameters_are_overridden_one_by_one() {
-        let common = RunSpec::from_words("--param r=1,w=1 --rate 5").expect("these are options");
-        let side = RunSpec::from_settings("param.w=all").expect("these are options").over(&common);
-        assert_eq!(side, RunSpec::from_words("--param r=1,w=all --rate 5").expect("these are options"));
-        assert_eq!(RunSpec::from_words(&side.to_options()).expect("it was just written"), side);
-        assert_eq!(toml::from_str::<RunSpec>(&side.to_toml()).expect("it was just written"), side);
-    }
-
-    #[test]
-    fn set_fields_override_those_of_the_base() {
-        let read = |text| RunSpec::from_settings(text).expect("these are options");
-        let common = read("nodes=3,election-timeout=800ms,scenario=half-split");
-        let side = read("pre-vote=off,election-timeout=500ms").over(&common);
-        assert_eq!(side, read("nodes=3,election-timeout=500ms,pre-vote=off,scenario=half-split"));
-        assert_eq!(read("faults=kill").over(&common).scenario, None);
-        assert_eq!(read("bug=").over(&read("bug=stale-read")), RunSpec::default());
-        let list = read("faults=kill,delay:delay_ms=5,nodes=3");
-        assert_eq!((list.faults.as_deref(), list.cluster.nodes), (Some("kill,delay:delay_ms=5"), Some(3)));
     }
 }
