@@ -18,6 +18,7 @@ pub fn allowed() -> Vec<usize> {
 /// Returns the idle time of each CPU since the boot. It is the fourth number of each line `cpuN`: see
 /// proc_stat(5).
 pub fn idle_times() -> BTreeMap<usize, Duration> {
+    // `procfs_core::KernelStats` drops the CPU numbers, which have gaps if a CPU is offline.
     let text = std::fs::read_to_string("/proc/stat").unwrap_or_default();
     let parse = |line: &str| {
         let mut words = line.split(' ');

@@ -73,8 +73,13 @@ pub fn switches_if_stopped(thread: u32) -> Option<(u64, u64)> {
 
 /// Whether a process has been sent a SIGSTOP that none of its threads has taken yet.
 pub fn has_pending_stop(pid: Pid) -> bool {
-    let Ok(Some(text)) = text(pid, "status") else { return false };
-    Status::from_read(text.as_bytes()).is_ok_and(|status| status.shdpnd & (1 << (libc::SIGSTOP - 1)) != 0)
+    status(pid).is_some_and(|status| status.shdpnd & (1 << (libc::SIGSTOP - 1)) != 0)
+}
+
+/// The file `status` of a process; `None` if it cannot be read. Its pids are those of the mounted `/proc`.
+pub(crate) fn status(pid: Pid) -> Option<Status> {
+    let number = in_proc(pid).ok()??;
+    parse(format!("/proc/{number}/status")).ok()?
 }
 
 /// The resident memory of this process, in bytes.

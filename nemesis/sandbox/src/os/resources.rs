@@ -13,7 +13,8 @@ use std::time::Duration;
 use nix::sys::resource::{Resource, getrlimit};
 use nix::sys::statvfs::statvfs;
 use nix::unistd::{Pid, getuid};
-use procfs_core::process::Stat;
+use procfs_core::process::{Stat, Status};
+use procfs_core::{Meminfo, ProcessCGroups};
 
 use crate::os::proc;
 
@@ -34,8 +35,10 @@ pub fn free_inodes(directory: &Path) -> u64 {
 /// The bytes of memory that a new process could take, including the page cache that the kernel can drop.
 pub fn free_memory() -> u64 {
     let mut free = ulimit(Resource::RLIMIT_AS);
-    if let Some(kib) = field(&read("/proc/meminfo"), "MemAvailable:") {
-        free = free.min(kib << 10);
+    if let Ok(Some(machine)) = proc::parse::<Meminfo>("/proc/meminfo")
+        && let Some(bytes) = machine.mem_available
+    {
+        free = free.min(bytes);
     }
     for (group, limit) in &*MEMORY_LIMITS {
         let used = number(group, &["memory.current", "memory.usage_in_bytes"]).unwrap_or(0);
@@ -57,6 +60,7 @@ pub fn free_threads() -> u64 {
     const AMPLE: u64 = 8192;
     let mut free = ulimit(Resource::RLIMIT_NPROC);
     if free < AMPLE {
+        // A run asks this regularly, and may see every process of the machine, so only two fields are parsed.
         for number in proc::numbers().unwrap_or_default() {
             let status = read(format!("/proc/{number}/status"));
             if field(&status, "Uid:") == Some(getuid().as_raw().into()) {
@@ -100,7 +104,8 @@ pub fn file_sizes(directory: &Path, skipped: &Path) -> Vec<u64> {
 pub fn deleted_file_sizes(pid: Pid, directory: &Path, skipped: &Path) -> Vec<u64> {
     let Ok(resolved) = directory.canonicalize() else { return Vec::new() };
     let skipped = resolved.join(skipped.strip_prefix(directory).unwrap_or(skipped));
-    let descriptors = fs::read_dir(format!("/proc/{}/fd", status_field(pid, "Pid:")));
+    let Some(status) = proc::status(pid) else { return Vec::new() };
+    let descriptors = fs::read_dir(format!("/proc/{}/fd", status.pid));
     let mut sizes = Vec::new();
     for link in descriptors.into_iter().flatten().flatten().map(|entry| entry.path()) {
         if fs::read_link(&link).is_ok_and(|path| path.starts_with(&resolved) && !path.starts_with(&skipped))
@@ -115,31 +120,30 @@ pub fn deleted_file_sizes(pid: Pid, directory: &Path, skipped: &Path) -> Vec<u64
 
 /// The resident memory of a process in bytes; 0 if it has ended.
 pub fn used_memory(pid: Pid) -> u64 {
-    status_field(pid, "VmRSS:") << 10
+    proc::status(pid).and_then(|status| status.vmrss).unwrap_or(0) << 10
 }
 
 /// The number of threads in a process, plus its children that have ended but still occupy a pid.
 pub fn used_threads(pid: Pid) -> u64 {
-    let parent = Some(status_field(pid, "Pid:"));
-    let all =
-        proc::numbers().unwrap_or_default().into_iter().map(|number| read(format!("/proc/{number}/status")));
-    let zombies = all.filter(|status| field(status, "PPid:") == parent && status.contains("\nState:\tZ"));
-    status_field(pid, "Threads:") + zombies.count() as u64
+    let Some(status) = proc::status(pid) else { return 0 };
+    let zombies = all_processes().filter(|other| other.ppid == status.pid && other.state == 'Z');
+    status.threads + zombies.count() as u64
 }
 
 /// The CPU time and the resident bytes of all running descendants of this process. The time includes the
 /// children that they have reaped.
 pub fn used_by_descendants() -> (Duration, u64) {
-    let stat = |name: &str| proc::parse::<Stat>(format!("/proc/{name}/stat")).ok().flatten();
-    let numbers = proc::numbers().unwrap_or_default();
-    let mut others = Vec::from_iter(numbers.iter().filter_map(|number| stat(&number.to_string())));
-    let mut parents = Vec::from_iter(stat("self").map(|own| own.pid));
+    let Ok(Some(own)) = proc::parse::<Stat>("/proc/self/stat") else { return (Duration::ZERO, 0) };
+    let mut others = Vec::from_iter(all_processes());
+    let mut parents = vec![own.pid];
     let mut ticks = 0;
     let mut kib = 0;
     while let Some(parent) = parents.pop() {
         for child in others.extract_if(.., |other| other.ppid == parent) {
             ticks += child.utime + child.stime + (child.cutime + child.cstime).cast_unsigned();
-            kib += field(&read(format!("/proc/{}/status", child.pid)), "VmRSS:").unwrap_or(0);
+            if let Ok(Some(status)) = proc::parse::<Status>(format!("/proc/{}/status", child.pid)) {
+                kib += status.vmrss.unwrap_or(0);
+            }
             parents.push(child.pid);
         }
     }
@@ -154,15 +158,16 @@ static THREAD_LIMITS: LazyLock<Vec<(PathBuf, u64)>> = LazyLock::new(|| limits("p
 fn limits(controller: &str, files: &[&str]) -> Vec<(PathBuf, u64)> {
     /// Version 1 writes a huge number for "no limit".
     const UNLIMITED: u64 = 1 << 60;
+    let Ok(Some(own_groups)) = proc::parse::<ProcessCGroups>("/proc/self/cgroup") else { return Vec::new() };
     let mut limits = Vec::new();
-    for line in read("/proc/self/cgroup").lines() {
-        let [_, hierarchy, path] = Vec::from_iter(line.splitn(3, ':'))[..] else { continue };
+    for own in own_groups {
+        let hierarchy = own.controllers.join(",");
         // Version 2 has one hierarchy, without a name.
         if !hierarchy.is_empty() && hierarchy != controller {
             continue;
         }
         // A container sees its own group at the root, whatever its path is.
-        for ancestor in Path::new(path).ancestors() {
+        for ancestor in Path::new(&own.pathname).ancestors() {
             let group = PathBuf::from(format!("/sys/fs/cgroup/{hierarchy}{}", ancestor.display()));
             if let Some(limit) = number(&group, files).filter(|&limit| limit < UNLIMITED) {
                 limits.push((group, limit));
@@ -176,8 +181,9 @@ fn ulimit(resource: Resource) -> u64 {
     getrlimit(resource).map_or(u64::MAX, |(soft, _)| soft)
 }
 
-fn status_field(pid: Pid, name: &str) -> u64 {
-    proc::text(pid, "status").ok().flatten().and_then(|status| field(&status, name)).unwrap_or(0)
+fn all_processes() -> impl Iterator<Item = Stat> {
+    let numbers = proc::numbers().unwrap_or_default();
+    numbers.into_iter().filter_map(|number| proc::parse(format!("/proc/{number}/stat")).ok()?)
 }
 
 /// The number in the first of these files that has one.

@@ -1,21 +1,20 @@
 //! Parses the vDSO: a small shared library with clock functions, which the kernel maps into every process.
 //!
-//! The parser uses only the program headers and the data that they refer to, because the section headers may
-//! be missing. The parser reads the number of symbols from `DT_HASH`. If the vDSO of a kernel has no
-//! `DT_HASH`, the parser assumes that the symbol table ends where the string table begins.
+//! The section headers may be missing, so the symbols are found as a dynamic linker finds them: through the
+//! program headers. Their number comes from `DT_HASH`. If the vDSO of a kernel has no `DT_HASH`, we assume
+//! that the symbol table ends where the string table begins.
 
-use std::ops::Range;
+use std::mem::offset_of;
+
+use object::elf::{self, FileHeader64, HashHeader, ProgramHeader64, Sym64};
+use object::read::elf::{Dyn, FileHeader, ProgramHeader, Sym};
+use object::{Bytes, LittleEndian};
 
 use super::arch::{ELF_MACHINE, INSTRUCTION_ALIGNMENT, SYSTEM_CALL, VDSO_PREFIX};
 
-const ELF_MAGIC_64: [u8; 5] = *b"\x7fELF\x02";
-const PT_LOAD: u32 = 1;
-const PT_DYNAMIC: u32 = 2;
-const DT_HASH: u64 = 4;
-const DT_STRTAB: u64 = 5;
-const DT_SYMTAB: u64 = 6;
-const PROGRAM_HEADER_BYTES: usize = 56;
-const SYMBOL_BYTES: usize = 24;
+/// The byte order of all supported architectures.
+const ENDIAN: LittleEndian = LittleEndian;
+const SYMBOL_BYTES: usize = size_of::<Sym64<LittleEndian>>();
 /// The maximum number of symbols that the parser reads if the image is damaged. Every valid vDSO has fewer
 /// symbols.
 const SYMBOLS_MAX: usize = 1024;
@@ -57,46 +56,32 @@ pub(crate) const HEADER_BYTES: usize = 1024;
 
 /// The length in bytes of the image that begins with `header`.
 pub(crate) fn length(header: &[u8]) -> Result<usize, InvalidImage> {
-    let loads = headers(header)?.filter(|load| load.kind == PT_LOAD);
-    let end = loads.map(|load| load.offset + load.length).max().ok_or(InvalidImage::Missing("PT_LOAD"))?;
-    Ok(end.next_multiple_of(4096))
+    let loads = segments(header)?.iter().filter(|segment| segment.p_type(ENDIAN) == elf::PT_LOAD);
+    let ends = loads.map(|load| load.p_offset(ENDIAN) + load.p_filesz(ENDIAN));
+    let end = ends.max().ok_or(InvalidImage::Missing("PT_LOAD"))?;
+    Ok(end.next_multiple_of(4096) as usize)
 }
 
 impl Vdso {
     pub(crate) fn parse(image: Vec<u8>) -> Result<Self, InvalidImage> {
-        let short = InvalidImage::Truncated;
-        let load =
-            headers(&image)?.find(|header| header.kind == PT_LOAD).ok_or(InvalidImage::Missing("PT_LOAD"))?;
-        let dynamic = headers(&image)?
-            .find(|header| header.kind == PT_DYNAMIC)
-            .ok_or(InvalidImage::Missing("PT_DYNAMIC"))?;
-        let bias = load.address.wrapping_sub(load.offset as u64);
-        let (mut names, mut table, mut count) = (None, None, None);
-        for at in (dynamic.offset..).step_by(16) {
-            let (tag, value) = (u64_at(&image, at).ok_or(short)?, u64_at(&image, at + 8).ok_or(short)?);
-            let offset = value.wrapping_sub(bias) as usize;
-            match tag {
-                0 => break,
-                DT_HASH => count = Some(u32_at(&image, offset.wrapping_add(4)).ok_or(short)? as usize),
-                DT_STRTAB => names = Some(offset),
-                DT_SYMTAB => table = Some(offset),
-                _ => {}
-            }
-        }
-        let names = names.ok_or(InvalidImage::Missing("names"))?;
-        let table = table.ok_or(InvalidImage::Missing("symbols"))?;
-        let count = count.unwrap_or_else(|| names.saturating_sub(table) / SYMBOL_BYTES);
+        let load = segments(&image)?.iter().find(|segment| segment.p_type(ENDIAN) == elf::PT_LOAD);
+        let load = load.ok_or(InvalidImage::Missing("PT_LOAD"))?;
+        let bias = load.p_vaddr(ENDIAN).wrapping_sub(load.p_offset(ENDIAN));
+        let table = SymbolTable::locate(&image, bias)?;
         let mut symbols = Vec::new();
-        for at in (table..).step_by(SYMBOL_BYTES).take(count.min(SYMBOLS_MAX)) {
-            let name_at = names.wrapping_add(u32_at(&image, at).ok_or(short)? as usize);
-            let (value, size) = (u64_at(&image, at + 8).ok_or(short)?, u64_at(&image, at + 16).ok_or(short)?);
-            if value == 0 || size == 0 {
+        for at in (table.symbols_at..).step_by(SYMBOL_BYTES).take(table.count.min(SYMBOLS_MAX)) {
+            let symbol: &Sym64<LittleEndian> = Bytes(&image).read_at(at).or(Err(InvalidImage::Truncated))?;
+            if symbol.st_value(ENDIAN) == 0 || symbol.st_size(ENDIAN) == 0 {
                 continue;
             }
-            let name = image.get(name_at..).ok_or(short)?.split(|&byte| byte == 0).next().unwrap_or_default();
+            let name_at = table.names_at.wrapping_add(symbol.st_name(ENDIAN) as usize);
+            let name = Bytes(&image).read_string_at(name_at).or(Err(InvalidImage::Truncated))?;
             let name = String::from_utf8_lossy(name);
-            let name = name.strip_prefix(VDSO_PREFIX).unwrap_or(&name).to_owned();
-            symbols.push(Symbol { name, offset: value.wrapping_sub(bias), value_at: at + 8 });
+            symbols.push(Symbol {
+                name: name.strip_prefix(VDSO_PREFIX).unwrap_or(&name).to_owned(),
+                offset: symbol.st_value(ENDIAN).wrapping_sub(bias),
+                value_at: at + offset_of!(Sym64<LittleEndian>, st_value),
+            });
         }
         Ok(Self { image, symbols, bias })
     }
@@ -119,43 +104,47 @@ impl Vdso {
     }
 }
 
-struct ElfHeader {
-    kind: u32,
-    offset: usize,
-    address: u64,
-    length: usize,
+/// The offsets of the dynamic symbols and their names in the image.
+struct SymbolTable {
+    symbols_at: usize,
+    names_at: usize,
+    count: usize,
 }
 
-fn headers(image: &[u8]) -> Result<impl Iterator<Item = ElfHeader> + '_, InvalidImage> {
-    let machine = bytes_at(image, 18).map(u16::from_le_bytes);
-    if !image.starts_with(&ELF_MAGIC_64) || machine != Some(ELF_MACHINE) {
+impl SymbolTable {
+    fn locate(image: &[u8], bias: u64) -> Result<Self, InvalidImage> {
+        let dynamic = segments(image)?.iter().find_map(|segment| segment.dynamic(ENDIAN, image).transpose());
+        let entries = dynamic.ok_or(InvalidImage::Missing("PT_DYNAMIC"))?.or(Err(InvalidImage::Truncated))?;
+        let mut symbols_at = None;
+        let mut names_at = None;
+        let mut count = None;
+        for entry in entries {
+            let offset = entry.d_val(ENDIAN).wrapping_sub(bias) as usize;
+            match entry.d_tag(ENDIAN) {
+                elf::DT_NULL => break,
+                elf::DT_SYMTAB => symbols_at = Some(offset),
+                elf::DT_STRTAB => names_at = Some(offset),
+                elf::DT_HASH => {
+                    let hash: &HashHeader<LittleEndian> =
+                        Bytes(image).read_at(offset).or(Err(InvalidImage::Truncated))?;
+                    count = Some(hash.chain_count.get(ENDIAN) as usize);
+                }
+                _ => {}
+            }
+        }
+        let names_at = names_at.ok_or(InvalidImage::Missing("names"))?;
+        let symbols_at = symbols_at.ok_or(InvalidImage::Missing("symbols"))?;
+        let count = count.unwrap_or_else(|| names_at.saturating_sub(symbols_at) / SYMBOL_BYTES);
+        Ok(Self { symbols_at, names_at, count })
+    }
+}
+
+fn segments(image: &[u8]) -> Result<&[ProgramHeader64<LittleEndian>], InvalidImage> {
+    let header = FileHeader64::<LittleEndian>::parse(image).or(Err(InvalidImage::OtherMachine))?;
+    if header.e_machine(ENDIAN) != elf::Machine(ELF_MACHINE) {
         return Err(InvalidImage::OtherMachine);
     }
-    let short = InvalidImage::Truncated;
-    let start = u64_at(image, 32).ok_or(short)? as usize;
-    let count = bytes_at(image, 56).map(u16::from_le_bytes).ok_or(short)?;
-    let starts: Range<usize> = 0..usize::from(count);
-    Ok(starts.filter_map(move |nth| {
-        let at = start + nth * PROGRAM_HEADER_BYTES;
-        Some(ElfHeader {
-            kind: u32_at(image, at)?,
-            offset: u64_at(image, at + 8)? as usize,
-            address: u64_at(image, at + 16)?,
-            length: u64_at(image, at + 32)? as usize,
-        })
-    }))
-}
-
-fn bytes_at<const N: usize>(image: &[u8], at: usize) -> Option<[u8; N]> {
-    image.get(at..at.checked_add(N)?)?.try_into().ok()
-}
-
-fn u32_at(image: &[u8], at: usize) -> Option<u32> {
-    bytes_at(image, at).map(u32::from_le_bytes)
-}
-
-fn u64_at(image: &[u8], at: usize) -> Option<u64> {
-    bytes_at(image, at).map(u64::from_le_bytes)
+    header.program_headers(ENDIAN, image).or(Err(InvalidImage::Truncated))
 }
 
 #[cfg(test)]

@@ -21,6 +21,8 @@ use std::time::{Duration, Instant};
 
 use nix::time::ClockId;
 use nix::unistd::Pid;
+use procfs_core::FromRead;
+use procfs_core::process::Status;
 
 use super::HARNESS;
 use super::switches::Switch;
@@ -114,19 +116,14 @@ impl ThreadTable {
             // The name of a thread may be cut within a character.
             status => String::from_utf8_lossy(&status?).into_owned(),
         };
-        let field = |name| {
-            status
-                .lines()
-                .find_map(|line| line.strip_prefix(name)?.trim().parse().ok())
-                .map_or(thread, Pid::from_raw)
-        };
-        let process = field("Tgid:");
-        if field("TracerPid:") != Pid::this() {
+        let status = Status::from_read(status.as_bytes()).map_err(io::Error::other)?;
+        let process = Pid::from_raw(status.tgid);
+        if Pid::from_raw(status.tracerpid) != Pid::this() {
             // The stepper traces every live thread of the run. So this one has already ended, and the fork
             // event of its parent is handled only now.
             return Ok(());
         }
-        let parent = self.processes.get(&field("PPid:"));
+        let parent = self.processes.get(&Pid::from_raw(status.ppid));
         let (machine, is_program) =
             parent.map_or((HARNESS, false), |parent| (parent.machine, parent.is_program));
         self.processes.entry(process).or_insert_with(|| Process {

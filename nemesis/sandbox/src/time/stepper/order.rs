@@ -29,10 +29,11 @@ use nix::errno::Errno;
 use nix::sys::personality::{self, Persona};
 use nix::sys::resource::{RLIM_INFINITY, Resource, getrlimit, setrlimit};
 use nix::unistd::Pid;
+use procfs_core::process::Status;
 use serde::{Deserialize, Serialize};
 
 use super::switches::{ContextSwitches, CpuTime};
-use crate::os::{MissingCapability, in_child, remedy};
+use crate::os::{MissingCapability, in_child, proc, remedy};
 use crate::time::skew::timers::can_be_adjusted;
 
 const SWITCH_PRIORITY: i32 = 1;
@@ -168,10 +169,10 @@ fn traced_threads() -> Vec<Pid> {
             entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok()).map(Pid::from_raw),
         )
     };
-    let traced = format!("TracerPid:\t{}\n", Pid::this());
     let mut threads = Vec::new();
     for process in numbers_in("/proc") {
-        if fs::read_to_string(format!("/proc/{process}/status")).is_ok_and(|status| status.contains(&traced))
+        if let Ok(Some(status)) = proc::parse::<Status>(format!("/proc/{process}/status"))
+            && Pid::from_raw(status.tracerpid) == Pid::this()
         {
             threads.extend(numbers_in(&format!("/proc/{process}/task")));
         }
