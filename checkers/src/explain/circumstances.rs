@@ -38,7 +38,9 @@ impl Circumstances<'_> {
         let error = self.last_error(node);
         let mut sentences = Vec::from_iter(self.milestones(node));
         // The violation of a crash already quotes its message.
-        if let Some((at, text)) = error.filter(|_| self.violation.kind.damage_kind() != DamageKind::Crash) {
+        if self.violation.kind.damage_kind() != DamageKind::Crash
+            && let Some((at, text)) = error
+        {
             sentences.push(format!(
                 "Last {} of {node}, by {}: {}",
                 if is_warning(text) { "warning" } else { "error" },

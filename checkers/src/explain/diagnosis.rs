@@ -89,7 +89,8 @@ impl Diagnosis {
                 }
             }
         }
-        let replaced_leader = case.replaced_leader().filter(|_| violation.kind == ViolationKind::StaleRead);
+        let is_stale_read = violation.kind == ViolationKind::StaleRead;
+        let replaced_leader = if is_stale_read { case.replaced_leader() } else { None };
         Self {
             checker: finding.checker.clone(),
             title: violation.title.clone(),
@@ -108,7 +109,7 @@ impl Diagnosis {
         // States are compared only now and then, so they may have diverged at any time.
         let has_time = self.finding.violation_form != ViolationForm::DifferenceAtTheEnd;
         Moments {
-            period: case.period_from_onset().or_else(|| case.period()).filter(|_| has_time),
+            period: if has_time { case.period_from_onset().or_else(|| case.period()) } else { None },
             election: case
                 .last_election()
                 .map(|led| (led.from, format!("{} became leader{}", led.node, led.term_after(" of term ")))),

@@ -521,8 +521,8 @@ impl<'a> ViolationCase<'a> {
         for operation @ CoreOperation { invoked_ns, text, .. } in &self.core.operations {
             let node = operation.node.map(|node| format!(" at {node}")).unwrap_or_default();
             let (client, key) = (format!("client p{}{node}", operation.process.0), operation.op.on_key());
-            let ended =
-                operation.completed_ns.filter(|_| matches!(operation.completion, Some(Completion::Ok(_))));
+            let is_acknowledged = matches!(operation.completion, Some(Completion::Ok(_)));
+            let ended = if is_acknowledged { operation.completed_ns } else { None };
             if ended.is_none_or(|ended| ended - invoked_ns > LONG_NS) {
                 lines.push((Rank::Violation, *invoked_ns, format!("{client} requests: {text}{key}")));
             }

@@ -104,13 +104,16 @@ impl ViolationCase<'_> {
             }
             return Some(lines);
         }
+        if !self.evidence.shows_leaders() {
+            return None;
+        }
         let before = self.evidence.of_node(node).take_while(|(at, _)| *at <= answered);
         let roles = before.filter_map(|(_, event)| match *event {
             TraceEvent::Role { role, term } => Some((role, term)),
             TraceEvent::Boot { term, .. } => Some((Role::Follower, term)),
             _ => None,
         });
-        let (role, term) = roles.last().filter(|_| self.evidence.shows_leaders())?;
+        let (role, term) = roles.last()?;
         let has_term = term > 0 && self.evidence.shows(Observable::Term);
         let role = match role {
             Role::Leader if !has_term => {

@@ -21,12 +21,12 @@ pub(crate) struct JudgedRun<'a> {
 /// The object that `--json` prints. The fields of the run are null for a history without a plan.
 pub(crate) fn object(judgement: &Judgement, run: Option<&JudgedRun<'_>>) -> Json {
     let finding = |finding: &Finding| {
-        let violation = finding.violations.first().filter(|_| finding.verdict() == Verdict::Invalid);
+        let violation = if finding.verdict() == Verdict::Invalid { finding.violations.first() } else { None };
         let (kind, title) = violation.map(|violation| (violation.kind, &violation.title)).unzip();
         json!({ "checker": finding.checker, "verdict": finding.verdict(), "kind": kind, "title": title, "summary": finding.summary })
     };
 
-    let file = |name: &str, exists: bool| run.filter(|_| exists).map(|run| format!("{}/{name}", run.path));
+    let file = |name: &str, exists: bool| if exists { Some(format!("{}/{name}", run?.path)) } else { None };
     json!({
         "format": FORMAT,
         "verdict": judgement.verdict,

@@ -114,8 +114,10 @@ pub(crate) fn show(event: RunEvent) {
     match event {
         RunEvent::Stage(stage) => {
             let is_changing = matches!(stage, Stage::Booting { .. } | Stage::Driving(_));
-            for (label, text) in describe(&stage).iter().filter(|_| !is_changing) {
-                display.print(&format!("{label:<8} {text}"));
+            if !is_changing {
+                for (label, text) in describe(&stage) {
+                    display.print(&format!("{label:<8} {text}"));
+                }
             }
             let lasts = is_changing || matches!(stage, Stage::Recovering { .. } | Stage::Reading);
             display.own = lasts.then_some(stage);
@@ -165,8 +167,8 @@ impl Display {
         lines.extend(self.own.iter().flat_map(describe).map(|(label, text)| format!("{label:<8} {text}")));
         if !is_live() {
             let silence = self.printed_at.get_or_insert_with(SystemTime::now).elapsed().unwrap_or_default();
-            if let Some(first) =
-                lines.first().filter(|_| silence >= SILENCE_MAX[usize::from(self.own.is_none())])
+            if silence >= SILENCE_MAX[usize::from(self.own.is_none())]
+                && let Some(first) = lines.first()
             {
                 self.print(first);
             }
@@ -193,8 +195,13 @@ impl TaskState {
     fn line(&self) -> String {
         let elapsed = self.began.elapsed().unwrap_or_default();
         let by_budget = self.budget.map(|budget| budget.saturating_sub(elapsed));
-        let runs_left = self.runs_max.filter(|_| self.done > 0).map(|all| all.saturating_sub(self.done));
-        let by_runs = runs_left.map(|left| elapsed.mul_f64(left as f64 / self.done as f64));
+        let by_runs = match self.runs_max {
+            Some(all) if self.done > 0 => {
+                let runs_left = all.saturating_sub(self.done);
+                Some(elapsed.mul_f64(runs_left as f64 / self.done as f64))
+            }
+            _ => None,
+        };
         let left = by_budget.into_iter().chain(by_runs).min();
         let done = match self.runs_max {
             Some(all) if all >= self.done => format!("{} of {} done", self.done, count(all as usize, "run")),

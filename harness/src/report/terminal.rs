@@ -218,8 +218,10 @@ fn failure(text: &mut String, symptoms: &[Diagnosis], next: &NextSteps) {
     }
     // No further command is suggested for a history without a plan, so show its proof here. Its first line is
     // the observation.
-    for sentence in worst.violation().text.iter().skip(1).filter(|_| next.run.is_none()) {
-        line(text, "", sentence);
+    if next.run.is_none() {
+        for sentence in worst.violation().text.iter().skip(1) {
+            line(text, "", sentence);
+        }
     }
     let origin = &symptoms[0];
     if !headline.contains(&origin) {

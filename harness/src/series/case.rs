@@ -213,7 +213,9 @@ impl PreparedCase {
         let mode = given.mode.unwrap_or(if is_stepped { Mode::Stepped } else { Mode::RealTime });
         let shared = RunSpec::with(|spec| {
             spec.mode = Some(mode);
-            spec.rate = own.iter().map(|plan| plan.rate).min().filter(|_| given.rate.is_none());
+            if given.rate.is_none() {
+                spec.rate = own.iter().map(|plan| plan.rate).min();
+            }
         });
         for planner in sides.iter_mut().flat_map(|side| &mut side.planner) {
             planner.prefer(&shared)?;
@@ -227,8 +229,10 @@ impl PreparedCase {
     /// The number of CPUs to reserve for a run of this case. A stepped run skips all idle time, and so keeps
     /// one CPU busy.
     pub(super) fn processors(&self, plan: &Plan) -> f64 {
-        let per_node = self.demand.processors.filter(|_| !plan.stepped);
-        per_node.map_or(1.0, |per_node| per_node * plan.node_ids().len() as f64)
+        match self.demand.processors {
+            Some(per_node) if !plan.stepped => per_node * plan.node_ids().len() as f64,
+            _ => 1.0,
+        }
     }
 
     /// The number of such runs that the machine can hold at once, even if its CPUs are idle.

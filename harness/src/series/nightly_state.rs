@@ -123,8 +123,10 @@ impl NightlyState {
                 continue;
             }
             // Only the names of a whole night count.
-            for violation in example.violations.iter_mut().filter(|_| !is_whole) {
-                violation.failure = None;
+            if !is_whole {
+                for violation in &mut example.violations {
+                    violation.failure = None;
+                }
             }
             self.losses.remove(&self.file_of(&example.id));
             self.recovered.push(example);

@@ -80,9 +80,11 @@ fn write_state(summary: &SeriesSummary) -> Result<()> {
         let whole = observations.new.get(id).or(observations.earlier.get(id));
         occurrences.extend(whole.map(|whole| (id, whole.clone())));
     }
-    for part in failures.iter().flat_map(Failure::occurrences).filter(|_| is_whole) {
-        if let Some(whole) = occurrences.get_mut(&part.id) {
-            whole.take_names(part);
+    if is_whole {
+        for part in failures.iter().flat_map(Failure::occurrences) {
+            if let Some(whole) = occurrences.get_mut(&part.id) {
+                whole.take_names(part);
+            }
         }
     }
     occurrences.values().try_for_each(|occurrence| nightly_state.write(occurrence))?;

@@ -280,7 +280,7 @@ impl<'a> SeriesRunner<'a> {
         let had_pair = compare::first_pair(&state.tallies).is_some();
         self.add(&mut state, planned, record);
         // A significant difference takes minutes, but one pair already shows what happens.
-        if let Some(samples) = compare::first_pair(&state.tallies).filter(|_| !had_pair) {
+        if !had_pair && let Some(samples) = compare::first_pair(&state.tallies) {
             for (side, sample) in
                 self.cases.iter().zip(samples).filter(|(_, sample)| !sample.story.is_empty())
             {

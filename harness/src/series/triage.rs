@@ -261,7 +261,10 @@ impl<'a> Triage<'a> {
             self.spend(|| self.worker.runner().run_until(&plan, &|| self.left().is_zero()))?
         };
         let ran = ran.map(|ran| ran.or_else(|| self.worker.failure_of_killed(&plan)));
-        let Some(ran) = ran.transpose().filter(|_| !is_interrupted()) else { return Ok(()) };
+        let Some(ran) = ran.transpose() else { return Ok(()) };
+        if is_interrupted() {
+            return Ok(());
+        }
         let replay = subject.sought.replay(&plan, nth > 0, &ran);
         print_progress(&format!("replay of {} · {}", subject.title, replay.to_text()));
         match ran {
@@ -409,9 +412,10 @@ impl<'a> Triage<'a> {
         // Stepped clocks may have caused the failure. One run in real time shows whether it recurs without
         // them.
         let plan = scenario::plan(&whole.reproduction, &plan)?;
-        let Some(control) = real_time_control(symptom, &plan).filter(|_| !self.left().is_zero()) else {
+        let Some(control) = real_time_control(symptom, &plan) else { return Ok(None) };
+        if self.left().is_zero() {
             return Ok(None);
-        };
+        }
         let ran = self.worker.runner().run_until(&plan.admit(control)?, &|| self.left().is_zero());
         let Some(ran) = ran.transpose() else { return Ok(None) };
         ran.iter().try_for_each(observe)?;

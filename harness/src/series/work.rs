@@ -196,7 +196,10 @@ impl<'a> Worker<'a> {
         sought: &Sought,
     ) -> Result<()> {
         let mut log = Vec::new();
-        if let Some(run) = run.filter(|_| !occurrences.is_empty() && self.journal.header.night().is_some()) {
+        if let Some(run) = run
+            && !occurrences.is_empty()
+            && self.journal.header.night().is_some()
+        {
             let saved = self.journal.observations().saved.clone();
             log = log_sample::of_run(run, &saved);
         }

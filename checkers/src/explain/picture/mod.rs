@@ -277,7 +277,9 @@ impl<'a> Picture<'a> {
         let mut moments = Vec::from_iter(self.core.trace.iter().map(|event| event.time_ns));
         for operation in &self.core.operations {
             moments.push(operation.invoked_ns);
-            moments.extend(operation.completed_ns.filter(|_| !never_returned(operation.completion.as_ref())));
+            if !never_returned(operation.completion.as_ref()) {
+                moments.extend(operation.completed_ns);
+            }
         }
         moments.sort_unstable();
         self.svg.line("rule", (LEFT, bottom), (RIGHT, bottom));

@@ -192,7 +192,10 @@ impl Chart {
         }
         let core = Counterexample::of(evidence, shown.violation());
         self.proof = core.operations.iter().map(|operation| operation.lines[0]).collect();
-        self.culprit = core.guilty_operation().filter(|_| is_violation).map(|operation| operation.lines[0]);
+        self.culprit = match core.guilty_operation() {
+            Some(operation) if is_violation => Some(operation.lines[0]),
+            _ => None,
+        };
     }
 
     /// Lists the operations of the proof, and at most `limit` others.
@@ -329,8 +332,11 @@ fn deposals(evidence: &Evidence) -> Vec<Mark> {
 
 /// The terms of a node. Each lasts until the next, or until the process ends.
 fn terms(evidence: &Evidence, trace: &Trace, last: Time) -> Vec<Span> {
+    if !evidence.shows(Observable::Term) {
+        return Vec::new();
+    }
     let mut changes = Vec::new();
-    for (at, event) in evidence.timed(trace).filter(|_| evidence.shows(Observable::Term)) {
+    for (at, event) in evidence.timed(trace) {
         let term = event.entered_term().filter(|term| *term > 0);
         if at < last && (term.is_some() || event.ends_process()) {
             changes.push((at, term));

@@ -16,10 +16,14 @@ impl SeriesReport<'_> {
     pub(crate) fn to_text(&self, directory: &str, verbose: bool) -> String {
         let mut text = String::new();
         // The end of the output is what stays on the screen, so here the details and stories come first.
-        for section in self.details.iter().filter(|_| verbose) {
-            text += &wrap::for_stream(&format!("\n  {}\n", one_line(&section.title)), stdout());
-            text.extend(section.table.iter().map(Table::to_text));
-            text.extend(section.items.iter().map(|item| item.to_text(directory, true) + &item.story_text()));
+        if verbose {
+            for section in &self.details {
+                text += &wrap::for_stream(&format!("\n  {}\n", one_line(&section.title)), stdout());
+                text.extend(section.table.iter().map(Table::to_text));
+                text.extend(
+                    section.items.iter().map(|item| item.to_text(directory, true) + &item.story_text()),
+                );
+            }
         }
         for item in self.failures.iter().filter(|item| !item.story.is_empty()) {
             text += &format!("\n{}{}", line("story", &item.title), item.story_text());
@@ -65,17 +69,17 @@ impl Item {
             "" => wrap::for_stream(&format!("    {}\n", one_line(&self.title)), stdout()),
             label => line(label, &self.title),
         };
-        text.extend(self.lines.iter().chain(self.more.iter().filter(|_| verbose)).map(|rest| line("", rest)));
+        text.extend(self.lines.iter().map(|rest| line("", rest)));
+        if verbose {
+            text.extend(self.more.iter().map(|rest| line("", rest)));
+        }
         for (purpose, command) in self.commands.iter().take(if verbose { usize::MAX } else { COMMANDS_SHOWN })
         {
             text += &unwrapped(purpose, command);
         }
-        text.extend(
-            self.example
-                .iter()
-                .filter(|_| verbose)
-                .map(|path| unwrapped("example", &format!("{directory}/{path}"))),
-        );
+        if verbose && let Some(path) = &self.example {
+            text += &unwrapped("example", &format!("{directory}/{path}"));
+        }
         text
     }
 

@@ -131,7 +131,11 @@ impl GreenSeries {
         let cases = cases(std::slice::from_ref(&self.entry)).expect("a valid entry");
         let mut lines = Vec::new();
         for (position, case) in cases.iter().enumerate() {
-            let usual = if seed == 0 { Some(&missed) } else { self.usual.as_ref().filter(|_| seed == 1) };
+            let usual = match seed {
+                0 => Some(&missed),
+                1 => self.usual.as_ref(),
+                _ => None,
+            };
             // A finding lists only ten violations of a kind.
             let mut symptoms = Vec::from_iter(usual.map(|usual| (usual, "as usual"))).repeat(11);
             if let Some((at, added)) = addition

@@ -120,14 +120,16 @@ impl World {
         let journal = open(&self.results, date, shard, "", entry);
         let observe = |observation| journal.observe(observation).expect("a line");
         let regressions = journal.observations().saved.regressions.clone();
-        for (file, regression) in regressions.iter().filter(|_| shard.number == 1) {
-            let mut outcome = ReplayOutcome::Passed;
-            if self.rng.random_bool(0.05) {
-                seen.has_untested_regression = true;
-                outcome = ReplayOutcome::Inconclusive("its fault did not take effect".to_owned());
+        if shard.number == 1 {
+            for (file, regression) in &regressions {
+                let mut outcome = ReplayOutcome::Passed;
+                if self.rng.random_bool(0.05) {
+                    seen.has_untested_regression = true;
+                    outcome = ReplayOutcome::Inconclusive("its fault did not take effect".to_owned());
+                }
+                let replay = Replay { is_varied: true, outcome, run: None };
+                observe(Observation::Replayed { name: regression_name(file, regression), replay });
             }
-            let replay = Replay { is_varied: true, outcome, run: None };
-            observe(Observation::Replayed { name: regression_name(file, regression), replay });
         }
         for (symptom, fault) in &self.bugs {
             if self.rng.random() {

@@ -41,12 +41,14 @@ impl SeriesSummary {
                 items: self.cases_of(position).into_iter().filter_map(story).collect(),
             });
         }
-        let groups = self.cases.iter().flat_map(|case| {
-            case.tally
-                .doubts()
-                .chain(case.tally.allowed.iter().filter(|_| self.cases.len() <= ALLOWED_CASES_MAX))
-        });
-        let (allowed, doubts): (Vec<_>, Vec<_>) = groups.partition(|group| group.is_violation());
+        let mut groups = Vec::new();
+        for case in &self.cases {
+            groups.extend(case.tally.doubts());
+            if self.cases.len() <= ALLOWED_CASES_MAX {
+                groups.extend(&case.tally.allowed);
+            }
+        }
+        let (allowed, doubts): (Vec<_>, Vec<_>) = groups.into_iter().partition(|group| group.is_violation());
         for (title, groups) in
             [("Inconclusive runs", doubts), ("Violations that the suite expects or allows", allowed)]
         {
@@ -66,8 +68,10 @@ impl SeriesSummary {
     /// that only measures.
     pub(super) fn medians(&self) -> Option<Table> {
         let entries = &self.header.entries;
-        let Some(rows) = self.comparisons.get(&entries[0].name).filter(|_| entries.len() == 1) else {
-            return self.case_table().filter(|_| entries.iter().all(|entry| !entry.counters.is_empty()));
+        let rows = match self.comparisons.get(&entries[0].name) {
+            Some(rows) if entries.len() == 1 => rows,
+            _ if entries.iter().all(|entry| !entry.counters.is_empty()) => return self.case_table(),
+            _ => return None,
         };
         let mut head = vec!["median per run".to_owned()];
         let mut sides = self.labels(0).map(|label| (None, vec![label.to_owned()]));

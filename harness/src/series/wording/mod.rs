@@ -120,7 +120,7 @@ impl SeriesSummary {
 
     fn result(&self) -> String {
         let runs = self.runs();
-        let answer = self.answer(0).filter(|_| self.header.entries.len() == 1);
+        let answer = if self.header.entries.len() == 1 { self.answer(0) } else { None };
         let has_allowed = |case: &&CaseResult| case.tally.allowed.iter().any(FailureGroup::is_violation);
         let found = match (&self.with_state(State::Open)[..], self.with_state(State::Accepted).len()) {
             ([only], _) => only.example.harms().swap_remove(0),
@@ -165,7 +165,10 @@ impl SeriesSummary {
 
     /// The headline of a suite with one entry, whose purpose is to find a known violation.
     fn reproduced(&self) -> Option<String> {
-        let &(_, group) = self.reproductions().first().filter(|_| self.header.entries.len() == 1)?;
+        if self.header.entries.len() != 1 {
+            return None;
+        }
+        let &(_, group) = self.reproductions().first()?;
         Some(format!(
             "reproduced “{}”, with no unexpected failure in {}",
             group.id.symptom.phrase(),
@@ -400,7 +403,9 @@ impl CaseResult {
             lines.push(format!("too few results: {} of {runs} inconclusive{reason}", tally.inconclusive));
         }
         // A planted bug can keep a cluster from booting, so the errors of such a case do not fail the series.
-        lines.extend(tally.errors.first().filter(|_| self.case.spec.cluster.bug.is_some()).cloned());
+        if self.case.spec.cluster.bug.is_some() {
+            lines.extend(tally.errors.first().cloned());
+        }
         lines
     }
 }

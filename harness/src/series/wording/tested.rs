@@ -26,28 +26,31 @@ impl SeriesSummary {
     /// The last lines of the report.
     pub(super) fn facts(&self, directory: &Path) -> Vec<Labelled> {
         let mut facts = Vec::new();
+        let is_single = self.header.entries.len() == 1;
+        // The answer of a single valid comparison is its headline.
+        let is_headline = is_single && self.verdict == SeriesVerdict::Valid;
         for (position, entry) in self.header.entries.iter().enumerate() {
-            // The answer of a single valid comparison is its headline.
-            let answer = self
-                .answer(position)
-                .filter(|_| self.header.entries.len() > 1 || self.verdict != SeriesVerdict::Valid);
-            facts.extend(answer.map(|answer| ("compared", format!("{}: {answer}", entry.name))));
+            if !is_headline && let Some(answer) = self.answer(position) {
+                facts.push(("compared", format!("{}: {answer}", entry.name)));
+            }
         }
         if (0..self.header.entries.len()).any(|entry| self.only_pair(entry).is_some()) {
             facts.push(("note", "this was one pair of runs, too few to rule out chance".to_owned()));
         }
         facts.extend(self.expected().into_iter().map(|text| ("found", text)));
-        let mut example_paths = BTreeSet::new();
-        for (case, group) in self.reproductions().into_iter().filter(|_| self.header.entries.len() == 1) {
-            facts.push(("found", format!("{}: {}", case.case.label(), group.summary)));
-            // A run with several of the expected violations is saved as the example of only one.
-            let mut groups = std::iter::once(group).chain(case.expected_violations());
-            let example = groups.find_map(|own| examples::linked(directory, &own.id.directory_name()));
-            // The versions of one system share their examples.
-            let example = example.filter(|path| example_paths.insert(path.clone()));
-            facts.extend(example.map(|path| {
-                ("explain", format!("harness explain {}", quoted(short_path(&directory.join(path)))))
-            }));
+        if is_single {
+            let mut example_paths = BTreeSet::new();
+            for (case, group) in self.reproductions() {
+                facts.push(("found", format!("{}: {}", case.case.label(), group.summary)));
+                // A run with several of the expected violations is saved as the example of only one.
+                let mut groups = std::iter::once(group).chain(case.expected_violations());
+                let example = groups.find_map(|own| examples::linked(directory, &own.id.directory_name()));
+                // The versions of one system share their examples.
+                let example = example.filter(|path| example_paths.insert(path.clone()));
+                facts.extend(example.map(|path| {
+                    ("explain", format!("harness explain {}", quoted(short_path(&directory.join(path)))))
+                }));
+            }
         }
         facts.push(("tested", self.amount(&self.sum())));
         facts.extend(self.missing_faults.iter().map(|missing| ("left out", missing.to_string())));
