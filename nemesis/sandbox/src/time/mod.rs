@@ -59,7 +59,7 @@
 //! | what a fault does to a clock | `skew/mod.rs`, then `skew/page.rs` and `mapping.rs` |
 //! | how a process gets the hook | `skew/launch.rs`, then `inject.rs` (with `vdso.rs`, `tracee.rs`) and `hook.rs` |
 //! | how timeouts are adjusted | `skew/tracer.rs`, then `filter.rs` and `waits.rs` |
-//! | how a stepped run controls all clocks | `stepper/mod.rs`, then `scheduler.rs` and `idle.rs` |
+//! | how a stepped run controls all clocks | `stepper/mod.rs`, then `event_loop.rs` |
 //! | how it is verified | `probe.rs`; for real programs `nemesis/tests/sandbox/clock/` |
 
 use std::fmt;

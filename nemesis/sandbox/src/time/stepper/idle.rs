@@ -19,6 +19,7 @@ use std::io;
 use std::os::unix::fs::FileExt;
 use std::time::{Duration, Instant};
 
+use nix::sys::ptrace;
 use nix::time::ClockId;
 use nix::unistd::Pid;
 use procfs_core::FromRead;
@@ -27,7 +28,7 @@ use procfs_core::process::Status;
 use super::HARNESS;
 use super::switches::Switch;
 use crate::time::skew::assumptions::{DISK_THREADS, WokenBy, woken_by};
-use crate::time::skew::tracee::has_ended;
+use crate::time::skew::tracee::{has_ended, unless_ended};
 
 /// A thread in uninterruptible sleep usually waits for a real disk, so the run is not idle. After this real
 /// time, it probably waits for something in the run that needs stepped time to pass, so it counts as blocked.
@@ -186,6 +187,12 @@ impl ThreadTable {
         if let Some(process) = self.processes.get(&thread.process) {
             self.has_run[process.machine] = true;
         }
+    }
+
+    /// Continues a thread that has been left stopped in a request.
+    pub(super) fn resume(&mut self, thread: Pid) -> io::Result<()> {
+        self.wake(thread);
+        unless_ended(ptrace::cont(thread, None))
     }
 
     pub(super) fn note(&mut self, switch: &Switch) {

@@ -28,9 +28,9 @@
 //!
 //! | source of differences | remedy |
 //! |---|---|
-//! | clocks and timeouts | `scheduler.rs` |
-//! | the order of threads | `order.rs` fixes it, and the seed draws among those that wait for the stepper |
-//! | random bytes | `scheduler.rs` answers getrandom(2), and each node has its own `/dev/urandom` |
+//! | clocks and timeouts | `timers.rs` |
+//! | the order of threads | `order.rs` fixes it, and `scheduler.rs` draws among those that wait for the stepper |
+//! | random bytes | `calls.rs` answers getrandom(2), and each node has its own `/dev/urandom` |
 //! | the CPU's cycle counter | `cycles.rs` |
 //! | the times of files | `file_times.rs` |
 //! | ports, and the timers of TCP | `sockets.rs`, and the switch |
@@ -39,14 +39,17 @@
 //! Where the machine refuses one of these, the run is still stepped correctly, and [`end_fixed_order`] says
 //! why it is not exact.
 //!
-//! This file is the interface for the harness, `request.rs` carries its calls to `scheduler.rs`, and `idle.rs`
+//! This file is the interface for the harness, `request.rs` carries its calls to `event_loop.rs`, and `idle.rs`
 //! detects idleness. With `RUST_LOG=debug`, the stepper prints its rare decisions to stderr; with
 //! `RUST_LOG=trace`, also each timer and each jump.
 
 mod breakpoints;
+mod calls;
 mod cycles;
+mod event_loop;
 mod file_times;
 mod idle;
+mod obstacles;
 mod order;
 mod processor;
 mod release;
@@ -55,6 +58,7 @@ mod scheduler;
 mod sockets;
 mod switches;
 mod symbols;
+mod timers;
 
 use std::fs::File;
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -80,10 +84,10 @@ use crate::time::skew::page::{Page, TICK_NS};
 use crate::time::skew::tracee::Tracee;
 use crate::time::{Child, Clock};
 pub use breakpoints::{ThreadCommand, ThreadReport};
+use event_loop::Stepper;
 pub use order::{Inexact, check_exactness};
 pub use release::HostProcess;
 use request::StepperRequest;
-use scheduler::Stepper;
 
 /// The index of the machine that contains the harness. The nodes follow it.
 const HARNESS: usize = 0;

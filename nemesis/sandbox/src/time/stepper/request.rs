@@ -66,6 +66,11 @@ impl StepperRequest {
         unsafe { libc::syscall(libc::SYS_getppid, mark, first, second, third) };
     }
 
+    /// Whether the caller stays stopped until a later event.
+    pub(super) fn blocks_caller(self) -> bool {
+        matches!(self, Self::WaitUntilIdle | Self::AwaitAlarm | Self::AwaitEndOfTick | Self::Advance { .. })
+    }
+
     fn encode(self) -> Arguments {
         let mut words = [[0_u8; 8]; 3];
         postcard::to_slice(&self, words.as_flattened_mut())
