@@ -56,7 +56,6 @@ impl SeriesArgs {
     /// The options of a series whose programs come from the command line.
     pub(super) fn options(&self) -> SeriesOptions {
         SeriesOptions {
-            night: None,
             shard: Shard::WHOLE,
             budget: self.budget.map(Into::into),
             shrink_budget: None,
@@ -69,7 +68,17 @@ impl SeriesArgs {
         }
     }
 
-    pub(super) fn run(&self, mut suite: Suite, options: &SeriesOptions) -> Result<ExitCode> {
+    pub(super) fn run(&self, suite: Suite, options: &SeriesOptions) -> Result<ExitCode> {
+        self.run_with(suite, options, series::run)
+    }
+
+    /// Like [`run`](Self::run), with the function that performs the series.
+    pub(super) fn run_with(
+        &self,
+        mut suite: Suite,
+        options: &SeriesOptions,
+        perform: impl FnOnce(&Suite, &SeriesOptions) -> Result<SeriesOutput>,
+    ) -> Result<ExitCode> {
         for entry in &mut suite.entries {
             entry.seed = self.seed.or(entry.seed);
             entry.runs = self.runs.or(entry.runs);
@@ -81,7 +90,7 @@ impl SeriesArgs {
             if std::env::var_os("RUST_LOG").is_some() {
                 logger(std::io::stderr).init();
             }
-            return print(&series::run(&suite, options)?, self.json, self.verbose);
+            return print(&perform(&suite, options)?, self.json, self.verbose);
         }
         super::refuse_unused(
             "in a search, whose runs differ",

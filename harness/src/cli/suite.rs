@@ -120,32 +120,36 @@ impl CommonArgs {
         Ok(suite)
     }
 
-    fn run(&self, suite: Suite, options: SeriesOptions) -> Result<ExitCode> {
-        if self.list {
-            return list(&suite);
-        }
-        let options = SeriesOptions {
+    fn options(&self, suite: &Suite) -> SeriesOptions {
+        SeriesOptions {
             allows_programs: self.allow_programs || suite.is_built_in,
             shard: self.shard.unwrap_or(Shard::WHOLE),
             shrink_budget: self.shrink_budget.map(Into::into),
-            ..options
-        };
-        self.series.run(suite, &options)
+            ..self.series.options()
+        }
     }
 }
 
 pub(super) fn run(args: &SuiteArgs) -> Result<ExitCode> {
-    args.common.run(args.suite()?, args.common.series.options())
+    let suite = args.suite()?;
+    if args.common.list {
+        return list(&suite);
+    }
+    let options = args.common.options(&suite);
+    args.common.series.run(suite, &options)
 }
 
 pub(super) fn nightly(args: &NightlyArgs) -> Result<ExitCode> {
-    let options = SeriesOptions {
-        night: Some(args.night.clone().unwrap_or_else(|| date(SystemTime::now()))),
-        nightly: args.nightly.clone(),
-        ..args.common.series.options()
-    };
     // All nights have one directory, so that renaming the file of the suite loses no failure.
-    args.common.run(Suite { name: NIGHTLY.0.to_owned(), ..args.suite()? }, options)
+    let suite = Suite { name: NIGHTLY.0.to_owned(), ..args.suite()? };
+    if args.common.list {
+        return list(&suite);
+    }
+    let options = SeriesOptions { nightly: args.nightly.clone(), ..args.common.options(&suite) };
+    let date = args.night.clone().unwrap_or_else(|| date(SystemTime::now()));
+    args.common
+        .series
+        .run_with(suite, &options, |suite, options| crate::series::night::run(suite, options, &date))
 }
 
 fn list(suite: &Suite) -> Result<ExitCode> {

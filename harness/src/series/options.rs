@@ -11,8 +11,6 @@ use super::suite::NIGHTLY;
 
 /// How a series runs, and where it writes.
 pub(crate) struct SeriesOptions {
-    /// The date, if the series is a night. It then tracks its failures, and takes its seeds from this date.
-    pub night: Option<String>,
     pub shard: Shard,
     pub budget: Option<Duration>,
     /// The time limit for shrinking one failure. `None`: it is derived from the budget.

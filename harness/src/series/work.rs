@@ -218,7 +218,7 @@ impl<'a> Worker<'a> {
                 let copy = self.journal.directory.join(place.insert(journal::inherited(&found.id)));
                 warn(examples::copy(run, &found.lead().symptom, &copy));
             }
-            let night = self.options.night.clone().unwrap_or(found.night);
+            let night = self.journal.header.night().map_or(found.night, str::to_owned);
             let case = prepared.case.name.clone();
             let occurrence = Occurrence { night, case, source, run: place, log: log.clone(), ..found };
             let id = occurrence.id.clone();

@@ -1,0 +1,76 @@
+//! A night: a series that takes its seeds from the date, and inherits the failures and the coverage of the
+//! nights before it.
+
+use std::path::Path;
+
+use nemesis::faults::FAULTS;
+use systems::error::Result;
+
+use super::attempt::{Series, with_first_seed};
+use super::journal::{SeriesJournal, first_seed};
+use super::nightly_state::NightlyState;
+use super::observations::Observation;
+use super::options::SeriesOptions;
+use super::report::SeriesOutput;
+use super::suite::Suite;
+use crate::failures::{self, Saved, State};
+use crate::os::untrusted;
+use crate::spec::faults::check_machine;
+
+/// Runs the night of this date, or the rest of an interrupted one.
+///
+/// # Errors
+///
+/// Fails if an entry or a committed file is invalid, or if a file cannot be written.
+pub(crate) fn run(suite: &Suite, options: &SeriesOptions, date: &str) -> Result<SeriesOutput> {
+    let entries = with_first_seed(suite, first_seed(date)?);
+    let saved = suite.saved.as_deref().unwrap_or(Path::new(failures::DIRECTORY));
+    Series::new(suite, options, entries, date.to_owned())?.with_restarts(|series| {
+        let cases = series.prepare_cases()?;
+
+        // What people have accepted and closed, and what earlier nights have found and covered.
+        let committed = read_committed(saved, options)?;
+        let earlier = options.nightly.read_state(&options.results, date)?;
+        let mut attempt = series.begin_attempt(cases)?;
+        inherit(&attempt.journal, committed, &earlier)?;
+
+        // Replays the regression scenarios and the open failures, searches, and shrinks what fails.
+        let Some(end) = attempt.perform(&earlier)? else { return Ok(None) };
+
+        // Gives each violation its state, and stores the failures for the next night. The directory of the
+        // committed files may be missing only if the suite does not name it.
+        let has_saved = suite.saved.is_some() || saved.exists();
+        attempt.report(end, has_saved.then_some(saved)).map(Some)
+    })
+}
+
+/// Reads the rules and regression scenarios of a night.
+fn read_committed(directory: &Path, options: &SeriesOptions) -> Result<Saved> {
+    let mut saved = Saved::read(directory)?;
+    // Files stay behind there when `saved` is added to a suite.
+    let former = options.results.join("saved");
+    if former.canonicalize().ok() != directory.canonicalize().ok() {
+        let files = untrusted::list(&former)?.into_iter().filter(|path| failures::is_toml(path));
+        saved.ignored.extend(files.map(|path| path.display().to_string()));
+    }
+    Ok(saved)
+}
+
+/// Journals what a night begins with. The machine that merges the shards needs neither the committed files
+/// nor the nightly state.
+fn inherit(journal: &SeriesJournal, saved: Saved, nightly_state: &NightlyState) -> Result<()> {
+    // `--history` may name a place in the checkout that Git does not ignore yet.
+    if !nightly_state.directory.exists() {
+        crate::os::write(&nightly_state.directory.join(".gitignore"), "*\n")?;
+    }
+    for occurrence in nightly_state.occurrences.values().chain(&nightly_state.recovered) {
+        let is_closed =
+            |violation| saved.state(occurrence, violation, &journal.header.label) == State::Closed;
+        if !occurrence.violations.iter().all(is_closed) {
+            journal.observe(Observation::Earlier(occurrence.clone().into()))?;
+        }
+    }
+    let faults =
+        FAULTS.iter().filter(|fault| check_machine(fault).is_ok()).map(|fault| fault.name.to_owned());
+    journal.observe(Observation::Start { saved, faults: faults.collect() })
+}
