@@ -11,7 +11,6 @@
 
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
-use std::iter::repeat;
 
 use systems::names::is_plain_name;
 
@@ -22,7 +21,7 @@ use super::signature::Signature;
 /// Violations with the same state and signature.
 #[derive(Debug)]
 pub(crate) struct Failure {
-    /// Such as `lost-write-3fa2c1`. It is safe as a file name.
+    /// Such as `lost-write-3fa2c1`. It is safe as a file name. During grouping, a new failure has an empty one.
     pub name: String,
     pub state: State,
     /// The occurrence whose cause is known best, with the violations of all others and the night of the last.
@@ -39,28 +38,46 @@ pub(crate) fn failures<'a>(
     new: impl Iterator<Item = &'a Occurrence>,
     tonight: &str,
 ) -> Vec<Failure> {
-    let closed = saved.closed();
     let mut parts = Vec::new();
-    for (whole, is_new) in earlier.zip(repeat(false)).chain(new.zip(repeat(true))) {
-        for state in [State::Open, State::Accepted, State::Closed] {
-            let mut violations = whole.violations.clone();
-            violations.retain(|violation| saved.state(whole, violation, tonight) == state);
-            // What outlives the closing of its failure is another failure.
-            for violation in violations.iter_mut().filter(|_| state != State::Closed) {
-                violation.failure.take_if(|name| closed.contains(name) || !is_plain_name(name));
-            }
-            if !violations.is_empty() {
-                parts.push(Part { state, is_new, occurrence: whole.with(violations) });
-            }
+    for occurrence in earlier {
+        parts.extend(split_by_state(occurrence, false, saved, tonight));
+    }
+    for occurrence in new {
+        parts.extend(split_by_state(occurrence, true, saved, tonight));
+    }
+
+    // First rebuild the failures that earlier reports have listed, so that tonight's violations cannot widen
+    // their signatures. A violation that matches one of those takes its name.
+    let listed = group(parts.iter().filter_map(Part::listed).collect());
+    for part in &mut parts {
+        if part.state != State::Closed {
+            part.take_listed_names(&listed);
         }
     }
-    let listed = group(parts.iter().filter_map(Part::listed).collect());
-    for part in parts.iter_mut().filter(|part| part.state != State::Closed) {
-        part.join(&listed);
-    }
+
+    // Then group all violations. Those that still have no name form the new failures.
     let mut failures = group(parts);
-    give_names(&mut failures, closed);
+    give_names(&mut failures, saved.closed());
     failures
+}
+
+fn split_by_state(whole: &Occurrence, is_new: bool, saved: &Saved, tonight: &str) -> Vec<Part> {
+    let closed = saved.closed();
+    let mut parts = Vec::new();
+    for state in [State::Open, State::Accepted, State::Closed] {
+        let mut violations = whole.violations.clone();
+        violations.retain(|violation| saved.state(whole, violation, tonight) == state);
+        if state != State::Closed {
+            // What outlives the closing of its failure is another failure, and needs another name.
+            for violation in &mut violations {
+                violation.failure.take_if(|name| closed.contains(name) || !is_plain_name(name));
+            }
+        }
+        if !violations.is_empty() {
+            parts.push(Part { state, is_new, occurrence: whole.with(violations) });
+        }
+    }
+    parts
 }
 
 /// The violations of one occurrence that have the same state.
@@ -79,7 +96,7 @@ impl Part {
     }
 
     /// Gives each violation without a name that of the first `listed` failure which it matches.
-    fn join(&mut self, listed: &[Failure]) {
+    fn take_listed_names(&mut self, listed: &[Failure]) {
         let Self { state, occurrence, .. } = self;
         for position in 0..occurrence.violations.len() {
             let violation = &occurrence.violations[position];
@@ -100,33 +117,38 @@ impl Part {
 
 /// Groups violations that have the same name, or none. The first occurrence of a failure becomes its example.
 fn group(mut parts: Vec<Part>) -> Vec<Failure> {
-    // The order does not depend on that of the shards.
-    parts.sort_by_cached_key(|Part { state, occurrence: own, .. }| {
-        let untested = own.shrunk.as_ref().map_or(usize::MAX, |shrunk| shrunk.untested.len());
-        (
-            (*state, !own.is_shrunk(), untested, own.fixed.len(), own.lead().regression.is_none()),
-            (own.is_cut_short, Reverse(own.violations.len()), own.faults.len()),
-            (own.night.clone(), own.seed),
-        )
-    });
+    parts.sort_by_cached_key(|part| (part.state, rank_as_example(&part.occurrence)));
     let mut failures = Vec::<Failure>::new();
     for Part { state, is_new, occurrence: mut rest } in parts {
-        while let Some(lead) = rest.violations.first() {
-            let takes = |failure: &Failure| {
-                failure.state == state
-                    && failure.admits(&rest, lead)
-                    && (lead.failure.is_some() || failure.matches(&rest, lead))
-            };
-            let position = failures.iter().position(takes).unwrap_or_else(|| {
-                let (name, example) =
-                    (lead.failure.clone().unwrap_or_default(), rest.with(vec![lead.clone()]));
-                failures.push(Failure { name, state, example, earlier: Vec::new(), new: Vec::new() });
-                failures.len() - 1
-            });
-            rest = failures[position].add(&rest, is_new);
+        // Each round places a lead with its consequences. The first violation that is left is the next lead.
+        while !rest.violations.is_empty() {
+            let known =
+                failures.iter_mut().find(|failure| failure.state == state && failure.takes_lead(&rest));
+            if let Some(failure) = known {
+                rest = failure.add(&rest, is_new);
+            } else {
+                let mut failure = Failure::new(state, &rest);
+                rest = failure.add(&rest, is_new);
+                failures.push(failure);
+            }
         }
     }
     failures
+}
+
+/// The least occurrence is the best example.
+fn rank_as_example(own: &Occurrence) -> impl Ord + use<> {
+    let untested = own.shrunk.as_ref().map_or(usize::MAX, |shrunk| shrunk.untested.len());
+    (
+        // Its cause is known best.
+        (!own.is_shrunk(), untested),
+        // Others can join it: it fixes few settings, and shows the return of a closed failure if any does.
+        (own.fixed.len(), own.lead().regression.is_none()),
+        // It shows the most, with the fewest faults.
+        (own.is_cut_short, Reverse(own.violations.len()), own.faults.len()),
+        // The order must not depend on that of the shards.
+        (own.night.clone(), own.seed),
+    )
 }
 
 /// Gives each failure that is not closed a name that no other has, and that is not `taken`.
@@ -148,45 +170,74 @@ fn give_names(failures: &mut [Failure], mut taken: BTreeSet<String>) {
 }
 
 impl Failure {
+    /// A failure without occurrences, whose example is the lead of this one.
+    fn new(state: State, occurrence: &Occurrence) -> Self {
+        let lead = occurrence.lead();
+        let name = lead.failure.clone().unwrap_or_default();
+        Self {
+            name,
+            state,
+            example: occurrence.with(vec![lead.clone()]),
+            earlier: Vec::new(),
+            new: Vec::new(),
+        }
+    }
+
     pub(crate) fn occurrences(&self) -> impl Iterator<Item = &Occurrence> {
         self.new.iter().chain(&self.earlier)
     }
 
-    /// Its occurrences without those that another one [implies](Occurrence::implies).
+    /// Its occurrences without those that another one [makes redundant](Occurrence::makes_redundant).
     pub(crate) fn distinct(&self) -> Vec<&Occurrence> {
         let mut distinct = Vec::<&Occurrence>::new();
         for occurrence in self.earlier.iter().chain(&self.new) {
-            if !distinct.iter().any(|other| other.implies(occurrence)) {
+            if !distinct.iter().any(|other| other.makes_redundant(occurrence)) {
                 distinct.push(occurrence);
             }
         }
         distinct
     }
 
-    /// Whether a violation looks like this failure, whatever name it has.
+    /// Whether a violation matches its signature. The name of the violation plays no part.
     fn matches(&self, occurrence: &Occurrence, violation: &SavedViolation) -> bool {
-        Signature::of(&self.example).matches(occurrence, violation) && self.has_regression_of(violation)
+        Signature::of(&self.example).matches(occurrence, violation) && !self.would_hide_regression(violation)
     }
 
     /// The return of a closed failure must not hide among the violations of another.
-    fn has_regression_of(&self, violation: &SavedViolation) -> bool {
+    fn would_hide_regression(&self, violation: &SavedViolation) -> bool {
         let mut known = self.occurrences().flat_map(|own| &own.violations);
-        violation.regression.is_none() || known.any(|own| own.regression == violation.regression)
+        violation.regression.is_some() && known.all(|own| own.regression != violation.regression)
     }
 
-    /// Whether a violation may join it, perhaps as the consequence of another.
-    fn admits(&self, occurrence: &Occurrence, violation: &SavedViolation) -> bool {
-        let is_known = violation.failure.is_some() || occurrence.id == self.example.id;
-        violation.failure.as_deref().unwrap_or_default() == self.name
-            && Signature::of(&self.example).can_explain(occurrence, violation)
-            && (is_known || self.has_regression_of(violation))
+    fn takes_lead(&self, occurrence: &Occurrence) -> bool {
+        let lead = occurrence.lead();
+        match &lead.failure {
+            // It leaves its failure only if shrinking has since found a condition that it does not meet.
+            Some(name) => {
+                *name == self.name && Signature::of(&self.example).has_conditions_met(occurrence, lead)
+            }
+            None => self.name.is_empty() && self.matches(occurrence, lead),
+        }
+    }
+
+    /// Whether a violation follows a lead that this failure has taken.
+    fn takes_consequence(&self, occurrence: &Occurrence, violation: &SavedViolation) -> bool {
+        if !Signature::of(&self.example).has_conditions_met(occurrence, violation) {
+            return false;
+        }
+        match &violation.failure {
+            Some(name) => *name == self.name,
+            // A failure that has a name gets no new symptom.
+            None if !self.name.is_empty() => false,
+            None => occurrence.id == self.example.id || !self.would_hide_regression(violation),
+        }
     }
 
     /// Adds the first violation of an occurrence and its possible consequences. Returns the rest.
     fn add(&mut self, occurrence: &Occurrence, is_new: bool) -> Occurrence {
         let (lead, others) = occurrence.violations.split_at(1);
         let (consequences, rest): (Vec<_>, _) =
-            others.iter().cloned().partition(|own| self.admits(occurrence, own));
+            others.iter().cloned().partition(|own| self.takes_consequence(occurrence, own));
         let taken = [lead, &consequences].concat();
         let part = occurrence.with(taken);
         self.example.add_violations(&part);

@@ -11,9 +11,32 @@
 //! saved: rules and regression scenarios ───┘
 //! ```
 //!
-//! The invariant: each violation gets its [`State`] by itself, from [`Saved::state`]. Violations with the
-//! same state and [`Signature`] form a [`Failure`], and keep its name from then on. Closing a failure affects
-//! no violation that was listed under another name. No state is stored, and nothing here starts a run.
+//! # The types
+//!
+//! | type | what it is | example |
+//! |---|---|---|
+//! | [`SavedSymptom`] | what went wrong, without times, nodes and values | `lost-write` |
+//! | [`SavedViolation`] | a symptom in one run, with the faults before it | a lost write on n2, after a kill |
+//! | [`Occurrence`] | a run's *lead* violation, and its possible consequences | seed 7: a lost vote, then a lost write |
+//! | [`Failure`] | the occurrences that a report lists under one name | `lost-write-3fa2c1`, in 4 runs |
+//! | [`Signature`] | a failure's symptoms and its *conditions* | `lost-write`, on mykv, needs `kill`, with `sync=off` |
+//! | [`Acceptance`] | a committed rule | accept `lost-write` after `power-loss` |
+//! | [`Regression`] | a committed scenario, which closes one failure | `closed-lost-write-3fa2c1.toml` |
+//! | [`Saved`] | all committed rules and scenarios | `results/saved` |
+//! | [`State`] | what they make of one violation | open |
+//!
+//! # When two violations are one failure
+//!
+//! They must have the same state. The failure's best-known occurrence, its *example*, gives the signature, and
+//! [`failures`] tests each other violation against that:
+//!
+//! - A lead violation must [match](Signature::matches) it: have one of its symptoms, and meet its conditions.
+//! - A consequence follows its lead if it [meets the conditions](Signature::has_conditions_met), whatever its
+//!   symptom. So does a violation that an earlier night has already listed under that name.
+//!
+//! The invariant: each violation gets its [`State`] by itself, from [`Saved::state`], before any grouping. Closing
+//! a failure affects no violation that was listed under another name. No state is stored, and nothing here
+//! starts a run.
 
 mod commit;
 mod group;

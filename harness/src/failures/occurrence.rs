@@ -172,8 +172,9 @@ impl Occurrence {
         }
     }
 
-    /// Whether each file that `accept` or `close` writes for this occurrence also deals with the other.
-    pub(crate) fn implies(&self, other: &Self) -> bool {
+    /// Whether each file that `accept` or `close` writes for this occurrence also deals with the other, so
+    /// that the other need not be stored. This decides nothing about their failures.
+    pub(crate) fn makes_redundant(&self, other: &Self) -> bool {
         let covers = |own: &SavedViolation, its: &SavedViolation| {
             (&own.symptom, &own.regression) == (&its.symptom, &its.regression)
                 && (own.is_named_by_message || own.faults.is_subset(&its.faults))

@@ -26,11 +26,17 @@ impl Rate {
     /// The measured rate is uncertain itself. Laplace's rule of succession allows for that: after `h` hits in
     /// `n` runs, the next run hits with the probability `(h + 1) / (n + 2)`. Each pass increments `n`.
     pub(crate) fn passes_needed(self, risk: f64) -> Option<u32> {
+        if self.hits == 0 {
+            return None;
+        }
         let mut all_miss = 1.0;
-        (1..1_000_000).take_while(|_| self.hits > 0).find(|&passes| {
+        for passes in 1..1_000_000 {
             all_miss *= 1.0 - (f64::from(self.hits) + 1.0) / (f64::from(self.runs) + f64::from(passes) + 1.0);
-            all_miss <= risk
-        })
+            if all_miss <= risk {
+                return Some(passes);
+            }
+        }
+        None
     }
 }
 

@@ -126,12 +126,11 @@ impl Acceptance {
         reason: &str,
     ) -> Self {
         let symptom = &violation.symptom;
-        let exact = format!("^{}$", regex::escape(&symptom.message));
         let mut rule = Self {
             failure: Some(failure.to_owned()),
             system: occurrence.system.clone(),
             kinds: symptom.forms().into_iter().map(|form| form.kind).collect(),
-            message: Pattern::try_from(exact).ok().filter(|_| !symptom.message.is_empty()),
+            message: None,
             log: None,
             faults: FaultNames::new(),
             settings: SettingSet::new(),
@@ -139,6 +138,9 @@ impl Acceptance {
             expires: None,
             reason: reason.to_owned(),
         };
+        if !symptom.message.is_empty() {
+            rule.message = Pattern::try_from(format!("^{}$", regex::escape(&symptom.message))).ok();
+        }
         // Many faults and settings can bring about the state in which a node panics, so its message suffices.
         if !violation.is_named_by_message {
             let were_in_effect = occurrence.faults.is_subset(&violation.faults);

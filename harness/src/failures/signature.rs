@@ -34,14 +34,16 @@ impl Signature {
         }
     }
 
+    /// Whether a violation has one of these symptoms, and meets the conditions.
     pub(crate) fn matches(&self, occurrence: &Occurrence, violation: &SavedViolation) -> bool {
-        self.violations.iter().any(|symptom| symptom.is_like(&violation.symptom))
-            && self.can_explain(occurrence, violation)
+        self.violations.iter().any(|symptom| symptom.is_same_damage(&violation.symptom))
+            && self.has_conditions_met(occurrence, violation)
     }
 
-    /// Whether a violation can have the same cause, whatever its symptom. A lost write that came without a
-    /// necessary fault, or with other settings, is another bug. A panic is known by its message instead.
-    pub(super) fn can_explain(&self, occurrence: &Occurrence, violation: &SavedViolation) -> bool {
+    /// Whether a violation has come with this system, these faults and these settings, whatever its symptom. A
+    /// lost write without a necessary fault is another bug. A panic needs only the system, because it is known
+    /// by its message.
+    pub(super) fn has_conditions_met(&self, occurrence: &Occurrence, violation: &SavedViolation) -> bool {
         let has_conditions =
             self.faults.is_subset(&violation.faults) && self.settings.is_subset(&occurrence.settings);
         self.system == occurrence.system && (violation.is_named_by_message || has_conditions)

@@ -76,7 +76,7 @@ impl SavedSymptom {
     }
 
     /// Whether two symptoms can be the same damage, seen in different runs.
-    pub(crate) fn is_like(&self, other: &Self) -> bool {
+    pub(crate) fn is_same_damage(&self, other: &Self) -> bool {
         let is_in = |symptom: &Self, kinds: &[ViolationKind]| {
             symptom.kind.parse().is_ok_and(|kind| kinds.contains(&kind))
         };

@@ -273,7 +273,7 @@ fn a_night_allows_a_third_of_inconclusive_runs_and_needs_a_conclusive_one() {
 #[test]
 fn the_same_damage_recurs_under_another_name() {
     let are_alike =
-        |one: &str, other: &str| SavedSymptom::from(one.to_owned()).is_like(&other.to_owned().into());
+        |one: &str, other: &str| SavedSymptom::from(one.to_owned()).is_same_damage(&other.to_owned().into());
     assert!(are_alike("stale-read-or-lost-write", "lost-update"));
     assert!(are_alike("lost-update", "lost-write"));
     assert!(are_alike("writes-did-not-recover", "writes-did-not-recover-in-time"));

@@ -63,7 +63,8 @@ impl RunFailure {
     /// Returns the failure of a run that consists of the violation or unexpected exit with a symptom like
     /// `sought`.
     pub(crate) fn find(run: &RunDir, sought: &SavedSymptom) -> Result<Option<Self>> {
-        let counts = |symptom: &Symptom| symptom.is_of_system() && sought.is_like(&SavedSymptom::of(symptom));
+        let counts =
+            |symptom: &Symptom| symptom.is_of_system() && sought.is_same_damage(&SavedSymptom::of(symptom));
         Ok(Self::all(run, &read_findings(run.path())?.findings, &counts)?.into_iter().next())
     }
 

@@ -81,7 +81,7 @@ impl Sought {
     }
 
     pub(crate) fn has(&self, symptom: &SavedSymptom) -> bool {
-        self.symptoms.iter().any(|own| own.is_like(symptom))
+        self.symptoms.iter().any(|own| own.is_same_damage(symptom))
     }
 
     /// Judges a run of this plan.

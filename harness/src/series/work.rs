@@ -235,7 +235,7 @@ impl<'a> Worker<'a> {
         let observed = self.journal.observations();
         let own = &observed.new[id];
         let is_open = own.violations.iter().any(|it| observed.saved.state(own, it, tonight) == State::Open);
-        if is_open && observed.new.values().all(|other| other.id == id || !other.implies(own)) {
+        if is_open && observed.new.values().all(|other| other.id == id || !other.makes_redundant(own)) {
             warn(NightlyState::at(&self.options.nightly.directory(&self.options.results)).write(own));
         }
     }
