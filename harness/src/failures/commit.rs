@@ -4,6 +4,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use systems::error::{Error, Result};
+use toml_edit::{DocumentMut, Item, RawString, Table};
 
 use super::occurrence::Occurrence;
 use super::regression::Regression;
@@ -101,36 +102,47 @@ pub(crate) fn remove_rules(
         let heir = others.iter().find(needs_rule).map(Occurrence::name);
         let kept = heir.as_ref().map(|_| Acceptance { failure: heir.clone(), ..rule.clone() });
         let path = directory.join(&file);
-        replace_rule(&path, &rule, kept.as_ref())?;
+        edit_rule(&path, &rule, heir.as_deref())?;
         saved.rules.extend(kept.map(|rule| (file, rule)));
         changes.push((path, heir));
     }
     Ok(changes)
 }
 
-/// Replaces or removes one rule in the text of a file, so that the others keep their comments. Deletes the
-/// file with its last rule.
-fn replace_rule(path: &Path, old: &Acceptance, new: Option<&Acceptance>) -> Result<()> {
-    let mut file = SavedFile::read(path)?;
-    if new.is_none() && file.accept == [old.clone()] {
+/// Passes a rule on to the failure `heir`, or else removes it. The comments of its file stay. Deletes the file
+/// with its last rule.
+fn edit_rule(path: &Path, rule: &Acceptance, heir: Option<&str>) -> Result<()> {
+    let file = SavedFile::read(path)?;
+    if heir.is_none() && file.accept == [rule.clone()] {
         return fs::remove_file(path).map_err(|error| Error::io("delete", path, &error));
     }
-    let lines = Vec::from_iter(file.text.split_inclusive('\n'));
-    let starts = Vec::from_iter((0..lines.len()).filter(|&nth| lines[nth].starts_with("[[accept]]")));
-    let position = file.accept.iter().position(|rule| rule == old);
-    let Some(position) = position.filter(|_| starts.len() == file.accept.len()) else {
+    let mut document: DocumentMut = file.text.parse().map_err(Error::usage)?;
+    let position = file.accept.iter().position(|other| other == rule);
+    let rules = document.get_mut("accept").and_then(Item::as_array_of_tables_mut);
+    let (Some(position), Some(rules)) = (position, rules) else {
         let message =
             format!("the failure is closed, but its rule cannot be removed from {}", path.display());
         return Err(Error::usage(message).help("delete the rule by hand"));
     };
-    // The comments and blank lines at its end introduce the next rule.
-    let mut end = starts.get(position + 1).copied().unwrap_or(lines.len());
-    while lines[end - 1].trim().is_empty() || lines[end - 1].starts_with('#') {
-        end -= 1;
+    let table = rules.get_mut(position).expect("both parsers have read the same text");
+    if let Some(heir) = heir {
+        table["failure"] = toml_edit::value(heir);
+    } else {
+        // The comments above the rule may be about the whole file, so they pass to whatever follows it.
+        let comments = text_above(table);
+        rules.remove(position);
+        if let Some(next) = rules.get_mut(position) {
+            let both = comments + &text_above(next);
+            next.decor_mut().set_prefix(both);
+        } else {
+            document.set_trailing(comments + document.trailing().as_str().unwrap_or_default());
+        }
     }
-    let new = new.map(Acceptance::to_toml).unwrap_or_default();
-    file.text = [lines[..starts[position]].concat(), new, lines[end..].concat()].concat();
-    crate::os::write(path, file.text.trim_start())
+    crate::os::write(path, document.to_string().trim_start())
+}
+
+fn text_above(table: &Table) -> String {
+    table.decor().prefix().and_then(RawString::as_str).unwrap_or_default().to_owned()
 }
 
 fn is_taken(path: &Path) -> Error {
