@@ -26,6 +26,7 @@
 //! ```
 
 pub mod cli;
+pub mod exit;
 mod failures;
 pub mod os;
 pub mod plan;

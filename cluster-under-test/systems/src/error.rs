@@ -1,4 +1,4 @@
-//! Errors that end a command of the harness. Each error has a message, an exit status and optional advice for
+//! Errors that end a command of the harness. Each error has a message, an origin and optional advice for
 //! the user.
 //!
 //! An error is not a verdict on the system under test. If a cluster behaves incorrectly, the checkers report
@@ -97,17 +97,6 @@ impl Error {
                 error.help("check the owner and the permissions, or write results to another directory with --results DIR")
             }
             _ => error,
-        }
-    }
-
-    /// Returns the exit status of a command that ends with this error.
-    pub fn exit_status(&self) -> u8 {
-        match self.origin {
-            ErrorOrigin::Usage => 254,
-            ErrorOrigin::Machine
-            | ErrorOrigin::Exhausted
-            | ErrorOrigin::SlowBoot
-            | ErrorOrigin::ExitAtBoot => 255,
         }
     }
 }

@@ -7,6 +7,7 @@ use std::process::ExitCode;
 use checkers::{Finding, UnknownReason, Verdict};
 use clap::Parser;
 use evidence::text::count;
+use harness::exit::Exit;
 use harness::os::pool::sweep;
 use harness::report::{Task, print_progress};
 use harness::spec::RunSpec;
@@ -84,17 +85,15 @@ fn check_names(names: &[String]) -> Result<()> {
 fn main() -> ExitCode {
     let command = Command::try_parse().unwrap_or_else(|error| {
         let _ = error.print();
-        std::process::exit(if error.use_stderr() { 254 } else { 0 })
+        std::process::exit(Exit::from(&error) as i32)
     });
-    ExitCode::from(match run(command) {
-        Ok(Verdict::Valid) => 0,
-        Ok(Verdict::Invalid) => 1,
-        Ok(Verdict::Unknown) => 2,
+    match run(command) {
+        Ok(verdict) => Exit::from(verdict).into(),
         Err(error) => {
             eprintln!("{error}");
-            error.exit_status()
+            Exit::from(&error).into()
         }
-    })
+    }
 }
 
 fn run(command: Command) -> Result<Verdict> {

@@ -7,7 +7,6 @@ use std::time::{Duration, Instant};
 
 // Unlike the standard macro, this one does not panic if the pipe is closed.
 use anstream::eprintln;
-use checkers::finding::Doubt;
 use checkers::{Budget, Finding, UnknownReason, Verdict};
 use evidence::history::RunStage;
 use evidence::level::Level;
@@ -16,6 +15,7 @@ use import::{CheckOptions, InitialValue, ModelName};
 use systems::error::{Error, Result};
 
 use crate::cli::limits::{self, CheckLimits};
+use crate::exit::Exit;
 use crate::os::output::write_named;
 use crate::os::stop::StopRequest;
 use crate::plan::Plan;
@@ -174,11 +174,12 @@ fn judge_in_child(path: &Path, args: &Args) -> Result<Verdict> {
     let options = args.history_options().chain(options.into_iter().flatten());
     let status = crate::run::child::this_program().arg("check").args(options).arg("--").arg(path).status();
     let unjudged = format!("{} was not judged", path.display());
-    match status.map_err(|error| Error::harness(format!("{unjudged}: {error}")))?.code() {
-        Some(0) => Ok(Verdict::Valid),
-        Some(1) => Ok(Verdict::Invalid),
-        Some(2) => Ok(Verdict::Unknown),
-        Some(254) => Err(Error::usage(unjudged)),
+    let status = status.map_err(|error| Error::harness(format!("{unjudged}: {error}")))?;
+    match status.code().and_then(|code| Exit::from_repr(code as u8)) {
+        Some(Exit::Success) => Ok(Verdict::Valid),
+        Some(Exit::Invalid) => Ok(Verdict::Invalid),
+        Some(Exit::Unknown) => Ok(Verdict::Unknown),
+        Some(Exit::Usage) => Err(Error::usage(unjudged)),
         _ => Err(Error::harness(unjudged)),
     }
 }
@@ -307,12 +308,7 @@ fn watch(path: &Path, args: &Args) -> Result<Judged> {
             size = grown;
             match judge(path, args) {
                 Ok(judged) => {
-                    // The end of a growing history is always missing.
-                    let findings = judged.judgement.findings.iter().filter(|finding| {
-                        let is_early = |doubt: &Doubt| doubt.reason == UnknownReason::Incomplete;
-                        finding.verdict() == Verdict::Invalid || !finding.doubts.iter().any(is_early)
-                    });
-                    let verdict = findings.map(checkers::Finding::verdict).max().unwrap_or(Verdict::Valid);
+                    let verdict = judged.judgement.verdict_so_far();
                     let operations = judged.judgement.summary.operations;
                     let count = operations.ok + operations.fail + operations.info;
                     eprintln!("  {count} operations: {verdict} so far");

@@ -13,6 +13,7 @@ use evidence::text::plain;
 use systems::error::{Error, Result};
 use systems::shell::quoted;
 
+use crate::exit::Exit;
 use crate::os::short_path;
 use crate::os::wrap;
 use crate::plan::Plan;
@@ -118,10 +119,8 @@ pub fn main() -> ExitCode {
         Ok(cli) => cli,
         Err(mut error) => {
             hints::correct(&mut error, Cli::command());
-            // Help and version are not errors, and go to standard output.
-            let status = if error.use_stderr() { 254 } else { 0 };
             let _ = error.print();
-            return ExitCode::from(status);
+            return Exit::from(&error).into();
         }
     };
     crate::run::event::listen(live::show);
@@ -132,7 +131,7 @@ pub fn main() -> ExitCode {
     outcome.unwrap_or_else(|error| {
         live::clear();
         print_error(&error);
-        ExitCode::from(error.exit_status())
+        Exit::from(&error).into()
     })
 }
 
@@ -224,11 +223,7 @@ fn conclude(verdict: Verdict, result: Result<()>) -> Result<ExitCode> {
         Err(error) if verdict == Verdict::Invalid => print_error(&error),
         result => result?,
     }
-    Ok(ExitCode::from(match verdict {
-        Verdict::Valid => 0,
-        Verdict::Invalid => 1,
-        Verdict::Unknown => 2,
-    }))
+    Ok(Exit::from(verdict).into())
 }
 
 /// The name by which the user started this program, quoted for a shell.

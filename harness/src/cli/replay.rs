@@ -15,6 +15,7 @@ use systems::shell::quoted;
 
 use super::locations::Locations;
 use super::single_run::{SingleRun, with_derived_expectations};
+use crate::exit::Exit;
 use crate::failures::Occurrence;
 use crate::report::{self, labelled, print_labelled, print_progress};
 use crate::reproduce::failure::RunFailure;
@@ -31,9 +32,6 @@ use crate::run::RunOptions;
 use crate::run::child::{Runner, cancel_on_signals, is_interrupted};
 use crate::run::freeze::FreezeRequest;
 use crate::spec::{Mode, RunSpec, Span};
-
-/// The exit status if the replays say nothing about the failure. `git bisect run` then skips the commit.
-const INCONCLUSIVE: u8 = 125;
 
 #[derive(clap::Args)]
 #[command(mut_args = as_recorded)]
@@ -249,7 +247,7 @@ fn print_result(
     });
     let printed = if args.json { super::print(&format!("{object}\n")) } else { super::print_wrapped(&text) };
     if verdict == Verdict::Unknown && failure.is_some() {
-        return printed.map(|()| ExitCode::from(INCONCLUSIVE));
+        return printed.map(|()| Exit::Inconclusive.into());
     }
     super::conclude(verdict, printed)
 }

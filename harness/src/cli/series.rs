@@ -6,6 +6,7 @@ use systems::error::{Error, Result};
 use tracing_subscriber::util::SubscriberInitExt;
 
 use super::locations::{Locations, logger};
+use crate::exit::Exit;
 use crate::series::suite::{Suite, SuiteCase, cases};
 use crate::series::{self, NightlyOptions, SeriesOptions, SeriesOutput, Shard};
 use crate::spec::Span;
@@ -110,7 +111,7 @@ impl SeriesArgs {
 pub(super) fn print(finished: &SeriesOutput, is_json: bool, verbose: bool) -> Result<ExitCode> {
     let text = if verbose { &finished.verbose_text } else { &finished.text };
     match super::print(if is_json { &finished.json } else { text }) {
-        Err(error) if finished.status != 1 => Err(error),
+        Err(error) if finished.status != Exit::Invalid => Err(error),
         _ => Ok(ExitCode::from(finished.status)),
     }
 }

@@ -10,6 +10,7 @@ use systems::error::{Error, Result};
 use systems::program::sha256_of;
 
 use super::locations::Locations;
+use crate::exit::Exit;
 use crate::failures::{Occurrence, SavedSymptom};
 use crate::report::{labelled, print_progress};
 use crate::reproduce::failure::RunFailure;
@@ -88,7 +89,7 @@ pub(super) fn run(args: &ShrinkArgs) -> Result<ExitCode> {
             "The same command continues, and `harness replay` repeats that run.".to_owned(),
         ];
         super::print(&evidence::text::plain::lines(&(others + &labelled("UNKNOWN", 9, &lines))))?;
-        return Ok(ExitCode::from(2));
+        return Ok(Exit::Unknown.into());
     };
     smallest.apply(&mut occurrence);
     let options = scenario::write(&directory, &occurrence.reproduction)?;

@@ -5,6 +5,7 @@ use serde::Serialize;
 
 use super::group::Failure;
 use super::saved::State;
+use crate::exit::Exit;
 
 /// The result of a series, from best to worst.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, strum::Display)]
@@ -39,19 +40,19 @@ pub(crate) fn is_too_noisy((inconclusive, runs): (u64, u64)) -> bool {
 }
 
 /// Returns the verdict and the exit status.
-pub(crate) fn status(facts: &Facts<'_>) -> (SeriesVerdict, u8) {
+pub(crate) fn status(facts: &Facts<'_>) -> (SeriesVerdict, Exit) {
     let with = |state| facts.failures.iter().filter(move |failure| failure.state == state);
     let worst_open = with(State::Open).map(|failure| failure.example.verdict()).max();
     let has_gap = facts.overlooked_files + facts.untested_cases > 0 || facts.noise.is_some_and(is_too_noisy);
     if worst_open == Some(Verdict::Invalid) {
-        (SeriesVerdict::Invalid, 1)
+        (SeriesVerdict::Invalid, Exit::Invalid)
     } else if facts.is_incomplete {
-        (SeriesVerdict::Unknown, 255)
+        (SeriesVerdict::Unknown, Exit::Error)
     } else if worst_open.is_some() || has_gap {
-        (SeriesVerdict::Unknown, 2)
+        (SeriesVerdict::Unknown, Exit::Unknown)
     } else if with(State::Accepted).next().is_some() {
-        (SeriesVerdict::Known, 0)
+        (SeriesVerdict::Known, Exit::Success)
     } else {
-        (SeriesVerdict::Valid, 0)
+        (SeriesVerdict::Valid, Exit::Success)
     }
 }

@@ -82,7 +82,7 @@ fn stored(failures: &[Failure]) -> Vec<Occurrence> {
 fn exit_status(saved: &Saved, earlier: &[Occurrence], new: &[Occurrence]) -> u8 {
     let new = Vec::from_iter(new.iter().map(|own| Occurrence { despite: saved.closed(), ..own.clone() }));
     let failures = &failures(saved, earlier.iter(), new.iter(), TONIGHT);
-    status(&Facts { failures, ..Facts::default() }).1
+    status(&Facts { failures, ..Facts::default() }).1 as u8
 }
 
 #[test]
@@ -266,7 +266,7 @@ fn a_recorded_run_is_closed_by_a_scenario_without_paths_or_plans() {
 
 #[test]
 fn a_night_allows_a_third_of_inconclusive_runs_and_needs_a_conclusive_one() {
-    let of = |noise| status(&Facts { noise: Some(noise), ..Facts::default() }).1;
+    let of = |noise| status(&Facts { noise: Some(noise), ..Facts::default() }).1 as u8;
     assert_eq!([(1, 3000), (1, 3), (2, 5), (1, 1), (0, 0)].map(of), [0, 0, 2, 2, 2]);
 }
 

@@ -15,6 +15,7 @@ use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::watch;
 
 use super::clock::monotonic_ns;
+use crate::exit::Exit;
 
 /// Two signals within this time are treated as one request.
 const SAME_REQUEST: Duration = Duration::from_secs(1);
@@ -75,7 +76,7 @@ impl StopRequest {
                     _ = terminate.recv() => (),
                 }
                 if first.get_or_insert_with(Instant::now).elapsed() >= SAME_REQUEST {
-                    std::process::exit(255);
+                    std::process::exit(Exit::Error as i32);
                 }
                 WAS_SIGNALLED.store(true, Ordering::Relaxed);
                 requested.request();

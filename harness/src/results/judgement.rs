@@ -51,6 +51,18 @@ pub struct Judgement {
 }
 
 impl Judgement {
+    /// The verdict for a history that is still growing, whose end is always missing.
+    pub(crate) fn verdict_so_far(&self) -> Verdict {
+        let mut verdict = Verdict::Valid;
+        for finding in &self.findings {
+            let lacks_end = finding.doubts.iter().any(|doubt| doubt.reason == UnknownReason::Incomplete);
+            if !lacks_end || finding.verdict() == Verdict::Invalid {
+                verdict = verdict.max(finding.verdict());
+            }
+        }
+        verdict
+    }
+
     /// The symptom at which `explain` and the page open.
     pub(crate) fn diagnosis(&self) -> Option<&Diagnosis> {
         self.failures.iter().flatten().nth(self.shown)

@@ -13,6 +13,7 @@ use super::examples;
 use super::journal::{REPORTS, Shard};
 use super::summary::SeriesSummary;
 use super::wording::Reader;
+use crate::exit::Exit;
 use crate::failures::{Failure, State};
 use crate::results::locate::make_latest;
 use crate::series::NightlyOptions;
@@ -23,7 +24,7 @@ pub(crate) struct SeriesOutput {
     pub text: String,
     pub verbose_text: String,
     pub json: String,
-    pub status: u8,
+    pub status: Exit,
 }
 
 /// Writes all reports. A shard that reports on itself passes its directory as `own`, and gets them there.

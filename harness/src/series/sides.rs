@@ -6,6 +6,7 @@ use checkers::explain::narrative::StoryLine;
 
 use super::summary::SeriesSummary;
 use super::{NightlyOptions, journal};
+use crate::exit::Exit;
 
 /// The result of a series that consists of one comparison.
 pub(crate) struct Comparison {
@@ -14,7 +15,7 @@ pub(crate) struct Comparison {
     /// The pair that its page shows.
     pub sides: Vec<Side>,
     /// The exit status of the series.
-    pub status: u8,
+    pub status: Exit,
 }
 
 /// One run of a pair.

@@ -32,6 +32,7 @@ use super::observations::{Observation, Observations, regression_name};
 use super::rules::{self, RuleResult, Uncheckable};
 use super::suite::{SuiteCase, cases};
 use super::tally::Tally;
+use crate::exit::Exit;
 use crate::failures::{
     self, Acceptance, Facts, Failure, FaultNames, Occurrence, SeriesVerdict, Source, State,
 };
@@ -135,7 +136,7 @@ pub(super) struct CaseResult {
 #[derive(Debug, Serialize)]
 pub(super) struct SeriesSummary {
     pub verdict: SeriesVerdict,
-    pub status: u8,
+    pub status: Exit,
     #[serde(flatten)]
     pub header: SeriesHeader,
     /// What the harness could not do, and the shards that are missing.
@@ -292,7 +293,7 @@ impl SeriesSummary {
         let mut summary = Self {
             night: Night { night: header.label.clone(), ..Night::default() },
             verdict: SeriesVerdict::Valid,
-            status: 0,
+            status: Exit::Success,
             header,
             errors,
             is_interrupted,

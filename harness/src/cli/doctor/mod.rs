@@ -9,6 +9,7 @@ use systems::error::{Error, Result};
 use systems::fetch::{self, Package};
 
 use super::locations::Locations;
+use crate::exit::Exit;
 
 mod system;
 
@@ -70,7 +71,7 @@ pub(super) fn run(args: &DoctorArgs) -> Result<ExitCode> {
     }
     let Ok(kind) = machine.sandbox.kind else {
         super::print_wrapped(&(text + "\n  this machine cannot build the sandbox; see `help` above\n"))?;
-        return Ok(ExitCode::from(255));
+        return Ok(Exit::Error.into());
     };
     let supported = FAULTS.iter().filter(|fault| machine.missing(fault.needs).is_none()).count();
     let all = FAULTS.len();

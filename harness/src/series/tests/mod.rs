@@ -217,7 +217,7 @@ impl GreenSeries {
 
 /// Requires that all formats agree with the exit status, and name the addition exactly if it is not 0.
 fn require(status: u8, (finished, directory): &(SeriesOutput, PathBuf), context: &str) {
-    assert_eq!(finished.status, status, "{context}\n{}", finished.text);
+    assert_eq!(finished.status as u8, status, "{context}\n{}", finished.text);
     let files = REPORTS.map(|name| fs::read_to_string(directory.join(name)).expect(name));
     for text in files.iter().chain([&finished.text]) {
         assert_eq!(text.contains(ADDITION), status != 0, "{context}\n{text}");
@@ -290,11 +290,14 @@ fn no_night_passes_after_the_record_of_an_open_failure_is_lost_until_a_commit_cl
         fs::remove_dir_all(directory).expect("the directory is ours");
     }
     let (SeriesOutput { text, status, .. }, second) = series.night(results, "2027-01-02", None);
-    assert!(status == 2 && text.contains("was open on 2027-01-01, but its record is missing"), "{text}");
-    assert_eq!(series.night(results, "2027-01-03", None).0.status, 2);
+    assert!(
+        status as u8 == 2 && text.contains("was open on 2027-01-01, but its record is missing"),
+        "{text}"
+    );
+    assert_eq!(series.night(results, "2027-01-03", None).0.status as u8, 2);
     let examples = crate::os::untrusted::list(&second.join("examples")).expect("our own files");
     failures::close(&results.join("saved"), &nights::example(&examples[0]), "seen").expect("a new file");
-    assert_eq!(series.night(results, "2027-01-04", None).0.status, 0);
+    assert_eq!(series.night(results, "2027-01-04", None).0.status as u8, 0);
 }
 
 #[test]
@@ -311,9 +314,9 @@ fn noise_is_counted_and_fails_a_night_only_above_its_share() {
         let series =
             GreenSeries { entry, usual: Some(noise.clone()), shards: 2, interruption: Interruption::None };
         let (above, _) = series.night(scratch.path(), "2027-01-01", Some((2, &noise)));
-        assert!(above.status == 2 && above.json.contains(r#""noise":[3,6]"#), "{}", above.text);
+        assert!(above.status as u8 == 2 && above.json.contains(r#""noise":[3,6]"#), "{}", above.text);
         let (within, _) = series.night(scratch.path(), "2027-01-02", None);
-        assert!(within.status == 0 && within.json.contains(r#""noise":[2,"#), "{}", within.text);
+        assert!(within.status as u8 == 0 && within.json.contains(r#""noise":[2,"#), "{}", within.text);
     }
 }
 

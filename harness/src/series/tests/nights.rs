@@ -220,8 +220,8 @@ impl World {
         };
         let ((finished, open), (again, open_again)) = (report(), report());
         shards.iter().for_each(|shard| fs::remove_dir_all(shard).expect("our own files"));
-        let (status, text) = (finished.status, &finished.text);
-        assert_eq!((status, &open), (again.status, &open_again), "a second report is the same\n{text}");
+        let (status, text) = (finished.status as u8, &finished.text);
+        assert_eq!((status, &open), (again.status as u8, &open_again), "a second report is the same\n{text}");
 
         let listing = Listing::read(&self.results.join("nightly").join(date)).expect("a report");
         for failure in &listing.failures {
