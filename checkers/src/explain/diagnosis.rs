@@ -9,7 +9,7 @@ use serde::Serialize;
 
 use crate::explain::ViolationCase;
 use crate::explain::circumstances::Circumstances;
-use crate::finding::{Finding, Harm, Symptom, Violation, ViolationForm, ViolationKind, failures};
+use crate::finding::{Finding, Harm, Violation, ViolationForm, ViolationGroup, ViolationKind, failures};
 
 /// What the evidence shows about one symptom.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
@@ -71,7 +71,7 @@ pub fn headline(failure: &[Diagnosis]) -> Vec<&Diagnosis> {
 }
 
 impl Diagnosis {
-    fn of(evidence: &Evidence, Symptom { finding, violation, nodes, .. }: Symptom<'_>) -> Self {
+    fn of(evidence: &Evidence, ViolationGroup { finding, violation, nodes, .. }: ViolationGroup<'_>) -> Self {
         let case = ViolationCase::new(evidence, violation);
         let extent = violation.extent.clone().unwrap_or_else(|| case.extent(violation));
         let surroundings = Circumstances { case: &case, violation, extent: &extent };

@@ -5,7 +5,7 @@
 //! its consequences.
 //!
 //! The grouping only arranges reports, and decides no verdict. A symptom is listed separately, unless it was
-//! proven after the leading symptom began and the table in [`Symptom::can_cause`] connects the two. Only
+//! proven after the leading symptom began and the table in [`ViolationGroup::can_cause`] connects the two. Only
 //! findings are needed, not the evidence.
 
 use evidence::history::{NodeId, Time};
@@ -27,7 +27,7 @@ pub struct Extent {
 
 /// The violations of one checker that have the same kind and identity.
 #[derive(Clone, Debug)]
-pub struct Symptom<'a> {
+pub struct ViolationGroup<'a> {
     /// The finding that contains them.
     pub finding: &'a Finding,
     /// The one that was proven first.
@@ -40,7 +40,7 @@ pub struct Symptom<'a> {
 
 /// Returns the failures of a run, the most harmful first, and otherwise the earliest. The first symptom of
 /// each one leads: it is the likely origin of the others.
-pub fn failures(findings: &[Finding]) -> Vec<Vec<Symptom<'_>>> {
+pub fn failures(findings: &[Finding]) -> Vec<Vec<ViolationGroup<'_>>> {
     let mut rest = symptoms(findings);
     let mut failures = Vec::new();
     while !rest.is_empty() {
@@ -61,7 +61,7 @@ pub fn failures(findings: &[Finding]) -> Vec<Vec<Symptom<'_>>> {
 ///
 /// If each of two symptoms can be the consequence of the other, the first in the list leads. Which one was
 /// noticed first would differ between the runs of one bug.
-fn next_lead(symptoms: &[Symptom<'_>]) -> usize {
+fn next_lead(symptoms: &[ViolationGroup<'_>]) -> usize {
     let mut lead = symptoms.iter().position(|symptom| symptom.can_lead(symptoms)).unwrap_or(0);
     // Two checkers notice a lost term, and the order of their findings differs between runs too. So their
     // names decide.
@@ -79,7 +79,7 @@ fn next_lead(symptoms: &[Symptom<'_>]) -> usize {
 }
 
 /// Returns the symptoms in the causal order of their findings, and those of one finding in a fixed order.
-fn symptoms(findings: &[Finding]) -> Vec<Symptom<'_>> {
+fn symptoms(findings: &[Finding]) -> Vec<ViolationGroup<'_>> {
     let mut symptoms = Vec::new();
     for finding in findings {
         let mut rest =
@@ -90,7 +90,7 @@ fn symptoms(findings: &[Finding]) -> Vec<Symptom<'_>> {
                 rest.extract_if(.., |other| other.kind == first.kind && other.identity == first.identity),
             );
             same.sort_by_key(|violation| violation.proven());
-            let mut symptom = Symptom { finding, violation: same[0], nodes: Vec::new(), until: 0 };
+            let mut symptom = ViolationGroup { finding, violation: same[0], nodes: Vec::new(), until: 0 };
             for extent in same.iter().flat_map(|violation| &violation.extent) {
                 symptom.nodes.extend(&extent.nodes);
                 symptom.until = extent.proven_ns;
@@ -103,7 +103,7 @@ fn symptoms(findings: &[Finding]) -> Vec<Symptom<'_>> {
     symptoms
 }
 
-impl Symptom<'_> {
+impl ViolationGroup<'_> {
     /// Returns the onset of the first violation, and the time at which it was proven.
     pub fn period(&self) -> Option<(Time, Time)> {
         self.violation.extent.as_ref().map(|extent| (extent.onset_ns, extent.proven_ns))

@@ -25,7 +25,7 @@ use serde::{Deserialize, Serialize};
 pub(crate) use builder::FindingBuilder;
 pub(crate) use checker::Workloads;
 pub use checker::{Checker, ViolationForm};
-pub use failure::{Extent, Symptom, failures};
+pub use failure::{Extent, ViolationGroup, failures};
 pub(crate) use harm::DamageKind;
 pub use harm::Harm;
 pub use kind::ViolationKind;

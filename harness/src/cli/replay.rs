@@ -18,11 +18,11 @@ use super::single_run::{SingleRun, with_derived_expectations};
 use crate::exit::Exit;
 use crate::failures::Occurrence;
 use crate::report::{self, labelled, print_labelled, print_progress};
-use crate::reproduce::failure::RunFailure;
+use crate::reproduce::failure::RunOccurrence;
 use crate::reproduce::local::LocalSystem;
 use crate::reproduce::named::Named;
 use crate::reproduce::plans::Plans;
-use crate::reproduce::recurrence::{Caveat, Conclusion, RecurrenceTest, Sample, TestResult};
+use crate::reproduce::recurrence::{Caveat, Conclusion, RecurrenceTest, ReplaySample, TestResult};
 use crate::reproduce::replay::{ReplayOutcome, Replays};
 use crate::reproduce::settings;
 use crate::reproduce::until::Until;
@@ -165,7 +165,7 @@ fn warn_if_inexact() {
 fn freeze(
     until: Until,
     record: Option<Record>,
-    failure: Option<&RunFailure>,
+    failure: Option<&RunOccurrence>,
     plans: &Plans,
     locations: &Locations,
 ) -> Result<ExitCode> {
@@ -175,7 +175,7 @@ fn freeze(
     }
     let point = until.resolve(record.as_ref(), failure)?;
     super::print_wrapped(&plans.local.as_ref().map(LocalSystem::to_text).unwrap_or_default())?;
-    if let (Until::Violation, Some(RunFailure { occurrence, proven: Some(time), .. })) = (until, failure) {
+    if let (Until::Violation, Some(RunOccurrence { occurrence, proven: Some(time), .. })) = (until, failure) {
         let violation = occurrence.lead();
         let place = if violation.nodes.is_empty() {
             String::new()
@@ -208,7 +208,7 @@ fn print_result(
     args: &ReplayArgs,
 ) -> Result<ExitCode> {
     let TestResult { conclusion, caveat, sample, unchanged, in_real_time } = result;
-    let Sample { replays, planned, failed, exactness, .. } = sample;
+    let ReplaySample { replays, planned, failed, exactness, .. } = sample;
     let verdict = conclusion.verdict();
     let warning = caveat.as_ref().map(warning);
 

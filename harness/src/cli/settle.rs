@@ -7,7 +7,7 @@ use systems::error::{Error, Result};
 
 use super::locations::Locations;
 use super::path_argument;
-use crate::failures::{self, Occurrence, Saved, SavedSymptom};
+use crate::failures::{self, Occurrence, Saved, SymptomKey};
 use crate::report::labelled;
 use crate::reproduce::listing::{Listing, is_in_checkout};
 use crate::reproduce::named::{Named, no_failure};
@@ -39,7 +39,7 @@ pub(super) struct SettleArgs {
 }
 
 /// A failure, as far as its latest report knows it.
-struct Subject {
+struct ListedFailure {
     /// Its example, and then its other occurrences.
     occurrences: Vec<Occurrence>,
     /// The occurrences of the other failures in that report.
@@ -49,7 +49,7 @@ struct Subject {
 }
 
 impl SettleArgs {
-    fn subject(&self, open: impl Fn(&Path) -> Result<Named>) -> Result<Subject> {
+    fn subject(&self, open: impl Fn(&Path) -> Result<Named>) -> Result<ListedFailure> {
         // The report prints its commands with this placeholder.
         if ["", "REASON"].contains(&self.reason.trim()) {
             return Err(Error::usage("the reason is missing")
@@ -76,7 +76,7 @@ impl SettleArgs {
             }
             (None, None) => failures::DIRECTORY.into(),
         };
-        let mut subject = Subject { occurrences: vec![example], others: Vec::new(), saved };
+        let mut subject = ListedFailure { occurrences: vec![example], others: Vec::new(), saved };
         for failure in listing.failures {
             let list = if failure.name == name { &mut subject.occurrences } else { &mut subject.others };
             list.extend(failure.occurrences);
@@ -86,9 +86,9 @@ impl SettleArgs {
 }
 
 pub(super) fn accept(args: &AcceptArgs) -> Result<ExitCode> {
-    let Subject { occurrences, saved, .. } = args.common.subject(Named::open)?;
+    let ListedFailure { occurrences, saved, .. } = args.common.subject(Named::open)?;
     let example = &occurrences[0];
-    if example.lead().symptom == SavedSymptom::lost_history() {
+    if example.lead().symptom == SymptomKey::lost_history() {
         return Err(Error::usage("a rule would also accept every future loss of the history")
             .help("use `harness close`, which settles only this one"));
     }
@@ -106,7 +106,8 @@ pub(super) fn accept(args: &AcceptArgs) -> Result<ExitCode> {
 }
 
 pub(super) fn close(args: &SettleArgs) -> Result<ExitCode> {
-    let Subject { occurrences, others, saved } = args.subject(|path| args.locations.open_shrunk(path))?;
+    let ListedFailure { occurrences, others, saved } =
+        args.subject(|path| args.locations.open_shrunk(path))?;
     let example = &occurrences[0];
     // A mistake in another file must show before anything has changed.
     Saved::read(&saved)?;

@@ -11,9 +11,9 @@ use systems::program::sha256_of;
 
 use super::locations::Locations;
 use crate::exit::Exit;
-use crate::failures::{Occurrence, SavedSymptom};
+use crate::failures::{Occurrence, SymptomKey};
 use crate::report::{labelled, print_progress};
-use crate::reproduce::failure::RunFailure;
+use crate::reproduce::failure::RunOccurrence;
 use crate::reproduce::local::{Replacements, build_of, localize, programs_for};
 use crate::reproduce::named::{self, Named};
 use crate::reproduce::replay::{REPLAYS, nth_replay};
@@ -68,7 +68,7 @@ pub(super) fn run(args: &ShrinkArgs) -> Result<ExitCode> {
         jobs: args.jobs,
         budget: args.budget.into(),
         on_failure: &|ran| {
-            let failures = RunFailure::all(&ran.run, &ran.found.findings, &Symptom::is_of_system)?;
+            let failures = RunOccurrence::all(&ran.run, &ran.found.findings, &Symptom::is_of_system)?;
             others.lock().extend(failures.into_iter().map(|other| (other, ran.run.path().to_owned())));
             Ok(())
         },
@@ -121,7 +121,7 @@ pub(super) fn run(args: &ShrinkArgs) -> Result<ExitCode> {
 
 /// Describes the violations that the runs of the shrinker have had instead of the sought one, each with a
 /// run.
-fn other_violations(shrunk: &RunFailure, found: &[(RunFailure, PathBuf)]) -> String {
+fn other_violations(shrunk: &RunOccurrence, found: &[(RunOccurrence, PathBuf)]) -> String {
     let mut known = shrunk.occurrence.symptoms();
     let forms = shrunk.occurrence.lead().symptom.forms();
     for symptoms in found.iter().map(|(other, _)| other.occurrence.symptoms()) {
@@ -145,7 +145,7 @@ fn other_violations(shrunk: &RunFailure, found: &[(RunFailure, PathBuf)]) -> Str
 }
 
 /// Returns the failure to shrink. That needs a failed run, so a scenario first runs until it fails.
-fn failure_in(named: &Named, path: &Path, args: &ShrinkArgs) -> Result<RunFailure> {
+fn failure_in(named: &Named, path: &Path, args: &ShrinkArgs) -> Result<RunOccurrence> {
     if let Some(first) = named.failures.iter().find(|failure| failure.symptom.is_of_system()) {
         return Ok(first.clone());
     }
@@ -161,7 +161,7 @@ fn failure_in(named: &Named, path: &Path, args: &ShrinkArgs) -> Result<RunFailur
     let programs = programs_for(stored, &args.replacements, args.allow_programs)?;
     let plan = scenario::plan(&stored.reproduction, &programs)?;
     let is_meant =
-        |symptom: &Symptom| symptom.is_of_system() && stored.symptoms().contains(&SavedSymptom::of(symptom));
+        |symptom: &Symptom| symptom.is_of_system() && stored.symptoms().contains(&SymptomKey::of(symptom));
     let deadline = Instant::now() + Duration::from(args.budget);
     let plans = (0..=REPLAYS).map(|nth| ((), nth_replay(&plan, nth)));
     let (mut failed, mut runs) = (None, 0);
@@ -169,7 +169,8 @@ fn failure_in(named: &Named, path: &Path, args: &ShrinkArgs) -> Result<RunFailur
     runner.run_each(&plan, plans, &|| Instant::now() > deadline, &mut |(), ran| {
         runs += 1;
         let ran = ran?;
-        if let Some(first) = RunFailure::all(&ran.run, &ran.found.findings, &is_meant)?.into_iter().next() {
+        if let Some(first) = RunOccurrence::all(&ran.run, &ran.found.findings, &is_meant)?.into_iter().next()
+        {
             failed.get_or_insert((first, ran.run));
         }
         Ok(failed.is_none())

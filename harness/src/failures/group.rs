@@ -48,7 +48,7 @@ pub(crate) fn failures<'a>(
 
     // First rebuild the failures that earlier reports have listed, so that tonight's violations cannot widen
     // their signatures. A violation that matches one of those takes its name.
-    let listed = group(parts.iter().filter_map(Part::listed).collect());
+    let listed = group(parts.iter().filter_map(OccurrencePart::listed).collect());
     for part in &mut parts {
         if part.state != State::Closed {
             part.take_listed_names(&listed);
@@ -61,7 +61,7 @@ pub(crate) fn failures<'a>(
     failures
 }
 
-fn split_by_state(whole: &Occurrence, is_new: bool, saved: &Saved, tonight: &str) -> Vec<Part> {
+fn split_by_state(whole: &Occurrence, is_new: bool, saved: &Saved, tonight: &str) -> Vec<OccurrencePart> {
     let closed = saved.closed();
     let mut parts = Vec::new();
     for state in [State::Open, State::Accepted, State::Closed] {
@@ -74,20 +74,20 @@ fn split_by_state(whole: &Occurrence, is_new: bool, saved: &Saved, tonight: &str
             }
         }
         if !violations.is_empty() {
-            parts.push(Part { state, is_new, occurrence: whole.with(violations) });
+            parts.push(OccurrencePart { state, is_new, occurrence: whole.with(violations) });
         }
     }
     parts
 }
 
 /// The violations of one occurrence that have the same state.
-struct Part {
+struct OccurrencePart {
     state: State,
     is_new: bool,
     occurrence: Occurrence,
 }
 
-impl Part {
+impl OccurrencePart {
     /// Returns its violations that have a name, if there are any.
     fn listed(&self) -> Option<Self> {
         let mut violations = self.occurrence.violations.clone();
@@ -116,10 +116,10 @@ impl Part {
 }
 
 /// Groups violations that have the same name, or none. The first occurrence of a failure becomes its example.
-fn group(mut parts: Vec<Part>) -> Vec<Failure> {
+fn group(mut parts: Vec<OccurrencePart>) -> Vec<Failure> {
     parts.sort_by_cached_key(|part| (part.state, rank_as_example(&part.occurrence)));
     let mut failures = Vec::<Failure>::new();
-    for Part { state, is_new, occurrence: mut rest } in parts {
+    for OccurrencePart { state, is_new, occurrence: mut rest } in parts {
         // Each round places a lead with its consequences. The first violation that is left is the next lead.
         while !rest.violations.is_empty() {
             let known =

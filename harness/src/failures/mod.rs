@@ -15,7 +15,7 @@
 //!
 //! | type | what it is | example |
 //! |---|---|---|
-//! | [`SavedSymptom`] | what went wrong, without times, nodes and values | `lost-write` |
+//! | [`SymptomKey`] | what went wrong, without times, nodes and values | `lost-write` |
 //! | [`SavedViolation`] | a symptom in one run, with the faults before it | a lost write on n2, after a kill |
 //! | [`Occurrence`] | a run's *lead* violation, and its possible consequences | seed 7: a lost vote, then a lost write |
 //! | [`Failure`] | the occurrences that a report lists under one name | `lost-write-3fa2c1`, in 4 runs |
@@ -24,6 +24,9 @@
 //! | [`Regression`] | a committed scenario, which closes one failure | `closed-lost-write-3fa2c1.toml` |
 //! | [`Saved`] | all committed rules and scenarios | `results/saved` |
 //! | [`State`] | what they make of one violation | open |
+//!
+//! The checkers say which violations of one run can be consequences of one another, and
+//! [`RunOccurrence`](crate::reproduce::failure::RunOccurrence) turns each such group into an occurrence.
 //!
 //! # When two violations are one failure
 //!
@@ -53,11 +56,11 @@ pub(crate) mod tests;
 
 pub(crate) use commit::{accept, close, remove_rules};
 pub(crate) use group::{Failure, failures};
-pub(crate) use occurrence::{FaultNames, Occurrence, SavedViolation, Shrunk, Source};
+pub(crate) use occurrence::{FaultNames, Occurrence, RunPurpose, SavedViolation, Shrunk};
 pub(crate) use rate::Rate;
 pub(crate) use regression::{Regression, Reproduction};
 pub(crate) use rule::{Acceptance, Mismatch};
 pub(crate) use saved::{DIRECTORY, Saved, State, is_toml};
 pub(crate) use signature::Signature;
 pub(crate) use status::{Facts, SeriesVerdict, is_too_noisy, status};
-pub(crate) use symptom::SavedSymptom;
+pub(crate) use symptom::SymptomKey;

@@ -17,7 +17,7 @@ use systems::names::is_plain_name;
 use systems::program::sha256_of;
 
 use super::regression::Reproduction;
-use super::symptom::SavedSymptom;
+use super::symptom::SymptomKey;
 use crate::plan::SettingSet;
 
 /// The names of some faults, such as `kill`.
@@ -37,7 +37,7 @@ pub(crate) struct Occurrence {
     pub despite: BTreeSet<String>,
     pub case: String,
     pub seed: u64,
-    pub source: Source,
+    pub source: RunPurpose,
     /// The settings of its run, and those of them that its entry fixes.
     pub settings: SettingSet,
     pub fixed: SettingSet,
@@ -63,7 +63,7 @@ pub(crate) struct Occurrence {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct SavedViolation {
-    pub symptom: SavedSymptom,
+    pub symptom: SymptomKey,
     /// The name of the failure under which a night has listed it.
     pub failure: Option<String>,
     /// The closed failure whose regression scenario was looking for it.
@@ -84,7 +84,7 @@ pub(crate) struct SavedViolation {
 /// The purpose of a run.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-pub(crate) enum Source {
+pub(crate) enum RunPurpose {
     Ordinary,
     Calibration,
     /// A replay, a run of the shrinker, or a run that was killed.
@@ -98,7 +98,7 @@ pub(crate) enum Source {
 #[serde(default)]
 pub(crate) struct Shrunk {
     /// The violation that the smallest scenario has kept.
-    pub symptom: SavedSymptom,
+    pub symptom: SymptomKey,
     /// Its faults that are not shown to be necessary.
     pub untested: FaultNames,
     /// Whether more time would not change its faults.
@@ -119,7 +119,7 @@ impl Occurrence {
         symptoms.iter().map(|symptom| symptom.title()).filter(|title| seen.insert(title.clone())).collect()
     }
 
-    pub(crate) fn symptoms(&self) -> BTreeSet<SavedSymptom> {
+    pub(crate) fn symptoms(&self) -> BTreeSet<SymptomKey> {
         self.violations.iter().map(|violation| violation.symptom.clone()).collect()
     }
 

@@ -20,7 +20,7 @@ use serde::{Deserialize, Serialize};
 
 use super::occurrence::{FaultNames, Occurrence, SavedViolation};
 use super::regression::{Date, lines};
-use super::symptom::SavedSymptom;
+use super::symptom::SymptomKey;
 use crate::plan::{SettingSet, is_setting};
 
 /// A rule matches a violation that meets all its conditions. A misspelled field would drop one, so it is an
@@ -111,7 +111,7 @@ impl Acceptance {
 
     /// The kinds, faults and settings that this build does not know.
     pub(super) fn unknown_names(&self) -> Vec<&String> {
-        let kinds = SavedSymptom::kinds();
+        let kinds = SymptomKey::kinds();
         let mut unknown = Vec::from_iter(self.kinds.iter().filter(|kind| !kinds.contains(kind)));
         unknown.extend(self.faults.iter().filter(|name| FAULTS.iter().all(|fault| fault.name != *name)));
         unknown.extend(self.settings.iter().filter(|setting| !is_setting(setting)));

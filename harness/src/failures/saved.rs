@@ -91,7 +91,7 @@ impl Saved {
         for (file, rule) in &self.rules {
             unknown.extend(rule.unknown_names().into_iter().map(|name| (file, name)));
         }
-        let kinds = super::SavedSymptom::kinds();
+        let kinds = super::SymptomKey::kinds();
         for (file, regression) in &self.regressions {
             let names = regression.signature.violations.iter().map(|symptom| &symptom.kind);
             unknown.extend(names.filter(|name| !kinds.contains(name)).map(|name| (file, name)));

@@ -6,14 +6,14 @@ use std::collections::BTreeSet;
 use serde::{Deserialize, Serialize};
 
 use super::occurrence::{FaultNames, Occurrence, SavedViolation};
-use super::symptom::SavedSymptom;
+use super::symptom::SymptomKey;
 use crate::plan::SettingSet;
 
 /// What is known about a failure that sets it apart from others.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Signature {
     pub system: String,
-    pub violations: BTreeSet<SavedSymptom>,
+    pub violations: BTreeSet<SymptomKey>,
     /// The faults that shrinking has shown to be necessary.
     #[serde(default, skip_serializing_if = "FaultNames::is_empty")]
     pub faults: FaultNames,

@@ -33,7 +33,7 @@ const ALIKE: [&[ViolationKind]; 4] = [
 /// closed.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(from = "String", into = "String")]
-pub(crate) struct SavedSymptom {
+pub(crate) struct SymptomKey {
     /// A kind of violation such as `lost-write`, or a reason for doubt such as `unexpected-exit`.
     pub kind: String,
     /// The message and place of a crash, [without numbers and directories](evidence::text::identity), the
@@ -41,7 +41,7 @@ pub(crate) struct SavedSymptom {
     pub message: String,
 }
 
-impl SavedSymptom {
+impl SymptomKey {
     pub(crate) fn of(Symptom { checker, kind, identity }: &Symptom) -> Self {
         let (kind, message) = match kind {
             // Whether the harness kills a node before its panic does is a matter of timing.
@@ -99,22 +99,22 @@ impl SavedSymptom {
     }
 }
 
-impl fmt::Display for SavedSymptom {
+impl fmt::Display for SymptomKey {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let separator = if self.message.is_empty() { "" } else { ": " };
         write!(f, "{}{separator}{}", self.kind, self.message)
     }
 }
 
-impl From<String> for SavedSymptom {
+impl From<String> for SymptomKey {
     fn from(text: String) -> Self {
         let (kind, message) = text.split_once(": ").unwrap_or((&text, ""));
         Self { kind: kind.to_owned(), message: message.to_owned() }
     }
 }
 
-impl From<SavedSymptom> for String {
-    fn from(symptom: SavedSymptom) -> Self {
+impl From<SymptomKey> for String {
+    fn from(symptom: SymptomKey) -> Self {
         symptom.to_string()
     }
 }

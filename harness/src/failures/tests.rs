@@ -12,7 +12,7 @@ const TONIGHT: &str = "2027-01-05";
 pub(crate) fn occurrence(night: &str, symptoms: &[&str], faults: &[&str]) -> Occurrence {
     let faults = FaultNames::from_iter(faults.iter().map(ToString::to_string));
     let violation = |text: &&str| {
-        let symptom = SavedSymptom::from(text.to_string());
+        let symptom = SymptomKey::from(text.to_string());
         let is_named_by_message = !symptom.message.is_empty();
         SavedViolation {
             title: symptom.to_string(),
@@ -273,7 +273,7 @@ fn a_night_allows_a_third_of_inconclusive_runs_and_needs_a_conclusive_one() {
 #[test]
 fn the_same_damage_recurs_under_another_name() {
     let are_alike =
-        |one: &str, other: &str| SavedSymptom::from(one.to_owned()).is_same_damage(&other.to_owned().into());
+        |one: &str, other: &str| SymptomKey::from(one.to_owned()).is_same_damage(&other.to_owned().into());
     assert!(are_alike("stale-read-or-lost-write", "lost-update"));
     assert!(are_alike("lost-update", "lost-write"));
     assert!(are_alike("writes-did-not-recover", "writes-did-not-recover-in-time"));

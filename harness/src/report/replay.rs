@@ -4,7 +4,7 @@ use evidence::text::log_lines::printable;
 use evidence::text::{count, joined, seconds};
 use systems::shell::quoted;
 
-use crate::results::exact::{Divergence, Entry, Exactness, LogLine, Logs};
+use crate::results::exact::{CourseEntry, Divergence, Exactness, LogLine, Logs};
 use crate::run::event::{FrozenNode, FrozenRun};
 
 /// A difference in a long line is quoted with this many characters before and after its first one.
@@ -79,7 +79,7 @@ pub(crate) fn comparison(exactness: &Exactness) -> Lines {
 
 fn both_sides(Divergence { recorded, replayed, .. }: &Divergence) -> Vec<String> {
     let [one, other] = [recorded, replayed].map(|entry| match entry {
-        Some(Entry { time, words, .. }) => format!("at {}, {}", seconds(*time), printable(words, 200)),
+        Some(CourseEntry { time, words, .. }) => format!("at {}, {}", seconds(*time), printable(words, 200)),
         None => "nothing of that kind follows".to_owned(),
     });
     let mut lines = Vec::new();

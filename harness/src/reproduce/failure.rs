@@ -16,7 +16,7 @@ use systems::error::{Error, Result};
 use systems::program::sha256_of;
 
 use super::scenario::Candidate;
-use crate::failures::{FaultNames, Occurrence, SavedSymptom, SavedViolation};
+use crate::failures::{FaultNames, Occurrence, SavedViolation, SymptomKey};
 use crate::plan::Plan;
 use crate::results::argument::Record;
 use crate::results::findings::read_findings;
@@ -31,7 +31,7 @@ const REPETITIONS: usize = 8;
 
 /// An occurrence, with what shrinking needs to know about its run.
 #[derive(Clone, Debug)]
-pub(crate) struct RunFailure {
+pub(crate) struct RunOccurrence {
     pub occurrence: Occurrence,
     /// Its first violation, as the checker has reported it.
     pub symptom: Symptom,
@@ -46,7 +46,7 @@ pub(crate) struct RunFailure {
     pub ends_early: bool,
 }
 
-impl RunFailure {
+impl RunOccurrence {
     /// Returns the failures of a run, one for each group of related symptoms. It omits noise, and the
     /// symptoms for which `counts` does not hold.
     pub(crate) fn all(
@@ -62,9 +62,9 @@ impl RunFailure {
 
     /// Returns the failure of a run that consists of the violation or unexpected exit with a symptom like
     /// `sought`.
-    pub(crate) fn find(run: &RunDir, sought: &SavedSymptom) -> Result<Option<Self>> {
+    pub(crate) fn find(run: &RunDir, sought: &SymptomKey) -> Result<Option<Self>> {
         let counts =
-            |symptom: &Symptom| symptom.is_of_system() && sought.is_same_damage(&SavedSymptom::of(symptom));
+            |symptom: &Symptom| symptom.is_of_system() && sought.is_same_damage(&SymptomKey::of(symptom));
         Ok(Self::all(run, &read_findings(run.path())?.findings, &counts)?.into_iter().next())
     }
 
@@ -129,12 +129,12 @@ pub(crate) fn of_error(error: &Error, plan: &Plan) -> Vec<Occurrence> {
     if let Some(record) = &record {
         has_booted = record.evidence.history.stage_start(RunStage::Drive).is_some();
         let findings = read_findings(&record.path).map(|found| found.findings).unwrap_or_default();
-        let exits = RunFailure::in_record(record, &findings, &Symptom::is_of_system);
+        let exits = RunOccurrence::in_record(record, &findings, &Symptom::is_of_system);
         all.extend(exits.into_iter().flatten().map(|failure| failure.occurrence));
     }
     // If a node has exited, its message says why the boot has failed.
     if has_booted || all.is_empty() {
-        let symptom = SavedSymptom::of_error(has_booted);
+        let symptom = SymptomKey::of_error(has_booted);
         let violation =
             SavedViolation { title: symptom.title(), symptom, is_doubt: true, ..SavedViolation::default() };
         let plan = record.as_ref().and_then(|record| record.plan.as_ref()).unwrap_or(plan);
@@ -184,7 +184,7 @@ fn violations(
 ) -> Vec<SavedViolation> {
     let mut violations = Vec::<SavedViolation>::new();
     for ObservedSymptom { symptom, text, nodes, period } in symptoms {
-        let saved = SavedSymptom::of(&symptom);
+        let saved = SymptomKey::of(&symptom);
         let faults = faults_before(evidence, period.map_or(Time::MAX, |(_, proof)| proof));
         // Two checkers can report one kind. A rule must match the earlier report too.
         if let Some(known) = violations.iter_mut().find(|known| known.symptom == saved) {

@@ -11,8 +11,8 @@ use std::path::Path;
 use import::CheckOptions;
 use systems::error::{Error, Result};
 
-use super::failure::RunFailure;
-use crate::failures::{Occurrence, Regression, SavedSymptom, SavedViolation, is_toml};
+use super::failure::RunOccurrence;
+use crate::failures::{Occurrence, Regression, SavedViolation, SymptomKey, is_toml};
 use crate::os::untrusted::{Versioned, read_text};
 use crate::results::argument::Record;
 use crate::results::findings::example_of;
@@ -31,7 +31,7 @@ pub(crate) const FILE: &str = FAILURE;
 pub(crate) struct Named {
     pub record: Option<Record>,
     /// The failures of that record, violations first. In an example, only the one that it stands for.
-    pub failures: Vec<RunFailure>,
+    pub failures: Vec<RunOccurrence>,
     /// The contents of the file of a failure.
     pub stored: Option<Occurrence>,
 }
@@ -48,7 +48,7 @@ impl Named {
         let findings = record.findings_of_run()?;
         let meant = example_of(path);
         let counts = |symptom: &Symptom| meant.as_ref().is_none_or(|meant| meant == symptom);
-        let mut failures = RunFailure::in_record(&record, &findings, &counts)?;
+        let mut failures = RunOccurrence::in_record(&record, &findings, &counts)?;
         // Among violations, a failed `assert` of a scenario comes last, because it cannot be shrunk.
         failures.sort_by_key(|failure| (failure.occurrence.lead().is_doubt, failure.symptom.is_assertion()));
         Ok(Self { record: Some(record), failures, stored })
@@ -72,7 +72,7 @@ pub(crate) fn read(path: &Path) -> Result<Occurrence> {
         return Ok(occurrence);
     }
     let Regression { failure, signature, reproduction, .. } = Regression::read(path)?;
-    let violation = |symptom: SavedSymptom| SavedViolation {
+    let violation = |symptom: SymptomKey| SavedViolation {
         title: symptom.to_string(),
         symptom,
         failure: Some(failure.clone()),

@@ -52,7 +52,7 @@ pub(crate) struct TestResult {
     pub conclusion: Conclusion,
     /// Why a failure that did not recur may still be there.
     pub caveat: Option<Caveat>,
-    pub sample: Sample,
+    pub sample: ReplaySample,
     /// The replays with the recorded settings, if the failure has not recurred with the changed ones.
     pub unchanged: Option<Replays>,
     /// The control for a failure that stepping may have caused.
@@ -106,7 +106,7 @@ pub(crate) enum Caveat {
 }
 
 /// The replays with one set of settings.
-pub(crate) struct Sample {
+pub(crate) struct ReplaySample {
     pub replays: Replays,
     /// The number of runs that was announced last.
     pub planned: u32,
@@ -164,8 +164,8 @@ impl RecurrenceTest<'_> {
     }
 
     /// Runs the recorded plan once, and then the targeted one with new randomness.
-    fn replay(&self) -> Result<Sample> {
-        let mut sample = Sample::new(self.runs.unwrap_or(1 + self.passes_needed()));
+    fn replay(&self) -> Result<ReplaySample> {
+        let mut sample = ReplaySample::new(self.runs.unwrap_or(1 + self.passes_needed()));
         let may_end_early = self.runs.is_none() && sample.planned > 1;
         let is_answered = |replays: &Replays| {
             may_end_early && (replays.has_recurred() || replays.are_mostly_inconclusive())
@@ -201,8 +201,8 @@ impl RecurrenceTest<'_> {
 
     /// Replays the recorded settings as often as the changed ones have passed, or until they are shown to fail
     /// more often.
-    fn replay_unchanged(&self, plans: &Plans, passes: u32) -> Result<Sample> {
-        let mut sample = Sample::new(1 + passes);
+    fn replay_unchanged(&self, plans: &Plans, passes: u32) -> Result<ReplaySample> {
+        let mut sample = ReplaySample::new(1 + passes);
         let runs = count(sample.planned as usize, "run");
         print_labelled("control", &format!("up to {runs} with the recorded settings"));
         let task = Task::begin("control", Some(sample.planned.into()), self.time_left());
@@ -229,7 +229,7 @@ impl RecurrenceTest<'_> {
         runner: &Runner,
         plans: &Plans,
         numbers: Range<u32>,
-        sample: &mut Sample,
+        sample: &mut ReplaySample,
         task: &Task,
         is_answered: &(dyn Fn(&Replays) -> bool + Sync),
     ) -> Result<()> {
@@ -245,7 +245,7 @@ impl RecurrenceTest<'_> {
         })
     }
 
-    fn conclude(&self, sample: &Sample) -> Conclusion {
+    fn conclude(&self, sample: &ReplaySample) -> Conclusion {
         let replays = &sample.replays;
         let is_stopped_early = self.is_over() && !sample.is_complete();
         if self.failure.is_none() && (sample.failed.is_some() || !is_stopped_early) {
@@ -276,7 +276,7 @@ impl RecurrenceTest<'_> {
     }
 }
 
-impl Sample {
+impl ReplaySample {
     fn new(planned: u32) -> Self {
         Self { replays: Replays::default(), planned, verdict: Verdict::Valid, failed: None, exactness: None }
     }
@@ -307,7 +307,7 @@ impl Sample {
 
 /// Compares the recorded settings with changed ones that have passed this number of runs. The recorded seed is
 /// known to fail, whereas any change of a setting gives another run. So only new randomness counts.
-fn conclude_from_control(control: &Sample, passes: u32) -> Conclusion {
+fn conclude_from_control(control: &ReplaySample, passes: u32) -> Conclusion {
     if is_more_frequent(control.replays.rate(), passes) {
         Conclusion::DependsOnSettings
     } else if !control.is_complete() {

@@ -16,7 +16,7 @@ use serde::{Deserialize, Serialize};
 use systems::error::Result;
 
 use super::failure::{faults_before, has_ordinal, of_error};
-use crate::failures::{FaultNames, Occurrence, Rate, SavedSymptom};
+use crate::failures::{FaultNames, Occurrence, Rate, SymptomKey};
 use crate::plan::Plan;
 use crate::results::evidence::read_evidence;
 use crate::results::symptom::symptoms;
@@ -32,7 +32,7 @@ const NEIGHBOURS: [i64; 7] = [0, 1, -1, 2, -2, 3, -3];
 /// What a replay looks for.
 #[derive(Clone, Default)]
 pub(crate) struct Sought {
-    pub symptoms: BTreeSet<SavedSymptom>,
+    pub symptoms: BTreeSet<SymptomKey>,
     /// The faults that must take effect.
     pub faults: FaultNames,
     /// The closed failure whose regression scenario it replays.
@@ -75,12 +75,12 @@ impl Replay {
 impl Sought {
     /// Looks for these symptoms in a plan that was made from a scenario, whose expectations name the required
     /// faults.
-    pub(crate) fn in_scenario(symptoms: BTreeSet<SavedSymptom>, plan: &Plan) -> Self {
+    pub(crate) fn in_scenario(symptoms: BTreeSet<SymptomKey>, plan: &Plan) -> Self {
         let faults = plan.expectations.faults.iter().map(|fault| fault.name.clone()).collect();
         Self { symptoms, faults, regression: None }
     }
 
-    pub(crate) fn has(&self, symptom: &SavedSymptom) -> bool {
+    pub(crate) fn has(&self, symptom: &SymptomKey) -> bool {
         self.symptoms.iter().any(|own| own.is_same_damage(symptom))
     }
 
@@ -112,7 +112,7 @@ impl Sought {
     }
 
     fn outcome(&self, RunResult { found, run, .. }: &RunResult) -> Result<ReplayOutcome> {
-        if symptoms(&found.findings).iter().any(|(symptom, _)| self.has(&SavedSymptom::of(symptom))) {
+        if symptoms(&found.findings).iter().any(|(symptom, _)| self.has(&SymptomKey::of(symptom))) {
             return Ok(ReplayOutcome::Recurred);
         }
         let (mut evidence, _) = read_evidence(run)?;
@@ -237,7 +237,7 @@ pub(crate) fn nth_replay(plan: &Plan, nth: u32) -> Plan {
 
 /// Returns the plan in real time, if stepping may have caused the failure. In stepped time, a node may hang
 /// on a timer that the stepper does not see, which can only explain a lack of progress.
-pub(crate) fn real_time_control(symptom: &SavedSymptom, plan: &Plan) -> Option<Plan> {
+pub(crate) fn real_time_control(symptom: &SymptomKey, plan: &Plan) -> Option<Plan> {
     let is_outage = symptom.kind.parse().is_ok_and(ViolationKind::is_lack_of_progress);
     let is_doubtful = plan.stepped && is_outage && !plan.schedule.needs(Needs::Steps);
     is_doubtful.then(|| plan.clone().in_mode(Mode::RealTime))

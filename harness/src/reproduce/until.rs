@@ -9,7 +9,7 @@ use evidence::text::seconds;
 use evidence::trace::TraceEvent;
 use systems::error::{Error, Result};
 
-use super::failure::RunFailure;
+use super::failure::RunOccurrence;
 use crate::results::argument::Record;
 use crate::run::cluster::{ERROR_PERIOD, SUPERVISION_PERIOD};
 use crate::run::freeze::FreezePoint;
@@ -58,7 +58,7 @@ impl Until {
     pub(crate) fn resolve(
         self,
         record: Option<&Record>,
-        failure: Option<&RunFailure>,
+        failure: Option<&RunOccurrence>,
     ) -> Result<FreezePoint> {
         match (self, record) {
             (Self::Point(point), Some(record)) => check_within(point, record).map(|()| point),

@@ -93,7 +93,7 @@ pub(crate) struct ObservedSymptom {
 /// Returns a run's symptoms except noise, [grouped](checkers::finding::failures) into failures, the most
 /// harmful first. Each failure is named after the first symptom in its list.
 pub(crate) fn failures(findings: &[Finding]) -> Vec<Vec<ObservedSymptom>> {
-    let owned = |found: checkers::finding::Symptom<'_>| ObservedSymptom {
+    let owned = |found: checkers::finding::ViolationGroup<'_>| ObservedSymptom {
         symptom: Symptom::of(found.finding, found.violation),
         // Reports put this line under a heading that names its kind.
         text: match found.violation.text.first() {

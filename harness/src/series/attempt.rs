@@ -9,7 +9,7 @@ use systems::error::{Error, Result};
 use systems::program::sha256;
 
 use super::case::PreparedCase;
-use super::journal::{self, JournalLine, Record, SeriesEnd, SeriesHeader, SeriesJournal};
+use super::journal::{self, JournalLine, RunEntry, SeriesEnd, SeriesHeader, SeriesJournal};
 use super::missing_faults::MissingFaults;
 use super::nightly_state::NightlyState;
 use super::options::SeriesOptions;
@@ -53,7 +53,7 @@ pub(super) struct Attempt<'s, 'a> {
     cases: Vec<PreparedCase>,
     pub journal: SeriesJournal,
     /// The runs that earlier attempts have finished.
-    done: Vec<Record>,
+    done: Vec<RunEntry>,
     budget: Option<Duration>,
 }
 

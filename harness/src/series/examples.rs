@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 
 use systems::error::Result;
 
-use crate::failures::{Failure, SavedSymptom};
+use crate::failures::{Failure, SymptomKey};
 use crate::os::untrusted;
 use crate::reproduce::{named, saved, scenario};
 use crate::results::findings::{EXAMPLE_OF, read_findings};
@@ -50,7 +50,7 @@ pub(super) fn write(shards: &[PathBuf], failure: &Failure, series: &Path) -> Res
 }
 
 /// Copies the run at `source` from the first shard that has it, unless `place` has a run already.
-pub(super) fn gather(shards: &[PathBuf], source: &Path, sought: &SavedSymptom, place: &Path) -> Result<()> {
+pub(super) fn gather(shards: &[PathBuf], source: &Path, sought: &SymptomKey, place: &Path) -> Result<()> {
     let Some(shard) = shards.iter().find(|shard| !has_run(place) && has_run(&shard.join(source))) else {
         return Ok(());
     };
@@ -64,10 +64,10 @@ pub(super) fn gather(shards: &[PathBuf], source: &Path, sought: &SavedSymptom, p
 
 /// Copies the files that are needed to judge a run, its logs, and its packet capture if the symptom is a
 /// violation or an unexpected exit. The file [`EXAMPLE_OF`] says which symptom the run is an example of.
-pub(super) fn copy(run: &RunDir, sought: &SavedSymptom, place: &Path) -> Result<()> {
+pub(super) fn copy(run: &RunDir, sought: &SymptomKey, place: &Path) -> Result<()> {
     let mut files = run.diagnostics(&run.read_plan()?);
     let symptoms = symptoms(&read_findings(run.path())?.findings);
-    if let Some((symptom, _)) = symptoms.iter().find(|(symptom, _)| SavedSymptom::of(symptom) == *sought) {
+    if let Some((symptom, _)) = symptoms.iter().find(|(symptom, _)| SymptomKey::of(symptom) == *sought) {
         crate::os::write(&place.join(EXAMPLE_OF), &super::encode::json(symptom))?;
         files.extend(symptom.is_of_system().then(|| run.pcap()));
     }

@@ -64,7 +64,7 @@ pub(super) enum JournalLine {
     /// What the machine of an attempt lacks.
     MissingFaults(MissingFaults),
     /// A finished run.
-    Run(Box<Record>),
+    Run(Box<RunEntry>),
     Failures(Observation),
     End(SeriesEnd),
 }
@@ -97,7 +97,7 @@ pub(super) struct SeriesHeader {
 
 /// The result of one run, or the error that prevented it.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(super) struct Record {
+pub(super) struct RunEntry {
     /// The index of the case.
     pub case: usize,
     /// The number of the run within its case. `None` for a calibration run, and for a run that was stopped
@@ -144,7 +144,7 @@ impl SeriesJournal {
         directory: &Path,
         header: SeriesHeader,
         budget: Option<Duration>,
-    ) -> Result<(Self, Vec<Record>)> {
+    ) -> Result<(Self, Vec<RunEntry>)> {
         let path = directory.join(FILE);
         let failed = |error| Error::io("write", &path, &error);
         fs::create_dir_all(directory).map_err(|error| Error::io("create", directory, &error))?;
@@ -204,7 +204,7 @@ impl SeriesJournal {
 
     /// Truncates the file to its complete lines, which end at byte `length`, and loads them. Returns the
     /// finished runs.
-    fn resume(&self, lines: Vec<JournalLine>, length: u64) -> Result<Vec<Record>> {
+    fn resume(&self, lines: Vec<JournalLine>, length: u64) -> Result<Vec<RunEntry>> {
         self.file.set_len(length).map_err(|error| Error::io("write", &self.directory.join(FILE), &error))?;
         // If this attempt is killed, the `End` line and the reports of the previous one must not make the
         // series look complete. So supersede that line by one that says "interrupted", and delete the

@@ -21,7 +21,7 @@ use systems::error::{Error, Result};
 
 use super::encode::{digest, json};
 use crate::failures::{
-    Failure, FaultNames, Occurrence, Reproduction, SavedSymptom, SavedViolation, State, is_toml,
+    Failure, FaultNames, Occurrence, Reproduction, SavedViolation, State, SymptomKey, is_toml,
 };
 use crate::os::untrusted;
 use crate::reproduce::listing::Listing;
@@ -143,10 +143,10 @@ impl NightlyState {
         for (path, text) in &self.losses {
             let id = format!("lost {}", path.file_name().unwrap_or_default().display());
             let violation = SavedViolation {
-                symptom: SavedSymptom::lost_history(),
+                symptom: SymptomKey::lost_history(),
                 is_doubt: true,
                 is_named_by_message: true,
-                title: SavedSymptom::lost_history().title(),
+                title: SymptomKey::lost_history().title(),
                 summary: text.clone(),
                 ..SavedViolation::default()
             };

@@ -101,7 +101,7 @@ fn write_examples(summary: &SeriesSummary, shards: &[PathBuf], directory: &Path)
     }
     for group in summary.cases.iter().flat_map(|case| case.tally.doubts().chain(&case.tally.allowed)) {
         let path = examples::path(&group.id.directory_name());
-        written.push(examples::gather(shards, &path, &group.saved_symptom(), &directory.join(&path)));
+        written.push(examples::gather(shards, &path, &group.symptom_key(), &directory.join(&path)));
     }
     for error in written.into_iter().filter_map(Result::err) {
         crate::report::print_progress(&format!("warning  no example: {}", error.message));

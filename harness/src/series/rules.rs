@@ -24,7 +24,7 @@ use serde::Serialize;
 use super::covered::Dimension;
 use super::expect::ProtocolRule;
 use super::suite::{SuiteCase, SuiteEntry};
-use super::tally::{FailureGroup, Tally};
+use super::tally::{SymptomTally, Tally};
 use crate::spec::faults::check_support;
 use crate::spec::scenario;
 
@@ -226,7 +226,7 @@ impl ProtocolRule {
             tally.checkers.values().filter_map(|judged| judged.checked.get(what)).sum()
         };
         // Nothing has broken the rule. It holds only if none of the following gaps in the evidence applies.
-        let evidence = if tally.failures.iter().any(FailureGroup::is_violation) {
+        let evidence = if tally.failures.iter().any(SymptomTally::is_violation) {
             "its scenario has broken another rule".to_owned()
         } else if tally.runs == 0 {
             "its scenario has not run".to_owned()
@@ -284,7 +284,7 @@ mod tests {
                 kind: SymptomKind::Violation(ViolationKind::TermWithoutACandidate),
                 identity: String::new(),
             };
-            let group = FailureGroup {
+            let group = SymptomTally {
                 id: SystemSymptom { system: "mykv".to_owned(), symptom },
                 verdict: Verdict::Invalid,
                 cases: [].into(),

@@ -23,7 +23,7 @@ use systems::error::{Error, Result};
 
 use super::case::PreparedCase;
 use super::compare;
-use super::journal::{JournalLine, Record, SeriesEnd};
+use super::journal::{JournalLine, RunEntry, SeriesEnd};
 use super::tally::Tally;
 use super::triage::Triage;
 use super::work::{RunJob, Worker};
@@ -96,7 +96,7 @@ impl<'a> SeriesRunner<'a> {
     pub(super) fn new(
         worker: &'a Worker<'a>,
         queues: Vec<Option<Queue>>,
-        done: Vec<Record>,
+        done: Vec<RunEntry>,
         budget: Option<Duration>,
         began: Instant,
     ) -> Self {
@@ -255,7 +255,7 @@ impl<'a> SeriesRunner<'a> {
 
     /// Journals and counts a finished run. `planned` has the scripts that it took from the queue of its
     /// search.
-    pub(super) fn finish(&self, job: &RunJob, planned: &[CoverageGoal], mut record: Record) -> Result<()> {
+    pub(super) fn finish(&self, job: &RunJob, planned: &[CoverageGoal], mut record: RunEntry) -> Result<()> {
         let case = &self.cases[job.case].case;
         let has_changed = self.cases[job.case].has_changed();
         let mut state = self.state();
@@ -442,7 +442,7 @@ impl<'a> SeriesRunner<'a> {
         &self,
         state: &mut RunnerState,
         planned: &[CoverageGoal],
-        Record { case, unit, tally, ended_s, .. }: Record,
+        RunEntry { case, unit, tally, ended_s, .. }: RunEntry,
     ) {
         if let Some(queue) = &mut state.queues[case] {
             queue.finish(planned, &tally.search);

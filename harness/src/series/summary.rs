@@ -34,7 +34,7 @@ use super::suite::{SuiteCase, cases};
 use super::tally::Tally;
 use crate::exit::Exit;
 use crate::failures::{
-    self, Acceptance, Facts, Failure, FaultNames, Occurrence, SeriesVerdict, Source, State,
+    self, Acceptance, Facts, Failure, FaultNames, Occurrence, RunPurpose, SeriesVerdict, State,
 };
 use crate::reproduce::listing::Listed;
 use crate::reproduce::replay::Replays;
@@ -514,7 +514,7 @@ pub(super) fn count_runs<'a>(occurrences: impl Iterator<Item = &'a Occurrence>) 
 
 /// The number of ordinary runs of this series that have a failure.
 pub(super) fn hits(failure: &Failure) -> usize {
-    count_runs(failure.new.iter().filter(|occurrence| occurrence.source == Source::Ordinary))
+    count_runs(failure.new.iter().filter(|occurrence| occurrence.source == RunPurpose::Ordinary))
 }
 
 /// Writes each failure as its example, with its [`hits`] and what is [`Listed`].

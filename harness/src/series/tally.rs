@@ -16,7 +16,7 @@ use serde::{Deserialize, Serialize};
 
 use super::covered::{CoverageCounts, Dimension};
 use super::suite::SuiteCase;
-use crate::failures::SavedSymptom;
+use crate::failures::SymptomKey;
 use crate::results::findings::SavedFindings;
 use crate::results::symptom::{Symptom, SymptomKind, SystemSymptom, symptoms};
 use crate::search::Coverage;
@@ -52,9 +52,9 @@ pub(super) struct Tally {
     /// What was requested but left out of every one of the runs. `None` if there is no run.
     pub left_out: Option<LeftOut>,
     /// The symptoms that count against the case, in sorted order.
-    pub failures: Vec<FailureGroup>,
+    pub failures: Vec<SymptomTally>,
     /// The symptoms that the case expects or allows, in sorted order.
-    pub allowed: Vec<FailureGroup>,
+    pub allowed: Vec<SymptomTally>,
     /// What would have been a violation, had noise not excused it, by seed.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub excused: BTreeMap<u64, String>,
@@ -104,7 +104,7 @@ pub(super) struct Sample {
 
 /// The runs that have one symptom in common. That can also be an allowed violation or a doubt.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub(super) struct FailureGroup {
+pub(super) struct SymptomTally {
     #[serde(rename = "symptom")]
     pub id: SystemSymptom,
     pub verdict: Verdict,
@@ -116,9 +116,9 @@ pub(super) struct FailureGroup {
     pub summary: String,
 }
 
-impl FailureGroup {
-    pub(super) fn saved_symptom(&self) -> SavedSymptom {
-        SavedSymptom::of(&self.id.symptom)
+impl SymptomTally {
+    pub(super) fn symptom_key(&self) -> SymptomKey {
+        SymptomKey::of(&self.id.symptom)
     }
 
     pub(super) fn is_violation(&self) -> bool {
@@ -166,7 +166,7 @@ impl Tally {
             if !symptom.is_of_system() && !is_moot {
                 tally.inconclusive = 1;
             }
-            let group = FailureGroup {
+            let group = SymptomTally {
                 verdict: symptom.verdict(),
                 id: SystemSymptom { system: system.to_owned(), symptom },
                 cases: [(case.name.clone(), 1)].into(),
@@ -205,7 +205,7 @@ impl Tally {
     }
 
     /// The noise that counts against the case. All other symptoms are reported as failures.
-    pub(super) fn doubts(&self) -> impl Iterator<Item = &FailureGroup> {
+    pub(super) fn doubts(&self) -> impl Iterator<Item = &SymptomTally> {
         self.failures.iter().filter(|group| group.id.symptom.is_noise())
     }
 
@@ -268,7 +268,7 @@ fn excused_violation(found: &SavedFindings, symptom: &Symptom) -> Option<String>
 }
 
 /// Merges a group into the one with the same symptom, or inserts it in order.
-pub(super) fn add_group(groups: &mut Vec<FailureGroup>, group: FailureGroup) {
+pub(super) fn add_group(groups: &mut Vec<SymptomTally>, group: SymptomTally) {
     let known = match groups.binary_search_by(|known| known.id.cmp(&group.id)) {
         Ok(position) => &mut groups[position],
         Err(position) => return groups.insert(position, group),

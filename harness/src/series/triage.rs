@@ -17,12 +17,12 @@ use systems::error::{Error, Result};
 use super::encode::digest;
 use super::observations::{Observation, regression_name};
 use super::work::{TRIAGE_RUNS, Worker};
-use crate::failures::{Failure, Occurrence, Regression, Reproduction, Signature, Source, State};
+use crate::failures::{Failure, Occurrence, Regression, Reproduction, RunPurpose, Signature, State};
 use crate::os::pool::cores;
 use crate::plan::Plan;
 use crate::plan::consent::Admitted;
 use crate::report::print_progress;
-use crate::reproduce::failure::RunFailure;
+use crate::reproduce::failure::RunOccurrence;
 use crate::reproduce::replay::{
     REPLAYS, Replay, ReplayOutcome, Sought, neighbours, nth_replay, real_time_control,
 };
@@ -275,7 +275,7 @@ impl<'a> Triage<'a> {
                 }
             }
             Err(error) => {
-                self.worker.observe_error(subject.case, &error, &plan, Source::Other, &subject.sought)?;
+                self.worker.observe_error(subject.case, &error, &plan, RunPurpose::Other, &subject.sought)?;
             }
         }
         self.worker.journal.observe(Observation::Replayed { name: subject.name.clone(), replay })
@@ -381,7 +381,7 @@ impl<'a> Triage<'a> {
         let (case, run) = self.origin(open)?;
         let symptom = &open.lead().symptom;
         // A doubt, such as a failed boot, cannot be shrunk.
-        let Some(failure) = RunFailure::find(&run, symptom)? else { return Ok(None) };
+        let Some(failure) = RunOccurrence::find(&run, symptom)? else { return Ok(None) };
         let plan = cases[case].planner()?.base.admit(failure.plan.clone())?;
         let fitting = cores() as f64 / cases[case].processors(&plan).max(1.0);
         let observe = |ran: &RunResult| self.worker.observe(case, ran, &Sought::default());

@@ -26,17 +26,17 @@ use rand::seq::IteratorRandom;
 use systems::error::{Error, ErrorOrigin, Result};
 
 use super::covered::{CoverageCounts, Dimension};
-use super::journal::{self, JournalLine, Record};
+use super::journal::{self, JournalLine, RunEntry};
 use super::nightly_state::NightlyState;
 use super::observations::Observation;
 use super::suite::PACKETS;
-use super::tally::{FailureGroup, Sample, Tally};
+use super::tally::{Sample, SymptomTally, Tally};
 use super::{PreparedCase, examples, log_sample};
-use crate::failures::{Occurrence, Saved, Source, State};
+use crate::failures::{Occurrence, RunPurpose, Saved, State};
 use crate::plan::consent::Admitted;
 use crate::plan::{Plan, RandomStream};
 use crate::report::files::judge_run;
-use crate::reproduce::failure::{RunFailure, of_error};
+use crate::reproduce::failure::{RunOccurrence, of_error};
 use crate::reproduce::replay::Sought;
 use crate::reproduce::shrink::includes;
 use crate::results::evidence::{read_evidence, read_plan_and_history};
@@ -142,22 +142,22 @@ impl<'a> Worker<'a> {
             is_cut_short: *is_cut_short,
         };
         let Tally { mut failures, allowed, .. } = self.tally(case, &judged);
-        failures.extend(allowed.into_iter().filter(|group| sought.has(&group.saved_symptom())));
+        failures.extend(allowed.into_iter().filter(|group| sought.has(&group.symptom_key())));
         failures.retain(|group| !is_cut_short || survives_early_end(group));
-        self.observe_groups(case, &failures, &judged, Source::Other, sought)
+        self.observe_groups(case, &failures, &judged, RunPurpose::Other, sought)
     }
 
     /// Journals these symptoms of a run, except for noise.
     fn observe_groups(
         &self,
         case: usize,
-        groups: &[FailureGroup],
+        groups: &[SymptomTally],
         judged: &FinishedRun<'_>,
-        source: Source,
+        source: RunPurpose,
         sought: &Sought,
     ) -> Result<()> {
         let counts = |symptom: &Symptom| groups.iter().any(|group| group.id.symptom == *symptom);
-        let found = RunFailure::all(judged.run, &judged.found.findings, &counts)?;
+        let found = RunOccurrence::all(judged.run, &judged.found.findings, &counts)?;
         let mut occurrences = Vec::new();
         for failure in found {
             occurrences.push(Occurrence { is_cut_short: judged.is_cut_short, ..failure.occurrence });
@@ -172,7 +172,7 @@ impl<'a> Worker<'a> {
         case: usize,
         error: &Error,
         plan: &Plan,
-        source: Source,
+        source: RunPurpose,
         sought: &Sought,
     ) -> Result<()> {
         let prepared = &self.cases[case];
@@ -192,7 +192,7 @@ impl<'a> Worker<'a> {
         case: usize,
         occurrences: Vec<Occurrence>,
         run: Option<&RunDir>,
-        source: Source,
+        source: RunPurpose,
         sought: &Sought,
     ) -> Result<()> {
         let mut log = Vec::new();
@@ -251,7 +251,7 @@ impl<'a> Worker<'a> {
         job: &RunJob,
         plan: Result<Admitted<Plan>>,
         is_over: &dyn Fn() -> bool,
-    ) -> Result<Record> {
+    ) -> Result<RunEntry> {
         let prepared = &self.cases[job.case];
         let mut runner = child::Runner { name: prepared.case.name.clone(), ..self.runner() };
         // A run normally continues after a violation, so that a known or allowed one does not hide a later
@@ -293,11 +293,11 @@ impl<'a> Worker<'a> {
 
     /// Converts the result of a run into its line of the journal. `Ok(None)` is a run that was stopped before
     /// it had a verdict.
-    pub(super) fn record(&self, job: &RunJob, ran: Result<Option<child::RunResult>>) -> Result<Record> {
+    pub(super) fn record(&self, job: &RunJob, ran: Result<Option<child::RunResult>>) -> Result<RunEntry> {
         let &RunJob { case, number, seed, .. } = job;
-        let source = if number.is_some() { Source::Ordinary } else { Source::Calibration };
+        let source = if number.is_some() { RunPurpose::Ordinary } else { RunPurpose::Calibration };
         let mut record =
-            Record { case, unit: number, seed, run: None, ended_s: 0.0, tally: Tally::default() };
+            RunEntry { case, unit: number, seed, run: None, ended_s: 0.0, tally: Tally::default() };
         match ran.transpose().map(|ran| self.add_run(ran?, source, &mut record)) {
             Some(Ok(())) => {}
             Some(Err(error)) => {
@@ -334,7 +334,7 @@ impl<'a> Worker<'a> {
 
     /// Adds the result of a run to `record`, journals its occurrences, and saves examples. Deletes the run
     /// directory unless it has a failure or is needed later.
-    fn add_run(&self, result: child::RunResult, source: Source, record: &mut Record) -> Result<()> {
+    fn add_run(&self, result: child::RunResult, source: RunPurpose, record: &mut RunEntry) -> Result<()> {
         let child::RunResult { found, run, cpu_s, is_cut_short } = result;
         let has_failure = found.has_failure();
         // Read the plan back from the run, which has added what it had to leave out.
@@ -375,7 +375,7 @@ impl<'a> Worker<'a> {
         for group in tally.doubts().chain(allowed) {
             let place = directory.join(examples::path(&group.id.directory_name()));
             if self.examples.lock().insert(group.id.clone()) && !examples::has_run(&place) {
-                warn(examples::copy(&run, &group.saved_symptom(), &place));
+                warn(examples::copy(&run, &group.symptom_key(), &place));
             }
         }
         if !is_kept {
@@ -426,7 +426,7 @@ impl<'a> Worker<'a> {
             let mut failures = self.tally(case, &judged).failures;
             failures
                 .retain(|group| group.is_violation() || (!was_signalled && group.id.symptom.always_counts()));
-            self.observe_groups(case, &failures, &judged, Source::Other, &Sought::default())?;
+            self.observe_groups(case, &failures, &judged, RunPurpose::Other, &Sought::default())?;
         }
         Ok(())
     }
@@ -517,7 +517,7 @@ impl<'a> Worker<'a> {
 }
 
 /// Whether a symptom counts in a run that was stopped early, which by itself causes most doubts.
-fn survives_early_end(group: &FailureGroup) -> bool {
+fn survives_early_end(group: &SymptomTally) -> bool {
     group.is_violation() || group.id.symptom.always_counts()
 }
 

@@ -31,7 +31,7 @@ pub(crate) use edit::includes;
 use serde::{Deserialize, Serialize};
 use systems::error::{Error, Result};
 
-use super::failure::RunFailure;
+use super::failure::RunOccurrence;
 use super::replay::REPLAYS;
 use crate::failures::{FaultNames, Occurrence, Rate, Reproduction, SavedViolation, Shrunk};
 use crate::os::pool::cores;
@@ -55,7 +55,7 @@ const JOBS_PER_CPU_MAX: usize = 3;
 
 /// The failure to shrink, and the limits for doing so.
 pub(crate) struct ShrinkOptions<'a> {
-    pub failure: &'a RunFailure,
+    pub failure: &'a RunOccurrence,
     /// The plan of the failure, with the programs that run.
     pub plan: &'a Admitted<Plan>,
     /// The directory for `shrink.json` and the runs.
@@ -91,7 +91,7 @@ impl ShrinkResult {
         occurrence.shrunk = Some(self.shrunk.clone());
         // Take the description from the smallest run, in which irrelevant faults no longer distract.
         let symptom = &self.shrunk.symptom;
-        if let Ok(Some(smallest)) = RunDir::open(&self.run).and_then(|run| RunFailure::find(&run, symptom))
+        if let Ok(Some(smallest)) = RunDir::open(&self.run).and_then(|run| RunOccurrence::find(&run, symptom))
             && let Some(own) = occurrence.violations.iter_mut().find(|own| own.symptom == *symptom)
         {
             let SavedViolation { summary, story, circumstances, nodes, .. } =

@@ -16,7 +16,7 @@ use super::edit::Edit;
 use crate::failures::{FaultNames, Rate};
 use crate::os::pool;
 use crate::report::{Task, print_progress};
-use crate::reproduce::failure::RunFailure;
+use crate::reproduce::failure::RunOccurrence;
 use crate::reproduce::replay::varied;
 use crate::results::symptom::symptoms;
 use crate::run::child::{RunResult, Runner, is_interrupted};
@@ -203,7 +203,7 @@ impl Round<'_> {
         if ran.found.has_failure() {
             (self.task.on_failure)(&ran)?;
         }
-        if let Some(same) = RunFailure::find(&ran.run, &sought.occurrence.lead().symptom)? {
+        if let Some(same) = RunOccurrence::find(&ran.run, &sought.occurrence.lead().symptom)? {
             trial.rate.count(true);
             trial.shown_ms = trial.shown_ms.max(same.proven.map(|time| time.div_ceil(1_000_000)));
             let (run, faults) =

@@ -18,7 +18,7 @@ use crate::results::steps::{Cause, StepRecord};
 
 /// One thing that has happened.
 #[derive(Clone, Debug, Serialize)]
-pub(crate) struct Entry {
+pub(crate) struct CourseEntry {
     pub time: Time,
     /// What is compared, besides the millisecond.
     pub data: Json,
@@ -26,7 +26,7 @@ pub(crate) struct Entry {
     pub words: String,
 }
 
-impl Entry {
+impl CourseEntry {
     pub(super) fn is_same_as(&self, other: &Self) -> bool {
         whole_ms(self.time) == whole_ms(other.time) && self.data == other.data
     }
@@ -38,7 +38,7 @@ pub(super) fn whole_ms(time: Time) -> Time {
 }
 
 /// The steps, without those that only log.
-pub(super) fn steps(record: &Record, steps: &[StepRecord]) -> Vec<Entry> {
+pub(super) fn steps(record: &Record, steps: &[StepRecord]) -> Vec<CourseEntry> {
     let mut entries = Vec::new();
     for step in steps {
         let Some(number) = step.number else { continue };
@@ -49,7 +49,7 @@ pub(super) fn steps(record: &Record, steps: &[StepRecord]) -> Vec<Entry> {
         if step.syncs > 0 {
             words += &format!(", {}", count(step.syncs as usize, "sync"));
         }
-        entries.push(Entry {
+        entries.push(CourseEntry {
             time: record.evidence.history.time_of(step.at_ns),
             data: json!([step.node, step.cause, step.role, step.term, step.syncs]),
             words,
@@ -59,7 +59,7 @@ pub(super) fn steps(record: &Record, steps: &[StepRecord]) -> Vec<Entry> {
 }
 
 /// The operations, faults, crashes and stages.
-pub(super) fn events(record: &Record) -> Vec<Entry> {
+pub(super) fn events(record: &Record) -> Vec<CourseEntry> {
     let history = &record.evidence.history;
     let mut entries = Vec::new();
     for (_, event) in history.recorded() {
@@ -69,7 +69,7 @@ pub(super) fn events(record: &Record) -> Vec<Entry> {
             Recorded::Incident(event) => incident(event),
         };
         if let Some((data, words)) = described {
-            entries.push(Entry { time: event.time(), data, words });
+            entries.push(CourseEntry { time: event.time(), data, words });
         }
     }
     entries
@@ -126,7 +126,7 @@ fn incident(event: &Event) -> Option<(Json, String)> {
 }
 
 /// The roles, terms and votes of one node, with its starts and exits: what a lone history has of its trace.
-pub(super) fn elections(record: &Record, node: NodeId) -> Vec<Entry> {
+pub(super) fn elections(record: &Record, node: NodeId) -> Vec<CourseEntry> {
     let history = &record.evidence.history;
     // A frozen replay has no appendix yet.
     let traces = history.appendix().map_or(&record.evidence.traces, |appendix| &appendix.traces);
@@ -135,7 +135,7 @@ pub(super) fn elections(record: &Record, node: NodeId) -> Vec<Entry> {
     for line in trace.lines() {
         if Appendix::includes(&line.event) {
             let words = format!("{node} {}", election_words(&line.event));
-            entries.push(Entry { time: history.time_of(line.at_ns), data: json!(line.event), words });
+            entries.push(CourseEntry { time: history.time_of(line.at_ns), data: json!(line.event), words });
         }
     }
     entries
@@ -157,7 +157,7 @@ fn election_words(event: &TraceEvent) -> String {
 }
 
 /// The first violation of each kind, at the time of its proof.
-pub(super) fn violations(record: &Record) -> Vec<Entry> {
+pub(super) fn violations(record: &Record) -> Vec<CourseEntry> {
     let history = &record.evidence.history;
     let mut entries = Vec::new();
     for symptom in history.appendix().iter().flat_map(|appendix| &appendix.symptoms) {
@@ -167,7 +167,7 @@ pub(super) fn violations(record: &Record) -> Vec<Entry> {
         if !symptom.nodes.is_empty() {
             words += &format!(" on {}", names(&symptom.nodes));
         }
-        entries.push(Entry {
+        entries.push(CourseEntry {
             time: symptom.period.map_or(history.last_time(), |(_, proven)| proven),
             data: json!([symptom.checker, symptom.kind, symptom.identity, symptom.nodes]),
             words,

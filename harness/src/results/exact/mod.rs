@@ -22,7 +22,7 @@ use super::argument::Record;
 use super::steps::{self, StepRecord};
 use super::symptom::Symptom;
 use changes::Change;
-pub(crate) use course::Entry;
+pub(crate) use course::CourseEntry;
 use course::whole_ms;
 pub(crate) use logs::{LogLine, Logs};
 
@@ -46,8 +46,8 @@ pub(crate) struct Exactness {
 pub(crate) struct Divergence {
     pub time: Time,
     /// What comes next in the record and in the replay; `None` if nothing of that kind does.
-    pub recorded: Option<Entry>,
-    pub replayed: Option<Entry>,
+    pub recorded: Option<CourseEntry>,
+    pub replayed: Option<CourseEntry>,
 }
 
 /// The times from which the record and the replay are no longer compared.
@@ -181,7 +181,7 @@ impl Ends {
     }
 
     /// Returns the first entries that differ, unless both lie beyond their ends.
-    fn divergence(self, recorded: &[Entry], replayed: &[Entry]) -> Option<Divergence> {
+    fn divergence(self, recorded: &[CourseEntry], replayed: &[CourseEntry]) -> Option<Divergence> {
         let equal = recorded.iter().zip(replayed).take_while(|(one, other)| one.is_same_as(other)).count();
         let recorded = recorded.get(equal);
         let replayed = replayed.get(equal);

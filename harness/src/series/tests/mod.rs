@@ -18,7 +18,7 @@ use rand::{RngExt, SeedableRng};
 use rand_pcg::Pcg64Mcg;
 
 use super::expect::Expect;
-use super::journal::{JournalLine, REPORTS, Record, SeriesEnd, Shard};
+use super::journal::{JournalLine, REPORTS, RunEntry, SeriesEnd, Shard};
 use super::observations::Observation;
 use super::suite::{SuiteEntry, cases};
 use super::tally::{Sample, Tally};
@@ -68,7 +68,7 @@ fn draw(added: &Symptom, rng: &mut Pcg64Mcg) -> GreenSeries {
     let mut entry = SuiteEntry { name: "a".to_owned(), ..SuiteEntry::default() };
     let kinds = Vec::from_iter(
         (usual.verdict() == Verdict::Invalid)
-            .then(|| format!("{}: {}", usual.checker, failures::SavedSymptom::of(&usual))),
+            .then(|| format!("{}: {}", usual.checker, failures::SymptomKey::of(&usual))),
     );
     let mut has_usual = true;
     match rng.random_range(0..5) {
@@ -148,7 +148,7 @@ impl GreenSeries {
             let mut tally = Tally::of_run(case, seed, &found, true, "mykv");
             for group in tally.failures.iter().filter(|group| !group.id.symptom.is_noise()) {
                 let mut occurrence =
-                    failures::tests::occurrence(date, &[&group.saved_symptom().to_string()], &["kill"]);
+                    failures::tests::occurrence(date, &[&group.symptom_key().to_string()], &["kill"]);
                 occurrence.id += &case.name;
                 occurrence.case.clone_from(&case.name);
                 occurrence.violations[0].summary.clone_from(&group.summary);
@@ -169,7 +169,7 @@ impl GreenSeries {
                 },
             );
             lines.push(JournalLine::Run(
-                Record { case: position, unit: Some(seed), seed, run: None, ended_s: 0.0, tally }.into(),
+                RunEntry { case: position, unit: Some(seed), seed, run: None, ended_s: 0.0, tally }.into(),
             ));
         }
         lines

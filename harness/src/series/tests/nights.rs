@@ -20,7 +20,7 @@ use crate::os::untrusted;
 use crate::reproduce::listing::{Listed, Listing};
 use crate::reproduce::named::Named;
 use crate::reproduce::replay::{Replay, ReplayOutcome};
-use crate::series::journal::{JournalLine, Record, SeriesEnd, SeriesHeader, SeriesJournal, Shard};
+use crate::series::journal::{JournalLine, RunEntry, SeriesEnd, SeriesHeader, SeriesJournal, Shard};
 use crate::series::observations::{Observation, regression_name};
 use crate::series::suite::SuiteEntry;
 use crate::series::tally::Tally;
@@ -146,7 +146,7 @@ impl World {
         let inconclusive = *[0, 0, 0, 1, 1, RUNS].choose(&mut self.rng).expect("a number");
         seen.inconclusive += inconclusive;
         let tally = Tally { runs: RUNS, inconclusive, ..Tally::default() };
-        let work = Record { case: 0, unit: Some(0), seed: 0, run: None, ended_s: 0.0, tally };
+        let work = RunEntry { case: 0, unit: Some(0), seed: 0, run: None, ended_s: 0.0, tally };
         for line in [JournalLine::Run(work.into()), JournalLine::End(SeriesEnd::default())] {
             journal.append(&line).expect("a line");
         }

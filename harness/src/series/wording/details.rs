@@ -14,7 +14,7 @@ use crate::series::compare::{CounterRow, DECISIVE, duration, number};
 use crate::series::examples;
 use crate::series::rules::RuleState;
 use crate::series::summary::{AcceptanceResult, CaseOutcome, CaseResult, SeriesSummary};
-use crate::series::tally::{FailureGroup, Sample, Tally};
+use crate::series::tally::{Sample, SymptomTally, Tally};
 
 /// With more cases than this, allowed violations appear only in the table of cases and in `summary.json`.
 const ALLOWED_CASES_MAX: usize = 100;
@@ -136,7 +136,7 @@ impl SeriesSummary {
     }
 
     /// Describes a symptom that is not a failure: an allowed one, or noise.
-    fn group_item(&self, directory: &Path, group: &FailureGroup) -> Item {
+    fn group_item(&self, directory: &Path, group: &SymptomTally) -> Item {
         let mut item = Item::new(group.id.to_string(), vec![group.summary.clone()]);
         item.example = examples::linked(directory, &group.id.directory_name());
         if let Some((name, seed)) = group.seeds.first() {

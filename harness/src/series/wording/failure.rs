@@ -8,7 +8,7 @@ use evidence::text::{count, joined};
 use systems::shell::quoted;
 
 use super::Reader;
-use crate::failures::{Failure, Mismatch, SavedSymptom, SeriesVerdict, Source, State};
+use crate::failures::{Failure, Mismatch, RunPurpose, SeriesVerdict, State, SymptomKey};
 use crate::report::series::{Item, Labelled};
 use crate::reproduce::listing::is_in_checkout;
 use crate::series::examples;
@@ -23,7 +23,7 @@ impl SeriesSummary {
         let (example, lead) = (&failure.example, failure.example.lead());
         let caption =
             if example.is_shrunk() { "Smallest scenario" } else { "All steps that may have led to it" };
-        if lead.symptom == SavedSymptom::lost_history() {
+        if lead.symptom == SymptomKey::lost_history() {
             return self.loss_item(failure, reader);
         }
         let mut item = Item {
@@ -69,7 +69,7 @@ impl SeriesSummary {
             // The history has only the first occurrence of an accepted failure.
             0 if failure.new.is_empty() && failure.state == State::Accepted => "not seen tonight".to_owned(),
             0 if failure.new.is_empty() => format!("last seen on {}", example.night),
-            0 if example.source == Source::Calibration => "seen in a calibration run".to_owned(),
+            0 if example.source == RunPurpose::Calibration => "seen in a calibration run".to_owned(),
             0 => "seen only in replays, shrinking or stopped runs".to_owned(),
             hits => format!("seen in {hits} of {}", self.runs()),
         };
@@ -100,7 +100,7 @@ impl SeriesSummary {
             lines.push(format!("settings: {}", joined(&Vec::from_iter(&example.fixed), ", ")));
         }
         lines.push(format!("seed {} of {}", example.seed, example.case));
-        if let Some(calibration) = failure.new.iter().find(|own| own.source == Source::Calibration) {
+        if let Some(calibration) = failure.new.iter().find(|own| own.source == RunPurpose::Calibration) {
             lines.push(format!("it has occurred in a calibration run of {}", calibration.case));
         }
         if let Some(rate) = example.reproduction.rate {
@@ -139,7 +139,7 @@ impl SeriesSummary {
         nights.extend(failure.occurrences().map(|own| &own.night));
         for &night in nights.iter().skip(nights.len().saturating_sub(NIGHTS_SHOWN)) {
             let then = || failure.occurrences().filter(|own| own.night == *night);
-            let occurred = match count_runs(then().filter(|own| own.source == Source::Ordinary)) {
+            let occurred = match count_runs(then().filter(|own| own.source == RunPurpose::Ordinary)) {
                 0 => then().next().map(|_| "seen".to_owned()),
                 runs => Some(count(runs, "run")),
             };

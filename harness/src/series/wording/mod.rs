@@ -22,7 +22,7 @@ use super::covered::Dimension;
 use super::journal::Shard;
 use super::rules::RuleState;
 use super::summary::{CaseOutcome, CaseResult, Overlooked, SeriesSummary};
-use super::tally::FailureGroup;
+use super::tally::SymptomTally;
 use crate::failures::{Failure, SeriesVerdict, State, is_too_noisy};
 use crate::report::series::{Labelled, SeriesReport, TestCase};
 use crate::results::run_dir::start_of_day;
@@ -121,7 +121,7 @@ impl SeriesSummary {
     fn result(&self) -> String {
         let runs = self.runs();
         let answer = if self.header.entries.len() == 1 { self.answer(0) } else { None };
-        let has_allowed = |case: &&CaseResult| case.tally.allowed.iter().any(FailureGroup::is_violation);
+        let has_allowed = |case: &&CaseResult| case.tally.allowed.iter().any(SymptomTally::is_violation);
         let found = match (&self.with_state(State::Open)[..], self.with_state(State::Accepted).len()) {
             ([only], _) => only.example.harms().swap_remove(0),
             ([first, others @ ..], _) => {
@@ -155,7 +155,7 @@ impl SeriesSummary {
     }
 
     /// The violations that the suite expects of the systems under test and has found, each with its case.
-    fn reproductions(&self) -> Vec<(&CaseResult, &FailureGroup)> {
+    fn reproductions(&self) -> Vec<(&CaseResult, &SymptomTally)> {
         let mut found = Vec::new();
         for case in self.subjects().into_iter().filter(|case| case.tally.hits > 0) {
             found.extend(case.expected_violations().next().map(|group| (case, group)));
@@ -362,7 +362,7 @@ impl SeriesSummary {
 
 impl CaseResult {
     /// The violations of its runs that are of an expected kind.
-    fn expected_violations(&self) -> impl Iterator<Item = &FailureGroup> {
+    fn expected_violations(&self) -> impl Iterator<Item = &SymptomTally> {
         self.tally.allowed.iter().filter(|group| group.id.symptom.is_of_kind(&self.case.expect.violations))
     }
 

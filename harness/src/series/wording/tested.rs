@@ -9,7 +9,7 @@ use evidence::text::count;
 use evidence::timeline::Counter;
 use systems::shell::quoted;
 
-use crate::failures::{Failure, SeriesVerdict, Source};
+use crate::failures::{Failure, RunPurpose, SeriesVerdict};
 use crate::os::short_path;
 use crate::report::series::{Item, Labelled, SearchGrid};
 use crate::search::Gap;
@@ -203,7 +203,9 @@ impl SeriesSummary {
             let mut found = Vec::from_iter(self.failures.iter().flat_map(|failure| &failure.new));
             // Replays and the shrinker's runs have other scripts than the search gave them.
             found.retain(|own| {
-                own.case == case.name && own.source == Source::Ordinary && own.verdict() == Verdict::Invalid
+                own.case == case.name
+                    && own.source == RunPurpose::Ordinary
+                    && own.verdict() == Verdict::Invalid
             });
             grids.extend(case.grid.as_ref().map(|(grid, earlier)| SearchGrid {
                 title,
