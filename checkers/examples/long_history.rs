@@ -69,7 +69,9 @@ impl Run {
             vec![Register::default(); usize::try_from(self.keys).expect("the keys fit in memory")];
         let mut clients: Vec<Client> =
             (0..self.clients).map(|process| Client { process, open: None }).collect();
-        let (mut time, mut processes, mut invoked) = (0, self.clients, 0);
+        let mut time = 0;
+        let mut processes = self.clients;
+        let mut invoked = 0;
         let mut write = |event: &Event| writeln!(out, "{}", write_line(event));
         write(&Event::Stage { time, stage: RunStage::Drive })?;
         while invoked < self.operations || clients.iter().any(|client| client.open.is_some()) {

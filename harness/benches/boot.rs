@@ -55,7 +55,8 @@ fn main() -> ExitCode {
 
 fn measure(sandbox: &Sandbox) -> Result<(), Failure> {
     let directory = tempfile::tempdir()?;
-    let (mut sandbox_times, mut loopback_times) = (Vec::new(), Vec::new());
+    let mut sandbox_times = Vec::new();
+    let mut loopback_times = Vec::new();
     for seed in 1..=BOOTS {
         sandbox_times.push(boot_in_sandbox(sandbox, directory.path(), seed)?);
         loopback_times.push(boot_on_loopback(directory.path(), seed)?);
@@ -69,7 +70,8 @@ fn report(sandbox_times: &mut [Duration], loopback_times: &mut [Duration]) {
         times.sort_unstable();
         times[times.len() / 2].as_secs_f64()
     };
-    let (sandbox_s, loopback_s) = (median(sandbox_times), median(loopback_times));
+    let sandbox_s = median(sandbox_times);
+    let loopback_s = median(loopback_times);
     println!(
         "boot of {NODES} nodes to the first acknowledged write, median of {BOOTS}: sandbox {:.0} ms, loopback {:.0} ms, ratio {:.2}",
         sandbox_s * 1e3,

@@ -42,8 +42,8 @@ pub fn to_edn(history: &History) -> String {
             }
             RowEvent::Fault { function, nodes } => (":info", function.as_str(), nodes.clone(), None),
         };
-        let (process, more) =
-            (process.map_or(":nemesis".to_owned(), |process| process.to_string()), more.unwrap_or_default());
+        let process = process.map_or(":nemesis".to_owned(), |process| process.to_string());
+        let more = more.unwrap_or_default();
         text += &format!(
             "{{:index {index}, :time {time}, :type {kind}, :process {process}, :f :{function}, :value {value}{more}}}\n"
         );

@@ -26,7 +26,8 @@ pub const CHECKER: Checker = Checker {
 
 fn check(evidence: &Evidence, _budget: Budget) -> Finding {
     let mut report = FindingBuilder::new(&evidence.history);
-    let (mut delivered, mut repeated) = (0, 0);
+    let mut delivered = 0;
+    let mut repeated = 0;
     for operations in by_key(evidence.history.operations()).values() {
         let queue = QueueCalls::of(operations);
         for element in queue.elements.iter().filter(|element| !element.dequeues.is_empty()) {

@@ -25,7 +25,8 @@ use crate::linearizable::shortcuts::set::{Elements, SetRead};
 /// Checks that the sets of a history lose no element.
 pub fn eventual_set(history: &History) -> Finding {
     let mut report = FindingBuilder::new(history);
-    let (mut reads, mut additions) = (0, 0);
+    let mut reads = 0;
+    let mut additions = 0;
     let mut delays: Vec<(Time, Value)> = Vec::new();
     for operations in by_key(history.operations()).into_values() {
         let set = Elements::of(history, &operations);

@@ -71,9 +71,11 @@ fn violation(
     resigned: Time,
 ) -> Violation {
     let (listed, more) = claim.split_at(claim.len().min(1 + OTHERS_MAX));
-    let (mut text, resigned) = (Vec::new(), seconds(resigned));
+    let mut text = Vec::new();
+    let resigned = seconds(resigned);
     for (position, (campaign, token, time)) in listed.iter().enumerate() {
-        let (process, time) = (campaign.process.0, seconds(*time));
+        let process = campaign.process.0;
+        let time = seconds(*time);
         text.push(match position {
 0 => format!("p{process} led {key} with token {token} from {time}, and believed that it led until {resigned}"),
 _ => format!("p{process} was elected with token {token} at {time}"),

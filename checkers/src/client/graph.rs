@@ -59,7 +59,8 @@ impl<E: Copy + PartialEq> Graph<E> {
     /// Tarjan's algorithm with an explicit stack. The components and their nodes are sorted.
     pub(crate) fn components(&self) -> Vec<Vec<usize>> {
         let count = self.edges.len();
-        let (mut order, mut low) = (vec![NONE; count], vec![0; count]);
+        let mut order = vec![NONE; count];
+        let mut low = vec![0; count];
         let mut on_stack = vec![false; count];
         let mut stack = Vec::new();
         let mut found = Vec::new();

@@ -22,8 +22,12 @@ pub(crate) const CHECKER: Checker = Checker {
 };
 
 fn check(evidence: &Evidence, _budget: Budget) -> Finding {
-    let (history, faults) = (&evidence.history, disturbances(evidence));
-    let (mut last, mut renewals, mut skewed, mut violations) = (HashMap::new(), 0, 0, Vec::new());
+    let history = &evidence.history;
+    let faults = disturbances(evidence);
+    let mut last = HashMap::new();
+    let mut renewals = 0;
+    let mut skewed = 0;
+    let mut violations = Vec::new();
     let mut invoked = HashMap::new();
     for (index, event) in history.recorded() {
         let now = event.time();
@@ -43,7 +47,8 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
                     skewed += 1;
                     continue;
                 }
-                let (key, [from, now]) = (operation.op.key().unwrap_or_default(), [from, now].map(seconds));
+                let key = operation.op.key().unwrap_or_default();
+                let [from, now] = [from, now].map(seconds);
                 let text = format!("{key} was renewed at {from} for {ttl_ms} ms, but had ended at {now}");
                 let events = [renewal, index].map(|event| history.locate(event)).into();
                 violations.push(Violation::new(ViolationKind::LeaseEndedEarly, vec![text], events));

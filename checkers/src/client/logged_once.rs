@@ -35,7 +35,8 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
     for operation in evidence.history.operations() {
         invoked.entry(&operation.op).or_default().push(operation);
     }
-    let (mut repeated, mut entries) = (BTreeMap::new(), 0);
+    let mut repeated = BTreeMap::new();
+    let mut entries = 0;
     // Each log is counted on its own, because the nodes of some systems number their entries independently.
     for trace in &evidence.traces {
         let mut log: FxHashMap<&Op, BTreeSet<LogIndex>> = FxHashMap::default();
@@ -95,7 +96,8 @@ fn violation(
     let op = &operations[0].op;
     let key = op.on_key();
     let often = |times| if times == 1 { "once".to_owned() } else { count(times, "time") };
-    let (invoked, times) = (often(operations.len()), indexes.len());
+    let invoked = often(operations.len());
+    let times = indexes.len();
     let (kind, failed) = if times > operations.len() {
         (ViolationKind::OperationRepeatedInTheLog, String::new())
     } else {

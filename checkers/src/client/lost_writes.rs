@@ -94,7 +94,8 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
     if !history.operations().iter().any(|operation| operation.op.is_read()) {
         return Finding::skipped("the workload has no reads");
     }
-    let (mut checked, mut lost) = (Scope::default(), Vec::new());
+    let mut checked = Scope::default();
+    let mut lost = Vec::new();
     let mut all = Scope::default();
     let majority = evidence.expectations.topology().servers().len() / 2 + 1;
     let settling = evidence.expectations.settling_ms().saturating_mul(1_000_000);
@@ -298,7 +299,8 @@ fn violation(
     let title = format!("{} of {} acknowledged writes{of_keys} were lost", lost.len(), checked.writes);
     // The first read that misses the write shows when it was lost.
     let of_key = evidence.history.operations().iter().filter(|operation| operation.op.key() == Some(key));
-    let (of_key, value) = (of_key.collect::<Vec<_>>(), written(first)?);
+    let of_key = of_key.collect::<Vec<_>>();
+    let value = written(first)?;
     let mut later = of_key.iter().copied().filter(|read| read.invoked_at > acknowledged_at(first));
     let missed = later.find(|read| Shown::by(read, &of_key).is_some_and(|shown| shown.lacks((first, value))));
     let events = [first.complete_event, missed.unwrap_or(read).complete_event].into_iter().flatten();

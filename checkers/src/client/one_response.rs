@@ -63,7 +63,8 @@ fn violation(
     place: Place<'_>,
     SecondResponse { op, first, second }: &SecondResponse,
 ) -> Violation {
-    let (history, node) = (&evidence.history, place.node());
+    let history = &evidence.history;
+    let node = place.node();
     let describe = |completion: &Completion| match completion {
         Completion::Ok(_) => format!("a success ({})", history.values().result(op, Some(completion))),
         Completion::Fail { reason } | Completion::Info { reason } => format!("a failure ({})", reason.text),
@@ -83,7 +84,8 @@ fn violation(
         Completion::Fail { .. } => ViolationKind::RejectedRequestAcknowledgedLater,
         Completion::Ok(_) | Completion::Info { .. } => ViolationKind::AcknowledgementContradictedLater,
     };
-    let (first, second) = (describe(first), describe(second));
+    let first = describe(first);
+    let second = describe(second);
     Violation::new(
         kind,
         vec![format!("a client of {node} sent {op}{key} once, and received {first}, then {second}")],

@@ -162,14 +162,16 @@ impl Circumstances<'_> {
     fn milestones(&self, node: NodeId) -> Option<String> {
         let evidence = self.case.evidence;
         let mut kinds = BTreeMap::new();
-        let (mut has_started, mut members) = (false, None);
+        let mut has_started = false;
+        let mut members = None;
         // The first election has refusals too, but they say nothing about the faults.
         let start = evidence.history.stage_start(RunStage::Drive).unwrap_or(0);
         let recent = self.near().saturating_sub(RECENT_NS).max(start);
         for (place, event) in
             evidence.events().filter(|(place, _)| evidence.time(*place) <= self.extent.proven_ns)
         {
-            let (by, mut is_installed) = (place.node(), false);
+            let by = place.node();
+            let mut is_installed = false;
             let is_old = evidence.time(place) < recent;
             let text = match *event {
                 TraceEvent::VoteRefused { .. } | TraceEvent::PreVoteAnswer { .. } if is_old => continue,

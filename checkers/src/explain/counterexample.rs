@@ -85,7 +85,8 @@ impl Counterexample {
         let operations = history.operations().iter().filter_map(operation).collect();
         let mut trace = Vec::new();
         for (place, event) in evidence.traces.iter().flat_map(|trace| trace.named(&named)) {
-            let (EventRef { file, line }, time_ns) = (place.locate(), evidence.time(place));
+            let EventRef { file, line } = place.locate();
+            let time_ns = evidence.time(place);
             trace.push(CoreEvent {
                 node: place.node(),
                 time_ns,

@@ -186,7 +186,8 @@ pub(crate) fn refine_kinds(evidence: &Evidence, findings: &mut [Finding]) {
 
 /// Returns the time of the last event of a violation.
 pub fn completed_at(evidence: &Evidence, violation: &Violation) -> Option<Time> {
-    let (history, named) = (&evidence.history, Vec::from_iter(&violation.events));
+    let history = &evidence.history;
+    let named = Vec::from_iter(&violation.events);
     let lines = lines_of(history.name(), &named);
     let of_history = history.recorded().filter(|(index, _)| lines.contains(&history.line(*index)));
     let of_traces = evidence.traces.iter().flat_map(|trace| trace.named(&named));

@@ -56,7 +56,8 @@ pub fn explain(
     shown: usize,
 ) -> String {
     let header = evidence.history.header();
-    let (system, workload) = (one_line(&header.system), one_line(&header.workload));
+    let system = one_line(&header.system);
+    let workload = one_line(&header.workload);
     let verdict = crate::finding::verdict(findings);
     let mut text = match evidence.history.is_imported() {
         true => format!("{} · {workload}: {verdict}\n", one_line(evidence.history.name())),
@@ -94,7 +95,8 @@ pub fn explain(
     }
     section("Also recorded, but not provable from the history alone", recorded);
     section("What happened", happened);
-    let (violation, name) = (diagnosis.violation(), &diagnosis.checker);
+    let violation = diagnosis.violation();
+    let name = &diagnosis.checker;
     let case = ViolationCase::new(evidence, violation);
     // The first line of a crash has its message and its place. The rest is mostly a stack, which would hide
     // the events.
@@ -230,8 +232,8 @@ impl<'a> ViolationCase<'a> {
         // Otherwise, any leaders in the traces are too unreliable to be reported.
         let leaders =
             if evidence.shows(Observable::Leader) { leadership_intervals(evidence) } else { Vec::new() };
-        let (is_stale_read, from) =
-            (violation.kind == ViolationKind::StaleRead, first.saturating_sub(LEAD_NS));
+        let is_stale_read = violation.kind == ViolationKind::StaleRead;
+        let from = first.saturating_sub(LEAD_NS);
         Self { evidence, core, incidents, is_stale_read, stall, faults, leaders, from, until }
     }
 
@@ -372,7 +374,8 @@ impl<'a> ViolationCase<'a> {
 
     /// Describes the state of the cluster at the last event of the violation.
     fn state(&self) -> Vec<String> {
-        let (at, mut lines) = (self.until, Vec::new());
+        let at = self.until;
+        let mut lines = Vec::new();
         for fault in self.faults.iter().filter(|fault| fault.touches(at, at)) {
             let since = seconds(fault.began);
             lines.push(match fault.is_unexpected_exit() {
@@ -488,7 +491,8 @@ impl<'a> ViolationCase<'a> {
     fn node_lines(&self) -> Vec<TimelineLine> {
         let mut lines = Vec::new();
         for (place, event) in self.evidence.events() {
-            let (node, at) = (place.node(), self.evidence.time(place));
+            let node = place.node();
+            let at = self.evidence.time(place);
             let text = match event {
                 // The events of the violation are added below, with their line numbers.
                 _ if self.core.trace.iter().any(|event| event.node == node && event.time_ns == at) => {
@@ -520,7 +524,8 @@ impl<'a> ViolationCase<'a> {
         let mut lines = Vec::new();
         for operation @ CoreOperation { invoked_ns, text, .. } in &self.core.operations {
             let node = operation.node.map(|node| format!(" at {node}")).unwrap_or_default();
-            let (client, key) = (format!("client p{}{node}", operation.process.0), operation.op.on_key());
+            let client = format!("client p{}{node}", operation.process.0);
+            let key = operation.op.on_key();
             let is_acknowledged = matches!(operation.completion, Some(Completion::Ok(_)));
             let ended = if is_acknowledged { operation.completed_ns } else { None };
             if ended.is_none_or(|ended| ended - invoked_ns > LONG_NS) {

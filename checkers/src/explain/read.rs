@@ -22,7 +22,8 @@ impl ViolationCase<'_> {
     /// evidence does not show that a replaced leader caused the stale answer.
     pub(crate) fn replaced_leader(&self) -> Option<String> {
         let read = self.last_read()?;
-        let (node, answered) = (read.node?, read.completed_ns?);
+        let node = read.node?;
+        let answered = read.completed_ns?;
         let Some(Completion::Ok(Reply::Read { value })) = &read.completion else { return None };
         let (old, new) = self.deposed(node, read.invoked_ns)?;
         // If the value was already overwritten before the new leader took over, the answer is stale for
@@ -89,7 +90,9 @@ impl ViolationCase<'_> {
     /// Describes the role that a node considered itself to have when it received or answered the last read.
     pub(super) fn role_of_reader(&self) -> Option<Vec<String>> {
         let read = self.last_read()?;
-        let (node, invoked, answered) = (read.node?, read.invoked_ns, read.completed_ns?);
+        let node = read.node?;
+        let invoked = read.invoked_ns;
+        let answered = read.completed_ns?;
         if let Some((old, new)) = self.deposed(node, invoked) {
             let mut lines = vec![format!(
                 "When {node} received the read, it still considered itself leader{}, but {} had won{} {} earlier.",

@@ -303,7 +303,8 @@ impl Finding {
 
     /// Adds a part of the checker's promise that was not checked.
     pub(crate) fn without(mut self, promise: &str, missing: &str) -> Finding {
-        let (checker, promise) = (self.checker.clone(), promise.to_owned());
+        let checker = self.checker.clone();
+        let promise = promise.to_owned();
         self.not_checked.push(NotChecked { checker, promise, missing: message(missing) });
         self
     }

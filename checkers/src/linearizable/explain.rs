@@ -131,7 +131,8 @@ impl Explanation<'_> {
         let earlier =
             |writer: &&&Operation| Some(writer.invoked_at) <= observer.returned && !had_no_effect(writer);
         let last = writers.iter().filter(earlier).max_by_key(|writer| writer.completed_at)?;
-        let (late, write) = (self.operations[observer.id], self.operations[overwriter.id]);
+        let late = self.operations[observer.id];
+        let write = self.operations[overwriter.id];
         let headline = format!(
             "{} on {}{} began after {} had returned",
             self.history.phrase(late),
@@ -165,8 +166,10 @@ impl Explanation<'_> {
         for call in self.core.iter().filter(|call| call.returned.is_some()) {
             let RegisterView::Swap { from, .. } = view(call) else { continue };
             let Some(first) = swaps.insert(from, call) else { continue };
-            let (first, second) = (self.operations[first.id], self.operations[call.id]);
-            let (writer, from) = (writers.get(&from), self.history.values().show(from));
+            let first = self.operations[first.id];
+            let second = self.operations[call.id];
+            let writer = writers.get(&from);
+            let from = self.history.values().show(from);
             let source = writer.map_or_else(
                 || format!("{from} was never written"),
                 |writer| {
@@ -271,9 +274,12 @@ impl Explanation<'_> {
     }
 
     fn real_time(&self, labels: &str, early: &ModelCall<Register>, late: &ModelCall<Register>) -> String {
-        let (early, late) = (self.operations[early.id], self.operations[late.id]);
-        let (returned, began) = (self.history.end(early), self.history.start(late));
-        let (early_is, late_is) = (self.history.phrase(early), self.history.phrase(late));
+        let early = self.operations[early.id];
+        let late = self.operations[late.id];
+        let returned = self.history.end(early);
+        let began = self.history.start(late);
+        let early_is = self.history.phrase(early);
+        let late_is = self.history.phrase(late);
         if returned == began {
             // Rounded to milliseconds, both times are equal, so the text also shows their difference.
             let gap_ns = late.invoked_at - early.completed_at.unwrap_or(late.invoked_at);
@@ -293,7 +299,8 @@ impl Explanation<'_> {
                 if !precedes(first_return, last_call) {
                     continue;
                 }
-                let (early, late) = (first_return?, last_call?);
+                let early = first_return?;
+                let late = last_call?;
                 let mut reasons = self.links(block);
                 let labels = format!(
                     "the value {} must be older than {}",
@@ -468,7 +475,8 @@ impl Explanation<'_> {
                 stages.push(self.stage(last, &writers));
             }
             let calls = || stages.iter().flat_map(|stage| stage.calls.iter().copied());
-            let (first_return, last_call) = (first_return(calls()), last_call(calls()));
+            let first_return = first_return(calls());
+            let last_call = last_call(calls());
             blocks.push(Block { is_initial: root == self.initial, first_return, last_call, stages });
         }
         Some(blocks)

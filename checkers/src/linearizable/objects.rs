@@ -47,7 +47,8 @@ pub(super) fn judge_from<M: ObjectModel>(
 /// `operations`. Failed operations are left out, because they had no effect.
 pub(super) fn calls<M: ObjectModel>(operations: &[&Operation]) -> Vec<ModelCall<M>> {
     let call = |(id, operation): (usize, &&Operation)| {
-        let (ret, returned) = (operation.reply().cloned(), operation.returned());
+        let ret = operation.reply().cloned();
+        let returned = operation.returned();
         ModelCall { id, op: M::op(operation), ret, invoked: operation.invoked_at, returned }
     };
     operations.iter().enumerate().filter(|(_, operation)| !operation.failed()).map(call).collect()

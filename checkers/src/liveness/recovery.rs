@@ -227,7 +227,8 @@ impl Recovery<'_> {
         }
         for (place, event) in self.evidence.events() {
             let TraceEvent::Unanswered { action, waited_ms, reason } = event else { continue };
-            let (node, until) = (place.node(), self.evidence.time(place));
+            let node = place.node();
+            let until = self.evidence.time(place);
             let from = until.saturating_sub(waited_ms.saturating_mul(1_000_000));
             let text = vec![
                 format!(
@@ -491,7 +492,8 @@ impl<'a> Deadline<'a> {
         match at {
             Some(at) if counted_between(self.history, self.healed_at, at) <= self.limit => Served::InTime,
             Some(at) => {
-                let (took, limit) = (seconds(at - self.healed_at), seconds(self.limit));
+                let took = seconds(at - self.healed_at);
+                let limit = seconds(self.limit);
                 Served::Late(format!("{took} after the heal, the limit is {limit}"))
             }
             None if self.cut_short => Served::Undecided,

@@ -201,7 +201,8 @@ impl<'a> Service<'a> {
     /// Reports a gap that is longer than `limit`, with its causes and the faults in force, unless an overload
     /// may explain it.
     fn add(&mut self, kind: ViolationKind, what: &str, causes: Vec<String>, gap: &ServiceGap, limit: Time) {
-        let (history, length) = (&self.evidence.history, gap.length());
+        let history = &self.evidence.history;
+        let length = gap.length();
         let headline = format!("{what} for {}, the limit is {}", seconds(length), seconds(limit));
         // After the heal, the harness can wait longer for an overloaded cluster. A gap under a fault ends
         // with the fault, so a real outage may be only slightly longer than the limit, and a short overload

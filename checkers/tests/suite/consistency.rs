@@ -48,7 +48,9 @@ fn drive(
     let mut processes = 0..;
     let mut client = || Client { process: ProcessId(processes.next().expect("endless")), open: None };
     let mut all: Vec<Client> = (0..clients).map(|_| client()).collect();
-    let (mut events, mut time, mut invoked) = (Vec::new(), 0, 0);
+    let mut events = Vec::new();
+    let mut time = 0;
+    let mut invoked = 0;
     while invoked < operations || all.iter().any(|client| client.open.is_some()) {
         time += u64::from(!rng.one_in(4));
         let chosen = rng.index(clients);
@@ -208,7 +210,8 @@ fn transactions(seed: u64, final_read: bool) -> History {
 /// Compares the verdicts of the checker and of a brute-force search on random histories.
 fn compare_transactions(final_read: bool, consistency: Consistency) {
     let histories = cases(5_000);
-    let (mut illegal, mut found) = (0, 0);
+    let mut illegal = 0;
+    let mut found = 0;
     for seed in 0..histories.into() {
         let history = transactions(seed, final_read);
         let finding = judge(&TRANSACTIONS, &history, consistency);
@@ -283,7 +286,8 @@ fn step_registers(state: &mut BTreeMap<String, Register>, operation: &Operation)
 }
 
 fn compare_registers(keys: usize, unique: bool) {
-    let (mut illegal, histories) = (0, cases(12_000));
+    let mut illegal = 0;
+    let histories = cases(12_000);
     for seed in 0..u64::from(histories) {
         let history = registers(seed, keys, unique);
         let finding = judge(&SEQUENTIAL, &history, Consistency::Sequential);

@@ -13,8 +13,12 @@ const NODE: NodeId = NodeId(2);
 
 #[test]
 fn an_event_is_read_as_it_was_written() {
-    let (term, index, entry_term) = (3, 9, 2);
-    let (digest, state, candidate) = (Digest(7), Digest(0xabcd), NodeId(1));
+    let term = 3;
+    let index = 9;
+    let entry_term = 2;
+    let digest = Digest(7);
+    let state = Digest(0xabcd);
+    let candidate = NodeId(1);
     let voters = vec![NodeId(1), NODE];
     let events = [
         TraceEvent::Boot { term, vote: None, snapshot_index: 1, last_index: 2, last_term: 1, torn_bytes: 3 },
@@ -123,11 +127,13 @@ fn the_mode_of_a_disk_fault_is_reported_as_the_cause() {
             Observables::of_raft_log(),
             &[(Role::Leader, 2), (Role::Follower, 2), (Role::Leader, 2)],
         );
-        let (nodes, lost_by_strict_mode) = (vec![NODE], lost_by_strict_mode.iter().copied().collect());
+        let nodes = vec![NODE];
+        let lost_by_strict_mode = lost_by_strict_mode.iter().copied().collect();
         let effect = FaultEffect { lost_by_strict_mode, down: [NODE].into(), ..FaultEffect::default() };
         let effect = Box::new(effect);
         let receipt = Receipt { outcome: Outcome::Installed, evidence: Vec::new() };
-        let (fault, action) = ("power-loss".to_owned(), FaultAction::Inject);
+        let fault = "power-loss".to_owned();
+        let action = FaultAction::Inject;
         let injection = None;
         let events =
             vec![Event::Fault { time: 2, began: 1, injection, fault, action, nodes, receipt, effect }];
@@ -154,7 +160,8 @@ fn roles_and_terms_of_a_log_are_judged() {
     };
     let of =
         |safety, monotone| vec![("election-safety".to_owned(), safety), ("monotone".to_owned(), monotone)];
-    let (valid, invalid) = (Verdict::Valid, Verdict::Invalid);
+    let valid = Verdict::Valid;
+    let invalid = Verdict::Invalid;
     assert_eq!(verdicts(&[(Role::Leader, 2), (Role::Follower, 3)]), of(valid, valid));
     assert_eq!(verdicts(&[(Role::Leader, 3), (Role::Follower, 2)]), of(valid, invalid));
     assert_eq!(

@@ -80,7 +80,9 @@ fn agrees_with_the_tester_of_stateright() {
 fn agrees_with_brute_force_and_the_tester_on_every_kind_of_history() {
     // The histories of the last three seeds contain a rare case. A write whose value no operation needs
     // overwrites another value, and a write that never returned then restores the overwritten value.
-    let (mut judged, mut illegal, mut tiny) = (0, 0, 0);
+    let mut judged = 0;
+    let mut illegal = 0;
+    let mut tiny = 0;
     for seed in (0..u64::from(cases(100_000))).chain([161_907, 435_352, 765_920]) {
         let calls = draw(seed);
         let expected = brute_force(&calls);

@@ -161,7 +161,9 @@ fn a_long_history_does_not_make_a_large_picture() {
         "\n"
     ));
     for number in 0..5000_u64 {
-        let (time, process, value) = (10 + number * 1_000_000, 10 + number % 100, number + 2);
+        let time = 10 + number * 1_000_000;
+        let process = 10 + number % 100;
+        let value = number + 2;
         events.push_str(&format!(
             "{{\"time\":{time},\"type\":\"invoke\",\"process\":{process},\"f\":\"write\",\"key\":\"x\",\"value\":{value}}}\n\
              {{\"time\":{},\"type\":\"ok\",\"process\":{process},\"reply\":\"write\"}}\n",

@@ -284,7 +284,8 @@ impl<'a> StoryLine<'a> {
             }
             "recovery" => expectations.recovery_limit_ms = self.number(),
             "raft" => {
-                let (heartbeat_ms, election_ms) = (self.number(), self.number());
+                let heartbeat_ms = self.number();
+                let election_ms = self.number();
                 let [pre_vote, check_quorum] =
                     ["pre-vote", "check-quorum"].map(|word| self.words.contains(&word));
                 expectations.raft = Some(RaftSettings {
@@ -333,7 +334,9 @@ impl<'a> StoryLine<'a> {
             "fault" => {
                 let word = self.next();
                 let (fault, injection) = word.split_once('#').unwrap_or((word, ""));
-                let (fault, injection, action) = (fault.to_owned(), injection.parse().ok(), self.named());
+                let fault = fault.to_owned();
+                let injection = injection.parse().ok();
+                let action = self.named();
                 let mut receipt = Receipt { outcome: self.named(), evidence: Vec::new() };
                 while self.accept("damages") {
                     receipt.evidence.push(Source::DiskLoss.saw("emptied").on(self.node()).of(self.next()));
@@ -565,7 +568,8 @@ impl<'a> StoryLine<'a> {
             "role" => TraceEvent::Role { role: self.named(), term: self.number() },
             "vote" => TraceEvent::Vote { term: self.number(), candidate: self.node() },
             "append" => {
-                let (mut entries, mut first_index) = (Vec::new(), 0);
+                let mut entries = Vec::new();
+                let mut first_index = 0;
                 while !self.accept("after") {
                     let (index, term) = self.entry();
                     first_index = if entries.is_empty() { index } else { first_index };
@@ -588,20 +592,23 @@ impl<'a> StoryLine<'a> {
                 TraceEvent::Commit { term: self.after("in").number(), index, entry_term }
             }
             "apply" => {
-                let ((index, entry_term), digest, state) =
-                    (self.entry(), self.digest(), self.after("state").digest());
+                let (index, entry_term) = self.entry();
+                let digest = self.digest();
+                let state = self.after("state").digest();
                 let request = self.accept("request").then(|| self.digest());
                 TraceEvent::Apply { index, entry_term, digest, state, request }
             }
             "snapshot" => {
-                let ((index, entry_term), origin) = (self.entry(), self.named());
+                let (index, entry_term) = self.entry();
+                let origin = self.named();
                 let data = if self.accept("data") { self.digest() } else { Digest(0) };
                 let members = self.accept("members").then(|| Box::new(self.members()));
                 TraceEvent::Snapshot { index, entry_term, origin, data, members }
             }
             "restore" => TraceEvent::Restore { index: self.number(), state: self.after("state").digest() },
             "members" => {
-                let (index, Members { voters, learners }) = (self.number(), self.members());
+                let index = self.number();
+                let Members { voters, learners } = self.members();
                 TraceEvent::Members { index, voters, learners }
             }
             "answer" => TraceEvent::PreVoteAnswer {
@@ -633,7 +640,9 @@ impl<'a> StoryLine<'a> {
             "logged" => TraceEvent::Logged { index: self.number(), op: Box::new(self.op()) },
             "responses" => {
                 let word = |words: &mut Self| words.next().to_owned();
-                let (op, first, second) = (self.op(), self.completion(word), self.completion(word));
+                let op = self.op();
+                let first = self.completion(word);
+                let second = self.completion(word);
                 TraceEvent::SecondResponse(Box::new(SecondResponse { op, first, second }))
             }
             "failpoint" => TraceEvent::Failpoint { name: self.rest() },
@@ -672,7 +681,8 @@ impl<'a> StoryLine<'a> {
 
 /// Returns the effect that the name of a fault stands for in a story.
 fn effect_of(fault: &str, nodes: &[NodeId]) -> FaultEffect {
-    let (nodes, none) = (BTreeSet::from_iter(nodes.iter().copied()), FaultEffect::default());
+    let nodes = BTreeSet::from_iter(nodes.iter().copied());
+    let none = FaultEffect::default();
     match fault.split('-').next().unwrap_or(fault) {
         _ if fault == "partition-clients" => FaultEffect { unreachable: nodes, ..none },
         "kill" => FaultEffect { down: nodes, ..none },

@@ -258,7 +258,8 @@ fn settings(cli: &NodeCli) -> Result<RaftKvSettings, CliError> {
         [] => peers.keys().copied().collect(),
         founders => founders.iter().copied().collect(),
     };
-    let (tick_ms, NodeCli { heartbeat_ms, election_ms, lease_margin, .. }) = (TICK.subsec_millis(), cli);
+    let tick_ms = TICK.subsec_millis();
+    let NodeCli { heartbeat_ms, election_ms, lease_margin, .. } = cli;
     let what = format!("--heartbeat-ms {heartbeat_ms}: shorter than a tick of {tick_ms} ms");
     require(*heartbeat_ms >= tick_ms, what, "choose 10 or more")?;
     let what = format!("--election-ms {election_ms}: less than two heartbeats of {heartbeat_ms} ms");

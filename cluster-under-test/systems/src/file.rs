@@ -134,7 +134,8 @@ mod tests {
     #[test]
     fn a_symbolic_link_is_replaced_and_not_followed() {
         let scratch = tempfile::tempdir().expect("a temporary directory");
-        let (victim, link) = (scratch.path().join("victim"), scratch.path().join("findings.json"));
+        let victim = scratch.path().join("victim");
+        let link = scratch.path().join("findings.json");
         fs::write(&victim, "precious").expect("a file");
         symlink(&victim, &link).expect("a link");
         replace(&link, b"found").expect("the directory is writable");

@@ -45,7 +45,8 @@ impl Loopback {
                     let subcommand = std::mem::replace(&mut command, Command::new(&program.path));
                     command.args(subcommand.get_args().skip(1));
                 }
-                let (stdout, stderr) = (File::create(spec.stdout())?, File::create(spec.stderr())?);
+                let stdout = File::create(spec.stdout())?;
+                let stderr = File::create(spec.stderr())?;
                 command.stdin(Stdio::null()).stdout(stdout).stderr(stderr);
                 started.nodes.push(command.spawn()?);
             }

@@ -71,7 +71,8 @@ pub(crate) async fn measure(nodes: &[SocketAddr], clients: usize, kind: Kind) ->
         let first = client * KEYS / clients;
         tasks.spawn(run_client(nodes[at], Arc::clone(&requests[at]), first, begin));
     }
-    let (mut latencies, mut failed) = (Vec::new(), 0);
+    let mut latencies = Vec::new();
+    let mut failed = 0;
     while let Some(ended) = tasks.join_next().await {
         let (measured, failures) = ended??;
         latencies.extend(measured);
@@ -91,7 +92,8 @@ async fn run_client(
     begin: Instant,
 ) -> Result<(Vec<Duration>, usize), Failure> {
     let mut connection = Connection::open(node).await?;
-    let (mut latencies, mut failed) = (Vec::new(), 0);
+    let mut latencies = Vec::new();
+    let mut failed = 0;
     for request in requests.iter().cycle().skip(first) {
         let sent = Instant::now();
         let outcome = connection.send(request).await.map(|_| ());

@@ -64,7 +64,8 @@ fn report(kind: Kind, clients: usize, figures: &[Vec<Figures>; 2]) {
         let [ours, theirs] = figures.each_ref().map(|cluster| cluster.iter().map(of).collect::<Vec<_>>());
         let ratios = ours.iter().zip(&theirs).map(|(ours, theirs)| ours / theirs).collect::<Vec<_>>();
         let Estimate { value, low, high } = median_of(&ratios);
-        let (ours, theirs) = (format_value(median_of(&ours).value), format_value(median_of(&theirs).value));
+        let ours = format_value(median_of(&ours).value);
+        let theirs = format_value(median_of(&theirs).value);
         println!("| {figure} | {clients} | {ours} | {theirs} | {value:.2} ({low:.2} to {high:.2}) |");
     };
     row(format!("{name}s per second"), |figures| figures.rate, |rate| format!("{rate:.0}"));

@@ -132,7 +132,8 @@ fn check_spec(mut spec: RunSpec) -> Result<()> {
 fn every_command_in_the_documentation_is_valid() {
     let directories = ["", "docs", "results", "checkers"].into_iter().chain(FINDS);
     let pages = directories.flat_map(|directory| files(directory, "md"));
-    let (mut count, mut errors) = (0, Vec::new());
+    let mut count = 0;
+    let mut errors = Vec::new();
     for page in pages {
         for words in commands(&fs::read_to_string(&page).expect("the page can be read")) {
             count += 1;

@@ -140,7 +140,8 @@ pub(super) fn close(args: &SettleArgs) -> Result<ExitCode> {
 }
 
 fn conclude(details: &str, file: &Path, saved: &Path) -> Result<ExitCode> {
-    let (file, saved) = (path_argument(file), path_argument(saved));
+    let file = path_argument(file);
+    let saved = path_argument(saved);
     super::print(&format!("  saved    {file}\n{details}  next     git add {saved}\n"))?;
     Ok(ExitCode::SUCCESS)
 }

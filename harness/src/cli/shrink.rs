@@ -164,7 +164,8 @@ fn failure_in(named: &Named, path: &Path, args: &ShrinkArgs) -> Result<RunOccurr
         |symptom: &Symptom| symptom.is_of_system() && stored.symptoms().contains(&SymptomKey::of(symptom));
     let deadline = Instant::now() + Duration::from(args.budget);
     let plans = (0..=REPLAYS).map(|nth| ((), nth_replay(&plan, nth)));
-    let (mut failed, mut runs) = (None, 0);
+    let mut failed = None;
+    let mut runs = 0;
     let runner = Runner::new(args.locations.prepared().join("replay"), args.jobs);
     runner.run_each(&plan, plans, &|| Instant::now() > deadline, &mut |(), ran| {
         runs += 1;

@@ -174,7 +174,8 @@ pub(super) fn init(args: &Init) -> Result<ExitCode> {
                 .help("choose a file that does not exist")
         })
     };
-    let (description, suite) = (Path::new(&args.system), super::short_path(&args.file));
+    let description = Path::new(&args.system);
+    let suite = super::short_path(&args.file);
     let is_new =
         description.extension().is_some_and(|extension| extension == "toml") && !description.exists();
     if !is_new {

@@ -239,7 +239,8 @@ fn a_rule_accepts_a_regression_only_by_name() {
 #[test]
 fn a_rule_goes_with_the_last_failure_that_needs_it_and_the_rest_of_its_file_stays() {
     let directory = tempfile::tempdir().expect("a temporary directory");
-    let (saved, lost) = (directory.path(), needing("kill"));
+    let saved = directory.path();
+    let lost = needing("kill");
     let other = Occurrence { id: "another".to_owned(), ..needing("kill") };
     let (path, rule) = accept(saved, slice::from_ref(&lost), "a reason", false).expect("a new file");
     let own = "# Our own.\n[[accept]]\nsystem = 'mykv'\nkinds = ['stale-read']\nreason = 'x'\n";

@@ -52,7 +52,8 @@ pub(crate) async fn forward(listener: TcpListener, node: SocketAddr, limits: Con
             let _permit = permit;
             // If the node is down, close the connection, as the kernel of a real machine would do.
             if let Ok(mut inside) = TcpStream::connect(node).await {
-                let (was_used, (from_client, to_client)) = (AtomicBool::new(false), outside.split());
+                let was_used = AtomicBool::new(false);
+                let (from_client, to_client) = outside.split();
                 let (from_node, to_node) = inside.split();
                 tokio::select! {
                     _ = async { tokio::try_join!(copy(from_client, to_node, &was_used), copy(from_node, to_client, &was_used)) } => (),

@@ -122,7 +122,8 @@ impl BoundedLog {
 
 /// Reads the bytes of a log of the current run between two offsets, as far as they exist.
 pub(crate) fn read_range(path: &Path, from: u64, until: u64) -> io::Result<Vec<u8>> {
-    let (mut log, mut bytes) = (File::open(path)?, Vec::new());
+    let mut log = File::open(path)?;
+    let mut bytes = Vec::new();
     log.seek(SeekFrom::Start(from))?;
     log.take(until.saturating_sub(from)).read_to_end(&mut bytes)?;
     Ok(bytes)

@@ -37,7 +37,8 @@ pub(crate) fn measure_idle_cores() -> impl FnOnce() -> f64 {
         let times = cpus::idle_times();
         allowed.iter().filter_map(|cpu| times.get(cpu)).sum::<Duration>()
     };
-    let (began, before) = (Instant::now(), idle_time());
+    let began = Instant::now();
+    let before = idle_time();
     move || idle_time().saturating_sub(before).div_duration_f64(began.elapsed()) - beyond_quota as f64
 }
 

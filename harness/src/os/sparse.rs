@@ -40,7 +40,8 @@ fn punch_file(file: &File, length: i64) -> io::Result<()> {
     let flags = FallocateFlags::FALLOC_FL_PUNCH_HOLE | FallocateFlags::FALLOC_FL_KEEP_SIZE;
     let punch = |from: i64, to: i64| if to > from { fallocate(file, flags, from, to - from) } else { Ok(()) };
     let mut block = vec![0; BLOCK_BYTES];
-    let (mut zeros_from, mut offset) = (0, 0);
+    let mut zeros_from = 0;
+    let mut offset = 0;
     while offset < length {
         // This skips existing holes, and space that was allocated but never written.
         let start = match lseek(file, offset, Whence::SeekData) {

@@ -67,7 +67,8 @@ impl StopRequest {
         let failed = |error| Error::harness(format!("failed to watch for signals: {error}"));
         let mut interrupt = signal(SignalKind::interrupt()).map_err(failed)?;
         let mut terminate = signal(SignalKind::terminate()).map_err(failed)?;
-        let (stop, mut first) = (Self::default(), None);
+        let stop = Self::default();
+        let mut first = None;
         let requested = stop.clone();
         runtime.spawn(async move {
             loop {

@@ -43,7 +43,8 @@ impl ScheduleContext<'_> {
         let mut pool = self.tolerated(choices)?;
         let first = self.pick(pool.make_contiguous());
         let target = self.pick(&self.targets_of(first));
-        let (quiet_ms, fault_ms) = (self.timeouts(0.3, 0.6), self.timeouts(2.6, 3.6));
+        let quiet_ms = self.timeouts(0.3, 0.6);
+        let fault_ms = self.timeouts(2.6, 3.6);
         Ok(self.round(first, &target, &[pool], quiet_ms, fault_ms))
     }
 

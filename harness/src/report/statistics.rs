@@ -70,7 +70,8 @@ pub fn differs(differences: &[f64], measures: usize) -> bool {
     /// The alternatives: how often one side is higher, and the weight of this guess. Each side gets half of
     /// the weight.
     const ALTERNATIVES: [(f64, f64); 3] = [(1.0, 0.5), (0.9, 0.25), (0.75, 0.25)];
-    let (mut above, mut below) = (0, 0);
+    let mut above = 0;
+    let mut below = 0;
     differences.iter().any(|difference| {
         above += i32::from(*difference > 0.0);
         below += i32::from(*difference < 0.0);

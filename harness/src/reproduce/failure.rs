@@ -74,7 +74,8 @@ impl RunOccurrence {
         findings: &[Finding],
         counts: &dyn Fn(&Symptom) -> bool,
     ) -> Result<Vec<Self>> {
-        let (recorded, evidence) = (record.plan_to_run()?, &record.evidence);
+        let recorded = record.plan_to_run()?;
+        let evidence = &record.evidence;
         let backgrounds = backgrounds(evidence, findings);
         let mut doubts = findings.iter().flat_map(|finding| &finding.doubts);
         let is_incomplete = doubts.any(|doubt| doubt.reason == UnknownReason::Incomplete);

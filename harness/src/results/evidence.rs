@@ -40,7 +40,8 @@ pub(crate) fn read_plan_and_history(run: &RunDir) -> Result<(Plan, History, Vec<
     let file = untrusted::open(run.path(), &path).map_err(|error| unreadable(&path, &error))?;
     let (history, warnings) = read_history(&mut BufReader::new(file), &path, "history.jsonl")?;
     check_belongs(&plan, &history).map_err(|difference| {
-        let (run, difference) = (run.path().display(), difference.message);
+        let run = run.path().display();
+        let difference = difference.message;
         Error::usage(format!("{run}: plan.json and history.jsonl belong to different runs: {difference}"))
             .help("restore the plan that belongs to the history, or copy the history to another directory")
     })?;
@@ -122,7 +123,8 @@ pub(super) fn read_history(
     path: &Path,
     name: &str,
 ) -> Result<(History, Vec<Warning>)> {
-    let (mut reader, mut lines) = (HistoryReader::new(name), 0);
+    let mut reader = HistoryReader::new(name);
+    let mut lines = 0;
     loop {
         let mut bytes = Vec::new();
         let read = input.take(CHUNK_BYTES).read_to_end(&mut bytes);

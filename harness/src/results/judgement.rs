@@ -110,13 +110,15 @@ pub(super) fn judgement(
     warnings: Vec<Warning>,
 ) -> Judgement {
     findings.extend(truncated_history(evidence, &findings, &warnings));
-    let (verdict, failures) = (checkers::verdict(&findings), checkers::diagnose(evidence, &findings));
+    let verdict = checkers::verdict(&findings);
+    let failures = checkers::diagnose(evidence, &findings);
     let first = failures.first().map(Vec::as_slice);
     let worst = first.and_then(|failure| checkers::headline(failure).first().copied());
     let shown = failures.iter().flatten().position(|symptom| Some(symptom) == worst).unwrap_or(0);
     let picture = worst.and_then(|worst| picture::draw(evidence, &worst.finding));
     let narrative = narrative::story(evidence, nemesis::faults::wording, &failures, worst);
-    let (summary, levels) = (Summary::of(evidence), transactions::boundary(evidence, &findings, budget));
+    let summary = Summary::of(evidence);
+    let levels = transactions::boundary(evidence, &findings, budget);
     Judgement {
         verdict,
         findings,

@@ -156,7 +156,8 @@ async fn wait_until_serving(
     let mut options = first_probe_options(plan);
     let mut client = cluster.specs.client(node, options);
     let mut marker = Marker::of(plan, cluster, node);
-    let (mut last_exit, mut exits) = (None::<UnexpectedExit>, BTreeMap::<NodeId, usize>::new());
+    let mut last_exit = None::<UnexpectedExit>;
+    let mut exits = BTreeMap::<NodeId, usize>::new();
     event::enter(Stage::Booting { node, obstacle: None });
     for attempt in 1.. {
         let sent = Instant::now();
@@ -426,7 +427,8 @@ const REASON_CHARS: usize = 1000;
 /// Returns excerpts of the logs of the `suspect` node and of every other node that logged an error. Each
 /// excerpt follows the path of its log file.
 fn log_excerpts<'a>(specs: impl Iterator<Item = &'a NodeSpec>, suspect: NodeId) -> String {
-    let (mut text, mut shown) = (String::new(), 0);
+    let mut text = String::new();
+    let mut shown = 0;
     let (first, others) = specs.partition::<Vec<_>, _>(|spec| spec.id == suspect);
     for spec in first.into_iter().chain(others) {
         let streams = streams(spec);

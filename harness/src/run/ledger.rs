@@ -103,7 +103,9 @@ mod tests {
     /// Compares the ledger of a write that timed out with a history in which `record` decides about the
     /// completion.
     fn compare(record: fn(u64, Completion) -> Option<(u64, Completion)>) -> Result<(), String> {
-        let (ledger, process, node) = (Ledger::default(), ProcessId(0), NodeId(1));
+        let ledger = Ledger::default();
+        let process = ProcessId(0);
+        let node = NodeId(1);
         let op = Op::Write { key: "x".into(), value: 1 };
         let timeout = Completion::Info { reason: "any \"text\"\n\u{1b}\0 → ".repeat(1000).into() };
         let mut events = Vec::new();

@@ -69,7 +69,9 @@ fn save(run: &RunDir, output: &CheckerOutput) -> Result<()> {
 
 fn execute(mut command: Command, history: &History, limit: Duration) -> io::Result<CheckerOutput> {
     // With files instead of pipes, the program may read and print as much as it likes, in any order.
-    let (mut stdin, stdout, stderr) = (tempfile::tempfile()?, tempfile::tempfile()?, tempfile::tempfile()?);
+    let mut stdin = tempfile::tempfile()?;
+    let stdout = tempfile::tempfile()?;
+    let stderr = tempfile::tempfile()?;
     let final_reads = history.stage_start(RunStage::FinalReads);
     let mut writer = BufWriter::new(&stdin);
     for operation in history.operations() {

@@ -98,8 +98,9 @@ impl<'a> Triage<'a> {
     ) -> Result<Self> {
         let header = &worker.journal.header;
         let observed = worker.journal.observations();
-        let (failures, regressions, spent) =
-            (observed.failures(&header.label), observed.saved.regressions.clone(), observed.spent);
+        let failures = observed.failures(&header.label);
+        let regressions = observed.saved.regressions.clone();
+        let spent = observed.spent;
         drop(observed);
         // A search that a user has started by hand has no next night, in which shrinking could continue.
         let total = budget.unwrap_or(UNLIMITED) / if header.night().is_some() { 4 } else { 2 };
@@ -156,10 +157,12 @@ impl<'a> Triage<'a> {
     /// Plans a scenario with the programs of the case that fits best. The expectation of that case judges the
     /// run, so among equal ones it is the strictest.
     fn plan(&self, signature: &Signature, reproduction: &Reproduction) -> Result<(usize, Admitted<Plan>)> {
-        let (system, wanted) = (&signature.system, &reproduction.programs);
+        let system = &signature.system;
+        let wanted = &reproduction.programs;
         let candidates = self.candidates(system, wanted);
         let misfit = |&&(case, programs): &&(usize, &Admitted<Plan>)| {
-            let (own, case) = (programs_of(programs), &self.worker.cases[case].case);
+            let own = programs_of(programs);
+            let case = &self.worker.cases[case].case;
             (
                 own.cluster != wanted.cluster,
                 own.other_version != wanted.other_version,
@@ -231,7 +234,8 @@ impl<'a> Triage<'a> {
     /// Returns the number of the next replay of a subject, if it needs one and there is time.
     pub(super) fn next_replay(&self, subject: &Subject) -> Option<u32> {
         let replays = self.worker.journal.observations().replays_of(&subject.name);
-        let (done, left) = (replays.0.len() as u32, self.left());
+        let done = replays.0.len() as u32;
+        let left = self.left();
         let is_due = if replays.has_recurred() {
             false
         } else if subject.requires(done) {

@@ -36,7 +36,8 @@ impl RunSpec {
     ///
     /// Returns a usage error that names the invalid option.
     pub fn from_settings(text: &str) -> Result<Self> {
-        let (known, mut settings) = (Self::names(), Vec::<String>::new());
+        let known = Self::names();
+        let mut settings = Vec::<String>::new();
         for item in text.split(',').map(str::trim).filter(|item| !item.is_empty()) {
             let name = item.split(['=', '.']).next().unwrap_or_default().trim_start_matches('-');
             let is_list =

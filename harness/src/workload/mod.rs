@@ -249,7 +249,8 @@ pub(crate) fn operation_kinds(workload: &Workload, system: &System) -> Result<Ve
     let all = workload.operation_kinds.iter().copied();
     let (supported, missing) = all.partition::<Vec<_>, _>(|&kind| system.supports(kind));
     let Some(kind) = missing.into_iter().find(|&kind| kind != OpKind::Cas) else { return Ok(supported) };
-    let (name, system_name) = (workload.name, &system.name);
+    let name = workload.name;
+    let system_name = &system.name;
     let error = Error::usage(match kind {
         OpKind::Other => {
             format!("--workload {name}: the description of {system_name} has no table [workload]")

@@ -123,7 +123,8 @@ impl Generator for CasRegisters {
             return Op::Read { key: self.deletable.draw(rng).name.clone() };
         }
         let drawn = self.keys.draw(rng);
-        let (key, seen) = (drawn.name.clone(), drawn.state);
+        let key = drawn.name.clone();
+        let seen = drawn.state;
         let kind = match slot.part {
             Part::Mixed => rng.random_range(0..3),
             Part::Reader => 0,

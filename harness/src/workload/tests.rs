@@ -195,7 +195,8 @@ fn the_final_reads_empty_every_queue() {
 #[test]
 fn a_lock_is_released_by_its_owner_and_dropped_after_an_unknown_outcome() {
     let mut generator = (lock::LOCK.generator)();
-    let (owner, other) = (ClientSlot::of(0, 1), ClientSlot::of(1, 1));
+    let owner = ClientSlot::of(0, 1);
+    let other = ClientSlot::of(1, 1);
     let mut rng = Pcg64Mcg::seed_from_u64(1);
     let acquire = generator.next(owner, &mut rng);
     generator.completed(owner, &acquire, &Completion::Ok(Reply::Acquire));
@@ -274,8 +275,10 @@ fn a_probe_uses_only_operations_of_the_workload() {
 /// Judges the history of a store in which half of the updates time out, with or without an effect. The store
 /// applies each acknowledged update `copies` times. The budget is a small fraction of the usual budget.
 fn judge_with_many_timeouts(workload: &Workload, copies: usize) -> Verdict {
-    let (mut generator, mut rng) = ((workload.generator)(), Pcg64Mcg::seed_from_u64(1));
-    let (mut store, mut events) = (HashMap::<String, Vec<Value>>::new(), Vec::new());
+    let mut generator = (workload.generator)();
+    let mut rng = Pcg64Mcg::seed_from_u64(1);
+    let mut store = HashMap::<String, Vec<Value>>::new();
+    let mut events = Vec::new();
     let slot = ClientSlot::of(0, NODES);
     for round in 0..60 {
         let processes = (0..SLOTS).map(|number| ProcessId(round * SLOTS + number));

@@ -150,7 +150,8 @@ fn the_consistency_level_decides_about_a_write_skew() {
             format!("{{:process {process}, :type :ok, :f :txn, :value {value}}}"),
         ]
     };
-    let ([begin, end], [other_begin, other_end]) = (transaction(1, "x", "y"), transaction(2, "y", "x"));
+    let [begin, end] = transaction(1, "x", "y");
+    let [other_begin, other_end] = transaction(2, "y", "x");
     let text = [begin, other_begin, end, other_end].join("\n");
     let output = check(&["-"], text.as_bytes());
     expect(&output, 1, &["write skew", "a contradiction", "levels"]);

@@ -47,10 +47,8 @@ fn an_archive_is_unpacked_only_with_its_checksum() {
     checkout.write_script("mine-1.0/server", "");
     run_command(0, &mut checkout.program("tar", "-czf mine.tar.gz mine-1.0"));
     let hash = run_command(0, &mut checkout.program("sha256sum", "mine.tar.gz"))[..64].to_owned();
-    let (body, listener) = (
-        fs::read(checkout.path("mine.tar.gz")).expect("it exists"),
-        TcpListener::bind("127.0.0.1:0").expect("a port"),
-    );
+    let body = fs::read(checkout.path("mine.tar.gz")).expect("it exists");
+    let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
     let address = listener.local_addr().expect("it is bound");
     // The server ends after two requests, so the third command must use the cache.
     std::thread::spawn(move || {

@@ -110,7 +110,8 @@ fn every_checker_that_can_hold_can_fail_on_the_same_kind_of_evidence() {
     };
     let stories = files.map(read).collect::<Vec<_>>();
     for kind in kinds(&Checkout::new()) {
-        let (mut held, mut failed) = (BTreeSet::new(), BTreeSet::new());
+        let mut held = BTreeSet::new();
+        let mut failed = BTreeSet::new();
         for story in &stories {
             let (holding, failing) = held_and_failed(&kind.reduce(story.evidence.clone()), story.budget);
             held.extend(holding);
@@ -126,8 +127,9 @@ fn every_checker_that_can_hold_can_fail_on_the_same_kind_of_evidence() {
 /// Plants a violation of the checker's promise in the events of a history or in the traces.
 fn plant(checker: &str, events: &mut Vec<Json>, traces: &mut [Trace]) {
     let stage = |events: &[Json], name| events.iter().position(|event| event["stage"] == name).expect(name);
-    let (drive, recovery, last) =
-        (stage(events, "drive"), stage(events, "recovery"), stage(events, "final-reads"));
+    let drive = stage(events, "drive");
+    let recovery = stage(events, "recovery");
+    let last = stage(events, "final-reads");
     let time_out = |events: &mut [Json]| {
         for event in events.iter_mut().filter(|event| event["type"] == "ok") {
             *event =

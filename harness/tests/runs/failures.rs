@@ -94,7 +94,8 @@ fn a_failure_that_recurs_on_the_day_of_its_fix_stays_open() {
 
 #[apply(case)]
 fn a_downloaded_failure_is_closed_by_a_fix_that_waits_for_its_review() {
-    let (ci, laptop) = (with_journal("kill n1"), Checkout::new());
+    let ci = with_journal("kill n1");
+    let laptop = Checkout::new();
     let name = ci.nightly(1, "loss-at-restart", ONE_RUN, 1, &["open"])["failures"][0]["name"].take();
     // The artifact of the action has no runs.
     std::fs::remove_dir_all(ci.path("results/nightly/2027-01-01-1of1/runs")).expect("our own files");

@@ -24,7 +24,8 @@ fn sent(from: &Checkout, to: &Checkout) {
 
 #[apply(case)]
 fn a_lone_history_is_checked_explained_and_replayed_with_consent() {
-    let (theirs, ours) = (Checkout::with_python(), Checkout::with_python());
+    let theirs = Checkout::with_python();
+    let ours = Checkout::with_python();
     theirs.write("flaws", "lose-data");
     ours.write("flaws", "lose-data");
     theirs.run(1, "test --system ./store.toml --scenario ./one-kill.toml --seed 1 --rate 100");

@@ -131,7 +131,9 @@ fn an_unprivileged_user_with_a_tun_device_can_run_a_test() {
     // The user `nobody` needs a program that it may execute, a TUN device that it may open, and a directory
     // for the results.
     let checkout = Checkout::new();
-    let (binary, tun, results) = (checkout.path("harness"), checkout.path("tun"), checkout.path("results"));
+    let binary = checkout.path("harness");
+    let tun = checkout.path("tun");
+    let results = checkout.path("results");
     fs::copy(harness_path(), &binary).expect("a copy");
     fs::set_permissions(&binary, fs::Permissions::from_mode(0o755)).expect("it is ours");
     fs::create_dir(&results).expect("a directory for results");

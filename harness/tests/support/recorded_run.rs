@@ -37,7 +37,8 @@ impl RecordedRun {
                 continue;
             };
             if *action == FaultAction::Inject && receipt.outcome == Outcome::Installed {
-                let (fault, nodes) = (fault.clone(), nodes.clone());
+                let fault = fault.clone();
+                let nodes = nodes.clone();
                 injections
                     .insert(injection, Injection { fault, nodes, began: *began, period: *time..Time::MAX });
             } else if let Some(healed) = injections.get_mut(injection) {

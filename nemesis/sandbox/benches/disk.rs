@@ -97,7 +97,8 @@ fn measure(place: &Path) -> io::Result<()> {
     };
     // The first round extends the file to its final size. The duration of the first round is not used.
     timed(false)?;
-    let (synced, alone) = (timed(true)?, timed(false)?);
+    let synced = timed(true)?;
+    let alone = timed(false)?;
     println!("{synced} {alone}");
     std::fs::remove_file(path)
 }

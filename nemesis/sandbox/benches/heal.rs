@@ -30,7 +30,8 @@ fn main() -> io::Result<()> {
     };
     let network = sandbox.network(&[CLIENT, SERVER], NetworkOptions::default()).map_err(io::Error::other)?;
     println!("an established connection after {} s, one request in flight", CUT.as_secs());
-    let (out, back) = (Link::new(CLIENT, SERVER), Link::new(SERVER, CLIENT));
+    let out = Link::new(CLIENT, SERVER);
+    let back = Link::new(SERVER, CLIENT);
     for (name, cut) in
         [("both ways cut", &[out, back][..]), ("requests cut", &[out][..]), ("replies cut", &[back][..])]
     {

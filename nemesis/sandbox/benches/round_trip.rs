@@ -51,7 +51,8 @@ fn compare(sandbox: &Sandbox, placement: &str) -> io::Result<()> {
     let began = Instant::now();
     let network = sandbox.network(&[CLIENT, SERVER], NetworkOptions::default()).map_err(io::Error::other)?;
     let built_ms = micros(began.elapsed()) / 1000.0;
-    let (mut loopback, mut switch) = (Vec::new(), Vec::new());
+    let mut loopback = Vec::new();
+    let mut switch = Vec::new();
     for _ in 0..TURNS {
         loopback.extend(measure(&network, CLIENT, Ipv4Addr::LOCALHOST)?);
         switch.extend(measure(&network, SERVER, network.address(SERVER))?);

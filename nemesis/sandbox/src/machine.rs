@@ -69,7 +69,8 @@ impl Machine {
             SandboxKind::Cooperative => {}
         }
         if let Some(disk) = disk {
-            let (listener, root) = (machine.run(syncfs::intercept)?, disk.root().to_owned());
+            let listener = machine.run(syncfs::intercept)?;
+            let root = disk.root().to_owned();
             Builder::new().name("disk-syncfs".into()).spawn(move || syncfs::serve(listener, root))?;
         }
         Ok(machine)

@@ -267,7 +267,9 @@ impl<'a, I: Injector> Nemesis<'a, I> {
             if shows_leader && faults.injector.leader().is_none() {
                 return Awaited::Poll;
             }
-            let (nodes, members, before) = (nodes.clone(), topology.members(), before.clone());
+            let nodes = nodes.clone();
+            let members = topology.members();
+            let before = before.clone();
             Awaited::counters(move |now| {
                 nodes.iter().all(|&node| now.get("answers", Some(node)) > before.get("answers", Some(node)))
                     && members.iter().all(|&node| now.has_caught_up(node, &before))

@@ -56,7 +56,8 @@ impl Resolver<'_> {
                 }
             }
         }
-        let (mut ends, mut links) = (BTreeSet::new(), BTreeSet::new());
+        let mut ends = BTreeSet::new();
+        let mut links = BTreeSet::new();
         for link in named {
             let (sources, destinations) = match (&link.from, &link.to) {
                 (None, None) => unreachable!("the parser refuses a link without a node"),

@@ -41,7 +41,8 @@ pub(crate) fn inject(
     let choice = parse(text).expect("tests name faults that exist").remove(0);
     let fault = choice.fault;
     let targets = targets.iter().copied().map(NodeId).collect::<Vec<_>>();
-    let (mut active, mut rng) = (ActiveFault::default(), Rng::new(1, 1));
+    let mut active = ActiveFault::default();
+    let mut rng = Rng::new(1, 1);
     let params = choice.params.complete(fault.params, &mut rng);
     (
         fault.inject(

@@ -78,7 +78,8 @@ fn run(cluster: &mut TestCluster, steps: &str, stop_at_ms: u64) -> RunResult {
         now: Mutex::new(Duration::from_secs(77)),
         stop_at: Duration::from_millis(77_000 + stop_at_ms),
     };
-    let (mut lines, mut records) = (Vec::new(), Vec::new());
+    let mut lines = Vec::new();
+    let mut records = Vec::new();
     let result = actor::run(cluster, &pace, execution(&schedule(steps)), &mut |record| {
         let at = pace.now().as_millis() - 77_000;
         let action = match record.action {

@@ -81,7 +81,9 @@ impl FaultyDisk for TestDisk {
 
     fn lose_power(&self, _mode: Mode, _unsynced: Unsynced, _rng: &mut Rng) -> Losses {
         self.state().has_lost = true;
-        let (file, path, path_after) = (FileId(1), FILE.to_owned(), Some(FILE.to_owned()));
+        let file = FileId(1);
+        let path = FILE.to_owned();
+        let path_after = Some(FILE.to_owned());
         let lost = FileLoss { file, path, path_after, pages: 1, torn: 0, size_before: 9, size_after: 4 };
         Losses { files: vec![lost], ..Losses::default() }
     }
@@ -109,7 +111,8 @@ impl FaultyDisk for TestDisk {
     }
 
     fn look(&self, paths: &[String]) -> io::Result<Vec<Option<FileState>>> {
-        let (files, hash) = (self.files(), u64::from(self.state().byte));
+        let files = self.files();
+        let hash = u64::from(self.state().byte);
         Ok(paths.iter().map(|path| files.get(path).map(|&bytes| FileState { bytes, hash })).collect())
     }
 

@@ -201,7 +201,8 @@ fn pulse(cluster: &mut TestCluster, active: &mut ActiveFault, times: usize) {
 #[test]
 fn a_storm_restarts_exactly_the_targets_and_leaves_them_running() {
     let mut cluster = TestCluster::new(2);
-    let (first, other) = (cluster.pid(NodeId(2)), cluster.pid(NodeId(1)));
+    let first = cluster.pid(NodeId(2));
+    let other = cluster.pid(NodeId(1));
     let (receipt, mut active) = injected(&mut cluster, "restart-storm", &[2]);
     assert_outcome(&receipt, Outcome::Installed, "n2 waitid: signal 9 (SIGKILL)");
     let second = cluster.pid(NodeId(2));
@@ -253,7 +254,8 @@ fn slow_reduces_the_processor_time_of_exactly_the_targets() {
     let before = (ticks(&cluster, 1), ticks(&cluster, 2));
     // Both processes are busy, so without the fault they would use about the same CPU time.
     eventually("the progress of the other node", || ticks(&cluster, 1) - before.0 >= 40);
-    let (fast, slow) = (ticks(&cluster, 1) - before.0, ticks(&cluster, 2) - before.1);
+    let fast = ticks(&cluster, 1) - before.0;
+    let slow = ticks(&cluster, 2) - before.1;
     assert!(slow < fast, "n2 used {slow} ticks, n1 {fast}");
 
     let receipt = healed(&mut cluster, &mut active);

@@ -69,7 +69,8 @@ impl Appendix {
             text += &serde_json::to_string(&event).expect("an event has string keys only");
             text.push('\n');
         }
-        let (time, verdict) = (history.last_time(), json!(verdict));
+        let time = history.last_time();
+        let verdict = json!(verdict);
         let symptoms = serde_json::to_string(symptoms).expect("a symptom has string keys only");
         text + &format!(r#"{{"time":{time},"type":"verdict","verdict":{verdict},"symptoms":{symptoms}}}"#)
             + "\n"

@@ -410,14 +410,16 @@ impl HistoryBuilder {
 
     /// Adds the next event of a file in the format of harness.
     pub(super) fn add(&mut self, event: Event) -> Result<(), Malformed> {
-        let (name, line) = (&self.name, self.events.count + 2);
+        let name = &self.name;
+        let line = self.events.count + 2;
         let inconsistency = |field: &str, problem| Malformed {
             file: name.clone(),
             line,
             field: Some(field.to_owned()),
             problem,
         };
-        let (time, latest) = (event.time(), self.events.last_time);
+        let time = event.time();
+        let latest = self.events.last_time;
         if time < latest {
             return Err(inconsistency(
                 "time",

@@ -73,9 +73,12 @@ pub fn write_line(event: &Event) -> String {
             format!(r#""type":"{kind}","process":{process}{},{result}"#, optional("node", node))
         }
         Event::Fault { began, injection, fault, action, nodes, receipt, effect, .. } => {
-            let (injection, fault, action) =
-                (optional("injection", injection), to_json(fault), to_json(action));
-            let (nodes, effect, receipt) = (to_json(nodes), to_json(effect), to_json(receipt));
+            let injection = optional("injection", injection);
+            let fault = to_json(fault);
+            let action = to_json(action);
+            let nodes = to_json(nodes);
+            let effect = to_json(effect);
+            let receipt = to_json(receipt);
             format!(
                 r#""began":{began},"type":"fault"{injection},"fault":{fault},"action":{action},"nodes":{nodes},"effect":{effect},"receipt":{receipt}"#
             )
@@ -83,7 +86,8 @@ pub fn write_line(event: &Event) -> String {
         Event::UnexpectedExit { node, status, crash, cause, intent, log, .. } => {
             let cause = to_json(cause);
             let intent = to_json(intent);
-            let (status, log) = (to_json(status), to_json(log));
+            let status = to_json(status);
+            let log = to_json(log);
             format!(
                 r#""type":"unexpected-exit","node":"{node}","status":{status},"crash":{crash},"cause":{cause},"intent":{intent},"log":{log}"#
             )
@@ -102,7 +106,8 @@ pub fn write_line(event: &Event) -> String {
             format!(r#""began":{began},"type":"overload","slowdown":{slowdown}"#)
         }
         Event::Shortage { resource, free, nodes, .. } => {
-            let (resource, nodes) = (to_json(resource), to_json(nodes));
+            let resource = to_json(resource);
+            let nodes = to_json(nodes);
             format!(r#""type":"shortage","resource":{resource},"free":{free},"nodes":{nodes}"#)
         }
         Event::Stepped { stepping, .. } => format!(r#""type":"stepped","stepping":{}"#, to_json(stepping)),
@@ -354,8 +359,11 @@ fn read_event(line: &Line<'_>, kind: &str, time: Time) -> Result<Event, Malforme
 }
 
 fn read_fault(line: &Line<'_>, time: Time) -> Result<Event, Malformed> {
-    let (fault, action, nodes) = (line.field("fault")?, line.field("action")?, line.field("nodes")?);
-    let (receipt, began) = (line.field("receipt")?, read_began(line, time)?);
+    let fault = line.field("fault")?;
+    let action = line.field("action")?;
+    let nodes = line.field("nodes")?;
+    let receipt = line.field("receipt")?;
+    let began = read_began(line, time)?;
     let injection = line.optional("injection")?;
     let effect = line.field("effect")?;
     Ok(Event::Fault { time, began, injection, fault, action, nodes, receipt, effect })

@@ -40,7 +40,9 @@ impl History {
 
     /// Describes an operation with its values, for example `p0's read of 1`.
     pub fn phrase(&self, operation: &Operation) -> String {
-        let (process, values, label) = (operation.process.0, self.values(), operation.label());
+        let process = operation.process.0;
+        let values = self.values();
+        let label = operation.label();
         match (&operation.op, operation.reply()) {
             (_, Some(Reply::Read { value } | Reply::Dequeue { value })) => {
                 format!("{label} of {}", values.show(*value))

@@ -53,7 +53,8 @@ fn reason(receipt: &Receipt) -> String {
 }
 
 fn observation(observation: &Observation) -> String {
-    let (source, seen) = (observation.label(), &observation.seen);
+    let source = observation.label();
+    let seen = &observation.seen;
     match observation.node {
         Some(node) => format!("{source} of {node}: {seen}"),
         None if matches!(observation.source, Source::Nemesis | Source::Retry) => seen.clone(),

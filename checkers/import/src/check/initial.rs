@@ -93,7 +93,8 @@ pub(super) fn candidate(model: ModelName, history: &History) -> Option<Edn> {
     }
     // The first invocation of an update with each value, and the first completion of an update of each
     // object.
-    let (mut began, mut updated) = (FxHashMap::default(), FxHashMap::<_, EventIndex>::default());
+    let mut began = FxHashMap::default();
+    let mut updated = FxHashMap::<_, EventIndex>::default();
     for ValueUse { operation, key, value, .. } in accesses(history).filter(|access| !access.is_read) {
         began.entry((key, value)).or_insert(operation.invoke_event);
         if let Some(completed) = operation.reply().and(operation.complete_event) {

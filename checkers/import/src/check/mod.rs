@@ -101,8 +101,8 @@ pub fn judge(mut recording: Recording, options: &CheckOptions) -> Result<CheckOu
         && (options.model.is_some()
             || !stats.micro_ops.is_empty()
             || stats.functions.iter().any(|name| model.knows(name)));
-    let (warnings, reported) =
-        (std::mem::take(&mut recording.warnings), recording.results.as_ref().and_then(reported::summary));
+    let warnings = std::mem::take(&mut recording.warnings);
+    let reported = recording.results.as_ref().and_then(reported::summary);
     // The objects of the harness start empty.
     let can_guess = options.initial.is_none() && recording.workload.is_none();
     drop(recording);

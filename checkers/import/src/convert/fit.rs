@@ -47,7 +47,8 @@ pub(super) fn misfit(model: ModelName, operation: &RecordedOperation<'_>) -> Opt
 /// Returns whether the model can interpret the reply as a result of the request. The models check the results
 /// of reads.
 fn answers(model: ModelName, operation: &RecordedOperation<'_>, reply: &Edn) -> bool {
-    let (function, request) = (operation.function, &operation.request);
+    let function = operation.function;
+    let request = &operation.request;
     let confirms = || {
         let word = reply.word().unwrap_or_default();
         reply == request || *reply == Edn::Nil || word == "true" || word.eq_ignore_ascii_case("ok")

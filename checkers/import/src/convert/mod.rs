@@ -63,7 +63,8 @@ pub(crate) fn convert(
     let mut add = |event, line, is_final| {
         builder.import(event, line, is_final).expect("the events are paired and sorted");
     };
-    let (mut misfit, mut has_versions) = (recording.contradiction.clone(), false);
+    let mut misfit = recording.contradiction.clone();
+    let mut has_versions = false;
     let is_foreign = ForeignWorkload::of(stats).is_some();
     // The completions of the open operations by time, with their lines.
     let mut open = BTreeMap::new();
@@ -112,7 +113,8 @@ fn other(operation: &RecordedOperation<'_>, key: String) -> (Op, Completion) {
         RecordedOutcome::Ok(value) => Completion::Ok(Reply::Other { value: Box::new(value.clone()) }),
         outcome => without_reply(outcome),
     };
-    let (value, partial) = (operation.request.clone(), operation.partial.clone());
+    let value = operation.request.clone();
+    let partial = operation.partial.clone();
     (
         Op::Other(Box::new(OtherOp {
             function: operation.function.to_owned(),
@@ -166,7 +168,9 @@ impl Converter<'_> {
         operation: &RecordedOperation<'_>,
         key: &str,
     ) -> Option<(Op, Completion)> {
-        let (key, request, values) = (key.to_owned(), &operation.request, &mut self.values);
+        let key = key.to_owned();
+        let request = &operation.request;
+        let values = &mut self.values;
         let amount =
             |sign: i128| Some(Edn::Integer(sign * if *request == Edn::Nil { 1 } else { request.integer()? }));
         let op = match (object, operation.function) {
@@ -276,8 +280,8 @@ impl Converter<'_> {
     fn transaction(&mut self, operation: &RecordedOperation<'_>, outer: &str) -> Option<(Op, Completion)> {
         let accesses = accesses(operation)?;
         let has_results = operation.reply().is_some();
-        let (mut request, mut reply) =
-            (Vec::with_capacity(accesses.len()), Vec::with_capacity(accesses.len()));
+        let mut request = Vec::with_capacity(accesses.len());
+        let mut reply = Vec::with_capacity(accesses.len());
         for access in accesses {
             let key = match access.key.map(|inner| self.key(inner)) {
                 Some(inner) if operation.key.is_some() => format!("{outer}/{inner}"),

@@ -106,7 +106,10 @@ impl Recording {
         let in_chunk =
             |chunk: &[u8]| chunk.iter().fold(0_u8, |sum, byte| sum.wrapping_add((*byte == b'\n').into()));
         let lines = |bytes: &[u8]| bytes.chunks(128).map(|chunk| usize::from(in_chunk(chunk))).sum::<usize>();
-        let (mut bytes, mut line, mut begun, mut workload) = (Vec::new(), 1, None, None);
+        let mut bytes = Vec::new();
+        let mut line = 1;
+        let mut begun = None;
+        let mut workload = None;
         loop {
             // The part grows if one event is longer than it.
             let wanted = PART_BYTES.max(bytes.len() as u64);

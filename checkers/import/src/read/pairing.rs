@@ -180,7 +180,8 @@ impl Pairing {
                 None => self.first_process(client),
                 Some((process, None)) => process,
                 Some((_, Some(open))) => {
-                    let (name, new) = (self.names[client].clone(), self.new_process());
+                    let name = self.names[client].clone();
+                    let new = self.new_process();
                     if self.pairs[open].completion.is_some() {
                         self.note(Note::ContinuedAfterUnknown, invoked.line, || {
                             format!(
@@ -206,7 +207,8 @@ impl Pairing {
             self.unnamed.push(position);
             self.new_process()
         };
-        let (function, is_final) = (self.function(row), row.is_final);
+        let function = self.function(row);
+        let is_final = row.is_final;
         self.pairs.push(Pair { process, function, request: row.values, invoked, completion: None, is_final });
     }
 
@@ -237,7 +239,8 @@ impl Pairing {
     /// Returns the open operation that this completion of a client without a number completes. A completion
     /// repeats the request, except for the values that were unknown before.
     fn open_unnamed(&mut self, row: &Row) -> Option<usize> {
-        let (function, reply) = (self.function(row), self.store.get(row.values).0);
+        let function = self.function(row);
+        let reply = self.store.get(row.values).0;
         let same_function = |&open: &usize| self.pairs[open].function == function;
         let fits = |open: &usize| {
             same_function(open) && completes(&self.store.get(self.pairs[*open].request).0, &reply)
@@ -286,7 +289,8 @@ impl Pairing {
         let previous = self.idle_since.insert(process, completed);
         let invoked =
             EventPosition { time: previous.map_or(0, |moment| moment.time + 1), line: completed.line };
-        let (function, completion) = (self.function(row), Some((row.kind, row.values, completed)));
+        let function = self.function(row);
+        let completion = Some((row.kind, row.values, completed));
         self.pairs.push(Pair {
             process,
             function,

@@ -179,7 +179,8 @@ impl Recording {
         let (mut result, error, key_of_result) =
             completion.map_or((Edn::Nil, None, None), |(_, at, _)| self.store.get(at));
         let kind = completion.map(|(kind, ..)| kind);
-        let (mut has_other_key, mut has_version) = (key_of_result.is_some() && key_of_result != key, false);
+        let mut has_other_key = key_of_result.is_some() && key_of_result != key;
+        let mut has_version = false;
         for _ in 0..self.wrappers {
             let of_request = unwrap(&mut request).filter(|key| *key != Edn::Nil);
             let of_reply = unwrap(&mut result);

@@ -135,7 +135,8 @@ impl RowList {
         let mut reader = EdnReader::at_line(text, self.store.notation, line);
         let last_line = || line + text.lines().count().saturating_sub(1);
         loop {
-            let (used, before) = (text.len() - reader.rest().len(), (self.rows.len(), self.events));
+            let used = text.len() - reader.rest().len();
+            let before = (self.rows.len(), self.events);
             let mut start = reader.line();
             let failure = match self.next_event(&mut reader, &mut start) {
                 Ok(true) => continue,
@@ -207,8 +208,16 @@ impl RowList {
         // A wrong field counts only if the map is complete, because the file can end in the middle of a
         // field.
         let mut wrong = None;
-        let (mut kind, mut process, mut function, mut index, mut time) = (None, Edn::Nil, None, None, None);
-        let (mut value, mut error, mut key, mut is_final, mut is_test) = (None, None, None, false, false);
+        let mut kind = None;
+        let mut process = Edn::Nil;
+        let mut function = None;
+        let mut index = None;
+        let mut time = None;
+        let mut value = None;
+        let mut error = None;
+        let mut key = None;
+        let mut is_final = false;
+        let mut is_test = false;
         while !reader.accept('}')? {
             let name = reader.key()?;
             if reader.accept('}')? {
@@ -309,7 +318,8 @@ impl RowList {
             value.as_ref().filter(|(form, _)| matches!(form, Edn::Keyword(_))).map(|(_, text)| *text);
         let values = self.store.add([value.map(|(_, text)| text), after_value.as_deref().or(keyword), None]);
         let name = || Edn::Keyword(event.process.trim_start_matches(':').to_owned());
-        let (kind, function) = (event.kind, Some(self.store.function(event.function)));
+        let kind = event.kind;
+        let function = Some(self.store.function(event.function));
         let row =
             Row { line, index: None, client: None, kind, function, values, time: None, is_final: false };
         self.add(event.process.parse().map_or_else(|_| name(), Edn::Integer), row);

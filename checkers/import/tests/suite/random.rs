@@ -115,7 +115,8 @@ fn history(
     let count = 3 + rng.below(6);
     let mut moments = Vec::new();
     for operation in 0..count {
-        let (invoked, spread) = (rng.below(40), 1 + rng.below(20));
+        let invoked = rng.below(40);
+        let spread = 1 + rng.below(20);
         let effect = invoked + rng.below(spread);
         moments
             .extend([invoked, effect, effect + rng.below(spread)].into_iter().zip([operation; 3]).zip(0..3));
@@ -139,7 +140,8 @@ fn history(
             1 | 2 => Outcome::Unknown,
             _ => Outcome::Ok(reply),
         };
-        let (invoked, completed) = (moment(operation, 0), moment(operation, 2));
+        let invoked = moment(operation, 0);
+        let completed = moment(operation, 2);
         operations.push(Generated { function, request, outcome, invoked, completed, more: String::new() });
     }
     if rng.below(3) > 0 {
@@ -160,7 +162,8 @@ fn falsify(rng: &mut SeededRng, operations: &mut [Generated]) {
         return;
     }
     let mut pick = || rng.below(replies.len() as u64) as usize;
-    let (changed, other) = (pick(), pick());
+    let changed = pick();
+    let other = pick();
     let other = replies[other].clone();
     let reply = &mut *replies[changed];
     *reply = match reply {
@@ -182,7 +185,8 @@ fn compare(
     initial: Option<&str>,
     request: impl Fn(&mut SeededRng, u64) -> (&'static str, Edn),
 ) {
-    let (mut valid, mut invalid) = (0, 0);
+    let mut valid = 0;
+    let mut invalid = 0;
     for seed in 0..cases() {
         let operations = history(&mut SeededRng::new(seed), start, &request);
         // Dividing the times makes some of them equal, and such operations are concurrent.
@@ -191,10 +195,8 @@ fn compare(
                 operations.iter().filter(|operation| operation.outcome != Outcome::Fail).map(|operation| {
                     let ret =
                         if let Outcome::Ok(reply) = &operation.outcome { Some(reply.clone()) } else { None };
-                    let (op, returned) = (
-                        (operation.function.to_owned(), operation.request.clone()),
-                        operation.completed / divisor,
-                    );
+                    let op = (operation.function.to_owned(), operation.request.clone());
+                    let returned = operation.completed / divisor;
                     ModelCall {
                         id: 0,
                         op,

@@ -37,7 +37,8 @@ fn every_format_is_read() {
     ];
     let maps = [edn[0], edn[1], read[0], read[1]];
     let json = |text: &str| {
-        let (mut json, mut rest) = (String::new(), text);
+        let mut json = String::new();
+        let mut rest = text;
         while let Some((before, after)) = rest.split_once(':') {
             let end = after.find([' ', ',', '}']).expect("a keyword ends");
             json += &format!("{before}\"{}\"", &after[..end]);
@@ -170,7 +171,8 @@ fn every_result_is_judged_or_named_as_not_checked() {
     use ModelName::{FifoQueue, Lock, Register, SetFull, UnorderedQueue};
     use Verdict::{Invalid, Unknown, Valid};
     type Case<'a> = (ModelName, &'a [(&'a str, &'a str, &'a str)], Verdict, &'a str);
-    let (one, two) = (("enqueue", "1", "1"), ("enqueue", "2", "2"));
+    let one = ("enqueue", "1", "1");
+    let two = ("enqueue", "2", "2");
     let cases: &[Case<'_>] = &[
         (FifoQueue, &[one, two, ("drain", "nil", "[1 2]")], Valid, ""),
         (FifoQueue, &[one, two, ("drain", "nil", "[2 1]")], Invalid, "wrong order"),
@@ -288,7 +290,8 @@ fn no_combination_of_values_and_models_panics() {
         let mut text = String::new();
         for _ in 0..2 + below(8) {
             let kind = ["invoke", "invoke", "ok", "ok", "fail", "info"][below(6)];
-            let (function, value) = (functions[below(functions.len())], values[below(values.len())]);
+            let function = functions[below(functions.len())];
+            let value = values[below(values.len())];
             text += &format!("{{:process {}, :type :{kind}, :f :{function}, :value {value}}}\n", below(3));
         }
         let recording = Recording::parse(&text, "h").expect("a history");

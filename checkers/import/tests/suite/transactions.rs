@@ -23,7 +23,8 @@ fn recording(lines: &[&[(u32, &str)]]) -> String {
 }
 
 fn assess(text: &str, level: Level) -> CheckOutcome {
-    let (model, level) = (Some(ModelName::ListAppend), Some(level));
+    let model = Some(ModelName::ListAppend);
+    let level = Some(level);
     let recording = Recording::parse(text, "history").expect("a history");
     import::judge(recording, &CheckOptions { model, level, ..CheckOptions::default() })
         .expect("the options fit")

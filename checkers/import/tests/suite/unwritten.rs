@@ -27,7 +27,8 @@ fn update(function: &'static str, value: String) -> Operation {
 /// read.
 fn operations(model: ModelName, rng: &mut SeededRng) -> Vec<Operation> {
     let mut store: BTreeMap<u64, VecDeque<u64>> = BTreeMap::new();
-    let (keys, repeats) = (1 + rng.below(3), rng.one_in(2));
+    let keys = 1 + rng.below(3);
+    let repeats = rng.one_in(2);
     let operation = |number: u64| {
         let key = rng.below(keys);
         let read = |function, request: String, reply: &dyn Fn(&[u64]) -> String, values: &[u64]| {

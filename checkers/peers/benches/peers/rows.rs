@@ -273,10 +273,8 @@ impl Cell {
                 match reference {
                     Cell::Measured(reference) if !std::ptr::eq(reference, measured) => {
                         let times = |theirs: f64, reference: f64| significant(theirs / reference.max(1.0));
-                        let (slower, larger) = (
-                            times(measured.time_ns, reference.time_ns),
-                            times(measured.bytes, reference.bytes),
-                        );
+                        let slower = times(measured.time_ns, reference.time_ns);
+                        let larger = times(measured.bytes, reference.bytes);
                         format!("{figures} ({slower} ×, {larger} ×)")
                     }
                     // A history of a million operations needs more memory than judging it, so show the total

@@ -168,7 +168,8 @@ impl Stages {
             }
             let block = values.len();
             values.push(Some(root));
-            let (mut value, mut stage) = (root, 0);
+            let mut value = root;
+            let mut stage = 0;
             stages.insert(Some(value), (block, stage));
             // Each value has one writer, so a chain of compare-and-sets that starts at a plain write cannot
             // form a cycle.
@@ -295,8 +296,8 @@ impl BlockReason {
                 )]
             }
             BlockReason::BackInBlock { earlier_value, later_value, .. } => {
-                let (earlier, later) =
-                    (Values::default().show(*earlier_value), Values::default().show(*later_value));
+                let earlier = Values::default().show(*earlier_value);
+                let later = Values::default().show(*later_value);
                 vec![format!(
                     "but {earlier} replaced {later} by compare-and-set, and no operation wrote {later} again"
                 )]

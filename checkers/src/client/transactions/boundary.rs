@@ -27,7 +27,9 @@ impl Boundary {
     /// Determines the boundary for transactions that violate the level `violated`. The verdict is already
     /// known, so this search gets only a small share of the work.
     pub(super) fn of(transactions: &Transactions, violated: Level, budget: Budget) -> Boundary {
-        let (mut satisfied, mut refuted, mut undecided) = (Vec::new(), vec![violated], Vec::new());
+        let mut satisfied = Vec::new();
+        let mut refuted = vec![violated];
+        let mut undecided = Vec::new();
         let mut open: Vec<Level> =
             Level::all().filter(|level| !level.is_guarantee() && !level.implies(violated)).collect();
         let mut left = (budget.configurations / 2 + work(budget, transactions) / 16)

@@ -160,15 +160,16 @@ impl Builder<'_> {
             return;
         }
         for transaction in 0..self.transactions.list.len() {
-            let (start, commit) =
-                (self.dependencies.start(transaction), self.dependencies.commit(transaction));
+            let start = self.dependencies.start(transaction);
+            let commit = self.dependencies.commit(transaction);
             self.add(start, commit, Label::Link, visible);
         }
     }
 
     /// Adds the order of two versions of a key.
     fn add_pair(&mut self, earlier: VersionId, later: VersionId) {
-        let (from, writer) = (self.commit(earlier), self.observed.versions[later].writer);
+        let from = self.commit(earlier);
+        let writer = self.observed.versions[later].writer;
         if self.observed.versions[earlier].writer == writer {
             return;
         }
@@ -307,7 +308,8 @@ impl Builder<'_> {
             if !self.observed.took_effect[index] {
                 continue;
             }
-            let (start, commit) = (self.dependencies.start(index), self.dependencies.commit(index));
+            let start = self.dependencies.start(index);
+            let commit = self.dependencies.commit(index);
             if sessions.own_writes || sessions.writes_in_order {
                 let next = self.helper();
                 if let Some(before) = made.insert(transaction.process, next) {

@@ -109,7 +109,8 @@ impl Explainer<'_> {
         }
         let number = |transaction| edges.iter().position(|edge| edge.from == transaction).unwrap_or_default();
         for &position in &shown {
-            let (this, next) = (position + 1, (position + 1) % edges.len() + 1);
+            let this = position + 1;
+            let next = (position + 1) % edges.len() + 1;
             let reason = self.reason(&edges[position], &number);
             text.push(if position == last {
                 format!("however, T{this} < T{next}, because {reason}: a contradiction")
@@ -125,13 +126,15 @@ impl Explainer<'_> {
     }
 
     fn reason(&self, edge: &CycleEdge<Dependency>, number: &dyn Fn(TransactionId) -> usize) -> String {
-        let (this, next) = (number(edge.from) + 1, number(edge.to) + 1);
+        let this = number(edge.from) + 1;
+        let next = number(edge.to) + 1;
         let key = |version: VersionId| &self.transactions.keys[self.observed.versions[version].key];
         let value = |version: VersionId| self.value(self.observed.versions[version].value);
         match edge.reason {
             Dependency::WriteWrite { earlier, later } => {
                 let key = key(later);
-                let (earlier_value, later_value) = (value(earlier), value(later));
+                let earlier_value = value(earlier);
+                let later_value = value(later);
                 if self.observed.was_read(later) || !self.observed.was_read(earlier) {
                     format!(
                         "T{next} appended {later_value} to {key} after T{this} had appended {earlier_value}"
@@ -170,7 +173,8 @@ impl Explainer<'_> {
     /// Describes a transaction as a table row, for example
     /// `T1 = p0 n1: append x 1, r y []  0.900 s – 1.000 s  (lines 2, 3)`.
     fn line(&self, number: usize, index: TransactionId) -> String {
-        let (operation, values) = (self.operation(index), self.history.values());
+        let operation = self.operation(index);
+        let values = self.history.values();
         let node = operation.node.map_or_else(String::new, |node| format!(" {node}"));
         let micro_ops = match (&operation.op, operation.reply()) {
             (_, Some(Reply::Txn { ops })) | (Op::Txn { ops }, _) => values.micro_ops(ops),
@@ -182,7 +186,8 @@ impl Explainer<'_> {
             (op, None) => format!("{} on {}", values.request(op), op.key().unwrap_or_default()),
         };
         let failed = if operation.failed() { ", failed" } else { "" };
-        let (period, lines) = (self.history.period(operation), self.history.lines(operation));
+        let period = self.history.period(operation);
+        let lines = self.history.lines(operation);
         format!(
             "  T{} = p{}{node}: {}{failed}  {period}({lines}){}",
             number + 1,

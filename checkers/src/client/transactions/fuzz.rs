@@ -40,7 +40,8 @@ fn history(seed: u64) -> Transactions {
     let mut transactions = Transactions { keys: vec!["x".into(), "y".into()], ..Transactions::default() };
     let mut fresh = 0;
     let mut states = vec![State::default()];
-    let (stale, split) = (rng.below(5), rng.below(3));
+    let stale = rng.below(5);
+    let split = rng.below(3);
     let count = 2 + rng.below(4).max(rng.below(4));
     for index in 0..count {
         let mut state = states.last().expect("there is an initial state").clone();
@@ -81,7 +82,8 @@ fn history(seed: u64) -> Transactions {
             states.push(state);
         }
         let moment = |time: usize| time as u64;
-        let (invoked, returned) = (20 * (index + 3) - rng.below(50), 20 * (index + 3) + rng.below(50));
+        let invoked = 20 * (index + 3) - rng.below(50);
+        let returned = 20 * (index + 3) + rng.below(50);
         transactions.list.push(Transaction {
             process: 0,
             operation: 0,
@@ -223,7 +225,8 @@ fn broken_rules_are_detected() {
         let level: Level = level.parse().expect("the level exists");
         (0..20_000).any(|seed| {
             let transactions = history(seed);
-            let (mut rules, mut isolation) = (LevelRules::of(level), level.isolation);
+            let mut rules = LevelRules::of(level);
+            let mut isolation = level.isolation;
             breaks(&mut rules, &mut isolation, &mut Observations::default());
             let mut observed = Observations::of(&transactions, isolation);
             breaks(&mut rules, &mut isolation, &mut observed);

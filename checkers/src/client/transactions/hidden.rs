@@ -100,7 +100,8 @@ pub(super) fn find(
         // One cycle is enough to refute the level.
         let mut unlimited = u64::MAX;
         let limit = if cycles.is_empty() { &mut unlimited } else { &mut *work };
-        let (reader, writer) = (observed.reads[read].reader, writer(version));
+        let reader = observed.reads[read].reader;
+        let writer = writer(version);
         let end = dependencies.tested[read].expect("the read was tested");
         let visible = |_, edge: Edge| edge.visible;
         let start = dependencies.commit(writer);

@@ -15,7 +15,8 @@ pub(super) fn satisfies(transactions: &Transactions, level: Level) -> bool {
         let all = transactions.list.iter().enumerate();
         all.filter(move |(_, txn)| txn.outcome == outcome).map(|(index, _)| index).collect::<Vec<usize>>()
     };
-    let (committed, unknown) = (of_outcome(CommitOutcome::Committed), of_outcome(CommitOutcome::Unknown));
+    let committed = of_outcome(CommitOutcome::Committed);
+    let unknown = of_outcome(CommitOutcome::Unknown);
     (0..1_u32 << unknown.len()).any(|chosen| {
         let took_effect =
             (0..unknown.len()).filter(|place| chosen >> place & 1 == 1).map(|place| unknown[place]);
@@ -95,13 +96,14 @@ impl<'a> CommitOrder<'a> {
     }
 
     fn precedes_in_session(&self, a: usize, b: usize) -> bool {
-        let (a, b) = (self.order[a], self.order[b]);
+        let a = self.order[a];
+        let b = self.order[b];
         self.transactions.list[a].process == self.transactions.list[b].process && a < b
     }
 
     fn must_precede(&self, a: usize, b: usize) -> bool {
-        let (first, second) =
-            (&self.transactions.list[self.order[a]], &self.transactions.list[self.order[b]]);
+        let first = &self.transactions.list[self.order[a]];
+        let second = &self.transactions.list[self.order[b]];
         let in_real_time = first.returned().is_some_and(|returned| returned < second.invoked);
         match (self.level.isolation, self.level.order) {
             (Isolation::MonotonicReads | Isolation::WritesFollowReads, _) | (_, Order::None) => false,

@@ -68,7 +68,8 @@ pub(super) fn find_violations(
         (Some(Decision::Forbidden(cycle)), _) => Some(cycle),
         (Some(Decision::Allowed), None) => return Ok((Vec::new(), 0)),
         (Some(Decision::Allowed), Some(&(key, value))) => {
-            let (value, key) = (explainer.value(value), &transactions.keys[key]);
+            let value = explainer.value(value);
+            let key = &transactions.keys[key];
             return Err(format!(
                 "{value} was appended to {key} more than once; the order of a list is only known if its elements are unique"
             ));

@@ -113,7 +113,8 @@ impl<'h> Watched<'h> {
 
     /// Checks that the revisions of a reply increase, beginning with the requested revision.
     fn disorder(&self, batch: &Batch<'_>) -> Option<WatchViolation> {
-        let (client, from) = (client(batch.watch), batch.from);
+        let client = client(batch.watch);
+        let from = batch.from;
         if let Some(old) = batch.events.iter().find(|event| event.revision < from) {
             let text = format!(
                 "{client} expected revision {from} or later, but received revision {}, {old}",
@@ -127,7 +128,8 @@ impl<'h> Watched<'h> {
             ));
         }
         let at = batch.events.windows(2).position(|pair| pair[1].revision <= pair[0].revision)?;
-        let (before, event) = (batch.events[at].revision, &batch.events[at + 1]);
+        let before = batch.events[at].revision;
+        let event = &batch.events[at + 1];
         let (kind, how) = match batch.events[..=at].contains(event) {
             true => (DUPLICATED, "twice".to_owned()),
             false => (REORDERED, format!("after revision {before}")),
@@ -141,7 +143,9 @@ impl<'h> Watched<'h> {
         let known = self.log.range(batch.from..=batch.until).map(|(_, known)| *known);
         let ((expected, witness), event) =
             known.zip(batch.events).find(|((known, _), event)| known != event)?;
-        let (client, other, revision) = (client(batch.watch), client(witness), expected.revision);
+        let other = client(witness);
+        let client = client(batch.watch);
+        let revision = expected.revision;
         if revision == event.revision {
             let text =
                 format!("at revision {revision}, {client} received {event}, but {other} received {expected}");

@@ -121,7 +121,8 @@ fn reordered(
     (second, later): Located<'_>,
 ) -> Option<WatchViolation> {
     (first > second).then(|| {
-        let ((one, watch), (other, other_watch)) = (watched.log[&first], watched.log[&second]);
+        let (one, watch) = watched.log[&first];
+        let (other, other_watch) = watched.log[&second];
         let text = format!(
             "{one} was acknowledged before {other} began, but their revisions are {first} and {second}"
         );
@@ -154,7 +155,8 @@ struct RevisionOrder<'h> {
 impl<'h> RevisionOrder<'h> {
     fn of(mut writes: Vec<Located<'h>>) -> Self {
         writes.sort_by_key(|(revision, _)| *revision);
-        let (mut acknowledged, mut invoked) = (BTreeMap::new(), BTreeMap::new());
+        let mut acknowledged = BTreeMap::new();
+        let mut invoked = BTreeMap::new();
         for &(revision, write) in writes.iter().rev().filter(|(_, write)| write.reply().is_some()) {
             if acknowledged.first_key_value().is_none_or(|(time, _)| ended(write) < *time) {
                 acknowledged.insert(ended(write), (revision, write));

@@ -267,7 +267,8 @@ fn cut_links(cut: &BTreeSet<(NodeId, NodeId)>) -> String {
     let senders_to =
         |node| BTreeSet::from_iter(cut.iter().filter(|&&(_, to)| to == node).map(|&(from, _)| from));
     if let Some(&(one, other)) = cut.first() {
-        let (near, far) = (senders_to(other), senders_to(one));
+        let near = senders_to(other);
+        let far = senders_to(one);
         let is_split = near.is_disjoint(&far)
             && cut.len() == 2 * near.len() * far.len()
             && near.iter().all(|&node| senders_to(node) == far)

@@ -137,7 +137,8 @@ impl<'a> Picture<'a> {
         let visible = intervals.iter().filter(|interval| interval.touches(from, until)).take(EVENTS_MAX);
         let mut lanes = Lanes::default();
         for interval in visible {
-            let (left, right) = (self.scale.place(interval.from), self.scale.place(interval.until));
+            let left = self.scale.place(interval.from);
+            let right = self.scale.place(interval.until);
             let label = format!("{}{}", interval.node, interval.term_after(" · term "));
             let lane = lanes.take(left, right.max(left + width_of(&label) + 8.0));
             let y = self.y + lane as f64 * ROW;

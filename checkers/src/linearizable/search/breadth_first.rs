@@ -203,7 +203,8 @@ impl<'d, 'a, M: Model> Sets<'d, 'a, M> {
     }
 
     fn remember_longest(&mut self) {
-        let (visited, current) = (self.visited.iter().last(), self.current.iter().last());
+        let visited = self.visited.iter().last();
+        let current = self.current.iter().last();
         if let Some(row) = visited.or(current) {
             self.longest = self.trails.order(trail_of(row));
         }
@@ -232,7 +233,8 @@ impl<'d, 'a, M: Model> Sets<'d, 'a, M> {
             // Add the pure call to every configuration in which the model allows the call. Adding a pure call
             // early is sound, because in every valid order, the call can be moved forward to this position.
             // The pure call does not change the state, and no remaining call has to come before it.
-            let (dense, trails) = (self.dense, &mut self.trails);
+            let dense = self.dense;
+            let trails = &mut self.trails;
             for row in self.current.iter_mut() {
                 if dense.after(state_of(row), index).is_some() {
                     add(row, slot);

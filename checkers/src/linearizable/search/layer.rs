@@ -167,9 +167,11 @@ impl Layer {
         if state_of(old) == DEAD {
             return false;
         }
-        let (mut old_subsumes, mut new_subsumes) = (true, true);
+        let mut old_subsumes = true;
+        let mut new_subsumes = true;
         for word in 0..self.words {
-            let (old, new) = (old[word + 1], row[word + 1]);
+            let old = old[word + 1];
+            let new = row[word + 1];
             if !masks.ignore_pure {
                 let pure = masks.pure[word];
                 old_subsumes &= new & !old & pure == 0;

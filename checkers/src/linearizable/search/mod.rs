@@ -104,8 +104,8 @@ pub(crate) fn search_by<M: Model>(
     let mut depth_first: Option<DepthFirst<'_, '_, M>> = None;
     // An engine that has used up its budget stops in the middle of a step, and must not get another turn.
     let start = |is_used| if is_used { TurnResult::Searching } else { TurnResult::OutOfBudget };
-    let (mut depth_turn, mut sets_turn) =
-        (start(engine != Engine::Sets), start(engine != Engine::DepthFirst));
+    let mut depth_turn = start(engine != Engine::Sets);
+    let mut sets_turn = start(engine != Engine::DepthFirst);
     let mut delayed_turn = start(engine == Engine::All);
     loop {
         let is_decided = |turn: &TurnResult| matches!(turn, TurnResult::Found(_) | TurnResult::Refuted);

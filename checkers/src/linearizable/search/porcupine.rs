@@ -210,7 +210,8 @@ impl<'d, 'a, M: Model> DepthFirst<'d, 'a, M> {
 
     fn push(&mut self, call: u32, state: u32, eager: bool) {
         for entry in [2 * call, 2 * call + 1] {
-            let (before, after) = (self.prev[entry as usize], self.next[entry as usize]);
+            let before = self.prev[entry as usize];
+            let after = self.next[entry as usize];
             self.next[before as usize] = after;
             if after != NONE {
                 self.prev[after as usize] = before;
@@ -234,7 +235,8 @@ impl<'d, 'a, M: Model> DepthFirst<'d, 'a, M> {
             // Insert the two list entries of the call in the reverse order of their removal. Then both
             // neighbors of an entry are in the linked list when the entry is inserted.
             for entry in [2 * call + 1, 2 * call] {
-                let (before, after) = (self.prev[entry as usize], self.next[entry as usize]);
+                let before = self.prev[entry as usize];
+                let after = self.next[entry as usize];
                 self.next[before as usize] = entry;
                 if after != NONE {
                     self.prev[after as usize] = entry;

@@ -46,7 +46,8 @@ pub(super) fn overwritten<M: Model>(held: Held, calls: &[ModelCall<M>]) -> Optio
             continue;
         }
         let view = M::register_view(&call.op, call.ret.as_ref());
-        let (invoked, returned) = (at(call.invoked), call.returned.map_or(NEVER, at));
+        let invoked = at(call.invoked);
+        let returned = call.returned.map_or(NEVER, at);
         let written = match view {
             RegisterView::Opaque => return None,
             RegisterView::Clear => Some(None),

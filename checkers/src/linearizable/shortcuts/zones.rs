@@ -424,7 +424,8 @@ impl<'a, M: Model> ZoneBlocks<'a, M> {
         let mut ends = Vec::new();
         for zone in [a, b] {
             let mut current = zone.root;
-            let (mut found_first, mut found_last) = (false, false);
+            let mut found_first = false;
+            let mut found_last = false;
             while current != NONE {
                 let stage = &self.stages[current as usize];
                 if !found_first && stage.first_return == zone.first_return {

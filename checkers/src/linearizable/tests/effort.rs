@@ -155,12 +155,15 @@ fn every_engine_and_reduction_halves_the_work_on_some_history() {
     };
     // Reads that change between two values more often than the writes without a reply allow.
     let call = |id: usize| {
-        let (key, value, time) = (String::new(), id as u64 % 2, 2 * id as u64);
+        let key = String::new();
+        let value = id as u64 % 2;
+        let time = 2 * id as u64;
         let ret = (id >= 12).then_some(Reply::Read { value: Some(value) });
         let op = if ret.is_some() { Op::Read { key } } else { Op::Write { key, value } };
         ModelCall { id, op, returned: ret.is_some().then_some(time + 1), ret, invoked: time }
     };
-    let (few, many) = (stale(600, 10, 10, None), stale(300, 8, 10, Some(30)));
+    let few = stale(600, 10, 10, None);
+    let many = stale(300, 8, 10, Some(30));
     let all = Reductions::ALL;
     for (calls, engine, reductions) in [
         (few.clone(), Engine::All, all.without(EagerPure)),

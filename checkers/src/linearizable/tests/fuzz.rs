@@ -103,7 +103,8 @@ fn history(seed: u64, operations_max: u64) -> Vec<ModelCall<Cell>> {
     // For each client, its open call, and the reply if the call has taken effect.
     let mut open: Vec<Option<(usize, Option<CellReply>)>> = vec![None; clients];
     let mut lost: Vec<usize> = Vec::new();
-    let (mut time, mut fresh) = (0, 0);
+    let mut time = 0;
+    let mut fresh = 0;
     while calls.len() < operations || open.iter().any(Option::is_some) {
         time += u64::from(rng.below(4) > 0);
         if !lost.is_empty() && rng.below(4) == 0 {
@@ -117,7 +118,8 @@ fn history(seed: u64, operations_max: u64) -> Vec<ModelCall<Cell>> {
                     fresh += 1;
                     if unique { fresh } else { 1 + rng.below(values) }
                 };
-                let (first, second) = (value(), value());
+                let first = value();
+                let second = value();
                 let op = match rng.below(if deletes { 8 } else { 7 }) {
                     0..=2 => CellOp::Read,
                     3 | 4 => CellOp::Write(first),
@@ -220,7 +222,8 @@ const ENGINES: [Engine; 3] = [Engine::DepthFirst, Engine::Sets, Engine::All];
 
 #[test]
 fn without_reductions_the_engines_agree_with_brute_force() {
-    let (mut illegal, mut refuted_by_zones) = (0, 0);
+    let mut illegal = 0;
+    let mut refuted_by_zones = 0;
     let histories = crate::cases(20_000);
     for seed in 0..histories {
         let calls = history(seed, 7);

@@ -48,7 +48,8 @@ pub(super) fn all<'a>(run: &Conditions<'a>) -> Vec<Answer<'a>> {
 /// Returns the grant that a candidate has logged, unless the state of the voter has changed since the
 /// request.
 fn received_grant<'a>(run: &Conditions<'a>, voter: NodeId, place: Place<'a>) -> Option<Answer<'a>> {
-    let (candidate, at) = (place.node(), run.evidence.time(place));
+    let candidate = place.node();
+    let at = run.evidence.time(place);
     let round = run.events().latest(candidate, ElectionEvent::PreVote, at)?;
     let state = run.events().node(voter)?.before(at).filter(|state| state.at < round.at)?;
     Some(Answer { voter, candidate, kind: PreVoteAnswer::Granted, event: NodeEvent { place, at, ..*state } })

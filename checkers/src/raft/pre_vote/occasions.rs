@@ -11,7 +11,8 @@ use crate::raft::voters::booted_at;
 /// Returns how often each occasion arose after the boot, by the name under which a suite requires it.
 pub(super) fn count(run: &Conditions<'_>, answers: &[Answer<'_>]) -> [(&'static str, usize); 3] {
     let booted_at = booted_at(run.evidence);
-    let (mut to_former_leaders, mut to_others) = (0, 0);
+    let mut to_former_leaders = 0;
+    let mut to_others = 0;
     for answer in answers.iter().filter(|answer| answer.kind == PreVoteAnswer::Granted) {
         let Some(tenure) = run.events().last_tenure(answer.event.at) else { continue };
         if answer.event.at < booted_at {

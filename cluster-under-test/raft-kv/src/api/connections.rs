@@ -90,7 +90,8 @@ fn open(stream: TcpStream, handler: Handler, limits: Limits) -> LimitedConnectio
     let idle_since = Arc::new(Mutex::new(Some(Instant::now())));
     let request_state = Arc::clone(&idle_since);
     let service = service_fn(move |request| {
-        let (request_state, answer) = (Arc::clone(&request_state), handler(request));
+        let request_state = Arc::clone(&request_state);
+        let answer = handler(request);
         *request_state.lock().expect(UNPOISONED) = None;
         async move {
             let answer = answer.await;

@@ -148,7 +148,8 @@ impl Gateway {
         may_write: bool,
         respond: impl FnOnce(HeaderIds, T) -> Response + Send + 'static,
     ) -> (oneshot::Sender<T>, PendingReply) {
-        let ((reply, replied), identity) = (oneshot::channel(), self.identity);
+        let (reply, replied) = oneshot::channel();
+        let identity = self.identity;
         let response = Box::pin(async move {
             match replied.await {
                 Ok(reply) => respond(identity, reply),

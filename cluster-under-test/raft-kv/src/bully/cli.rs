@@ -53,8 +53,8 @@ fn start(cli: BullyCli) -> io::Result<()> {
     let listen_peers = settings.peers.get(&cli.node.id).copied();
     let listen_peers = listen_peers.ok_or_else(|| io::Error::other("--peers does not contain this node"))?;
     tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(async {
-        let (clients, peers) =
-            (TcpListener::bind(cli.node.listen_client).await?, TcpListener::bind(listen_peers).await?);
+        let clients = TcpListener::bind(cli.node.listen_client).await?;
+        let peers = TcpListener::bind(listen_peers).await?;
         run(settings, clients, peers).await
     })
 }

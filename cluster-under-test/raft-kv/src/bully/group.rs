@@ -126,7 +126,8 @@ impl BullyNode {
         let status = GroupStatus::Halted { by: settings.id };
         let mut state = BullyState { status, group: 0, members: BTreeSet::new(), kv: Kv::default(), trace };
         state.write_trace(crate::trace::boot(&Recovered::default(), 0));
-        let (peers, requests) = (Peers::new(&settings), Peers::new(&settings));
+        let peers = Peers::new(&settings);
+        let requests = Peers::new(&settings);
         Self { settings, peers, requests, state: Mutex::new(state), writing: tokio::sync::Mutex::default() }
     }
 

@@ -79,7 +79,8 @@ pub(crate) async fn run(
     clients: TcpListener,
     listener: TcpListener,
 ) -> io::Result<()> {
-    let (mut terminate, mut interrupt) = (signal(SignalKind::terminate())?, signal(SignalKind::interrupt())?);
+    let mut terminate = signal(SignalKind::terminate())?;
+    let mut interrupt = signal(SignalKind::interrupt())?;
     let trace = match &settings.trace {
         Some(path) => TraceWriter::open(path, settings.id)?,
         None => TraceWriter::none(settings.id),
@@ -139,7 +140,9 @@ fn status(node: &BullyNode) -> Status {
     let role = if leader == Some(node.settings.id) { Role::Leader } else { Role::Follower };
     // A Bully node has no log, so its status reports the revision of the store instead of log indexes.
     let applied = revision.cast_unsigned();
-    let (commit_index, applied_index, size_bytes) = (applied, applied, state.kv.size_bytes());
+    let commit_index = applied;
+    let applied_index = applied;
+    let size_bytes = state.kv.size_bytes();
     Status {
         role,
         term,

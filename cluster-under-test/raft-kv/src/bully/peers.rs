@@ -65,10 +65,12 @@ impl Peers {
         nodes: impl Iterator<Item = NodeId>,
         call: &PeerRequest,
     ) -> BTreeMap<NodeId, PeerReply> {
-        let (reply_timeout, message) = (self.reply_timeout, encode(call));
+        let reply_timeout = self.reply_timeout;
+        let message = encode(call);
         let mut asked = JoinSet::new();
         for node in nodes {
-            let (peer, message) = (Arc::clone(&self.peers[&node]), message.clone());
+            let peer = Arc::clone(&self.peers[&node]);
+            let message = message.clone();
             asked.spawn(
                 async move { Some((node, timeout(reply_timeout, peer.ask(message)).await.ok()?.ok()?)) },
             );

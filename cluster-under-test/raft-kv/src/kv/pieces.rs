@@ -143,7 +143,8 @@ mod tests {
             first in 0..3_000_u16,
             length in 0..3_000_u16,
         ) {
-            let (mut pieces, mut map) = (SharedPieces::default(), BTreeMap::new());
+            let mut pieces = SharedPieces::default();
+            let mut map = BTreeMap::new();
             for (version, (number, puts)) in (0..).zip(changes) {
                 let key = key(number);
                 if puts {

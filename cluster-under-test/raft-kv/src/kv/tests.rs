@@ -35,7 +35,9 @@ fn show(kv: &Kv, key: &str, range_end: &str) -> Vec<String> {
     kvs.iter()
         .map(|(key, e)| {
             let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
-            let (c, m, v) = (e.create_revision, e.mod_revision, e.version);
+            let c = e.create_revision;
+            let m = e.mod_revision;
+            let v = e.version;
             format!("{}={} c{c} m{m} v{v}", text(key), text(&e.value))
         })
         .collect()
@@ -147,7 +149,8 @@ fn a_failed_compare_and_set_returns_the_value_seen() {
 
 #[test]
 fn a_salt_changes_the_digest_and_nothing_that_a_client_sees() {
-    let (mut plain, mut salted) = (Kv::default(), Kv::default());
+    let mut plain = Kv::default();
+    let mut salted = Kv::default();
     let outcome = plain.apply(&Txn::only(put("a", "1")), 0);
     assert_eq!(salted.apply(&Txn::only(put("a", "1")), 7), outcome);
     assert_eq!(show(&plain, "a", ""), show(&salted, "a", ""));

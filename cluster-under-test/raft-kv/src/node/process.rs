@@ -135,7 +135,8 @@ fn start(
         Some(path) => ArmedFailpoints::watch(path, open_trace()?),
     };
     let storage = storage.with_failpoints(failpoints.clone());
-    let (files, persisted) = (storage.files().clone(), report.clone());
+    let files = storage.files().clone();
+    let persisted = report.clone();
     let writer = Writer::start(storage, move |outcome| {
         let _ = persisted.send(outcome.map(|seq| Input::Persisted { seq }));
     })
@@ -189,7 +190,8 @@ impl Host for ProcessHost {
     }
 
     fn take_snapshot(&mut self, job: SnapshotJob) {
-        let (files, report) = (self.files.clone(), self.report.clone());
+        let files = self.files.clone();
+        let report = self.report.clone();
         self.snapshot_task = Some(spawn_blocking(move || drop(report.send(job.run(&files)))));
     }
 

@@ -54,7 +54,8 @@ impl Node {
                 } else {
                     Input::Propose { request, command: txn.encode() }
                 };
-                let (term, tick) = (self.raft.term(), self.ticks);
+                let term = self.raft.term();
+                let tick = self.ticks;
                 let waiting = Waiting { txn, reply, term, tick, is_retried: false, was_appended: false };
                 self.waiting.insert(request.sequence, waiting);
                 return Some(input);
@@ -113,7 +114,8 @@ impl Node {
         if !self.retries_writes || self.raft.leader().is_none() {
             return;
         }
-        let (term, tick) = (self.raft.term(), self.ticks);
+        let term = self.raft.term();
+        let tick = self.ticks;
         let is_due = |waiting: &Waiting| {
             (waiting.term < term || waiting.tick + RETRY_TICKS <= tick)
                 && !waiting.txn.is_read_only()

@@ -84,8 +84,8 @@ impl Votes {
 impl Raft {
     /// Returns the number of ticks until this node campaigns or repeats its requests.
     pub(super) fn ticks_until_election_due(&self) -> u32 {
-        let (timeout, period) =
-            (self.timer.timeout.saturating_sub(self.timer.elapsed), self.config.heartbeat_ticks);
+        let timeout = self.timer.timeout.saturating_sub(self.timer.elapsed);
+        let period = self.config.heartbeat_ticks;
         if matches!(self.state, RoleState::Follower) {
             timeout
         } else {
@@ -243,7 +243,8 @@ impl Raft {
     }
 
     fn become_leader(&mut self) {
-        let (id, members) = (self.id(), self.members());
+        let id = self.id();
+        let members = self.members();
         let peers = members.0.keys().copied().filter(|&peer| peer != id);
         let mut leader = LeaderState::new(peers, self.log.last_index());
         if let RoleState::Candidate(votes) = &self.state {
@@ -355,7 +356,8 @@ impl Raft {
         if let RoleState::Candidate(votes) = &self.state
             && !matches!(state, RoleState::Leader(_))
         {
-            let (term, votes) = (votes.term, votes.given.len() as u64);
+            let term = votes.term;
+            let votes = votes.given.len() as u64;
             let voters = self.members().voters().len() as u64;
             self.trace(TraceEvent::CampaignLost { term, votes, voters });
         }

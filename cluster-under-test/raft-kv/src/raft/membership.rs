@@ -297,7 +297,8 @@ impl Raft {
         let members = self.members().clone();
         let MemberIds { voters, learners } = member_ids(&members);
         self.trace(TraceEvent::Members { index: self.configurations.latest_index(), voters, learners });
-        let (id, next) = (self.id(), self.log.last_index() + 1);
+        let id = self.id();
+        let next = self.log.last_index() + 1;
         if let RoleState::Leader(leader) = &mut self.state {
             for &node in members.0.keys().filter(|&&node| node != id) {
                 leader.progress.entry(node).or_insert_with(|| FollowerProgress::new(next));

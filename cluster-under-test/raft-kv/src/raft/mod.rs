@@ -507,7 +507,9 @@ impl Raft {
 
     /// Logs the answer to a candidate whose log ends at `end`.
     fn log_answer(&mut self, answer: &str, from: NodeId, end: LogEnd) {
-        let (own, vote, term) = (self.log.end(), self.vote.unwrap_or(0), self.term);
+        let own = self.log.end();
+        let vote = self.vote.unwrap_or(0);
+        let term = self.term;
         self.log(format_args!(
             "[logterm: {}, index: {}, vote: {vote}] {answer} {from} [logterm: {}, index: {}] at term {term}",
             own.term, own.index, end.term, end.index
@@ -536,7 +538,10 @@ impl Raft {
 impl fmt::Debug for Raft {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { term, commit, applied, .. } = self;
-        let (id, role, last, durable) = (self.id(), self.role(), self.last_index(), self.disk.durable);
+        let id = self.id();
+        let role = self.role();
+        let last = self.last_index();
+        let durable = self.disk.durable;
         write!(f, "n{id}@{term} {role:?} last={last} durable={durable} commit={commit} applied={applied}")
     }
 }

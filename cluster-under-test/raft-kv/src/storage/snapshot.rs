@@ -76,7 +76,8 @@ fn write_beside(files: &Files, snapshot: &Snapshot, extension: &str) -> Result<(
 /// Reads the snapshot with this index and term.
 pub(super) fn read(files: &Files, index: Index, term: Term) -> Result<Snapshot, StorageError> {
     let name = name(index, term);
-    let (bytes, path) = (files.read(&name)?, files.path(&name));
+    let bytes = files.read(&name)?;
+    let path = files.path(&name);
     let damaged = |what: String| StorageError::Damaged { path: path.clone(), offset: 0, what };
     if bytes.len() < HEADER_BYTES || &bytes[..8] != MAGIC {
         return Err(damaged("not a snapshot".into()));
@@ -85,15 +86,18 @@ pub(super) fn read(files: &Files, index: Index, term: Term) -> Result<Snapshot, 
     if version != FORMAT {
         return Err(StorageError::Version { path, found: version, known: FORMAT });
     }
-    let (expected, actual) = (u32_at(&bytes, 12), crc32fast::hash(&bytes[CHECKED_FROM..]));
+    let expected = u32_at(&bytes, 12);
+    let actual = crc32fast::hash(&bytes[CHECKED_FROM..]);
     if expected != actual {
         return Err(damaged(format!("checksum {actual:08x} instead of {expected:08x}")));
     }
-    let (found_index, found_term) = (u64_at(&bytes, 16), u64_at(&bytes, 24));
+    let found_index = u64_at(&bytes, 16);
+    let found_term = u64_at(&bytes, 24);
     if (found_index, found_term) != (index, term) {
         return Err(damaged(format!("a snapshot of index {found_index}, term {found_term}: it was renamed")));
     }
-    let (members_length, data_length) = (u64_at(&bytes, 32), u64_at(&bytes, 40));
+    let members_length = u64_at(&bytes, 32);
+    let data_length = u64_at(&bytes, 40);
     let body = &bytes[HEADER_BYTES..];
     if members_length.checked_add(data_length) != Some(body.len() as u64) {
         let expected = format!("{members_length} of members and {data_length} of data");

@@ -178,7 +178,8 @@ mod tests {
     const MESSAGE: Envelope = Envelope { from: 1, to: 2, term: 3, message: Message::TimeoutNow };
 
     fn connection() -> Vec<u8> {
-        let (mut encoder, mut bytes) = (Encoder::new(7, 1, 2, &PAPER), Vec::new());
+        let mut encoder = Encoder::new(7, 1, 2, &PAPER);
+        let mut bytes = Vec::new();
         encoder.hello(&mut bytes);
         encoder.message(&MESSAGE, &mut bytes);
         bytes
@@ -197,7 +198,8 @@ mod tests {
     #[test]
     fn a_frame_with_any_bit_altered_is_refused() {
         for bit in 0..connection().len() * 8 {
-            let (mut altered, mut decoder) = (connection(), Decoder::new(7, 2, &PAPER));
+            let mut altered = connection();
+            let mut decoder = Decoder::new(7, 2, &PAPER);
             altered[bit / 8] ^= 1 << (bit % 8);
             decoder.push(&altered);
             let refused = decoder.message().expect_err("it was altered");

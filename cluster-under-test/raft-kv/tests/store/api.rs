@@ -25,7 +25,10 @@ fn error(node: &Node, path: &str, body: &str) -> (u16, String) {
 fn answers_are_those_of_etcd() {
     let cluster = Cluster::boot("etcd", 1, &[]);
     let node = &cluster.nodes[0];
-    let (a, b, one, two) = (encode("a"), encode("b"), encode("1"), encode("2"));
+    let a = encode("a");
+    let b = encode("b");
+    let one = encode("1");
+    let two = encode("2");
 
     assert_eq!(ok(node, "/v3/kv/range", &json!({ "key": a })), (1, json!({})));
     assert_eq!(ok(node, "/v3/kv/put", &json!({ "key": a, "value": one })), (2, json!({})));

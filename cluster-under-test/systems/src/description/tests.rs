@@ -170,7 +170,8 @@ fn events(patterns: &str, log: &str) -> Vec<(NodeId, TraceEvent)> {
         Observe::Trace(_) => panic!("there are no patterns"),
     });
     let mut translate = |line: &str| {
-        let (node, text) = (NodeId(line[1..2].parse().expect("a node")), &line[3..]);
+        let node = NodeId(line[1..2].parse().expect("a node"));
+        let text = &line[3..];
         let reader: &mut dyn Translator = &mut *readers[usize::from(node.0) - 1];
         let events = if text == "start" { reader.start(false) } else { reader.read(text).events };
         events.into_iter().map(move |event| (node, event))
@@ -361,9 +362,11 @@ type Answers = fn(&str) -> (u16, &'static str, &'static str);
 
 /// Performs operations through n1. Returns their completions, and the requests that the nodes have received.
 async fn perform(client: &str, answers: Answers, ops: &[Op]) -> (String, String) {
-    let (nodes, requests) = (nodes([127, 0, 0]), std::sync::Arc::new(parking_lot::Mutex::new(Vec::new())));
+    let nodes = nodes([127, 0, 0]);
+    let requests = std::sync::Arc::new(parking_lot::Mutex::new(Vec::new()));
     let first = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("a free port");
-    let (port, seen) = (first.local_addr().expect("its address").port(), requests.clone());
+    let port = first.local_addr().expect("its address").port();
+    let seen = requests.clone();
     let respond = move |head: hyper::http::request::Parts, body: String| {
         let node = head.headers["host"].to_str().expect("an address")[8..9].to_owned();
         let request = format!("n{node} {} {} {body}", head.method, head.uri).trim().to_owned();
@@ -396,8 +399,8 @@ async fn complete(file: &DescriptionFile, ops: &[Op]) -> String {
         lease: None,
         padding: crate::Padding::default(),
     };
-    let (mut client, mut completions) =
-        (crate::of("", Some(file)).expect("it is valid").client(&nodes([127, 0, 0])[0], options), Vec::new());
+    let mut client = crate::of("", Some(file)).expect("it is valid").client(&nodes([127, 0, 0])[0], options);
+    let mut completions = Vec::new();
     for op in ops {
         completions.push(match client.invoke(op).await {
             Completion::Ok(Reply::Read { value }) => format!("{value:?}"),

@@ -43,7 +43,8 @@ fn directory(cache: &Path, system: &System, package: &Package) -> PathBuf {
 
 fn pins(system: &System, package: &Package) -> Result<Checksums> {
     let text = system.file.beside(PINS)?;
-    let (prefix, mut pins) = (format!("{}-{}/", system.name, package.version), Checksums::new());
+    let prefix = format!("{}-{}/", system.name, package.version);
+    let mut pins = Checksums::new();
     for line in text.lines().filter(|line| !line.trim().is_empty()) {
         let wrong = || Error::usage(format!("{PINS}: write `{line}` as HASH  {prefix}FILE"));
         let (hash, path) = line.split_once(' ').filter(|(_, path)| path.contains('/')).ok_or_else(wrong)?;
@@ -100,7 +101,8 @@ pub(super) fn obtain(system: &System, package: &Package) -> Result<Program> {
     if let Some(program) = cached(system, package)? {
         return Ok(program);
     }
-    let (name, version) = (&system.name, &package.version);
+    let name = &system.name;
+    let version = &package.version;
     let _ = writeln!(std::io::stderr(), "  fetch    {name} {version} ({})", package.source());
     // The directory exists only after an interrupted download, or in a cache that was moved.
     let _ = fs::remove_dir_all(&directory);
@@ -117,7 +119,9 @@ fn download(system: &System, package: &Package, directory: &Path, lock: File) ->
     let directory = directory.canonicalize().map_err(|error| Error::file("find", directory, &error))?;
     let pins = pins(system, package)?;
     let download = Download::begin(&directory, &pins, lock)?;
-    let (exact, packages, root) = (unpack(package, &download)?, download.verify()?, &download.root);
+    let exact = unpack(package, &download)?;
+    let packages = download.verify()?;
+    let root = &download.root;
     let path = root.join(package.fill(&package.program));
     if !path.canonicalize().is_ok_and(|file| file.is_file() && file.starts_with(root)) {
         return Err(Error::harness(format!("the packages do not contain {}", package.program)));
@@ -134,7 +138,8 @@ fn download(system: &System, package: &Package, directory: &Path, lock: File) ->
         return Err(Error::harness(format!("the packages contain version {found}, not {}", program.version)));
     }
     let line = |(name, hash)| format!("{hash}  {}-{}/{name}\n", system.name, package.version);
-    let (lines, list) = (packages.iter().map(line).collect::<String>(), directory.join(PINS));
+    let lines = packages.iter().map(line).collect::<String>();
+    let list = directory.join(PINS);
     fs::write(&list, lines).map_err(|error| Error::file("write", &list, &error))?;
     let others = packages.keys().filter(|name| !name.ends_with(".deb")).count();
     if pins.is_empty() && others > package.archive.iter().len() {

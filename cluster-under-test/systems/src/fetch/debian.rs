@@ -36,7 +36,8 @@ const FROM_HOST: &[&str] = &[
 /// Downloads and unpacks the packages. Returns the name and the full version of the first one.
 pub(super) fn unpack(wanted: &Debian, version: &str, download: &Download<'_>) -> Result<String> {
     let Debian { suite, packages } = wanted;
-    let (apt, root) = (Apt::update(suite, &download.state)?, &download.root);
+    let apt = Apt::update(suite, &download.state)?;
+    let root = &download.root;
     let first = &packages[0];
     let full = apt.version(first)?;
     if upstream(&full) != version {

@@ -62,8 +62,9 @@ impl<'a> Download<'a> {
         command.current_dir(directory).stdin(Stdio::null()).stdout(stdout).stderr(stderr);
         crate::file::spare_user_caches(command);
         let child = command.process_group(self.janitor.id().cast_signed()).spawn();
-        let (mut child, began, mut next) =
-            (child.map_err(|error| cannot_run(command, &error))?, Instant::now(), PROGRESS);
+        let mut child = child.map_err(|error| cannot_run(command, &error))?;
+        let began = Instant::now();
+        let mut next = PROGRESS;
         loop {
             match child.try_wait().map_err(|error| cannot_run(command, &error))? {
                 Some(status) if status.success() => return Ok(()),

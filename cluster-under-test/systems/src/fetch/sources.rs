@@ -55,7 +55,8 @@ impl Download<'_> {
             let fields = fields.map(|(tag, text)| format!("<{tag}>{text}</{tag}>")).collect::<String>();
             format!("<dependency>{fields}</dependency>")
         };
-        let (all, pom) = (artifacts.iter().map(dependency).collect::<String>(), self.state.join("pom.xml"));
+        let all = artifacts.iter().map(dependency).collect::<String>();
+        let pom = self.state.join("pom.xml");
         let project = "<modelVersion>4.0.0</modelVersion><groupId>a</groupId><artifactId>a</artifactId><version>1</version>";
         fs::write(&pom, format!("<project>{project}<dependencies>{all}</dependencies></project>"))
             .map_err(|error| Error::file("write", &pom, &error))?;
@@ -71,7 +72,8 @@ impl Download<'_> {
     /// `replace`. A build runs no downloaded code. Its result depends on the compiler, so the pinned file is
     /// the list of its modules and their hashes.
     pub(super) fn go(&self, name: &str, package: &str) -> Result<()> {
-        let (module, program) = (self.state.join(name), self.root.join("bin").join(name));
+        let module = self.state.join(name);
+        let program = self.root.join("bin").join(name);
         let go = || {
             let mut command = Command::new("go");
             command.arg("-C").arg(&module).env("CGO_ENABLED", "0").env("GOWORK", "off");
@@ -128,7 +130,8 @@ impl Download<'_> {
 
     /// Unpacks a tar or zip file into `root`, and copies any other file there.
     pub(super) fn archive(&self, archive: &Archive) -> Result<()> {
-        let (name, file) = (archive.name(), self.packages.join(archive.name()));
+        let name = archive.name();
+        let file = self.packages.join(archive.name());
         self.run(Command::new("curl").args(["--fail", "--globoff", "-Lo"]).arg(&file).arg(&archive.url))?;
         let found = Checksums::from([(name.to_owned(), self.verify()?[name].clone())]);
         compare(&found, &[(name.to_owned(), archive.sha256.clone())].into())?;

@@ -214,7 +214,8 @@ fn inside(root: &Path, name: &Path) -> io::Result<PathBuf> {
 /// Returns the place of a path of the image, without any link. Links are followed as a process in the image
 /// would follow them, so an absolute one begins at `root`. Fails if `..` leads above `root`.
 pub(super) fn resolve(root: &Path, path: &Path) -> io::Result<PathBuf> {
-    let (mut resolved, mut links) = (PathBuf::new(), 0);
+    let mut resolved = PathBuf::new();
+    let mut links = 0;
     // The parts that are still to be resolved, with the next one last.
     let reversed = |path: &Path| Vec::from_iter(path.iter().rev().map(PathBuf::from));
     let mut pending = reversed(path);
@@ -253,7 +254,8 @@ mod tests {
     /// `DIRECTORY/`, `LINK->TARGET`, or `HARD=>TARGET`.
     fn apply_all(layers: &[&[&str]]) -> (tempfile::TempDir, Result<()>) {
         let scratch = tempfile::tempdir().expect("a temporary directory");
-        let (root, path) = (scratch.path().join("root"), scratch.path().join("layer"));
+        let root = scratch.path().join("root");
+        let path = scratch.path().join("layer");
         fs::create_dir(&root)
             .and_then(|()| fs::write(scratch.path().join("secret"), "kept"))
             .expect("it is ours");

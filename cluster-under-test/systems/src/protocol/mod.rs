@@ -94,8 +94,8 @@ impl Padding {
     /// The decimal digits of a value, after as many zeros as its size requires.
     pub(crate) fn text(self, key: &str, value: Value) -> String {
         let hash = BuildHasherDefault::<DefaultHasher>::new().hash_one((key, value));
-        let (digits, bytes) =
-            (value.to_string(), if hash.is_multiple_of(self.one_in) { self.bytes } else { 0 });
+        let digits = value.to_string();
+        let bytes = if hash.is_multiple_of(self.one_in) { self.bytes } else { 0 };
         "0".repeat(bytes.saturating_sub(digits.len())) + &digits
     }
 }

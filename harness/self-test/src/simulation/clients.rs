@@ -236,8 +236,9 @@ impl SimClient {
     }
 
     fn complete(&mut self, op: &Op, completion: Completion, shared: &mut SimContext) {
-        let (now, is_ok, process) =
-            (shared.agenda.now, matches!(completion, Completion::Ok(_)), self.process);
+        let now = shared.agenda.now;
+        let is_ok = matches!(completion, Completion::Ok(_));
+        let process = self.process;
         let earliest = now + if is_ok { 0 } else { nanos(RETRY_DELAY) };
         if is_ok {
             let write = has_written(op, &completion).then_some((op, self.requested_at));

@@ -269,7 +269,8 @@ impl OpenFile for Handle {
     fn write(&self, bytes: &[u8], offset: u64) -> io::Result<()> {
         let mut state = self.disk.lock();
         state.admit(DiskOperation::Write, Some(self.file))?;
-        let (file, range) = (&mut state.files[self.file], offset as usize..offset as usize + bytes.len());
+        let file = &mut state.files[self.file];
+        let range = offset as usize..offset as usize + bytes.len();
         file.volatile.resize(file.volatile.len().max(range.end), 0);
         file.volatile[range.clone()].copy_from_slice(bytes);
         file.dirty.push(range);

@@ -82,7 +82,8 @@ impl World {
     /// Begins an injection, and returns its index in [`World::faults`].
     pub(super) fn inject(&mut self, model: FaultModel, targets: &[NodeId]) -> usize {
         let (effect, rules, flips, removed) = Default::default();
-        let (began, waited) = (self.shared.agenda.now, Duration::ZERO);
+        let began = self.shared.agenda.now;
+        let waited = Duration::ZERO;
         let mut active =
             Active { model, targets: targets.to_vec(), began, waited, effect, rules, flips, removed };
         targets.iter().for_each(|&node| self.affect(node, &mut active));
@@ -93,7 +94,8 @@ impl World {
 
     /// Makes the changes of a fault that need no waiting.
     fn affect(&mut self, node: NodeId, Active { model, effect, rules, flips, .. }: &mut Active) {
-        let (machine, shared) = (&mut self.machines[index(node)], &mut self.shared);
+        let machine = &mut self.machines[index(node)];
+        let shared = &mut self.shared;
         let affected = match &*model {
             FaultModel::Kill => {
                 machine.kill(shared);
@@ -380,7 +382,9 @@ impl World {
         shared.network.set_rules(rules, &mut shared.agenda);
         for machine in machines {
             let node = machine.devices.tracer.node;
-            let (mut cpu_percent, mut sync_delay, mut access) = (100, 0, ClientAccess::Open);
+            let mut cpu_percent = 100;
+            let mut sync_delay = 0;
+            let mut access = ClientAccess::Open;
             for fault in faults.iter().flatten().filter(|fault| fault.targets.contains(&node)) {
                 match fault.model {
                     FaultModel::Pause => cpu_percent = 0,

@@ -150,7 +150,8 @@ impl Injector for Simulated<'_> {
 
     fn resume(&mut self, work: WaitingWork, may_continue: bool) -> TaskState<Self> {
         let mut world = self.world.borrow_mut();
-        let (now, may_continue) = (world.shared.agenda.now, may_continue && !world.shared.network.is_flooded);
+        let now = world.shared.agenda.now;
+        let may_continue = may_continue && !world.shared.network.is_flooded;
         match &work {
             &WaitingWork::Inject(fault) => match world.continue_injection(fault, may_continue) {
                 InjectionState::Waiting => {}

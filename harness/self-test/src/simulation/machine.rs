@@ -85,8 +85,9 @@ impl SimMachine {
             batch: (NEVER, 0),
             snapshot: (NEVER, None),
         };
-        let (gateway, disk, failpoints) =
-            (settings.gateway(), SimDisk::default(), ArmedFailpoints::unwinding());
+        let gateway = settings.gateway();
+        let disk = SimDisk::default();
+        let failpoints = ArmedFailpoints::unwinding();
         Self {
             settings,
             gateway,
@@ -170,7 +171,8 @@ impl SimMachine {
 
     fn end(&mut self, failpoint: Option<&str>, shared: &mut SimContext) {
         self.failpoints.arm(String::new());
-        let (mut writes, job) = (std::mem::take(&mut self.devices.writes), self.devices.snapshot.1.take());
+        let mut writes = std::mem::take(&mut self.devices.writes);
+        let job = self.devices.snapshot.1.take();
         if let Some(mut process) = self.process.take()
             && !self.disk.lock().is_frozen()
         {
@@ -215,7 +217,8 @@ impl SimMachine {
         // A simulated node gets errors only from its disk.
         let intent = (!crash).then_some(ExitIntent::DiskError);
         let cause = log.lines().next().unwrap_or_default().to_owned();
-        let (node, log) = (self.devices.tracer.node, log.lines().map(str::to_owned).collect());
+        let node = self.devices.tracer.node;
+        let log = log.lines().map(str::to_owned).collect();
         shared.record(|time| Event::UnexpectedExit {
             time,
             node,
@@ -259,7 +262,8 @@ impl SimMachine {
         if self.is_paused() {
             return;
         }
-        let (now, due) = (shared.agenda.now, Due::Machine(self.index() as u32));
+        let now = shared.agenda.now;
+        let due = Due::Machine(self.index() as u32);
         let is_throttled =
             self.cpu_percent < 100 && now % THROTTLE_PERIOD * 100 > THROTTLE_PERIOD * self.cpu_percent;
         let mut next = if is_throttled { now.next_multiple_of(THROTTLE_PERIOD) } else { process.busy_until };
@@ -276,8 +280,8 @@ impl SimMachine {
 
     fn step(&mut self, shared: &mut SimContext) -> Result<(), NodeError> {
         let is_alone = shared.network.is_refused_by_all(self.index());
-        let (process, devices) =
-            (self.process.as_mut().expect("only a running node steps"), &mut self.devices);
+        let process = self.process.as_mut().expect("only a running node steps");
+        let devices = &mut self.devices;
         let now = shared.agenda.now;
         process.pass_ticks(devices.monotonic.read(now));
         let SimProcess { node, storage, inputs, requests, messages, .. } = &mut **process;
@@ -318,7 +322,8 @@ impl SimMachine {
     /// missed.
     fn adjust(&mut self, shared: &mut SimContext, change: impl FnOnce(&mut Self, Time)) {
         self.run(shared);
-        let (now, was_paused) = (shared.agenda.now, self.is_paused());
+        let now = shared.agenda.now;
+        let was_paused = self.is_paused();
         let before = self.devices.monotonic.read(now);
         change(self, now);
         let reading = self.devices.monotonic.read(now);

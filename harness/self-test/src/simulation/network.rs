@@ -88,8 +88,8 @@ impl SimLink {
 
 impl SimNetwork {
     pub(super) fn new(plan: &Plan, environment: Environment, rules: &'static Rules) -> Self {
-        let (nodes, mut rng) =
-            (usize::from(plan.nodes), Pcg64Mcg::seed_from_u64(plan.seed_of(RandomStream::Packets)));
+        let nodes = usize::from(plan.nodes);
+        let mut rng = Pcg64Mcg::seed_from_u64(plan.seed_of(RandomStream::Packets));
         let link = |_| SimLink {
             rule: None,
             switch: link::LinkRuleState::new(Pcg64Mcg::new(rng.random())),
@@ -155,13 +155,15 @@ impl SimNetwork {
     pub(super) fn set_running(&mut self, node: usize, is_running: bool, now: Time) {
         self.is_listening[node] = is_running;
         for peer in 0..self.nodes {
-            let (to, from) = (node * self.nodes + peer, peer * self.nodes + node);
+            let to = node * self.nodes + peer;
+            let from = peer * self.nodes + node;
             (self.links[to].encoder, self.links[from].decoder) = (None, None);
             self.disconnect(to);
             self.disconnect(from);
             self.links[to].connects_at = now;
             // While the node was down, it has refused the attempts of its peer.
-            let (attempt, mut refusals) = (&mut self.links[from].connects_at, 0);
+            let attempt = &mut self.links[from].connects_at;
+            let mut refusals = 0;
             while is_running && *attempt < now {
                 *attempt += nanos(backoff(refusals)).max(MILLISECOND);
                 refusals += 1;
@@ -178,14 +180,16 @@ impl SimNetwork {
         }
         let index = (envelope.from as usize - 1) * self.nodes + to;
         self.release(index, agenda);
-        let (link, second) = (&mut self.links[index], agenda.now / SECOND);
+        let link = &mut self.links[index];
+        let second = agenda.now / SECOND;
         link.load = (second, if link.load.0 == second { link.load.1 + 1 } else { 1 });
         self.is_flooded |= link.load.1 >= FLOOD_MESSAGES;
         if !link.is_connected && (agenda.now < link.connects_at || link.is_down(agenda.now)) {
             return;
         }
         let number = self.unused_frame();
-        let (link, frame) = (&mut self.links[index], &mut self.frames[number as usize]);
+        let link = &mut self.links[index];
+        let frame = &mut self.frames[number as usize];
         let encoder =
             link.encoder.get_or_insert_with(|| Encoder::new(CLUSTER, envelope.from, envelope.to, self.rules));
         if !link.is_connected {
@@ -230,7 +234,8 @@ impl SimNetwork {
     }
 
     fn transmit(&mut self, number: u32, agenda: &mut EventQueue) {
-        let (frame, now) = (&self.frames[number as usize], agenda.now);
+        let frame = &self.frames[number as usize];
+        let now = agenda.now;
         let link = &mut self.links[frame.link];
         let Some(rule) = &link.rule else { return self.schedule(number, now, agenda) };
         match link.switch.decide(rule, Duration::from_nanos(now), frame.bytes.len()) {

@@ -91,7 +91,8 @@ pub(super) fn run(
 ) -> Result<SimulatedRun> {
     plan.check_system()?;
     let mut world = World::new(plan, environment)?;
-    let (nodes, limit) = (world.nodes(), plan.recovery_limit_ms * MILLISECOND + STAGE_POLL);
+    let nodes = world.nodes();
+    let limit = plan.recovery_limit_ms * MILLISECOND + STAGE_POLL;
     world.machines.iter_mut().for_each(|machine| machine.start(&mut world.shared));
     let knows_leader = |machine: &SimMachine| machine.raft().is_some_and(|raft| raft.leader().is_some());
     world.run_while(limit, |world| !world.machines.iter().all(knows_leader));
@@ -119,8 +120,8 @@ pub(super) fn run(
 
     world.stage(RunStage::FinalReads);
     // With traces, one node per key is enough, because they show whether all nodes have the same state.
-    let (reads, shares) =
-        (world.shared.generator.final_reads(), if plan.described.is_some() { 1 } else { nodes.len() });
+    let reads = world.shared.generator.final_reads();
+    let shares = if plan.described.is_some() { 1 } else { nodes.len() };
     for &node in &nodes {
         let own = reads.iter().skip(index(node) % shares).step_by(shares);
         world.add_client(plan, node, Job::Read(own.cloned().collect()));
@@ -322,7 +323,8 @@ impl World {
             workload: plan.workload.clone(),
             seed: plan.seed,
         };
-        let (mut files, mut traces) = (Vec::new(), Vec::new());
+        let mut files = Vec::new();
+        let mut traces = Vec::new();
         if with_files {
             let lines = std::iter::once(header.to_line_with(plan)).chain(history.iter().map(write_line));
             files.push(("history.jsonl".to_owned(), lines.map(|line| line + "\n").collect()));
@@ -342,7 +344,8 @@ impl World {
 }
 
 fn settings(plan: &Plan, node: u16) -> RaftKvSettings {
-    let (ids, settings) = (1..=u64::from(plan.nodes), &plan.settings);
+    let ids = 1..=u64::from(plan.nodes);
+    let settings = &plan.settings;
     let parameters = &settings.parameters;
     let peers = ids.clone().map(|id| (id, SocketAddr::from(([10, 77, 0, id as u8], 2380)))).collect();
     RaftKvSettings {

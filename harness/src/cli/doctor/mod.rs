@@ -102,6 +102,7 @@ fn fetch(text: &str) -> Result<()> {
             if !system.is_built_in { "contains the path of its program" } else { "is built into harness" };
         return Err(Error::usage(format!("{text} {reason}; there is nothing to download")));
     };
-    let (name, version) = (&system.name, &program.version);
+    let name = &system.name;
+    let version = &program.version;
     super::print(&format!("  {name}@{version}  {}\n  sha256   {}\n", program.path.display(), program.sha256))
 }

@@ -304,8 +304,8 @@ fn failover(plan: &Plan, ran: &RunResult) -> Result<()> {
     let value = |name: &str| counted.get(name).map(|value| *value as f64);
     let text = match (value("leader_changes"), value("leaderless_ms"), value("outage_ms")) {
         (Some(1.0..), Some(leaderless_ms), Some(outage_ms)) => {
-            let (election_ms, suggested_ms) =
-                (plan.settings.election_ms, (leaderless_ms / 200.0).ceil() * 100.0);
+            let election_ms = plan.settings.election_ms;
+            let suggested_ms = (leaderless_ms / 200.0).ceil() * 100.0;
             let advice = match leaderless_ms.min(outage_ms) > 4.0 * election_ms as f64 {
                 true => format!(
                     "; faults assume an election timeout of {election_ms} ms, so set settings.election_ms = {suggested_ms}"
@@ -372,8 +372,8 @@ fn patterns(system: &System, plan: &Plan, ran: &RunResult) -> Result<()> {
 fn availability(label: &str, items: impl Iterator<Item = (String, Option<String>)>) -> Result<()> {
     let mut groups = BTreeMap::<_, Vec<_>>::new();
     items.for_each(|(name, lacks)| groups.entry(lacks).or_default().push(name));
-    let (all, available) =
-        (groups.values().map(Vec::len).sum::<usize>(), groups.remove(&None).unwrap_or_default());
+    let all = groups.values().map(Vec::len).sum::<usize>();
+    let available = groups.remove(&None).unwrap_or_default();
     line(label, &format!("{} of {all}", available.len()))?;
     groups.into_iter().try_for_each(|(lacks, names)| {
         line("", &format!("NO {}: {}", names.join(", "), lacks.unwrap_or_default()))

@@ -225,8 +225,8 @@ impl Chart {
             let own = &all[index];
             let node = own.node.and_then(|node| self.nodes.iter().position(|name| *name == node.to_string()));
             let reason = own.reason().map(|reason| format!(" {}", reason.text)).unwrap_or_default();
-            let (key, text) =
-                (short(own.op.key().unwrap_or_default()), short(&(history.result(own) + &reason)));
+            let key = short(own.op.key().unwrap_or_default());
+            let text = short(&(history.result(own) + &reason));
             let (from, until) = (ms(own.invoked_at), own.completed_at.map(ms));
             (line(index), own.process.0.into(), node.unwrap_or(0), from, until, outcome(own), key, text)
         };

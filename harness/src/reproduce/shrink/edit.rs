@@ -86,7 +86,8 @@ impl EditList<'_> {
     fn add(&mut self, about: String, removes: Option<&String>, change: &dyn Fn(&mut Candidate)) {
         let mut candidate = self.original.clone();
         change(&mut candidate);
-        let (before, after) = (&self.original.schedule, &candidate.schedule);
+        let before = &self.original.schedule;
+        let after = &candidate.schedule;
         let is_too_short = !after.0.iter().any(waits_for_event)
             && after.length_ms(0) < WAIT_MIN_MS
             && (after.length_ms(0) < before.length_ms(0) || before.0.iter().any(waits_for_event));

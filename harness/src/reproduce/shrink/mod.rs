@@ -424,7 +424,8 @@ impl Shrinker<'_> {
             let selected = interrupted.unwrap_or(self.smallest()).clone();
             Trial { rate: Rate { hits: selected.rate.hits.saturating_sub(1), ..selected.rate }, ..selected }
         };
-        let (candidate, rate) = (&result.edit.candidate, result.rate);
+        let candidate = &result.edit.candidate;
+        let rate = result.rate;
         let hit = result.last_hit.clone().expect("a candidate is selected for a failed run");
         let Hit { run, is_stepped, .. } = self.stepped_hit(&result)?.unwrap_or_else(|| hit.clone());
         let Hit { seed, faults, .. } = hit;

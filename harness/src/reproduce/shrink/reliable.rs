@@ -69,7 +69,8 @@ impl Shrinker<'_> {
         }
         // Undo 1, 2, 4, … edits, and at last all of them.
         let accepted = &self.state.accepted;
-        let (mut undone, all) = (0, accepted.len() - 1);
+        let mut undone = 0;
+        let all = accepted.len() - 1;
         while undone < all {
             undone = (2 * undone).clamp(1, all);
             let about = format!("before the edit \"{}\"", accepted[all - undone + 1].edit.about);

@@ -206,9 +206,10 @@ impl Round<'_> {
         if let Some(same) = RunOccurrence::find(&ran.run, &sought.occurrence.lead().symptom)? {
             trial.rate.count(true);
             trial.shown_ms = trial.shown_ms.max(same.proven.map(|time| time.div_ceil(1_000_000)));
-            let (run, faults) =
-                (ran.run.path().to_owned(), &same.occurrence.lead().faults & &trial.edit.candidate.faults());
-            let (seed, is_stepped) = (same.plan.seed, same.plan.stepped);
+            let run = ran.run.path().to_owned();
+            let faults = &same.occurrence.lead().faults & &trial.edit.candidate.faults();
+            let seed = same.plan.seed;
+            let is_stepped = same.plan.stepped;
             trial.last_hit = Some(Hit { run, seed, variation, is_stepped, faults, time, cpu_s: ran.cpu_s });
             return Ok(());
         }

@@ -89,7 +89,8 @@ mod tests {
 
     #[tokio::test]
     async fn a_paused_client_makes_no_progress() {
-        let (paused, done) = (PausedClients::default(), Cell::new(0));
+        let paused = PausedClients::default();
+        let done = Cell::new(0);
         let client = async {
             for _ in 0..3 {
                 done.set(done.get() + 1);

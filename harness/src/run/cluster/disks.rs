@@ -63,7 +63,8 @@ impl NodeDisks {
     /// disks are deleted when the cluster is dropped.
     pub(crate) fn copy_to_run_dir(&self) -> Result<()> {
         for (&node, disk) in &self.disks {
-            let (data, journal) = (self.run.data(node), self.run.disk_journal(node));
+            let data = self.run.data(node);
+            let journal = self.run.disk_journal(node);
             // There may be no earlier copy to remove.
             let _ = std::fs::remove_dir_all(&data).and_then(|()| std::fs::create_dir(&data));
             disk.dump_to(&data).map_err(|error| Error::io("copy a disk to", &data, &error))?;

@@ -78,12 +78,14 @@ impl<'a> Unwinder<'a> {
     }
 
     fn unwind(&self, memory: &File, g: &[u8]) -> Option<String> {
-        let (sp, mut pc) = (word(g, G_SP)?, word(g, G_PC)?);
+        let sp = word(g, G_SP)?;
+        let mut pc = word(g, G_PC)?;
         let stack = read(memory, sp, word(g, G_STACK_END)?.checked_sub(sp)?)?;
         let base = stack.len().checked_sub(BASE)?;
         // This also subtracts one from each return address, which leads back into its call.
         let code = word(&stack, base)?.checked_sub(self.goexit)?;
-        let (mut frames, mut at) = (String::new(), 0);
+        let mut frames = String::new();
+        let mut at = 0;
         while at <= base {
             let Frame { function, file, line, size } = self.table.frame_at(pc.checked_sub(code)?)?;
             let line = line.map(|line| format!(":{line}")).unwrap_or_default();

@@ -88,7 +88,8 @@ impl Membership for MemberRequests {
         if self.nodes.pid(asked).is_none() {
             return Answer::known(Err(ClusterError::Down(asked)));
         }
-        let (api, spec) = (self.api(), self.specs.of(asked).clone());
+        let api = self.api();
+        let spec = self.specs.of(asked).clone();
         let position = ChangeOrder::new(&self.changes, None);
         Answer::of(move || {
             position.wait();
@@ -177,8 +178,9 @@ impl MemberRequests {
         let Some(leader) = self.nodes.leader() else {
             return Answer::known(Err(refused("no leader is known".to_owned())));
         };
-        let (api, leader_spec, spec) =
-            (self.api(), self.specs.of(leader).clone(), self.specs.of(node).clone());
+        let api = self.api();
+        let leader_spec = self.specs.of(leader).clone();
+        let spec = self.specs.of(node).clone();
         let position = ChangeOrder::new(&self.changes, Some(leader));
         Answer::of(move || {
             if !overtakes {

@@ -145,7 +145,8 @@ impl Driver {
     /// The number of packets that the nodes have sent to each other since boot, as counted by the network
     /// switch of the sandbox.
     fn packets_sent(&self) -> u64 {
-        let (nodes, network) = (self.cluster.specs.ids(), &self.cluster.network);
+        let nodes = self.cluster.specs.ids();
+        let network = &self.cluster.network;
         let links = nodes.iter().flat_map(|&from| nodes.iter().map(move |&to| (from, to)));
         links
             .filter(|(from, to)| from != to)
@@ -196,7 +197,8 @@ impl Driver {
 
     /// Emits the state of the run until the caller drops this future.
     async fn show_progress(&self) {
-        let (began, observer) = (Instant::now(), &self.cluster.observer);
+        let began = Instant::now();
+        let observer = &self.cluster.observer;
         loop {
             event::enter(Stage::Driving(DriveState {
                 elapsed: began.elapsed(),

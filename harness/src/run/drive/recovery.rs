@@ -79,8 +79,9 @@ impl Driver {
         if self.cluster.specs.system().action(Action::Status).is_none() {
             return;
         }
-        let (observer, nodes, is_late) =
-            (&self.cluster.observer, self.cluster.specs.members(), self.recovery_timer());
+        let observer = &self.cluster.observer;
+        let nodes = self.cluster.specs.members();
+        let is_late = self.recovery_timer();
         let began = Instant::now().into_std();
         let have_reported = || {
             let mut reports = nodes.iter().map(|&node| observer.reached(node));
@@ -101,7 +102,8 @@ impl Driver {
         if self.cluster.specs.system().action(Action::Status).is_none() {
             return true;
         }
-        let (observer, nodes) = (&self.cluster.observer, self.cluster.specs.members());
+        let observer = &self.cluster.observer;
+        let nodes = self.cluster.specs.members();
         let began = Instant::now().into_std();
         let target = nodes.iter().filter_map(|&node| Some(observer.reached(node)?.0)).max().unwrap_or(0);
         let has_reached =
@@ -184,7 +186,8 @@ impl ClientProcess {
         let mut rng = Pcg64Mcg::seed_from_u64(
             self.driver.plan.seed_of(RandomStream::Operations) ^ u64::from(self.node.0),
         );
-        let (driver, endpoint) = (Arc::clone(&self.driver), (self.workload, self.node));
+        let driver = Arc::clone(&self.driver);
+        let endpoint = (self.workload, self.node);
         let find = |state| driver.kinds.lock().find(endpoint, state);
         let mut written = false;
         let mut draws = 0;
@@ -240,7 +243,8 @@ impl ClientProcess {
             }
         }
         let generator = &driver.generators[self.workload];
-        let (deadline, pending_read) = (Instant::now() + limit, || generator.lock().pending_read());
+        let deadline = Instant::now() + limit;
+        let pending_read = || generator.lock().pending_read();
         while let Some(read) = pending_read()
             && Instant::now() < deadline
             && driver.stop.sleep(PROBE_PERIOD).await

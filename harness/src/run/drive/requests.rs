@@ -67,7 +67,8 @@ impl Driver {
                     }
                     let key = self.last_acknowledged.lock().clone();
                     if let Some(read) = key.and_then(|key| self.read_of(Some(&key))).filter(Op::is_read) {
-                        let (driver, idle) = (Arc::clone(self), Arc::clone(&idle));
+                        let driver = Arc::clone(self);
+                        let idle = Arc::clone(&idle);
                         clients.spawn(async move { _ = driver.send(new, &read, &idle).await });
                     }
                     if old.is_none() {
@@ -93,7 +94,8 @@ impl Driver {
                 Request::Read => self.read_of(written.as_deref()),
             };
             let Some(op) = op else { continue };
-            let (driver, idle) = (Arc::clone(self), Arc::clone(&idle));
+            let driver = Arc::clone(self);
+            let idle = Arc::clone(&idle);
             clients.spawn(async move {
                 if driver.send(node, &op, &idle).await
                     && let Some((old, read)) =

@@ -212,7 +212,8 @@ mod tests {
     fn a_log_is_translated_and_timestamps_outside_the_read_interval_are_replaced() {
         let scratch = tempfile::tempdir().expect("a temporary directory");
         let dir = scratch.path();
-        let (log, trace) = (dir.join("stderr.log"), dir.join("trace.jsonl"));
+        let log = dir.join("stderr.log");
+        let trace = dir.join("trace.jsonl");
         let observe = Observe::Log { logs: vec![log.clone()], translator: Box::new(LeaderTerms) };
         let mut source =
             TraceSource::new(NodeId(2), observe, trace.clone(), NodeLogs::default()).expect("a trace");
@@ -243,7 +244,8 @@ mod tests {
     fn the_exit_event_is_between_the_lines_before_and_after_a_restart() {
         let scratch = tempfile::tempdir().expect("a temporary directory");
         let dir = scratch.path();
-        let (log, trace) = (dir.join("stderr.log"), dir.join("trace.jsonl"));
+        let log = dir.join("stderr.log");
+        let trace = dir.join("trace.jsonl");
         let append = |path: &PathBuf, text: &str| {
             let mut file = File::options().append(true).create(true).open(path).expect("a file");
             file.write_all(text.as_bytes()).expect("it can be written");

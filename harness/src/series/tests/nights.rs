@@ -195,7 +195,8 @@ impl World {
 
     /// A settled failure reopens when its file is deleted, but only if the history still has it.
     fn forget_settled(&mut self) {
-        let (unsettled, last) = (self.unsettled(), self.last_open());
+        let unsettled = self.unsettled();
+        let last = self.last_open();
         self.listed.retain(|name, _| unsettled.contains(name) && last.contains(name));
     }
 
@@ -218,9 +219,11 @@ impl World {
             let finished = write_report(&shards, None, &self.results, &self.options).expect("a report");
             (finished, self.last_open())
         };
-        let ((finished, open), (again, open_again)) = (report(), report());
+        let (finished, open) = report();
+        let (again, open_again) = report();
         shards.iter().for_each(|shard| fs::remove_dir_all(shard).expect("our own files"));
-        let (status, text) = (finished.status as u8, &finished.text);
+        let status = finished.status as u8;
+        let text = &finished.text;
         assert_eq!((status, &open), (again.status as u8, &open_again), "a second report is the same\n{text}");
 
         let listing = Listing::read(&self.results.join("nightly").join(date)).expect("a report");

@@ -20,7 +20,8 @@ const NIGHTS_SHOWN: usize = 10;
 
 impl SeriesSummary {
     pub(super) fn failure_item(&self, failure: &Failure, directory: &Path, reader: Reader<'_>) -> Item {
-        let (example, lead) = (&failure.example, failure.example.lead());
+        let example = &failure.example;
+        let lead = failure.example.lead();
         let caption =
             if example.is_shrunk() { "Smallest scenario" } else { "All steps that may have led to it" };
         if lead.symptom == SymptomKey::lost_history() {
@@ -62,7 +63,8 @@ impl SeriesSummary {
 
     /// One line: what has failed, why, and how often.
     fn failure_title(&self, failure: &Failure) -> String {
-        let (example, lead) = (&failure.example, failure.example.lead());
+        let example = &failure.example;
+        let lead = failure.example.lead();
         let on =
             if lead.nodes.is_empty() { String::new() } else { format!(" on {}", joined(&lead.nodes, ", ")) };
         let seen = match hits(failure) {
@@ -90,7 +92,8 @@ impl SeriesSummary {
     }
 
     fn failure_details(&self, failure: &Failure) -> Vec<String> {
-        let (example, lead) = (&failure.example, failure.example.lead());
+        let example = &failure.example;
+        let lead = failure.example.lead();
         let mut lines = lead.circumstances.clone();
         for violation in &example.violations[1..] {
             lines.push(format!("also: {}", violation.title));

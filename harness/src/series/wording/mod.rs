@@ -385,7 +385,8 @@ impl CaseResult {
         if !self.is_incomplete || self.outcome == CaseOutcome::Violated {
             return lines;
         }
-        let (expect, runs) = (&self.case.expect, count(tally.runs as usize, "run"));
+        let expect = &self.case.expect;
+        let runs = count(tally.runs as usize, "run");
         let unchecked = self.rules.iter().filter(|rule| rule.is_missing());
         lines.extend(unchecked.map(|rule| format!("not checked: {} ({})", rule.about, rule.evidence)));
         lines.extend(self.unfinished.clone());

@@ -265,9 +265,11 @@ mod tests {
         #[test]
         fn reads_match_a_vector_of_bytes(changes in changes()) {
             let account = ByteCounter::default();
-            let (mut content, mut plain) = (Content::default(), Vec::<u8>::new());
+            let mut content = Content::default();
+            let mut plain = Vec::<u8>::new();
             for change in changes {
-                let (copy, before) = (content.clone(), plain.clone());
+                let copy = content.clone();
+                let before = plain.clone();
                 match change {
                     ContentChange::Write(offset, bytes) => {
                         let offset_usize = offset as usize;
@@ -293,7 +295,8 @@ mod tests {
     #[test]
     fn a_torn_page_has_old_and_new_sectors() {
         let account = ByteCounter::default();
-        let (mut old, mut new) = (Content::default(), Content::default());
+        let mut old = Content::default();
+        let mut new = Content::default();
         old.write(0, &[1; 1000], &account);
         new.write(0, &[2; 3000], &account);
         old.copy_sectors(&new, 0, &BTreeSet::from([1, 3]), &account);

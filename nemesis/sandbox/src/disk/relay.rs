@@ -31,9 +31,11 @@ pub(super) fn start(device: OwnedFd) -> io::Result<OwnedFd> {
         .into_iter()
         .try_for_each(|end| setsockopt(end, sockopt::SndBuf, &(2 * MESSAGE_BYTES_MAX)))?;
     let ends = Arc::new((device, near));
-    let (requests, replies) = (Arc::clone(&ends), ends);
+    let requests = Arc::clone(&ends);
+    let replies = ends;
     Builder::new().name("disk-requests".into()).spawn(move || {
-        let ((device, server), mut buffer) = (&*requests, vec![0; MESSAGE_BYTES_MAX]);
+        let (device, server) = &*requests;
+        let mut buffer = vec![0; MESSAGE_BYTES_MAX];
         let pass = |message: &[u8]| send(server.as_raw_fd(), message, MsgFlags::MSG_NOSIGNAL);
         while let Some(length) = receive(device, &mut buffer) {
             if buffer[4..8] == TMPFILE {
@@ -45,7 +47,8 @@ pub(super) fn start(device: OwnedFd) -> io::Result<OwnedFd> {
         pass(&[&40_u32.to_ne_bytes()[..], &DESTROY, &[0; 32]].concat())
     })?;
     Builder::new().name("disk-replies".into()).spawn(move || {
-        let ((device, server), mut buffer) = (&*replies, vec![0; MESSAGE_BYTES_MAX]);
+        let (device, server) = &*replies;
+        let mut buffer = vec![0; MESSAGE_BYTES_MAX];
         while let Some(length) = receive(server, &mut buffer) {
             // The kernel refuses the reply to a request that it has aborted.
             let _ = write(device, &buffer[..length]);

@@ -94,7 +94,8 @@ impl fmt::Display for Pattern {
 /// Whether the text matches the pattern. After a mismatch, the search returns only to the last `*` in the
 /// pattern. So the running time is at most proportional to the product of both lengths.
 fn glob(pattern: &[u8], text: &[u8]) -> bool {
-    let (mut p, mut t) = (0, 0);
+    let mut p = 0;
+    let mut t = 0;
     let mut star = None;
     while t < text.len() {
         match pattern.get(p) {
@@ -263,7 +264,8 @@ mod tests {
     use super::*;
 
     fn rule(path: &str, skip: u64, times: Option<u64>, percent: u8) -> DiskRule {
-        let (operations, path) = (vec![DiskOperation::Write], Pattern::new(path));
+        let operations = vec![DiskOperation::Write];
+        let path = Pattern::new(path);
         DiskRule { operations, path, skip, times, percent, action: DiskAction::Fail(Errno::EIO), seed: 7 }
     }
 
@@ -300,7 +302,8 @@ mod tests {
 
     #[test]
     fn a_delay_does_not_hide_a_later_rule() {
-        let (mut rules, delay) = (ArmedRules::default(), DiskAction::Delay(Duration::from_millis(1)));
+        let mut rules = ArmedRules::default();
+        let delay = DiskAction::Delay(Duration::from_millis(1));
         rules.arm(DiskRule { action: delay, ..rule("*", 0, None, 100) });
         rules.arm(rule("*", 0, Some(1), 100));
         let actions = [(); 2].map(|()| rules.decide(DiskOperation::Write, "log", false));

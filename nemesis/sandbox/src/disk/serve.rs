@@ -103,7 +103,8 @@ impl FuseServer {
     }
 
     fn sync(&self, operation: DiskOperation, number: INodeNo, reply: ReplyEmpty) {
-        let (mut state, answer) = (self.shared.lock(), empty(reply));
+        let mut state = self.shared.lock();
+        let answer = empty(reply);
         let Ok(path) = state.tree.get(number.0).map(|inode| Arc::clone(&inode.path)) else {
             return answer(Err(Errno::ENOENT));
         };

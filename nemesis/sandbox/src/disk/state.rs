@@ -74,7 +74,8 @@ impl From<Errno> for NotExecuted {
 
 impl SharedDisk {
     pub(super) fn new(tree: Tree, delays: Arc<Delays>) -> Self {
-        let (rules, journal) = (ArmedRules::default(), Journal::new());
+        let rules = ArmedRules::default();
+        let journal = Journal::new();
         let state = DiskState {
             tree,
             rules,

@@ -365,7 +365,8 @@ impl Tree {
         names: impl Fn(&'a Inode) -> Option<&'a Names>,
     ) -> Vec<(String, u64)> {
         // In strict mode, renamed directories can contain each other.
-        let (mut found, mut entered) = (Vec::new(), BTreeSet::new());
+        let mut found = Vec::new();
+        let mut entered = BTreeSet::new();
         let mut pending = vec![(String::new(), ROOT)];
         while let Some((path, directory)) = pending.pop() {
             for (name, &number) in names(&self.inodes[&directory]).expect("only directories are pending") {
@@ -403,7 +404,8 @@ impl Tree {
 
     /// Sets the path of an inode, and updates the paths of everything below it.
     pub(super) fn update_paths(&mut self, number: u64, path: Arc<str>) {
-        let (mut pending, mut entered) = (vec![(number, path)], BTreeSet::new());
+        let mut pending = vec![(number, path)];
+        let mut entered = BTreeSet::new();
         while let Some((number, path)) = pending.pop() {
             if let (Ok(names), true) = (self.names(number), entered.insert(number)) {
                 let child =
@@ -461,7 +463,8 @@ impl Inode {
             }
             InodeType::Special(kind, target) => InodeContent::Special(kind, target),
         };
-        let (now, (attributes, durable_attributes)) = (SystemTime::now(), Default::default());
+        let now = SystemTime::now();
+        let (attributes, durable_attributes) = Default::default();
         Self {
             kind,
             path,

@@ -160,7 +160,8 @@ fn no_pivot_root() -> Option<MissingCapability> {
 /// Sends one packet that must arrive and one packet that a rule must block. Returns why the packets were not
 /// captured.
 fn exchange(sandbox: &Sandbox, pcap: Option<PathBuf>) -> Result<Option<String>, MissingCapability> {
-    let (n1, n2) = (NodeId(1), NodeId(2));
+    let n1 = NodeId(1);
+    let n2 = NodeId(2);
     let network = match sandbox.network(&[n1, n2], NetworkOptions { pcap, ..NetworkOptions::default() }) {
         Err(error @ NetworkError::Capture { .. }) => {
             return exchange(sandbox, None).map(|_| Some(error.to_string()));
@@ -174,7 +175,8 @@ fn exchange(sandbox: &Sandbox, pcap: Option<PathBuf>) -> Result<Option<String>, 
         return Err(failed(&format!("a packet from n1 did not reach n2 within {ARRIVAL:?}")));
     }
     network.set(Link::new(n1, n2), Rule::BLOCK);
-    let (arrived, began) = (network.probe(n1, n2, SILENCE).map_err(unsent)?, Instant::now());
+    let arrived = network.probe(n1, n2, SILENCE).map_err(unsent)?;
+    let began = Instant::now();
     while !arrived && network.counters(Link::new(n1, n2)).blocked == 0 && began.elapsed() < ARRIVAL {
         std::thread::sleep(SILENCE);
     }

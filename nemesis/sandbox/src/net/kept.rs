@@ -172,7 +172,8 @@ mod tests {
             packet[33] = 0x04;
             packet
         };
-        let (mut kept, now) = (DroppedSegments::default(), Duration::ZERO);
+        let mut kept = DroppedSegments::default();
+        let now = Duration::ZERO;
         (1..=3).for_each(|port| kept.dropped(&segment(port, b"a")));
         kept.take(now);
         let packets = [reset(1), reset(1), segment(2, b"b"), reset(2), reset(4)];

@@ -64,7 +64,8 @@ pub struct LinkRuleState {
 impl LinkRuleState {
     /// Returns an idle link that draws its random choices from `rng`.
     pub fn new(rng: Pcg64Mcg) -> Self {
-        let (idle_at, last_due) = (Duration::ZERO, Duration::ZERO);
+        let idle_at = Duration::ZERO;
+        let last_due = Duration::ZERO;
         Self { rng, idle_at, bandwidth: None, last_due, in_burst: false, flap: None }
     }
 

@@ -44,7 +44,8 @@ pub(crate) fn become_machine(name: &str) -> io::Result<()> {
 pub(crate) fn become_root_of(namespaces: CloneFlags) -> Result<(), SetupError> {
     // Remember the answer while it is still true.
     crate::os::is_root();
-    let (uid, gid) = (geteuid(), getegid());
+    let uid = geteuid();
+    let gid = getegid();
     unshare(namespaces.union(CloneFlags::CLONE_NEWUSER)).stage(SetupStage::UserNamespaces)?;
     // An ordinary user can write a group map only after disabling `setgroups`.
     fs::write("/proc/self/setgroups", "deny").stage(SetupStage::MapIds)?;

@@ -153,7 +153,8 @@ impl Network {
             }
             hosts.push(host);
         }
-        let (kind, tcp) = (sandbox.kind(), options.tcp.clone());
+        let kind = sandbox.kind();
+        let tcp = options.tcp.clone();
         let table = Arc::new(Table::new(hosts.len(), &options.ports).stage(SetupStage::StartSwitch)?);
         let forwarder = if kind.has_namespaces() {
             Forwarder::Switch(SwitchedNetwork::start(&sandbox.tun, &hosts, options, Arc::clone(&table))?)
@@ -514,7 +515,8 @@ impl TcpStacks for Network {
     }
 
     fn set_power(&self, node: NodeId, is_on: bool) {
-        let (table, port) = (&self.inner.table, self.number(node.into()));
+        let table = &self.inner.table;
+        let port = self.number(node.into());
         if table.is_off[port].swap(!is_on, Ordering::SeqCst) && is_on {
             table.ease((0..self.inner.hosts.len()).flat_map(|from| table.lanes_of(table.link(from, port))));
         }

@@ -100,8 +100,8 @@ pub(super) fn has_data(packet: &[u8]) -> bool {
 /// Returns the reset with which a host answers a segment of a connection that it does not know (RFC 9293,
 /// section 3.10.7.1).
 pub(super) fn reset_for(packet: &[u8]) -> Option<Vec<u8>> {
-    let (ports, (source, destination)) =
-        (segment(packet).filter(|segment| !segment.is_reset)?.ports, addresses(packet)?);
+    let ports = segment(packet).filter(|segment| !segment.is_reset)?.ports;
+    let (source, destination) = addresses(packet)?;
     let body = body(packet)?.1;
     let number = |at| u32::from(word(body, at)) << 16 | u32::from(word(body, at + 2));
     let (numbers, flags) =

@@ -82,7 +82,8 @@ impl Switch {
         let links = LinkRuleState::for_all(table.links(), seed)
             .map(|link| LinkState { link, waiting_bytes: 0, kept: DroppedSegments::default() })
             .collect();
-        let (waiting, started) = (BTreeMap::new(), Instant::now());
+        let waiting = BTreeMap::new();
+        let started = Instant::now();
         Self { ports, links, table, waiting, sequence: 0, seed, started, capture, captured }
     }
 

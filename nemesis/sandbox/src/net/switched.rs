@@ -45,10 +45,11 @@ impl SwitchedNetwork {
         table: Arc<Table>,
     ) -> Result<Self, NetworkError> {
         let NetworkOptions { seed, pcap, mtu, tcp, .. } = options;
-        let (mut networks, mut ports) = (Vec::new(), Vec::new());
+        let mut networks = Vec::new();
+        let mut ports = Vec::new();
         for &(endpoint, host) in hosts {
-            let (address, failed) =
-                (address::assign(host), |source| NetworkError::Setup { endpoint, source });
+            let address = address::assign(host);
+            let failed = |source| NetworkError::Setup { endpoint, source };
             let (namespace, port) = namespace::on_own_thread(|| connect(tun, endpoint, address, mtu, &tcp))
                 .stage(SetupStage::NodeNamespace)
                 .flatten()

@@ -73,7 +73,8 @@ impl Pidfd {
         let value_at = (&raw mut info).cast::<u8>().wrapping_add(24).cast::<usize>();
         // SAFETY: the struct has 128 bytes, and the offset is aligned for a `usize`.
         unsafe { value_at.write(value) };
-        let (descriptor, number) = (self.0.as_raw_fd(), signal as libc::c_int);
+        let descriptor = self.0.as_raw_fd();
+        let number = signal as libc::c_int;
         // SAFETY: the descriptor is open for the whole call, and the kernel only reads `info`.
         match unsafe { libc::syscall(libc::SYS_pidfd_send_signal, descriptor, number, &raw const info, 0) } {
             0 => Ok(()),

@@ -113,7 +113,8 @@ pub(crate) fn in_child<T: Serialize + DeserializeOwned>(test: impl FnOnce() -> T
 
 /// Reads the output of a child process until its end. `limit` is the maximum time between two outputs.
 pub(crate) fn read_to_end(mut pipe: PipeReader, limit: Duration) -> io::Result<Vec<u8>> {
-    let (mut bytes, mut buffer) = (Vec::new(), [0; 4096]);
+    let mut bytes = Vec::new();
+    let mut buffer = [0; 4096];
     let timeout = PollTimeout::try_from(limit).unwrap_or(PollTimeout::MAX);
     loop {
         match poll(&mut [PollFd::new(pipe.as_fd(), PollFlags::POLLIN)], timeout) {

@@ -56,7 +56,8 @@ impl Child {
         restarter: WaitRestarter,
     ) -> Self {
         let pid = pid_of(&child);
-        let (stdin, stdout) = (child.stdin.take(), child.stdout.take());
+        let stdin = child.stdin.take();
+        let stdout = child.stdout.take();
         Self { stdin, stdout, pid, reaper: Reaper::Tracer { exit_status, pidfd, restarter } }
     }
 

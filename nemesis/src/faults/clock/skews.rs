@@ -96,7 +96,8 @@ pub(crate) const CLOCK_STROBE: Fault = Fault {
             .about("the time between two changes of the clock"),
     ],
     mechanism: Mechanism::Skew(|params| {
-        let (offset_ns, period) = (params.number("offset_ms") * 1_000_000, params.millis("period_ms"));
+        let offset_ns = params.number("offset_ms") * 1_000_000;
+        let period = params.millis("period_ms");
         vec![(Clock::Realtime, ClockChange::Strobe { offset_ns, period })]
     }),
     ..CLOCKS

@@ -131,7 +131,8 @@ fn flippable(
     node: NodeId,
     injection: &InjectionParams<'_>,
 ) -> FaultResult<Vec<(String, Vec<Range<u64>>)>> {
-    let (path, spared) = (path(injection), injection.params.get::<u64>(SPARED.name));
+    let path = path(injection);
+    let spared = injection.params.get::<u64>(SPARED.name);
     let disk = disk(cx.cluster, node)?;
     let mut files = Vec::new();
     for file in disk.files().into_keys().filter(|file| path.matches(within(file))) {
@@ -164,7 +165,8 @@ fn flip(
     let before = look(&*disk, node, &View::new())?;
     let (file, ranges) = &files[rng.random_range(0..files.len())];
     let range = ranges[rng.random_range(0..ranges.len())].clone();
-    let (offset, bit) = (rng.random_range(range), rng.random_range(0..8_u8));
+    let offset = rng.random_range(range);
+    let bit = rng.random_range(0..8_u8);
     let failed = FaultError::examining(Needs::Disks, node);
     let was = disk.byte(file, offset).map_err(failed)?;
     if let (Some(id), Some(turned)) = (disk.file(file), disk.flip(file, offset, bit)) {

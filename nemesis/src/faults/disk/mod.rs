@@ -156,7 +156,8 @@ fn changes(before: &View, after: &View) -> BTreeMap<String, String> {
     let paths = before.keys().chain(after.keys());
     let changed = paths.filter_map(|path| {
         let seen = |view: &View| view.get(path).copied().flatten();
-        let (was, is) = (seen(before), seen(after));
+        let was = seen(before);
+        let is = seen(after);
         (was != is).then(|| (path.clone(), format!("{path}: {} → {}", size(was), size(is))))
     });
     changed.collect()

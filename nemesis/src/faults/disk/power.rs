@@ -206,7 +206,8 @@ fn stop_before(cx: &mut FaultContext<'_>, targets: &[NodeId], freeze: &DiskRule)
     // A node stands still from its operation on, however long the other targets need to reach theirs.
     cx.active.acts_from = frozen_at;
     let operation = evidence::text::joined(&freeze.operations, " or ");
-    let (nth, path) = (freeze.skip + 1, &freeze.path);
+    let nth = freeze.skip + 1;
+    let path = &freeze.path;
     let missed = format!("{operation} number {nth} of `{path}` did not occur within {OPERATION_WITHIN:?}");
     for &node in targets {
         cx.proof.note(DiskJournal.saw(reached.get(&node).unwrap_or(&missed)).on(node));

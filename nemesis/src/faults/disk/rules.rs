@@ -139,7 +139,8 @@ pub(in crate::faults) fn inject(
         arm(cx, &[node], &DiskRule { seed: rng.random(), ..rule.clone() })?;
     }
     for &node in targets {
-        let (disk, path) = (disk(cx.cluster, node)?, rule.path.clone());
+        let disk = disk(cx.cluster, node)?;
+        let path = rule.path.clone();
         let mut probe = Answer::of(move || match disk.probe(&path, delay) {
             // When a node ends, all delayed syncs on its disk fail, including that of the probe.
             Ok(ProbeResults { sync: Err(Errno::EIO), .. }) if !delay.is_zero() => {
@@ -167,7 +168,8 @@ fn hang(cx: &mut FaultContext<'_>, injection: &InjectionParams<'_>, _: &mut Rng)
     let rule = hanging(injection.params);
     cx.active.sync_delay_ms = rule.delay_ms();
     for (node, _) in arm(cx, injection.targets, &rule)? {
-        let (disk, path) = (disk(cx.cluster, node)?, rule.path.clone());
+        let disk = disk(cx.cluster, node)?;
+        let path = rule.path.clone();
         let probe = Answer::of(move || Ok(disk.probe(&path, HANG)));
         cx.active.hanging.insert(node, Arc::new(Mutex::new(probe)));
     }

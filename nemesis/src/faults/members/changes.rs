@@ -247,7 +247,9 @@ fn until(
     request: &dyn Fn(&mut dyn Membership, &Members) -> Answer<()>,
 ) -> FaultResult<(Option<Members>, Observation)> {
     let began = cx.cluster.now();
-    let (mut survey, mut requested, mut refusal) = (MemberSurvey::default(), None::<Answer<()>>, None);
+    let mut survey = MemberSurvey::default();
+    let mut requested = None::<Answer<()>>;
+    let mut refusal = None;
     let mut asked = None;
     let mut all_asked = BTreeSet::new();
     let mut again_at = began;

@@ -73,7 +73,9 @@ fn transfer(cx: &mut FaultContext<'_>, injection: &InjectionParams<'_>, rng: &mu
         cx.proof.note(Nemesis.saw("there is no other node"));
         return Ok(());
     };
-    let (mut requested, mut sent_at, mut refusal) = (None::<Answer<()>>, None, None);
+    let mut requested = None::<Answer<()>>;
+    let mut sent_at = None;
+    let mut refusal = None;
     let confirmed = cx.wait_for(CONFIRMED_WITHIN, POLL, |cluster| {
         match requested.as_mut().and_then(Answer::take) {
             Some(Ok(())) => return Ok(Some(true)),

@@ -46,8 +46,8 @@ const RAMP_STEP: Duration = Duration::from_millis(20);
 const REOPENED_WITHIN: Duration = Duration::from_secs(1);
 
 pub(super) fn model(nodes: &[NodeId], injection: &InjectionParams<'_>, rule: Rule) -> FaultModel {
-    let (affected, ramp) =
-        (links_of(&all_links(nodes).collect::<Vec<_>>(), injection), ramp(injection.params));
+    let affected = links_of(&all_links(nodes).collect::<Vec<_>>(), injection);
+    let ramp = ramp(injection.params);
     if ramp.is_zero() { FaultModel::Links(affected, rule) } else { FaultModel::Ramp(affected, rule, ramp) }
 }
 
@@ -146,7 +146,8 @@ fn links_of(all: &[Link], injection: &InjectionParams<'_>) -> BTreeSet<Link> {
 
 /// The links of the targets in this direction, including the links between two targets.
 fn affected_links(all: &[Link], targets: &[NodeId], direction: &str) -> BTreeSet<Link> {
-    let (out, into) = (direction != "in", direction != "out");
+    let out = direction != "in";
+    let into = direction != "out";
     let is_affected =
         |link: &Link| (out && is_among(targets, link.from)) || (into && is_among(targets, link.to));
     all.iter().copied().filter(is_affected).collect()

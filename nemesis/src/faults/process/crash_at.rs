@@ -59,7 +59,8 @@ pub fn failpoint(params: &Params) -> Option<&str> {
 }
 
 fn model(_: &[NodeId], injection: &InjectionParams<'_>, _: &mut Rng) -> FaultModel {
-    let (params, point) = (injection.params, failpoint(injection.params).map(str::to_owned));
+    let params = injection.params;
+    let point = failpoint(injection.params).map(str::to_owned);
     FaultModel::CrashAt { point, nth: params.get("nth"), wait: params.millis("wait_ms") }
 }
 

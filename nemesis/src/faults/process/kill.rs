@@ -57,7 +57,8 @@ pub(crate) const STOP: Fault = Fault {
 };
 
 fn stop_targets(cx: &mut FaultContext<'_>, injection: &InjectionParams<'_>, _: &mut Rng) -> FaultResult {
-    let (began, mut stopping) = (cx.cluster.now(), Vec::new());
+    let began = cx.cluster.now();
+    let mut stopping = Vec::new();
     for &node in injection.targets {
         let Some((process, _)) = running_target(cx, node)? else { continue };
         cx.active.killed.insert(node, process);

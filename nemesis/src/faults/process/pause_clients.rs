@@ -85,7 +85,8 @@ fn becomes_quiet(cx: &mut FaultContext<'_>, node: NodeId) -> FaultResult<bool> {
         let links = cluster.links().ok_or(Needs::Links)?;
         Ok::<_, FaultError>(links.counters(Link::new(Endpoint::Harness, node)).seen)
     };
-    let (mut last, mut since) = (sent(cx.cluster)?, cx.cluster.now());
+    let mut last = sent(cx.cluster)?;
+    let mut since = cx.cluster.now();
     let quiet = cx.wait_for(QUIET_WITHIN, POLL, |cluster| {
         let now = sent(cluster)?;
         if now != last {

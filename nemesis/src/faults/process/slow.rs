@@ -86,7 +86,8 @@ pub(in crate::faults) fn restore(cx: &mut FaultContext<'_>, others: &ActiveFault
 /// are stopped for at least half of the intended time.
 fn require_slow(cx: &mut FaultContext<'_>, node: NodeId, percent: u32) -> FaultResult {
     let began = Instant::now();
-    let (mut samples, mut stopped) = (0_u32, 0_u32);
+    let mut samples = 0_u32;
+    let mut stopped = 0_u32;
     while samples < SAMPLES || (stopped == samples && began.elapsed() < SAMPLING_MAX) {
         let processes = all_running(cx.cluster, node)?;
         if processes.is_empty() {

@@ -215,7 +215,8 @@ fn a_program_that_is_executed_by_another_is_hooked() {
 }
 
 fn a_program_without_inherited_descriptors_is_hooked() {
-    let (clock, waiter) = (clock(ClockLevel::Waits), waiter::command("read"));
+    let clock = clock(ClockLevel::Waits);
+    let waiter = waiter::command("read");
     let script =
         r#"for path in /proc/self/fd/*; do fd=${path##*/}; ((fd > 2)) && exec {fd}>&-; done; exec "$@""#;
     let mut command = Command::new("bash");

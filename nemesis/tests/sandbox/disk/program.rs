@@ -98,7 +98,8 @@ pub(crate) const HOUR: Duration = Duration::from_secs(3_600);
 
 /// A rule that affects every operation of this type on this path.
 pub(crate) fn rule(operation: DiskOperation, path: &str, action: DiskAction) -> DiskRule {
-    let (operations, path) = (vec![operation], Pattern::new(path));
+    let operations = vec![operation];
+    let path = Pattern::new(path);
     DiskRule { operations, path, skip: 0, times: None, percent: 100, action, seed: 1 }
 }
 
@@ -177,10 +178,8 @@ fn serve(path: &Path, syncs: bool) {
 /// Writes to a file through a shared memory mapping, and syncs the mapping.
 fn map(file: &File, text: &[u8]) -> std::io::Result<()> {
     let length = std::num::NonZeroUsize::new(4096).expect("not zero");
-    let (protection, flags) = (
-        nix::sys::mman::ProtFlags::PROT_READ | nix::sys::mman::ProtFlags::PROT_WRITE,
-        nix::sys::mman::MapFlags::MAP_SHARED,
-    );
+    let protection = nix::sys::mman::ProtFlags::PROT_READ | nix::sys::mman::ProtFlags::PROT_WRITE;
+    let flags = nix::sys::mman::MapFlags::MAP_SHARED;
     // SAFETY: the mapping is new and has the size of one page, and the file contains this page.
     unsafe {
         let mapped = nix::sys::mman::mmap(None, length, protection, flags, file, 0)?;

@@ -441,7 +441,8 @@ fn retransmitted(network: &Network) -> u64 {
         let read = || fs::read_to_string("/proc/thread-self/net/snmp");
         let text = network.inside(node, read).flatten().expect("Linux provides it");
         let mut lines = text.lines().filter(|line| line.starts_with("Tcp:")).map(str::split_ascii_whitespace);
-        let (names, numbers) = (lines.next().expect("the names"), lines.next().expect("the numbers"));
+        let names = lines.next().expect("the names");
+        let numbers = lines.next().expect("the numbers");
         let (_, number) = names.zip(numbers).find(|(name, _)| *name == "RetransSegs").expect("it is counted");
         number.parse::<u64>().expect("a number")
     };

@@ -100,7 +100,8 @@ fn flow_while(
             .flatten()
             .expect("a socket opens in the namespace")
     };
-    let (sender, receiver) = (open(N1), open(N2));
+    let sender = open(N1);
+    let receiver = open(N2);
     sender.connect(receiver.local_addr().expect("it is bound")).expect("a datagram socket connects");
     receiver.set_read_timeout(Some(Duration::from_millis(20))).expect("a timeout above zero is valid");
     let before = network.counters(Link::new(N1, N2));
@@ -217,7 +218,8 @@ fn nothing_is_delivered_once_a_block_is_set(sandbox: &Sandbox) {
     let mut rounds = 0;
     eventually("five flows were interrupted", || {
         network.clear();
-        let (before, mut then) = (network.counters(Link::new(N1, N2)).delivered, LinkCounters::default());
+        let before = network.counters(Link::new(N1, N2)).delivered;
+        let mut then = LinkCounters::default();
         flow_while(&network, 1000, Duration::from_micros(50), 32, || {
             eventually("packets flow", || network.counters(Link::new(N1, N2)).delivered > before + 200);
             network.set(Link::new(N1, N2), Rule::BLOCK);

@@ -240,7 +240,8 @@ impl<'a> Lists<'a> {
     /// Reports a read that returned an intermediate state of the transaction that appended the last element.
     fn judge_last(&mut self, key: Key, read: &ListRead<'_>, last: TxnWrite) {
         if !self.rules.dirty && !last.is_last && !last.aborted && last.transaction != read.reader {
-            let (kind, other) = (ReadViolationKind::IntermediateRead, Some(last.transaction));
+            let kind = ReadViolationKind::IntermediateRead;
+            let other = Some(last.transaction);
             self.report(kind, key, read, Some(last.value), other, Vec::new());
         }
     }

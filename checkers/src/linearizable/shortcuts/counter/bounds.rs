@@ -85,7 +85,10 @@ fn check_from_start(counter: &CounterCalls<'_>, report: &mut FindingBuilder<'_>)
         let additions = counter.additions.iter().filter(move |addition| addition.amount * sign > 0);
         Sums::new(additions.filter_map(|addition| Some((addition.operation.returned()?, addition.amount))))
     };
-    let (began_up, began_down, returned_up, returned_down) = (began(1), began(-1), returned(1), returned(-1));
+    let began_up = began(1);
+    let began_down = began(-1);
+    let returned_up = returned(1);
+    let returned_down = returned(-1);
     for read in &counter.reads {
         let start = read.operation.invoked_at;
         let end = just_after(read.operation);

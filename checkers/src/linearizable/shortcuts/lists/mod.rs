@@ -425,7 +425,8 @@ mod tests {
         let limit = calls.len() as u64;
         let other = rng.below(limit + 1);
         let Some(Reply::ReadList { values }) = &mut calls[rng.below(limit) as usize].ret else { return };
-        let (first, second) = (rng.below(limit) as usize, rng.below(limit) as usize);
+        let first = rng.below(limit) as usize;
+        let second = rng.below(limit) as usize;
         match rng.below(4) {
             0 if first < values.len() => values[first] = other,
             1 if first < values.len() => drop(values.remove(first)),
@@ -437,7 +438,8 @@ mod tests {
     /// Compares the verdict of the shortcut with the verdicts of brute force and of the search. Returns the
     /// number of histories that the shortcut found linearizable and not linearizable.
     fn compare(histories: u64, repeats: bool) -> (u32, u32) {
-        let (mut legal, mut illegal) = (0, 0);
+        let mut legal = 0;
+        let mut illegal = 0;
         for seed in 0..histories {
             let calls = history(seed, repeats);
             let expected = brute_force(&List::default(), &calls);

@@ -106,7 +106,8 @@ impl<'a> QueueCalls<'a> {
                         let proof: Vec<_> =
                             element.enqueues.iter().chain(&element.dequeues).copied().collect();
                         report.violation(ViolationKind::DuplicateElement, &proof, &|| {
-                            let (out, put) = (element.dequeues.len(), element.enqueues.len());
+                            let out = element.dequeues.len();
+                            let put = element.enqueues.len();
                             vec![format!(
                                 "{} was dequeued {out} times, but enqueued at most {}",
                                 value(),

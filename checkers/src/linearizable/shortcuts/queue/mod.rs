@@ -137,7 +137,8 @@ fn overtaken(
     let values = report.history.values();
     let proof = [element.enqueues[0], other.enqueues[0], other.dequeues[0]];
     let proof: Vec<_> = proof.into_iter().chain(dequeue).collect();
-    let (value, overtaker) = (values.show(element.value), values.show(other.value));
+    let value = values.show(element.value);
+    let overtaker = values.show(other.value);
     let (kind, end) = match dequeue {
         Some(_) => (ViolationKind::WrongOrder, format!("{value} came out only later")),
         None => (ViolationKind::LostElement, format!("{value} never came out")),

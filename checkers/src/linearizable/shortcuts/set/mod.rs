@@ -60,7 +60,8 @@ fn check_missing(set: &Elements<'_>, report: &mut FindingBuilder<'_>) {
             let proof: Vec<_> = element.proof().into_iter().chain([read.operation]).collect();
             let kind = if is_lost { ViolationKind::LostElement } else { ViolationKind::StaleRead };
             report.violation(kind, &proof, &|| {
-                let (read, first) = (read.operation.label(), values.show(element.value));
+                let read = read.operation.label();
+                let first = values.show(element.value);
                 let missing = values.and_more(element.value, missed.len());
 vec![if is_lost {
                     format!("{read} and all later reads lack {missing}, although the set had contained {first}")
@@ -84,8 +85,8 @@ fn check_inclusion(set: &Elements<'_>, report: &mut FindingBuilder<'_>) {
         let only_larger = larger.elements.iter().find(|position| lacks(smaller, position));
         let only_larger = *only_larger.expect("a set of the same size with another element lacks an element");
         report.violation(ViolationKind::ContradictingReads, &[smaller.operation, larger.operation], &|| {
-            let (one, other) =
-                (values.show(set.elements[only_smaller].value), values.show(set.elements[only_larger].value));
+            let one = values.show(set.elements[only_smaller].value);
+            let other = values.show(set.elements[only_larger].value);
             vec![format!(
                 "{} returned {one} without {other}, and {} returned {other} without {one}",
                 smaller.operation.label(),
@@ -111,10 +112,12 @@ fn check_order_of_additions(set: &Elements<'_>, report: &mut FindingBuilder<'_>)
         if began(&last).is_none_or(|began| began <= since) {
             continue;
         }
-        let (missed, last) = (&set.elements[missed], &set.elements[last]);
+        let missed = &set.elements[missed];
+        let last = &set.elements[last];
         let proof: Vec<_> = missed.proof().into_iter().chain(last.attempt).chain([read.operation]).collect();
         report.violation(ViolationKind::AdditionsOutOfOrder, &proof, &|| {
-            let (missed, last) = (values.show(missed.value), values.show(last.value));
+            let missed = values.show(missed.value);
+            let last = values.show(last.value);
 vec![format!(
                 "{} returned {last} without {missed}, but {missed} was in the set before the addition of {last} began",
                 read.operation.label()

@@ -82,7 +82,8 @@ impl SafetyMonitor {
                     self.state_moves(id, entry.index);
                     let other = self.applied.entry(entry.index).or_insert_with(|| entry.clone());
                     if other != entry {
-                        let (other, here) = (name(other), name(entry));
+                        let other = name(other);
+                        let here = name(entry);
                         let what = format!("n{id} applies {here} where another applied {other}");
                         self.violation("state-machine-safety", &what);
                     }

@@ -212,7 +212,8 @@ impl Network {
     pub(crate) fn take_snapshot(&mut self, id: NodeId) {
         let node = &self.nodes[&id];
         let Some(raft) = &node.raft else { return };
-        let (index, data) = (raft.applied_index(), node.state.join(" ").into_bytes().into());
+        let index = raft.applied_index();
+        let data = node.state.join(" ").into_bytes().into();
         self.step(id, Input::SnapshotTaken { index, data });
     }
 

@@ -262,12 +262,14 @@ fn run_command(
             }
         }
         "read" => {
-            let (id, name) = (node(args)?, args.next_pos().ok_or("a read has a name")?);
+            let id = node(args)?;
+            let name = args.next_pos().ok_or("a read has a name")?;
             network.read(id, name);
         }
         "change" => change(network, args)?,
         "transfer" => {
-            let (id, to) = (node(args)?, node(args)?);
+            let id = node(args)?;
+            let to = node(args)?;
             network.transfer(id, to);
         }
         "snapshot" => network.take_snapshot(node(args)?),
@@ -296,7 +298,8 @@ fn campaign(network: &mut Network, id: NodeId) -> CommandResult {
 }
 
 fn change(network: &mut Network, args: &mut ArgumentConsumer<'_>) -> CommandResult {
-    let (id, what) = (node(args)?, args.next_pos().ok_or("which change?")?);
+    let id = node(args)?;
+    let what = args.next_pos().ok_or("which change?")?;
     let node = node(args)?;
     let member = |suffrage| Member { suffrage, address: String::new() };
     let change = match what {
@@ -322,7 +325,8 @@ fn elect(network: &mut Network, id: NodeId) -> CommandResult {
 }
 
 fn tick(network: &mut Network, args: &mut ArgumentConsumer<'_>) -> CommandResult {
-    let (mut ids, mut count) = (Vec::new(), 1);
+    let mut ids = Vec::new();
+    let mut count = 1;
     while let Some(word) = args.next_pos() {
         match word.strip_prefix('n') {
             Some(id) => ids.push(id.parse()?),

@@ -155,7 +155,8 @@ impl EtcdGateway {
     /// it.
     pub(super) async fn keep_alive(&mut self) {
         while let Some(held_lock) = &self.held_lock {
-            let (due_at, lost_at) = (held_lock.next_keep_alive(), held_lock.assumed_expiry());
+            let due_at = held_lock.next_keep_alive();
+            let lost_at = held_lock.assumed_expiry();
             let body = json!({ "ID": held_lock.lease });
             sleep_until(due_at).await;
             let requested_at = Instant::now();

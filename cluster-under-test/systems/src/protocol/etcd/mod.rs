@@ -212,7 +212,8 @@ impl EtcdGateway {
     async fn read_object(&mut self, key: &str) -> OpResult<Reply> {
         let range =
             if self.options.object == Object::Set { wire::range_of_set(key) } else { wire::range(key) };
-        let (range, object) = (self.with_consistency(range), self.options.object);
+        let range = self.with_consistency(range);
+        let object = self.options.object;
         self.ask(RANGE, range, |answer| {
             Some(match object {
                 Object::Register

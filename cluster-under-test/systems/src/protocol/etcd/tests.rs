@@ -162,7 +162,8 @@ async fn a_lock_is_released_only_with_the_token_of_its_owner() {
     let refused = (503, json!({ "message": "no leader", "effect": "none" }));
     let (address, script) = gateway(&[done.clone(), refused, done]).await;
     let mut client = client(address, Object::Lock, Reads::ReadIndex);
-    let (acquire, release) = (Op::Acquire { key: key() }, Op::Release { key: key() });
+    let acquire = Op::Acquire { key: key() };
+    let release = Op::Release { key: key() };
     assert!(is_fail(&client.invoke(&release).await), "the client does not hold the lock yet");
     assert_eq!(client.invoke(&acquire).await, Completion::Ok(Reply::Acquire));
     assert!(is_fail(&client.invoke(&release).await), "the gateway rejected the request");

@@ -35,7 +35,8 @@ impl EtcdGateway {
             Some(stream) => stream,
             None => self.open(from).await?,
         };
-        let (mut events, mut deadline) = (Vec::new(), self.deadline);
+        let mut events = Vec::new();
+        let mut deadline = self.deadline;
         while let Ok(message) = timeout_at(deadline, stream.message()).await {
             match message {
                 Ok(Reply::Events { events: more }) => events.extend(more),

@@ -201,7 +201,8 @@ mod tests {
     fn the_range_of_a_set_contains_only_its_own_elements() {
         let bounds = range_of_set("s1");
         let text = |field: &str| decode(bounds.get(field)).expect("base64");
-        let (first, end) = (text("key"), text("range_end"));
+        let first = text("key");
+        let end = text("range_end");
         let inside = |key: String| first <= key && key < end;
         assert!(inside(element("s1", 0)) && inside(element("s1", u64::MAX)));
         assert!(!inside(element("s10", 5)) && !inside(element("s2", 5)) && !inside("s1".to_owned()));

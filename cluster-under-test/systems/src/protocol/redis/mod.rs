@@ -57,7 +57,8 @@ const REDIRECTS_MAX: usize = 3;
 
 /// Returns commands with which a user can try out the server at this address.
 pub(crate) fn examples(address: SocketAddr) -> Vec<String> {
-    let (host, port) = (address.ip(), address.port());
+    let host = address.ip();
+    let port = address.port();
     ["role", "set hi there", "get hi"].map(|words| format!("redis-cli -h {host} -p {port} {words}")).to_vec()
 }
 
@@ -495,7 +496,9 @@ mod tests {
         let add = || Op::Add { key: key(), value: 7 };
         let read = || Op::Read { key: key() };
         let ok = |words: &str, reply| (words.to_owned(), Completion::Ok(reply));
-        let (register, set, counter) = (Object::Register, Object::Set, Object::Counter);
+        let register = Object::Register;
+        let set = Object::Set;
+        let counter = Object::Counter;
         let write = Op::Write { key: key(), value: 7 };
         assert_eq!(
             command_and_completion(register, write.clone(), "+OK\r\n").await,

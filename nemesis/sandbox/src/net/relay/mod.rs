@@ -179,7 +179,8 @@ impl Relay {
             inner.set_nonblocking(true)?;
             io::Result::Ok((outer.into(), TcpStream::from_std(inner)?))
         };
-        let ((sender, source), (receiver, sink)) = (pair()?, pair()?);
+        let (sender, source) = pair()?;
+        let (receiver, sink) = pair()?;
         let state = Arc::clone(&self.state);
         tokio::spawn(async move { state.forward(&source, &sink, link, link).await });
         Ok((sender, receiver))
@@ -257,7 +258,8 @@ impl RelayState {
 
     /// Begins to accept connections for a port at which the endpoint has just begun to listen.
     fn open(self: &Arc<Self>, endpoint: usize, port: u16) -> io::Result<()> {
-        let (_runtime, mut ports) = (self.runtime.enter(), self.ports.lock());
+        let _runtime = self.runtime.enter();
+        let mut ports = self.ports.lock();
         if let Some(open) = ports.get_mut(&(endpoint, port)) {
             open.since = Instant::now();
             return Ok(());
@@ -299,7 +301,8 @@ impl RelayState {
     /// Connects from the public address of `from` to the hidden address of `to`. A refusal shows that `to` no
     /// longer listens.
     async fn connect(&self, from: usize, to: usize, port: u16) -> io::Result<TcpStream> {
-        let (socket, tried) = (self.socket(from, 0).inspect_err(|error| self.fail(error))?, Instant::now());
+        let socket = self.socket(from, 0).inspect_err(|error| self.fail(error))?;
+        let tried = Instant::now();
         let connected = socket.connect((self.address(AddressKind::Hidden, to), port).into()).await;
         if connected.as_ref().is_err_and(|error| error.kind() == io::ErrorKind::ConnectionRefused) {
             self.close(to, port, tried);

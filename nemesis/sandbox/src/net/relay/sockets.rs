@@ -355,8 +355,11 @@ impl NodeSockets {
         // A seccomp answer cannot change the arguments of a call, so we connect the copy. A non-blocking
         // socket returns `EINPROGRESS`, which we pass on. A blocking one must not delay the node's other
         // calls, hence the helper thread.
-        let (listener, refused) = (Arc::clone(&self.listener), Arc::clone(&self.refused));
-        let (call, name, address) = (*call, name.to_owned(), self.translate(wanted, kind, to));
+        let listener = Arc::clone(&self.listener);
+        let refused = Arc::clone(&self.refused);
+        let call = *call;
+        let name = name.to_owned();
+        let address = self.translate(wanted, kind, to);
         std::thread::Builder::new().spawn(move || {
             let result = copy.0.connect(&address);
             match &result {

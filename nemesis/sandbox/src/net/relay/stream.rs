@@ -90,7 +90,8 @@ impl RelayState {
 
     /// Counts a chunk, and returns when it is due, as the time since the relay was started.
     fn admit(&self, link: usize, bytes: usize) -> Duration {
-        let (rule, now) = (self.table.rule(link), self.started.elapsed());
+        let rule = self.table.rule(link);
+        let now = self.started.elapsed();
         let due = match self.links[link].lock().travel_intact(&rule, now, bytes) {
             Transmission::Due { at, .. } => at,
             Transmission::Overflowed => now,

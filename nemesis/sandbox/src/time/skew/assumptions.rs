@@ -183,7 +183,8 @@ mod tests {
             .map(drop)
             .expect("the program can be traced");
         let mut tracer = Tracer::new(page);
-        let (mut has_slept, mut has_polled) = (false, false);
+        let mut has_slept = false;
+        let mut has_polled = false;
         let began = Instant::now();
         while !(has_slept && has_polled) {
             assert!(began.elapsed() < LIMIT, "sleep of sysmon: {has_slept}, idle call: {has_polled}");

@@ -158,7 +158,8 @@ mod tests {
             data[16 + 8 * nth..24 + 8 * nth].copy_from_slice(&argument.to_le_bytes());
         }
         let program = program(&[]);
-        let (mut at, mut value) = (0, 0);
+        let mut at = 0;
+        let mut value = 0;
         loop {
             let op = program[at];
             at += 1;

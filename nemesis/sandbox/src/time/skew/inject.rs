@@ -105,8 +105,8 @@ impl<'a> MemoryLayout<'a> {
             .ok_or_else(|| io::Error::other("the kernel's vDSO contains no system call instruction"))?;
         let instruction = vdso_address + instruction;
         let length = (vdso.image.len() as u64).next_multiple_of(PAGE) + PAGES_BEHIND_COPY * PAGE;
-        let (protection, flags) =
-            (libc::PROT_READ | libc::PROT_WRITE, libc::MAP_PRIVATE | libc::MAP_ANONYMOUS);
+        let protection = libc::PROT_READ | libc::PROT_WRITE;
+        let flags = libc::MAP_PRIVATE | libc::MAP_ANONYMOUS;
         let arguments = [0, length, protection as u64, flags as u64, u64::MAX, 0];
         let base = tracee
             .system_call(instruction, libc::SYS_mmap, arguments)

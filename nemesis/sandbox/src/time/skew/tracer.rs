@@ -264,7 +264,8 @@ impl Tracer {
 /// `waitpid` always prefers the same threads. If each event were handled at once, busy threads could starve
 /// the others.
 pub(crate) fn pending_events(blocks: bool) -> Option<BTreeMap<Pid, i32>> {
-    let (mut events, mut status) = (BTreeMap::new(), 0);
+    let mut events = BTreeMap::new();
+    let mut status = 0;
     loop {
         let flags =
             libc::__WALL | libc::__WNOTHREAD | if blocks && events.is_empty() { 0 } else { libc::WNOHANG };

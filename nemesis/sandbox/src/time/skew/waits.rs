@@ -181,7 +181,8 @@ impl Wait {
                 }
                 // A relative timer ignores steps of REALTIME, even if it was created for this clock.
                 let clock = if is_absolute { timer_clock(id) } else { libc::CLOCK_MONOTONIC };
-                let (mapping, now) = (page.mapping_of_timers(clock), now_ns(clock)?);
+                let mapping = page.mapping_of_timers(clock);
+                let now = now_ns(clock)?;
                 let fake_now = mapping.map_or(now, |mapping| mapping.fake_ns(now));
                 let deadline_ns = if value_ns == 0 {
                     i64::MAX

@@ -144,7 +144,8 @@ impl Drop for FixedOrder {
 
 /// The watchdog. It counts the CPU time of its own run, so neither load nor another run can set it off.
 fn watch(shared: &Progress, cpu_time: &CpuTime) {
-    let (mut turns, mut used_at_turn) = (0, Duration::ZERO);
+    let mut turns = 0;
+    let mut used_at_turn = Duration::ZERO;
     while !shared.has_ended.load(Ordering::Relaxed) {
         thread::sleep(WATCHDOG_PERIOD);
         let used = cpu_time.read().unwrap_or(Duration::MAX);
