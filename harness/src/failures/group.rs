@@ -18,7 +18,7 @@ use super::occurrence::{Occurrence, SavedViolation};
 use super::saved::{Saved, State};
 use super::signature::Signature;
 
-/// Violations with the same state and signature.
+/// Violations that have the same state, and fit one signature.
 #[derive(Debug)]
 pub(crate) struct Failure {
     /// Such as `lost-write-3fa2c1`. It is safe as a file name. During grouping, a new failure has an empty one.

@@ -30,12 +30,14 @@
 //!
 //! # When two violations are one failure
 //!
-//! They must have the same state. The failure's best-known occurrence, its *example*, gives the signature, and
-//! [`failures`] tests each other violation against that:
+//! They must have the same state, and fit one signature. The failure's best-known occurrence gives its
+//! conditions, and all its occurrences give its symptoms. [`failures`] tests each violation against that:
 //!
 //! - A lead violation must [match](Signature::matches) it: have one of its symptoms, and meet its conditions.
-//! - A consequence follows its lead if it [meets the conditions](Signature::has_conditions_met), whatever its
-//!   symptom. So does a violation that an earlier night has already listed under that name.
+//! - While a failure is new, a consequence follows its lead if it [meets the
+//!   conditions](Signature::has_conditions_met), whatever its symptom. Once a report has named the failure, each
+//!   later violation must match by itself.
+//! - A violation that has been listed keeps its name as long as it meets the conditions.
 //!
 //! The invariant: each violation gets its [`State`] by itself, from [`Saved::state`], before any grouping. Closing
 //! a failure affects no violation that was listed under another name. No state is stored, and nothing here

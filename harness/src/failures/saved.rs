@@ -93,7 +93,7 @@ impl Saved {
         }
         let kinds = super::SymptomKey::kinds();
         for (file, regression) in &self.regressions {
-            let names = regression.signature.violations.iter().map(|symptom| &symptom.kind);
+            let names = regression.signature.symptoms.iter().map(|symptom| &symptom.kind);
             unknown.extend(names.filter(|name| !kinds.contains(name)).map(|name| (file, name)));
         }
         unknown
@@ -126,7 +126,7 @@ impl SavedFile {
             if let Some(field) = fields.find(|field| !regression::FIELDS.contains(&field.as_str())) {
                 return Err(refuse(&format!("[regression] has no field `{field}`")));
             }
-            if regression.signature.violations.is_empty() {
+            if regression.signature.symptoms.is_empty() {
                 return Err(refuse("a regression scenario needs at least one violation to look for"));
             }
             regression.reproduction.scenario.clone_from(&text);

@@ -13,7 +13,8 @@ use crate::plan::SettingSet;
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Signature {
     pub system: String,
-    pub violations: BTreeSet<SymptomKey>,
+    #[serde(rename = "violations")]
+    pub symptoms: BTreeSet<SymptomKey>,
     /// The faults that shrinking has shown to be necessary.
     #[serde(default, skip_serializing_if = "FaultNames::is_empty")]
     pub faults: FaultNames,
@@ -27,7 +28,7 @@ impl Signature {
     pub(crate) fn of(example: &Occurrence) -> Self {
         Self {
             system: example.system.clone(),
-            violations: example.symptoms(),
+            symptoms: example.symptoms(),
             // Shrinking may have replaced a fault by a simpler one, which the original run did not have.
             faults: &example.needed() & &example.lead().faults,
             settings: example.fixed.clone(),
@@ -36,7 +37,7 @@ impl Signature {
 
     /// Whether a violation has one of these symptoms, and meets the conditions.
     pub(crate) fn matches(&self, occurrence: &Occurrence, violation: &SavedViolation) -> bool {
-        self.violations.iter().any(|symptom| symptom.is_same_damage(&violation.symptom))
+        self.symptoms.iter().any(|symptom| symptom.is_same_damage(&violation.symptom))
             && self.has_conditions_met(occurrence, violation)
     }
 

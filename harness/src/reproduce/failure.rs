@@ -22,7 +22,7 @@ use crate::results::argument::Record;
 use crate::results::findings::read_findings;
 use crate::results::run_dir::{RunDir, date};
 use crate::results::symptom::{
-    Background, ObservedSymptom, Symptom, SymptomKind, backgrounds, failures, system_of,
+    Background, ObservedSymptom, Symptom, SymptomKind, backgrounds, consequence_groups, system_of,
 };
 
 /// How many times a replay in real time repeats the script that failed. One execution hits a narrow timing
@@ -54,7 +54,7 @@ impl RunOccurrence {
         findings: &[Finding],
         counts: &dyn Fn(&Symptom) -> bool,
     ) -> Result<Vec<Self>> {
-        if !failures(findings).iter().flatten().any(|observed| counts(&observed.symptom)) {
+        if !consequence_groups(findings).iter().flatten().any(|observed| counts(&observed.symptom)) {
             return Ok(Vec::new());
         }
         Self::in_record(&Record::of_run(run)?, findings, counts)
@@ -83,7 +83,7 @@ impl RunOccurrence {
         let path = record.path.canonicalize().unwrap_or_else(|_| record.path.clone());
         let place = format!("{} {} {}", path.display(), recorded.seed, evidence.history.last_time());
         let mut all = Vec::new();
-        for mut symptoms in failures(findings) {
+        for mut symptoms in consequence_groups(findings) {
             symptoms.retain(|observed| counts(&observed.symptom));
             let Some(ObservedSymptom { symptom, period, .. }) = symptoms.first().cloned() else { continue };
             let violations = violations(symptoms, evidence, &backgrounds);

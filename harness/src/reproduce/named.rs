@@ -79,7 +79,7 @@ pub(crate) fn read(path: &Path) -> Result<Occurrence> {
         faults: signature.faults.clone(),
         ..SavedViolation::default()
     };
-    let violations = signature.violations.iter().cloned().map(violation).collect();
+    let violations = signature.symptoms.iter().cloned().map(violation).collect();
     Ok(Occurrence { system: signature.system, violations, reproduction, ..Occurrence::default() })
 }
 

@@ -17,7 +17,7 @@ use serde::de::value::{Error as NameError, StrDeserializer};
 use systems::error::{Error, Result};
 
 use super::run_dir::RunDir;
-use super::symptom::{Symptom, SymptomKind, failures, symptoms};
+use super::symptom::{Symptom, SymptomKind, consequence_groups, symptoms};
 
 /// Completes the history of a run that has just ended and has been judged.
 ///
@@ -43,7 +43,7 @@ pub fn append(run: &RunDir, evidence: &Evidence, findings: &[Finding]) -> Result
 
 /// Returns the appendix for a run with this evidence and these findings.
 pub(crate) fn text(evidence: &Evidence, findings: &[Finding]) -> String {
-    let observed = failures(findings).concat();
+    let observed = consequence_groups(findings).concat();
     let mut recorded = Vec::new();
     for (symptom, _) in symptoms(findings) {
         let first = observed.iter().find(|observed| observed.symptom == symptom);

@@ -90,9 +90,9 @@ pub(crate) struct ObservedSymptom {
     pub period: Option<(Time, Time)>,
 }
 
-/// Returns a run's symptoms except noise, [grouped](checkers::finding::failures) into failures, the most
-/// harmful first. Each failure is named after the first symptom in its list.
-pub(crate) fn failures(findings: &[Finding]) -> Vec<Vec<ObservedSymptom>> {
+/// Returns a run's symptoms except noise, [grouped](checkers::finding::failures) so that each list has a
+/// lead and its possible consequences. The most harmful group comes first.
+pub(crate) fn consequence_groups(findings: &[Finding]) -> Vec<Vec<ObservedSymptom>> {
     let owned = |found: checkers::finding::ViolationGroup<'_>| ObservedSymptom {
         symptom: Symptom::of(found.finding, found.violation),
         // Reports put this line under a heading that names its kind.

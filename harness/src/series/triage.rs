@@ -199,7 +199,7 @@ impl<'a> Triage<'a> {
         }
         match self.plan(&signature, reproduction) {
             Ok((case, plan)) => {
-                let sought = Sought { regression, ..Sought::in_scenario(signature.violations, &plan) };
+                let sought = Sought { regression, ..Sought::in_scenario(signature.symptoms, &plan) };
                 self.subjects.push(Subject { name, title, case, plan, sought });
                 Ok(())
             }

@@ -5,7 +5,7 @@
 //! costs only real time. A wrong "blocked" lets stepped time pass while a node still has work.
 //!
 //! In the [fixed order](super::order), the stepper gets the CPU only after every runnable thread has had it.
-//! So the suspects are the few threads that [have run](super::switches). One of them may be waiting for the
+//! So the suspects are the few threads that [have run](super::context_switches). One of them may be waiting for the
 //! host's disk, which needs no stepped time.
 //!
 //! Otherwise a runnable thread may not have run yet, and the stepper must [scan](ThreadTable::scan) them all.
@@ -26,7 +26,7 @@ use procfs_core::FromRead;
 use procfs_core::process::Status;
 
 use super::HARNESS;
-use super::switches::Switch;
+use super::context_switches::Switch;
 use crate::time::skew::assumptions::{DISK_THREADS, WokenBy, woken_by};
 use crate::time::skew::tracee::{has_ended, unless_ended};
 

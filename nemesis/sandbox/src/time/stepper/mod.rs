@@ -45,6 +45,7 @@
 
 mod breakpoints;
 mod calls;
+mod context_switches;
 mod cycles;
 mod event_loop;
 mod file_times;
@@ -56,7 +57,6 @@ mod release;
 mod request;
 mod scheduler;
 mod sockets;
-mod switches;
 mod symbols;
 mod timers;
 

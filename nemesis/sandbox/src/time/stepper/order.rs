@@ -8,7 +8,7 @@
 //! ```text
 //! priority 3   the watchdog   ends the fixed order if the run does not give up the CPU
 //!          2   the run        nodes, clients, nemesis and disks
-//!          1   the switch     wakes when TCP retransmits in real time, so it must not overtake other threads
+//!          1   the network    its switch wakes when TCP retransmits in real time, so it must overtake no thread
 //!   ordinary   the stepper    continues one stopped thread whenever all others are blocked
 //! ```
 //!
@@ -32,11 +32,11 @@ use nix::unistd::Pid;
 use procfs_core::process::Status;
 use serde::{Deserialize, Serialize};
 
-use super::switches::{ContextSwitches, CpuTime};
+use super::context_switches::{ContextSwitches, CpuTime};
 use crate::os::{MissingCapability, in_child, proc, remedy};
 use crate::time::skew::timers::can_be_adjusted;
 
-const SWITCH_PRIORITY: i32 = 1;
+const NETWORK_PRIORITY: i32 = 1;
 const RUN_PRIORITY: i32 = 2;
 const WATCHDOG_PRIORITY: i32 = 3;
 const WATCHDOG_PERIOD: Duration = Duration::from_millis(100);
@@ -125,7 +125,7 @@ impl FixedOrder {
     /// Lets this thread run only while all other threads of the run are blocked.
     pub(super) fn run_last(&self, thread: Pid) {
         // Lowering a priority fails only if the thread has ended.
-        let _ = set_priority(thread, SWITCH_PRIORITY);
+        let _ = set_priority(thread, NETWORK_PRIORITY);
     }
 
     /// Returns these threads to the usual scheduler.

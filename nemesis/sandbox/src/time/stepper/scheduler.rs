@@ -9,7 +9,10 @@
 //!    threads.
 //! 3. In the harness, that thread continues. In a node, the seed draws one of its stopped threads.
 //!
-//! If no stop is left, the run is idle, and a [timer](super::timers) wakes the next thread.
+//! Without the fixed order, the stepper does not wait for the other threads before it continues one.
+//!
+//! If no stop is left, the run is idle. `wake_next` in [`event_loop`](super::event_loop) then chooses between
+//! the threads that wait for idleness and the next [timer](super::timers).
 
 use std::collections::VecDeque;
 use std::io;
