@@ -13,8 +13,8 @@ use std::time::Duration;
 use nix::sys::resource::{Resource, getrlimit};
 use nix::sys::statvfs::statvfs;
 use nix::unistd::{Pid, getuid};
+use procfs_core::ProcessCGroups;
 use procfs_core::process::{Stat, Status};
-use procfs_core::{Meminfo, ProcessCGroups};
 
 use crate::os::proc;
 
@@ -35,10 +35,9 @@ pub fn free_inodes(directory: &Path) -> u64 {
 /// The bytes of memory that a new process could take, including the page cache that the kernel can drop.
 pub fn free_memory() -> u64 {
     let mut free = ulimit(Resource::RLIMIT_AS);
-    if let Ok(Some(machine)) = proc::parse::<Meminfo>("/proc/meminfo")
-        && let Some(bytes) = machine.mem_available
-    {
-        free = free.min(bytes);
+    // `procfs_core` would refuse the whole file if a container's emulation lacks any other field.
+    if let Some(kib) = field(&read("/proc/meminfo"), "MemAvailable:") {
+        free = free.min(kib << 10);
     }
     for (group, limit) in &*MEMORY_LIMITS {
         let used = number(group, &["memory.current", "memory.usage_in_bytes"]).unwrap_or(0);
