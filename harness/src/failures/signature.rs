@@ -37,8 +37,20 @@ impl Signature {
 
     /// Whether a violation has one of these symptoms, and meets the conditions.
     pub(crate) fn matches(&self, occurrence: &Occurrence, violation: &SavedViolation) -> bool {
-        self.symptoms.iter().any(|symptom| symptom.is_same_damage(&violation.symptom))
-            && self.has_conditions_met(occurrence, violation)
+        self.has_symptom(&violation.symptom) && self.has_conditions_met(occurrence, violation)
+    }
+
+    fn has_symptom(&self, symptom: &SymptomKey) -> bool {
+        for own in &self.symptoms {
+            // "Stale read or lost write" resembles both. Once the failure is known to be one of the two, that must
+            // not let the other join it.
+            let has_definite_form =
+                self.symptoms.iter().any(|other| other != own && other.forms().contains(own));
+            if !has_definite_form && own.is_same_damage(symptom) {
+                return true;
+            }
+        }
+        false
     }
 
     /// Whether a violation has come with this system, these faults and these settings, whatever its symptom. A

@@ -202,6 +202,15 @@ fn a_failure_keeps_its_name_when_a_later_night_shrinks_it_and_splits_off_another
 }
 
 #[test]
+fn an_ambiguous_symptom_does_not_lead_a_lost_write_into_a_stale_read() {
+    let mut failures = Vec::new();
+    for (symptom, expected) in [("stale-read", 1), ("stale-read-or-lost-write", 1), ("lost-write", 2)] {
+        failures = listed(&[stored(&failures), vec![occurrence(TONIGHT, &[symptom], &["kill"])]].concat());
+        assert_eq!(failures.len(), expected, "after {symptom}");
+    }
+}
+
+#[test]
 fn a_name_never_grows_by_another_symptom_other_settings_or_a_regression() {
     let off = ["pre-vote=off".to_owned()];
     let first = Occurrence { settings: off.clone().into(), fixed: off.into(), ..needing("kill") };
