@@ -21,7 +21,6 @@ pub(crate) fn script(page: &str) -> String {
 #[apply(case)]
 fn the_chapter_on_reproducing_leads_from_a_red_night_to_the_wrong_variable_and_a_green_night() {
     require_exactness();
-    test_runner::require_program("go");
     let page = include_str!("../../../docs/reproduce.md");
     let position = |text| page.find(text).expect(text);
     let freeze = position("$ harness replay $failure --until");
