@@ -156,7 +156,11 @@ impl RecurrenceTest<'_> {
     }
 
     fn is_over(&self) -> bool {
-        is_interrupted() || self.time_left().is_some_and(|left| left.is_zero())
+        is_interrupted() || self.is_out_of_time()
+    }
+
+    fn is_out_of_time(&self) -> bool {
+        self.time_left().is_some_and(|left| left.is_zero())
     }
 
     fn time_left(&self) -> Option<Duration> {
@@ -235,7 +239,8 @@ impl RecurrenceTest<'_> {
     ) -> Result<()> {
         let Plans { recorded, targeted, sought, .. } = plans;
         let queue = numbers.map(|nth| (nth > 0, nth_replay(if nth > 0 { targeted } else { recorded }, nth)));
-        runner.run_each(recorded, queue, &|| self.is_over(), &mut |is_varied, ran| {
+        // The runner handles signals itself, and then still reports a violation that a run has recorded.
+        runner.run_each(recorded, queue, &|| self.is_out_of_time(), &mut |is_varied, ran| {
             if !is_varied && let (Some(record), Ok(ran)) = (self.record, &ran) {
                 sample.exactness = Some(Exactness::of(record, &Record::of_run(&ran.run)?)?);
             }
