@@ -71,6 +71,7 @@ impl Locations {
         let refused = |error: net::SandboxError| Error::harness(&error).help(error.help());
         let enter_sandbox = net::prepare(&request).map_err(refused)?;
         if plan.stepped {
+            crate::run::preload_programs(plan);
             // This process becomes the stepper, and never returns from the call. The run directory does not
             // exist yet, so the stepper logs to stderr. The run continues in a child, which gets its own
             // subscriber below.

@@ -24,7 +24,7 @@ pub(crate) mod own_checker;
 pub(crate) mod reread;
 mod stepping;
 mod watch;
-pub(crate) use stepping::on_seeded_thread;
+pub(crate) use stepping::{on_seeded_thread, preload_programs};
 
 use std::path::PathBuf;
 use std::sync::Arc;

@@ -104,6 +104,20 @@ impl TimeMode {
     }
 }
 
+/// Reads the programs into the page cache. A thread that waits for a page of its code lets others overtake it,
+/// so the first replay after a break would be another run. Libraries and the files of images are not covered.
+pub(crate) fn preload_programs(plan: &Plan) {
+    if plan.system().file.description.node.image.is_some() {
+        return;
+    }
+    for program in plan.program.iter().chain(&plan.other_program) {
+        // If it cannot be read, the run only loses this help.
+        if let Ok(mut file) = std::fs::File::open(&program.path) {
+            let _ = std::io::copy(&mut file, &mut std::io::sink());
+        }
+    }
+}
+
 /// Does the work of a run on a new thread if it is stepped. The calling thread has drawn the keys of its hash
 /// tables before the stepper could choose them, and tokio's `select!` would draw its order from those.
 pub(crate) fn on_seeded_thread<T: Send>(work: impl FnOnce() -> T + Send) -> T {
