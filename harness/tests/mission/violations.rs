@@ -20,7 +20,7 @@ fn two_leaders_in_one_term_are_caught() {
 #[apply(case)]
 fn a_stale_read_from_a_deposed_leader_is_caught() {
     // With this bug, a leader answers reads without asking a majority. Without CheckQuorum, it continues to
-    // do so for as long as it is cut off. `deposed_read` counts a request, so the heal must wait for answers.
+    // do so for as long as it is cut off. On a busy machine, its answer can take longer than a heal waits.
     let checkout =
         with_scenario("partition @old; until deposed_read within 60; until 10 answers by @old within 60");
     let record = run_scenario(&checkout, INVALID, "--bug stale-read --check-quorum off");

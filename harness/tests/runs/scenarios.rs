@@ -17,7 +17,8 @@ use crate::support::{Checkout, WITH_TWO_VERSIONS, assert_contains};
 /// fails, and the checker that must report this. The kill matrix covers the scenarios of the search.
 #[rustfmt::skip]
 const FAILURES: &[(&str, &str, &str, &str)] = &[
-    ("returning-leader", "", "--bug stale-read", "linearizable"),
+    // Unlike a real run, the simulation sends no read at the right moment, so the old leader must stay.
+    ("returning-leader", "--check-quorum off", "--bug stale-read", "linearizable"),
     ("paused-leader-returns", "", "--bug stale-read", "linearizable"),
     ("killed-leader-returns", "--workload set", "--bug ack-before-commit", "linearizable"),
     ("isolated-follower-returns", "", "--bug pre-vote-despite-leader", "bounds"),
@@ -132,6 +133,17 @@ fn every_scenario_fails_on_its_bug_with_half_of_the_seeds_and_never_without_it()
         );
     }
     assert!(problems.is_empty(), "{problems:#?}");
+}
+
+/// Without CheckQuorum, the old leader leads until the heal, so only a heal that comes too early hides the bug.
+#[apply(case)]
+fn a_heal_does_not_overtake_the_read_at_the_old_leader() {
+    require(Needs::Steps);
+    let checkout = Checkout::new();
+    checkout.write_steps(5, "wait 1.5; partition leader; until successor; heal");
+    let options = "--system black-box --bug stale-read --check-quorum off --rate 10 --mode stepped";
+    checkout.run(1, &format!("test {options} --scenario ./steps.toml --seed 1"));
+    checkout.assert_verdicts("invalid", &["linearizable"]);
 }
 
 #[apply(case)]

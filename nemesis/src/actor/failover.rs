@@ -42,6 +42,8 @@ pub(super) struct FailoverWatch {
     /// second in the time of the history, to compare with operations. Only a write that was invoked later
     /// proves a failover, because the old leader may have committed an earlier one.
     loss: Option<(Duration, Time)>,
+    /// When a wait last ended because a client had sent a request to the old leader.
+    pub asked_at: Option<Duration>,
     /// The number of waits that have expired.
     expired: u32,
     /// The total time spent waiting for writes, and in `await_end_of_spin` for a node that may be in a busy
@@ -87,6 +89,18 @@ impl<I: Injector> Nemesis<'_, I> {
         // No line of the script requires this write, so a timeout is recorded as `Waived`, which unlike
         // `Expired` does not make the run unknown. The checker `availability` reports the outage.
         self.await_write_after(last_request, Source::Waived)
+    }
+
+    /// Gives the old leader one heartbeat interval for the request that has ended `until successor`. An
+    /// immediate heal could overtake that request, and depose the leader before it answers from its stale
+    /// state. Waiting for the answer would not do, because a correct leader has none until the heal.
+    pub(super) fn let_old_leader_answer(&mut self) -> Result<(), ScheduleAbort> {
+        let Some(asked_at) = self.failover_watch.asked_at.take() else { return Ok(()) };
+        let elapsed_ms = (self.time_source.now() - asked_at).as_millis() as u64;
+        if elapsed_ms < self.execution.heartbeat_ms {
+            self.sleep(self.execution.heartbeat_ms - elapsed_ms)?;
+        }
+        Ok(())
     }
 
     /// Waits until a write that was invoked after `last_request` is acknowledged. Without a connected

@@ -369,6 +369,7 @@ impl<'a, I: Injector> Nemesis<'a, I> {
     /// comes first.
     fn heal(&mut self, numbers: &BTreeSet<usize>) -> Result<(), ScheduleAbort> {
         self.await_failover(false)?;
+        self.let_old_leader_answer()?;
         self.faults.heal(numbers)?;
         self.note_leader_loss();
         Ok(())
@@ -402,6 +403,9 @@ impl<'a, I: Injector> Nemesis<'a, I> {
         } else {
             if_expired.saw(condition.to_string())
         });
+        if holds && let Condition::Counted { counter: "successors" | "deposed_reads", .. } = condition {
+            self.failover_watch.asked_at = Some(self.time_source.now());
+        }
         if let Condition::Counted { counter: "successors" | "successor_writes", .. } = condition {
             // The script expects a failover. Even if its own wait has expired, keep the faults until the
             // checker can decide.
