@@ -12,6 +12,7 @@ pub(crate) mod child;
 pub mod cluster;
 mod drive;
 pub(crate) mod event;
+pub(crate) mod examination;
 pub(crate) mod freeze;
 mod step_controller;
 pub use drive::{PROBE_PERIOD, RETRY_DELAY};

@@ -16,15 +16,15 @@ use crate::cli::locations::Locations;
 use crate::cli::{print_wrapped, short_path};
 use crate::plan::consent::Admitted;
 use crate::plan::{FaultSource, Plan, Planner, Trial};
-use crate::results::argument::Record;
 use crate::results::evidence::read_evidence;
 use crate::results::exact::Exactness;
-use crate::run::calibrate::Calibrator;
+use crate::run::calibrate::Calibrated;
 use crate::run::child::{RunResult, Runner};
+use crate::run::examination::{Examination, plan_test_run};
 use crate::search::Search;
 use crate::spec::faults::{check_machine, check_support, machine};
 use crate::spec::left_out::Omitted;
-use crate::spec::{ClusterSpec, Mode, RunSpec, scenario};
+use crate::spec::{ClusterSpec, RunSpec};
 
 /// The checkers that judge only workloads with a certain operation.
 const OPERATIONS: [(&str, OpKind); 5] = [
@@ -64,10 +64,14 @@ pub(super) fn examine(name: &str, locations: &Locations) -> Result<ExitCode> {
     let system = plan.system();
     failover(&plan, &ran)?;
     patterns(system, &plan, &ran)?;
-    let (mut verdict, can_step) = calibrate(&plan, &spec, locations)?;
-    verdict = verdict.max(ran.found.verdict);
+
+    let mut examination = Examination::after(&plan, &ran);
+    let calibrated = examination.calibrate(&spec, &locations.results)?;
+    let can_step = calibrated.calibration.obstacles.get(&Trial::Stepping) == Some(&None);
+    calibration(calibrated)?;
     if can_step {
-        verdict = verdict.max(exactness(&plan, &runner)?);
+        let (runs, exactness) = examination.step_twice(&runner)?;
+        stepped_runs(runs, &exactness)?;
     }
 
     availability(
@@ -83,12 +87,15 @@ pub(super) fn examine(name: &str, locations: &Locations) -> Result<ExitCode> {
         }
     }
     line("run", &short_path(ran.run.path()))?;
-    let search = format!("harness test --system {} --budget 10m", systems::shell::quoted(name));
     let missing_library = if lacks_library { recognized } else { None };
+    conclusion(examination.verdict(), name, &ran, next_step(&plan, missing_library))
+}
+
+/// Prints the verdict, and what to do next. If the description works, that is its `improvement`.
+fn conclusion(verdict: Verdict, name: &str, ran: &RunResult, improvement: String) -> Result<ExitCode> {
+    let search = format!("harness test --system {} --budget 10m", systems::shell::quoted(name));
     let (conclusion, next) = match verdict {
-        Verdict::Valid => {
-            (format!("the description works; search with: {search}"), next_step(&plan, missing_library))
-        }
+        Verdict::Valid => (format!("the description works; search with: {search}"), improvement),
         Verdict::Invalid => (
             "the test run shows a bug in the system, or a wrong pattern".to_owned(),
             format!("read {}", short_path(&ran.run.report())),
@@ -228,32 +235,17 @@ fn read(logs: &[std::path::PathBuf]) -> String {
         .collect()
 }
 
-/// Runs three nodes, and kills the leader until a successor has acknowledged a write. If no leader is
-/// visible, kills any node.
+/// Announces the test run, and performs it.
 fn trial(base: &Plan, spec: &RunSpec, runner: &Runner) -> Result<(Admitted<Plan>, RunResult)> {
-    let shows_leader = base.system().shows_leader;
-    let target = if shows_leader { "leader" } else { "one" };
-    let text = format!(
-        "[trial]\nsteps = '''wait 1s\nkill {target}\nuntil successor_write\nheal\nwait 1s\nwait 3'''"
-    );
-    let programs = Admitted::plan(base.clone(), true)?;
-    let mut plan =
-        Planner::with_programs(&programs, spec, FaultSource::Named(scenario::read("trial", &text)?))?
-            .plan(1)?;
-    plan.expectations.successor = true;
-    let plan = programs.admit(plan)?;
-    let victim = if shows_leader { "the leader" } else { "one of them" };
+    let plan = plan_test_run(base, spec)?;
+    let victim = if base.system().shows_leader { "the leader" } else { "one of them" };
     line("test run", &format!("{} of {}; {victim} is killed", plan.describe_nodes(), plan.system_label()))?;
     let ran = runner.run(&plan).map_err(|error| error.within("the test run has failed"))?;
     Ok((plan, ran))
 }
 
-/// Repeats all trials of the calibration, and shows their results. Returns their worst verdict, and whether
-/// the system can be stepped here.
-fn calibrate(programs: &Admitted<Plan>, spec: &RunSpec, locations: &Locations) -> Result<(Verdict, bool)> {
-    let planner = Planner::with_programs(programs, spec, FaultSource::Supplied)?;
-    let calibrator = Calibrator { results: &locations.results, is_anew: true, is_over: &|| false };
-    let calibrated = calibrator.calibrate(&planner, &Trial::ALL)?;
+/// Shows the result of each trial of the calibration.
+fn calibration(calibrated: Calibrated) -> Result<()> {
     let mut label = "calibrated";
     for (&trial, obstacle) in &calibrated.calibration.obstacles {
         let result = match obstacle {
@@ -262,30 +254,21 @@ fn calibrate(programs: &Admitted<Plan>, spec: &RunSpec, locations: &Locations) -
         };
         line(std::mem::take(&mut label), &format!("{trial}: {result}"))?;
     }
-    let can_step = calibrated.calibration.obstacles.get(&Trial::Stepping) == Some(&None);
-    let mut verdict = Verdict::Valid;
     for failed in calibrated.failures {
         let RunResult { found, run, .. } = failed?;
-        verdict = verdict.max(found.verdict);
         let summary = found.deciding().map_or("", |finding| &finding.summary);
         line("problem", &format!("{summary}; see {}", short_path(&run.report())))?;
     }
-    Ok((verdict, can_step))
+    Ok(())
 }
 
-/// Runs a plan twice in stepped time, and says whether the runs are the same. A difference is not a bug in
-/// the system, so the verdict is only that of the runs.
-fn exactness(plan: &Admitted<Plan>, runner: &Runner) -> Result<Verdict> {
-    let plan = plan.admit(Plan::clone(plan).in_mode(Mode::Stepped))?;
-    let runs = [runner.run(&plan)?, runner.run(&plan)?];
-    let exactness = Exactness::of(&Record::of_run(&runs[0].run)?, &Record::of_run(&runs[1].run)?)?;
-    for (nth, (label, text)) in crate::report::replay::comparison(&exactness).iter().enumerate() {
+/// Says whether two stepped runs are the same, and keeps them only if there is something to look at.
+fn stepped_runs(runs: [RunResult; 2], exactness: &Exactness) -> Result<()> {
+    for (nth, (label, text)) in crate::report::replay::comparison(exactness).iter().enumerate() {
         let subject = if nth == 0 { "a stepped replay is " } else { "" };
         line(label, &format!("{subject}{text}"))?;
     }
-    let mut verdict = Verdict::Valid;
     for ran in runs {
-        verdict = verdict.max(ran.found.verdict);
         if ran.found.verdict != Verdict::Valid
             && let Some(finding) = ran.found.deciding()
         {
@@ -296,7 +279,7 @@ fn exactness(plan: &Admitted<Plan>, runner: &Runner) -> Result<Verdict> {
             ran.prune()?;
         }
     }
-    Ok(verdict)
+    Ok(())
 }
 
 fn failover(plan: &Plan, ran: &RunResult) -> Result<()> {
@@ -340,8 +323,8 @@ fn patterns(system: &System, plan: &Plan, ran: &RunResult) -> Result<()> {
             }
             match all.iter_mut().find(|known| known.field == found.field) {
                 Some(known) => {
-                    (known.lines, known.example) =
-                        (known.lines + found.lines, known.example.take().or(found.example));
+                    known.lines += found.lines;
+                    known.example = known.example.take().or(found.example);
                 }
                 None => all.push(found),
             }
