@@ -204,7 +204,7 @@ impl Attempt<'_, '_> {
             chosen
         } else if let Some(budget) = self.budget {
             (budget / 2).clamp(Duration::from_mins(1), Duration::from_mins(10))
-        } else if self.journal.header.night().is_some() || self.cases.iter().any(searches) {
+        } else if self.journal.header.is_night() || self.cases.iter().any(searches) {
             Duration::from_mins(2)
         } else {
             Duration::ZERO

@@ -261,7 +261,7 @@ impl SeriesJournal {
     /// A rare bug may not occur again, and a new build is no evidence that it is fixed. A night keeps even
     /// those, because its machine may not keep the nightly state.
     fn take_over(&mut self, replaced: &Path) -> Result<()> {
-        if self.header.night().is_none() && is_reported(replaced) {
+        if !self.header.is_night() && is_reported(replaced) {
             return Ok(());
         }
         // The journal may be damaged or come from another build of the harness, so use whichever lines can be
@@ -376,7 +376,7 @@ pub(super) fn read(directory: &Path) -> Result<(SeriesHeader, Vec<JournalLine>, 
     // Reports use these names in paths and these numbers as indexes, so a forged journal must not get any
     // further.
     if !is_plain_name(&header.suite)
-        || header.night().is_none() && !is_digest
+        || !header.is_night() && !is_digest
         || !header.shard.is_valid()
         || lines.as_slice().iter().any(|line| is_forged(line, count))
     {
@@ -403,6 +403,10 @@ impl SeriesHeader {
     /// The date, if the series is a night. `first_seed` serves only to test whether the label is a date.
     pub(super) fn night(&self) -> Option<&str> {
         first_seed(&self.label).is_ok().then_some(&self.label)
+    }
+
+    pub(super) fn is_night(&self) -> bool {
+        self.night().is_some()
     }
 
     /// Names what differs, if the headers differ.

@@ -41,7 +41,7 @@ pub(crate) fn write(
     let mut summary = SeriesSummary::of(shards, own.is_none(), results, nightly)?;
     let header = &summary.header;
     let directory = &own.map_or_else(|| results.join(&header.suite).join(&header.label), Path::to_owned);
-    if header.night().is_some()
+    if header.is_night()
         && let Err(error) = write_state(&summary)
     {
         summary.add_error(format!("{}; the next night would forget its failures", error.message));

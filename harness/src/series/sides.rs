@@ -34,7 +34,7 @@ impl Comparison {
         // The path may be the link `latest`, which the next run moves.
         let directory = &directory.canonicalize().ok()?;
         let (header, ..) = journal::read(directory).ok()?;
-        if header.entries.len() != 1 || header.night().is_some() {
+        if header.entries.len() != 1 || header.is_night() {
             return None;
         }
         let summary =

@@ -280,7 +280,7 @@ impl SeriesSummary {
         let cases = cases(&header.entries)?;
         let mut tallies: Vec<_> =
             (0..cases.len()).map(|case| tallies.remove(&case).unwrap_or_default()).collect();
-        let has_history = nightly.state_directory.is_some() && header.night().is_none();
+        let has_history = nightly.state_directory.is_some() && !header.is_night();
         crate::spec::refuse_unused("for a series that is not a night", &[("--history", has_history)])?;
         let mut nightly_state = NightlyState::default();
         if let Some(night) = header.night() {
@@ -369,7 +369,7 @@ impl SeriesSummary {
             }
             // In a night, the error of a run is a failure or noise. Elsewhere it is an error of the series,
             // unless a planted bug explains it.
-            if self.header.night().is_none() && (!case.expects_planted_bug() || tally.runs == 0) {
+            if !self.header.is_night() && (!case.expects_planted_bug() || tally.runs == 0) {
                 self.errors.extend(tally.errors.iter().map(|error| format!("{}: {error}", case.name)));
             }
             self.night.runs.insert(case.name.clone(), tally.runs.saturating_sub(tally.inconclusive));
@@ -488,7 +488,7 @@ impl SeriesSummary {
                 }
             }
         }
-        if self.header.night().is_some() && self.header.shard == Shard::WHOLE {
+        if self.header.is_night() && self.header.shard == Shard::WHOLE {
             let tallies = self.cases.iter().map(|case| &case.tally);
             self.noise =
                 Some((tallies.clone().map(|own| own.inconclusive).sum(), tallies.map(|own| own.runs).sum()));
@@ -574,7 +574,7 @@ fn outcome(
     let is_enough = match pairs {
         Some(pairs) => pairs.are_enough(),
         // A night limits the share of its inconclusive runs as a whole, when all shards are merged.
-        None if header.night().is_some() => tally.inconclusive < tally.runs || !is_whole,
+        None if header.is_night() => tally.inconclusive < tally.runs || !is_whole,
         None if case.may_be_unexercised && !case.is_search() => tally.inconclusive < tally.runs,
         None => 2 * tally.inconclusive < tally.runs,
     };

@@ -103,7 +103,7 @@ impl<'a> Triage<'a> {
         let spent = observed.spent;
         drop(observed);
         // A search that a user has started by hand has no next night, in which shrinking could continue.
-        let total = budget.unwrap_or(UNLIMITED) / if header.night().is_some() { 4 } else { 2 };
+        let total = budget.unwrap_or(UNLIMITED) / if header.is_night() { 4 } else { 2 };
         let mut triage = Self {
             worker,
             subjects: Vec::new(),
@@ -308,7 +308,7 @@ impl<'a> Triage<'a> {
     /// yet.
     fn next_to_compare(&self) -> Option<Occurrence> {
         let header = &self.worker.journal.header;
-        if header.night().is_none() || is_interrupted() {
+        if !header.is_night() || is_interrupted() {
             return None;
         }
         let observed = self.worker.journal.observations();

@@ -180,7 +180,7 @@ impl<'a> Worker<'a> {
         // does.
         let is_explained =
             prepared.case.expects_planted_bug() || child::is_interrupted() || prepared.has_changed();
-        if is_explained || error.origin == ErrorOrigin::Exhausted || self.journal.header.night().is_none() {
+        if is_explained || error.origin == ErrorOrigin::Exhausted || !self.journal.header.is_night() {
             return Ok(());
         }
         let run = error.run.as_ref().and_then(|path| RunDir::open(path).ok());
@@ -198,7 +198,7 @@ impl<'a> Worker<'a> {
         let mut log = Vec::new();
         if let Some(run) = run
             && !occurrences.is_empty()
-            && self.journal.header.night().is_some()
+            && self.journal.header.is_night()
         {
             let saved = self.journal.observations().saved.clone();
             log = log_sample::of_run(run, &saved);
@@ -310,7 +310,7 @@ impl<'a> Worker<'a> {
                     source,
                     &Sought::default(),
                 )?;
-                if self.journal.header.night().is_some() {
+                if self.journal.header.is_night() {
                     record.tally.add(Tally { runs: 1, unknown: 1, inconclusive: 1, ..Tally::default() });
                 }
             }
@@ -367,7 +367,7 @@ impl<'a> Worker<'a> {
         tally.cpu_s = cpu_s;
         tally.nodes_cpu_s = run.read_traffic("nodes_cpu_s").unwrap_or(0.0);
         let is_kept = has_failure
-            || (found.verdict != Verdict::Valid && self.journal.header.night().is_some())
+            || (found.verdict != Verdict::Valid && self.journal.header.is_night())
             || !tally.failures.is_empty()
             || self.options.keeps_runs
             || !self.entry(record.case).counters.is_empty();

@@ -43,7 +43,7 @@ impl SeriesSummary {
             nights: Vec::new(),
             example: examples::linked(directory, &failure.name),
         };
-        if self.header.night().is_some() && failure.state == State::Open {
+        if self.header.is_night() && failure.state == State::Open {
             self.add_nights(failure, &mut item);
         }
         item
@@ -167,7 +167,7 @@ impl SeriesSummary {
     /// In a night, the second command is the likely way to make the next night pass.
     fn commands(&self, failure: &Failure, directory: &Path, reader: Reader<'_>) -> Vec<Labelled> {
         // The names of a shard are not final.
-        let is_night = self.header.night().is_some() && self.header.shard == Shard::WHOLE;
+        let is_night = self.header.is_night() && self.header.shard == Shard::WHOLE;
         let example = match reader {
             Reader::Here(results) if !is_night || results != Path::new("results") => {
                 quoted(directory.join(examples::path(&failure.name)))

@@ -315,7 +315,7 @@ impl SeriesSummary {
             let never = recovery.lacking.iter().filter(|(_, runs)| **runs > 0 && **runs == recovery.runs);
             unproven.extend(never.map(|(promise, _)| promise));
         }
-        if self.header.night().is_some() {
+        if self.header.is_night() {
             lines.extend(
                 unproven.iter().map(|promise| format!("an entry had no evidence to check “{promise}”")),
             );

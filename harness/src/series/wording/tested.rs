@@ -55,7 +55,7 @@ impl SeriesSummary {
         facts.push(("tested", self.amount(&self.sum())));
         facts.extend(self.missing_faults.iter().map(|missing| ("left out", missing.to_string())));
         facts.extend(self.largest_gap().map(|gap| ("gap", gap)));
-        if self.header.night().is_some() && self.is_first_night() {
+        if self.header.is_night() && self.is_first_night() {
             let history = self.nightly_state.directory.display();
             facts.push(("nights", format!("the history in {history} begins with this night")));
         }
@@ -65,7 +65,7 @@ impl SeriesSummary {
     /// The gap for the first screen. The details have all.
     fn largest_gap(&self) -> Option<String> {
         // A night or a search always leaves many gaps, and no single one stands for them.
-        if self.header.night().is_some() || !self.searches().is_empty() || self.is_interrupted {
+        if self.header.is_night() || !self.searches().is_empty() || self.is_interrupted {
             return None;
         }
         let mut gaps = self.waived_rules();
