@@ -82,7 +82,7 @@ fn failures(story: &Story) -> String {
     text
 }
 
-/// The story as a report tells it, with any lost write as its failure.
+/// The story as a report shows it, with any lost write as its failure.
 fn narratives(story: &Story) -> String {
     let mut checkers = CHECKERS.to_vec();
     checkers.retain(|checker| checker.name == "lost-writes");

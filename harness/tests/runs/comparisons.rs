@@ -72,7 +72,7 @@ fn each_side_of_a_comparison_runs_its_own_scenario() {
     assert_eq!(Vec::from_iter(sides), [r#""./kill.toml" "kill n1""#, r#""./pause.toml" "pause n1""#]);
     assert_contains(&checkout.run(0, "clean --keep 1"), &["1 run deleted"]);
     assert_eq!(checkout.plans("results").len(), 1);
-    // One side is now told from its run, and the other from the journal.
+    // The story of one side now comes from its run, and the other from the journal.
     let explained = checkout.output("explain");
     let [_, killed, paused] = Vec::from_iter(explained.split("What happened with"))[..] else {
         panic!("{explained}")

@@ -34,7 +34,7 @@ const TWO_LEADERS: &str =
 
 #[apply(case)]
 #[ignore = "a whole tour of five nodes"]
-fn the_tour_is_told_completely_under_the_names_of_its_parts() {
+fn the_story_of_the_tour_is_complete_and_names_its_parts() {
     require(Needs::Steps);
     let checkout = Checkout::new();
     let text = checkout.run(0, "test --mode stepped --seed 1 --rate 20 --election-timeout 300ms");

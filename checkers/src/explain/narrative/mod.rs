@@ -35,7 +35,7 @@ use super::diagnosis::Diagnosis;
 pub(super) use faults::settings;
 use nodes::Nodes;
 
-/// A run with at most this many events is told completely.
+/// The story of a run with at most this many events is complete.
 const EVENTS_MAX: usize = 32;
 
 /// One thing that happened.

@@ -44,8 +44,8 @@ fn line(at: Time, label: &str, title: &str, nodes: &[NodeId]) -> Line {
     Line::new(at, Topic::Violation, format!("{label}: {title}{on}"))
 }
 
-/// Describes the answers and the trace events that prove a symptom, except for the elections that are `told`.
-pub(super) fn proof(evidence: &Evidence, symptom: &Diagnosis, told: &[Line]) -> Vec<Line> {
+/// Describes the answers and the trace events that prove a symptom, except for the elections in `story`.
+pub(super) fn proof(evidence: &Evidence, symptom: &Diagnosis, story: &[Line]) -> Vec<Line> {
     let core = Counterexample::of(evidence, symptom.violation());
     let mut lines = Vec::new();
     for operation in &core.operations {
@@ -56,13 +56,13 @@ pub(super) fn proof(evidence: &Evidence, symptom: &Diagnosis, told: &[Line]) -> 
         let mut text = format!("proof: {node} {verb} {}{}", operation.text, operation.op.on_key());
         // A request that has waited through a fault or an election is often the clue.
         let sent = tenths(recorded.invoked_at);
-        if sent != tenths(at) && told.iter().any(|line| (recorded.invoked_at..at).contains(&line.at)) {
+        if sent != tenths(at) && story.iter().any(|line| (recorded.invoked_at..at).contains(&line.at)) {
             text += &format!(", sent at {sent}");
         }
         lines.push(Line::new(at, Topic::Proof, text));
     }
     for event in &core.trace {
-        if !told.iter().any(|line| line.topic == Topic::Election && line.at == event.time_ns) {
+        if !story.iter().any(|line| line.topic == Topic::Election && line.at == event.time_ns) {
             lines.push(Line::new(
                 event.time_ns,
                 Topic::Proof,
