@@ -173,8 +173,8 @@ pub(crate) fn refine_kinds(evidence: &Evidence, findings: &mut [Finding]) {
             if violation.kind == ViolationKind::StaleReadOrLostWrite
                 && ViolationCase::new(evidence, violation).replaced_leader().is_some()
             {
-                (violation.kind, violation.title) =
-                    (ViolationKind::StaleRead, ViolationKind::StaleRead.title());
+                violation.kind = ViolationKind::StaleRead;
+                violation.title = ViolationKind::StaleRead.title();
                 is_refined |= position == 0;
             }
         }

@@ -61,7 +61,8 @@ impl LiveCheck {
         let KeyCalls { calls, due } = self.keys.get_mut(&key).filter(|key| key.calls.len() < CALLS_MAX)?;
         match (completion, &mut calls[position]) {
             (Completion::Ok(reply), Some(call)) => {
-                (call.ret, call.returned) = (Some(reply.clone()), Some(time));
+                call.ret = Some(reply.clone());
+                call.returned = Some(time);
             }
             (Completion::Fail { .. }, call) => *call = None,
             _ => return None,

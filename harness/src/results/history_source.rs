@@ -111,7 +111,8 @@ impl Read for HistoryInput {
             if error.kind() == io::ErrorKind::Interrupted {
                 return Err(error);
             }
-            (self.error, self.content) = (Some(error), Box::new(io::empty()));
+            self.error = Some(error);
+            self.content = Box::new(io::empty());
             Ok(0)
         })
     }

@@ -294,7 +294,9 @@ pub(super) fn check_visit(
 fn with_fallback(prefers: &RunSpec) -> [RunSpec; 2] {
     let preferred = RunSpec { mode: None, ..prefers.clone() };
     let mut usual = preferred.clone();
-    (usual.cluster.pre_vote, usual.cluster.check_quorum, usual.cluster.reads) = (None, None, None);
+    usual.cluster.pre_vote = None;
+    usual.cluster.check_quorum = None;
+    usual.cluster.reads = None;
     [preferred, usual]
 }
 

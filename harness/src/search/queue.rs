@@ -221,7 +221,8 @@ impl Queue {
                     visit = visit.number,
                     "impossible visit: using the plain one"
                 );
-                (visit.seed, visit.load_level) = (None, None);
+                visit.seed = None;
+                visit.load_level = None;
                 requirements(&visit)
             });
             let Some(own) = own else { continue };

@@ -306,7 +306,8 @@ fn a_slowed_node_can_be_killed() {
 #[test]
 fn process_faults_need_no_switch_and_partitions_need_one() {
     let mut cluster = TestCluster::new(2);
-    (cluster.has_switch, cluster.has_system) = (false, false);
+    cluster.has_switch = false;
+    cluster.has_system = false;
     let (result, active): (_, ActiveFault) = inject(&mut cluster, "partition", &[1]);
     assert!(matches!(result, Err(FaultError::Unsupported(Needs::Links))));
     assert!(active.is_empty());

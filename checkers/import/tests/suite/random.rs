@@ -207,10 +207,8 @@ fn compare(
                 });
             let expected =
                 has_order(&SpecModel(start.clone()), &calls.collect::<Vec<_>>(), Budget::default());
-            (valid, invalid) = (
-                valid + u64::from(verdict == Verdict::Valid),
-                invalid + u64::from(verdict == Verdict::Invalid),
-            );
+            valid += u64::from(verdict == Verdict::Valid);
+            invalid += u64::from(verdict == Verdict::Invalid);
             let is_right = verdict == Verdict::Unknown || Some(verdict == Verdict::Valid) == expected;
             assert!(is_right, "seed {seed}, divisor {divisor}: {verdict} for {operations:#?}");
         };
@@ -302,7 +300,8 @@ fn no_value_causes_a_panic() {
         // Most models refuse a history with an unknown operation, so all operations get one of two names.
         let names = [0; 2].map(|_| FUNCTIONS[rng.below(12) as usize]);
         for operation in &mut operations {
-            (operation.function, operation.request) = (names[rng.below(2) as usize], value(rng, 3));
+            operation.function = names[rng.below(2) as usize];
+            operation.request = value(rng, 3);
             let key = if rng.below(4) == 0 { value(rng, 1) } else { Edn::Nil };
             operation.more = format!(":final? {} :key {key}", rng.below(20) == 0);
             if let Outcome::Ok(reply) = &mut operation.outcome {

@@ -174,7 +174,8 @@ impl Stages {
             // Each value has one writer, so a chain of compare-and-sets that starts at a plain write cannot
             // form a cycle.
             while let Some(&(next, _)) = successors.get(&value) {
-                (value, stage) = (next, stage + 1);
+                value = next;
+                stage += 1;
                 stages.insert(Some(value), (block, stage));
             }
         }

@@ -81,7 +81,9 @@ async fn elect(node: &BullyNode) {
     let mut state = node.lock();
     // During this election, a node with a higher number may have started and halted this node.
     if all_joined && state.status == halted {
-        (state.group, state.kv, state.members) = (group, newest, members);
+        state.group = group;
+        state.kv = newest;
+        state.members = members;
         state.set_status(GroupStatus::Normal { coordinator: me }, Role::Leader);
         tracing::info!("n{me} coordinates group {group}");
     }

@@ -153,7 +153,8 @@ impl BullyNode {
                 if state.status != (GroupStatus::Halted { by: coordinator }) {
                     return PeerReply::No;
                 }
-                (state.group, state.kv) = (group, kv);
+                state.group = group;
+                state.kv = kv;
                 state.set_status(GroupStatus::Normal { coordinator }, Role::Follower);
                 PeerReply::Yes
             }

@@ -106,7 +106,8 @@ impl Node {
         }
         let index = (self.rules.snapshot_index)(self.applied_index);
         let Some(snapshot) = self.raft.snapshot_of(index, Vec::new().into()) else { return };
-        (self.snapshot_index, self.is_taking_snapshot) = (self.applied_index, true);
+        self.snapshot_index = self.applied_index;
+        self.is_taking_snapshot = true;
         let mut kv = self.kv.clone();
         if !self.rules.snapshots_contain_sessions {
             kv.forget_sessions();

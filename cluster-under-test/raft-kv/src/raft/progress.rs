@@ -140,7 +140,8 @@ impl FollowerProgress {
     /// Records that the chunk at `offset` was sent.
     pub(super) fn sent_chunk(&mut self, offset: u64) {
         if let ReplicationMode::Snapshot(transfer) = &mut self.mode {
-            (transfer.offset, transfer.heartbeats) = (offset, 0);
+            transfer.offset = offset;
+            transfer.heartbeats = 0;
         }
     }
 

@@ -224,7 +224,8 @@ impl Raft {
         }
         self.invariant(end.index > self.commit, "a snapshot never takes a node back");
         let before = self.commit;
-        (self.commit, self.applied) = (end.index, end.index);
+        self.commit = end.index;
+        self.applied = end.index;
         self.log(format_args!(
             "[commit: {0}] restored snapshot [index: {0}, term: {1}]",
             end.index, end.term

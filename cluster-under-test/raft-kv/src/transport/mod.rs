@@ -240,7 +240,8 @@ impl Sender {
                     if unreachable {
                         tracing::info!("connected to n{to} again, {dropped} messages dropped meanwhile");
                     }
-                    (unreachable, dropped) = (false, 0);
+                    unreachable = false;
+                    dropped = 0;
                     let connected = Instant::now();
                     let Err(error) = self.send_waiting(stream).await else { return };
                     // Reset the delay between connection attempts only if the connection lasted for a while.

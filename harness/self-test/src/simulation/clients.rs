@@ -157,7 +157,8 @@ impl SimClient {
             match operation.as_mut().poll(&mut Context::from_waker(Waker::noop())) {
                 Poll::Pending => self.send(machine, shared),
                 Poll::Ready((client, op, completion)) => {
-                    (self.idle, self.operation) = (Some(client), None);
+                    self.idle = Some(client);
+                    self.operation = None;
 
                     self.complete(&op, completion, shared);
                 }
@@ -271,8 +272,9 @@ impl SimClient {
         };
         let next = if is_ok { None } else { self.leaves_among.map(|nodes| NodeId(self.node.0 % nodes + 1)) };
         if let Some(next) = next {
-            (self.node, self.access, self.replied) =
-                (next, shared.access[index(next)], Arc::clone(&shared.replied[index(next)]).into());
+            self.node = next;
+            self.access = shared.access[index(next)];
+            self.replied = Arc::clone(&shared.replied[index(next)]).into();
         }
         if next.is_some() || matches!(completion, Completion::Info { .. }) {
             self.process = shared.new_process();

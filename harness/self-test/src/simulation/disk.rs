@@ -129,7 +129,8 @@ impl SimDiskState {
             }
             has_lost |= file.volatile != file.durable;
             file.volatile.clone_from(&file.durable);
-            (file.name, file.truncated) = (Arc::clone(name), None);
+            file.name = Arc::clone(name);
+            file.truncated = None;
         }
         has_lost
     }

@@ -186,7 +186,8 @@ impl SimMachine {
             let _ = catch_silently(|| process.storage.write(writes));
         }
         self.disk.lock().operations_left = None;
-        (self.devices.batch, self.devices.snapshot.0) = ((NEVER, 0), NEVER);
+        self.devices.batch = (NEVER, 0);
+        self.devices.snapshot.0 = NEVER;
         self.devices.tracer.exit(shared.agenda.stamp(), failpoint);
         shared.network.set_running(self.index(), false, shared.agenda.now);
     }
@@ -346,7 +347,8 @@ impl SimMachine {
                 let ends = [&mut devices.batch.0, &mut devices.snapshot.0];
                 ends.into_iter().filter(|end| **end != NEVER).for_each(|end| *end = now.min(*end));
             }
-            (machine.cpu_percent, devices.sync_delay) = (cpu_percent, sync_delay);
+            machine.cpu_percent = cpu_percent;
+            devices.sync_delay = sync_delay;
         });
     }
 

@@ -196,11 +196,13 @@ impl SimNetwork {
             let mut hello = Vec::new();
             encoder.hello(&mut hello);
             link.decoder.insert(Decoder::new(CLUSTER, envelope.to, self.rules)).push(&hello);
-            (link.is_connected, link.connection) = (true, link.connection + 1);
+            link.is_connected = true;
+            link.connection += 1;
         }
         frame.bytes.clear();
         encoder.message(envelope, &mut frame.bytes);
-        (frame.link, frame.connection) = (index, link.connection);
+        frame.link = index;
+        frame.connection = link.connection;
         // The protocol requires that a forwarded request arrives at most once.
         frame.may_duplicate = !matches!(envelope.message, Message::Propose { .. } | Message::Change { .. });
         self.transmit(number, agenda);
@@ -225,7 +227,8 @@ impl SimNetwork {
             decoder.push(part);
             while let Some(decoded) = decoder.message().transpose() {
                 let Ok(envelope) = decoded else {
-                    (link.decoder, link.is_connected) = (None, false);
+                    link.decoder = None;
+                    link.is_connected = false;
                     return;
                 };
                 receive(envelope);

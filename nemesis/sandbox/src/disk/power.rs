@@ -197,7 +197,8 @@ impl Tree {
                         durable.copy_sectors(volatile, page, &survivors, &account);
                     }
                     if let Some(loss) = losses.files.iter_mut().find(|loss| loss.file == FileId(number)) {
-                        (loss.torn, loss.size_after) = (torn, durable.size());
+                        loss.torn = torn;
+                        loss.size_after = durable.size();
                     }
                     volatile.clone_from(durable);
                 }

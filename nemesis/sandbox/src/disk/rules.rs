@@ -107,7 +107,8 @@ fn glob(pattern: &[u8], text: &[u8]) -> bool {
             _ => match star {
                 Some((at, taken)) => {
                     star = Some((at, taken + 1));
-                    (p, t) = (at + 1, taken + 1);
+                    p = at + 1;
+                    t = taken + 1;
                 }
                 None => return false,
             },

@@ -112,7 +112,8 @@ impl DroppedSegments {
     pub(super) fn take(&mut self, now: Duration) -> Vec<Box<[u8]>> {
         let connections = std::mem::take(&mut self.connections);
         let with_data = connections.iter().filter(|(_, connection)| connection.retransmitted.is_some());
-        (self.redelivered, self.redelivered_at) = (with_data.map(|(&ports, _)| ports).collect(), now);
+        self.redelivered = with_data.map(|(&ports, _)| ports).collect();
+        self.redelivered_at = now;
         let mut packets = connections
             .into_values()
             .flat_map(|c| c.retransmitted.into_iter().chain(c.acknowledgement))

@@ -268,7 +268,8 @@ fn until(
                 }
             }
             Some(Err(error @ (ClusterError::Refused { .. } | ClusterError::Down(_)))) => {
-                (requested, refusal) = (None, Some(error.to_string()));
+                requested = None;
+                refusal = Some(error.to_string());
             }
             Some(Err(error)) => return Err(error.into()),
             None => (),
@@ -277,7 +278,8 @@ fn until(
         // leader, the old request is abandoned, and the new leader is asked immediately.
         let leader = cluster.leader();
         if requested.is_some() && leader.is_some() && leader != asked {
-            (requested, again_at) = (None, cluster.now());
+            requested = None;
+            again_at = cluster.now();
         }
         if requested.is_none()
             && cluster.now() >= again_at

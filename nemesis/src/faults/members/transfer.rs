@@ -80,7 +80,8 @@ fn transfer(cx: &mut FaultContext<'_>, injection: &InjectionParams<'_>, rng: &mu
         match requested.as_mut().and_then(Answer::take) {
             Some(Ok(())) => return Ok(Some(true)),
             Some(Err(error @ (ClusterError::Refused { .. } | ClusterError::Down(_)))) => {
-                (requested, refusal) = (None, Some((to, error.to_string())));
+                requested = None;
+                refusal = Some((to, error.to_string()));
                 if is_abandoned(injection) {
                     return Ok(Some(false));
                 }

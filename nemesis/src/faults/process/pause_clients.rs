@@ -90,7 +90,8 @@ fn becomes_quiet(cx: &mut FaultContext<'_>, node: NodeId) -> FaultResult<bool> {
     let quiet = cx.wait_for(QUIET_WITHIN, POLL, |cluster| {
         let now = sent(cluster)?;
         if now != last {
-            (last, since) = (now, cluster.now());
+            last = now;
+            since = cluster.now();
         }
         Ok((cluster.now().saturating_sub(since) >= QUIET).then_some(()))
     })?;

@@ -253,7 +253,8 @@ fn reduce(calls: &[ModelCall<List>], proof: &[usize], budget: Budget) -> Vec<Mod
             let smaller = relevant.only(&rest);
             work += rest.len() + smaller.iter().filter_map(result).map(<[Value]>::len).sum::<usize>();
             if is_illegal(&smaller) {
-                (kept, core) = (rest, smaller);
+                kept = rest;
+                core = smaller;
             } else {
                 start = end;
             }

@@ -68,7 +68,8 @@ fn set_posix_timer(tracee: Tracee, process: Pid, page: &Page, registers: Registe
         let fake_now = page.mapping(clock).map_or(now, |mapping| mapping.fake_ns(now));
         value_ns = value_ns.saturating_sub(fake_now).max(1);
     }
-    (*flags, *new_value) = (0, setting_at);
+    *flags = 0;
+    *new_value = setting_at;
     tracee.write(setting_at, &[interval_ns, value_ns].map(timespec).concat()).ok()?;
     tracee.set_registers(call.with_arguments(registers)).ok()
 }
@@ -89,7 +90,8 @@ pub(super) fn set_timerfd(
     let mut call = registers.call();
     let setting_at = call.scratch();
     let [_descriptor, flags, new_value, ..] = &mut call.arguments;
-    (*flags, *new_value) = (0, setting_at);
+    *flags = 0;
+    *new_value = setting_at;
     tracee.write(setting_at, &setting_ns.map(timespec).concat())?;
     tracee.set_registers(call.with_arguments(registers))
 }

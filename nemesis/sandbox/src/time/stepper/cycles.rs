@@ -122,7 +122,8 @@ fn complete_reading(tracee: Tracee, cycles: u64) -> io::Result<bool> {
         [0x0f, 0x01, 0xf9] => (*rip, *rcx) = (*rip + 3, 0),
         _ => return Ok(false),
     }
-    (*rax, *rdx) = (cycles & 0xffff_ffff, cycles >> 32);
+    *rax = cycles & 0xffff_ffff;
+    *rdx = cycles >> 32;
     tracee.set_registers(registers).map(|()| true)
 }
 

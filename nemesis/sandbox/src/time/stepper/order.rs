@@ -151,7 +151,8 @@ fn watch(shared: &Progress, cpu_time: &CpuTime) {
         let used = cpu_time.read().unwrap_or(Duration::MAX);
         let latest = shared.turns.load(Ordering::Relaxed);
         if latest != turns {
-            (turns, used_at_turn) = (latest, used);
+            turns = latest;
+            used_at_turn = used;
         } else if used.saturating_sub(used_at_turn) > TURN_MAX {
             shared.has_ended.store(true, Ordering::Relaxed);
             for thread in traced_threads() {
