@@ -13,6 +13,7 @@ pub struct Wording {
     /// What follows the phrase about its injection.
     pub remark: Remark,
     /// Whether a leader under this fault may ask another node to take over. It is then not called deposed.
+    /// The fault's line also has the time at which it began, and not, as usual, that of the node's exit.
     pub may_hand_over: bool,
 }
 
