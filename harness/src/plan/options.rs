@@ -222,7 +222,7 @@ impl Plan {
                 election_timeout: Some(Span(settings.election_ms)),
                 snapshot_entries: Some(settings.snapshot_entries),
                 reads: Some(settings.reads),
-                unsafe_no_fsync: settings.unsafe_no_fsync,
+                unsafe_no_fsync: settings.unsafe_no_fsync.then_some(true),
                 ..ClusterSpec::default()
             },
             mode: self.stepped.then_some(Mode::Stepped),

@@ -29,7 +29,7 @@ impl Plan {
         let promises = RunSpec {
             cluster: ClusterSpec {
                 nodes: None,
-                unsafe_no_fsync: self.settings.unsafe_no_fsync,
+                unsafe_no_fsync: self.settings.unsafe_no_fsync.then_some(true),
                 ..chosen.cluster.clone()
             },
             consistency: chosen.consistency.clone(),

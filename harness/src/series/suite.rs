@@ -196,8 +196,16 @@ impl Suite {
 
 /// Reads an entry from its own fields and the defaults of its file.
 fn entry(defaults: Map<String, Json>, own: Map<String, Json>) -> Result<SuiteEntry> {
+    let name = own.get("name").and_then(Json::as_str).unwrap_or_default().to_owned();
     let mut fields = json!({});
-    for table in [defaults, own] {
+    let mut run = RunSpec::default();
+    for mut table in [defaults, own] {
+        // Options have their own rules, the same as in `vary`. For example, a scenario replaces the faults.
+        if let Some(options) = table.remove("run") {
+            let options: RunSpec = serde_json::from_value(options)
+                .map_err(|error| Error::usage(format!("entry {name}: run: {error}")))?;
+            run = options.over(&run);
+        }
         merge(&mut fields, table.into());
         // Expand the shorthands after each layer, so that the table of an entry can be merged into a
         // shorthand of the defaults.
@@ -207,9 +215,9 @@ fn entry(defaults: Map<String, Json>, own: Map<String, Json>) -> Result<SuiteEnt
             _ => {}
         }
     }
-    serde_path_to_error::deserialize(&fields).map_err(|error| {
-        Error::usage(format!("entry {}: {error}", fields["name"].as_str().unwrap_or_default()))
-    })
+    let entry: SuiteEntry = serde_path_to_error::deserialize(&fields)
+        .map_err(|error| Error::usage(format!("entry {name}: {error}")))?;
+    Ok(SuiteEntry { run, ..entry })
 }
 
 /// Checks the entries and returns their cases. The controls of an entry come first.

@@ -105,8 +105,8 @@ pub struct ClusterSpec {
     )]
     pub(crate) reads: Option<Reads>,
     /// Start the nodes without fsync, if the system has such a setting
-    #[arg(long, help_heading = CLUSTER)]
-    pub(crate) unsafe_no_fsync: bool,
+    #[arg(long, num_args = 0, default_missing_value = "true", help_heading = CLUSTER)]
+    pub(crate) unsafe_no_fsync: Option<bool>,
     /// Planted bug of raft-kv (`harness list bugs`)
     #[arg(long, value_name = "NAME", value_parser = NonEmptyStringValueParser::new())]
     pub bug: Option<String>,
@@ -253,7 +253,7 @@ impl ClusterSpec {
             election_ms: self.election_timeout.map_or(defaults.election_ms, |time| time.0),
             snapshot_entries: self.snapshot_entries.unwrap_or(defaults.snapshot_entries),
             reads: self.reads.unwrap_or(defaults.reads),
-            unsafe_no_fsync: self.unsafe_no_fsync,
+            unsafe_no_fsync: self.unsafe_no_fsync.unwrap_or(false),
             parameters: self
                 .param
                 .clone()

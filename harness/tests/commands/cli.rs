@@ -189,9 +189,20 @@ fn a_seed_that_a_regression_scenario_could_not_keep_is_refused() {
 #[apply(case)]
 fn an_option_without_a_value_can_be_compared() {
     let checkout = crate::support::with_toy("node.env.NO_FSYNC = '{unsafe_no_fsync}'", "");
-    let text = checkout
-        .run(0, "compare --system mine.toml --a unsafe-no-fsync=true --b unsafe-no-fsync=false --print-spec");
-    assert!(text.contains("unsafe-no-fsync = true"), "{text}");
+    for both in ["", "--unsafe-no-fsync"] {
+        let sides = "--a unsafe-no-fsync=true --b unsafe-no-fsync=false";
+        let text = checkout.run(0, &format!("compare --system mine.toml {sides} --print-spec {both}"));
+        assert_eq!(text.matches("unsafe-no-fsync = true").count(), 1, "{text}");
+    }
+}
+
+#[apply(case)]
+fn the_scenario_of_an_entry_replaces_the_default_faults() {
+    let checkout = Checkout::new();
+    let defaults = "defaults.run = { faults = 'kill', rate = 7 }";
+    checkout.write("mine.toml", &format!("{defaults}\n[[entries]]\nname = 'a'\nrun.scenario = 'all-crash'"));
+    let text = checkout.run(0, "suite ./mine.toml --print-spec");
+    assert!(text.contains("rate = 7") && text.contains("all-crash") && !text.contains("kill"), "{text}");
 }
 
 #[apply(case)]
