@@ -334,16 +334,19 @@ fn unread_keys(history: &History) -> BTreeMap<&str, FinalReads> {
     let from = history.stage_start(RunStage::FinalReads).unwrap_or(Time::MAX);
     let mut keys = BTreeMap::<&str, FinalReads>::new();
     for read in history.operations().iter().filter(|operation| operation.invoked_at >= from) {
-        let (true, Some(key), Some(node)) = (read.op.is_read(), read.op.key(), read.first_node) else {
+        let Some(node) = read.first_node else { continue };
+        if !read.op.is_read_only() {
             continue;
-        };
-        let reads = keys.entry(key).or_default();
-        // The successful read is the last attempt.
-        if read.reply().is_some() {
-            reads.is_answered = true;
-            reads.failed.remove(&node);
-        } else {
-            reads.failed.insert(node);
+        }
+        for key in read.op.keys() {
+            let reads = keys.entry(key).or_default();
+            // The successful read is the last attempt.
+            if read.reply().is_some() {
+                reads.is_answered = true;
+                reads.failed.remove(&node);
+            } else {
+                reads.failed.insert(node);
+            }
         }
     }
     keys.retain(|_, reads| !reads.failed.is_empty());

@@ -92,10 +92,7 @@ fn written(op: &Op) -> Vec<(String, Value)> {
 }
 
 fn keys(op: &Op) -> Vec<String> {
-    match op {
-        Op::Txn { ops } => ops.iter().map(|op| op.key().to_owned()).collect(),
-        other => other.key().map(str::to_owned).into_iter().collect(),
-    }
+    op.keys().into_iter().map(str::to_owned).collect()
 }
 
 proptest! {

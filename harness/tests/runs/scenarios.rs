@@ -135,15 +135,25 @@ fn every_scenario_fails_on_its_bug_with_half_of_the_seeds_and_never_without_it()
     assert!(problems.is_empty(), "{problems:#?}");
 }
 
-/// Without CheckQuorum, the old leader leads until the heal, so only a heal that comes too early hides the bug.
+/// Without CheckQuorum, the old leader leads until it hears of its successor. So the bug goes unnoticed only if
+/// the read is not sent, or the script overtakes it.
 #[apply(case)]
-fn a_heal_does_not_overtake_the_read_at_the_old_leader() {
+#[each(["heal", "kill", "transaction", "pause"])]
+fn the_old_leader_gets_to_answer_a_read(case: &str) {
     require(Needs::Steps);
     let checkout = Checkout::new();
-    checkout.write_steps(5, "wait 1.5; partition leader; until successor; heal");
-    let options = "--system black-box --bug stale-read --check-quorum off --rate 10 --mode stepped";
-    checkout.run(1, &format!("test {options} --scenario ./steps.toml --seed 1"));
-    checkout.assert_verdicts("invalid", &["linearizable"]);
+    let ending = if case == "kill" { "kill all" } else { "heal" };
+    checkout.write_steps(3, &format!("wait 1.5; partition leader; until successor; {ending}"));
+    let options = match case {
+        "pause" => "--scenario paused-leader-returns --nodes 3",
+        "transaction" => "--scenario ./steps.toml --workload txn",
+        _ => "--scenario ./steps.toml",
+    };
+    let test =
+        "test --system black-box --bug stale-read --check-quorum off --rate 10 --mode stepped --seed 2";
+    checkout.run(1, &format!("{test} {options}"));
+    checkout
+        .assert_verdicts("invalid", &[if case == "transaction" { "transactions" } else { "linearizable" }]);
 }
 
 #[apply(case)]

@@ -92,7 +92,7 @@ impl<I: Injector> Nemesis<'_, I> {
     }
 
     /// Gives the old leader one heartbeat interval for the request that has ended `until successor`. An
-    /// immediate heal could overtake that request, and depose the leader before it answers from its stale
+    /// immediate heal or fault could overtake that request, before the leader has answered from its stale
     /// state. Waiting for the answer would not do, because a correct leader has none until the heal.
     pub(super) fn let_old_leader_answer(&mut self) -> Result<(), ScheduleAbort> {
         let Some(asked_at) = self.failover_watch.asked_at.take() else { return Ok(()) };

@@ -306,6 +306,7 @@ impl<'a, I: Injector> Nemesis<'a, I> {
             };
             match instruction.unmarked() {
                 Instruction::Inject(injection) => {
+                    self.let_old_leader_answer()?;
                     self.faults.draws = 0;
                     // If no leader appears, the injection begins anyway, and is retried until its heal.
                     let limit_ms = LEADER_TIMEOUTS * self.execution.election_ms;

@@ -251,6 +251,31 @@ impl Op {
         }
     }
 
+    /// Like [`is_read`](Self::is_read), but also true for a transaction that only reads.
+    pub fn is_read_only(&self) -> bool {
+        match self {
+            Op::Txn { ops } => ops.iter().all(|op| matches!(op, MicroOp::Read { .. })),
+            _ => self.is_read(),
+        }
+    }
+
+    /// Returns its key, or all keys of a transaction.
+    pub fn keys(&self) -> Vec<&str> {
+        match self {
+            Op::Txn { ops } => ops.iter().map(MicroOp::key).collect(),
+            _ => Vec::from_iter(self.key()),
+        }
+    }
+
+    /// For an operation that has written, returns a key whose reads must show that. For a transaction, it is
+    /// the key of the first append.
+    pub fn written_key(&self) -> Option<&str> {
+        match self {
+            Op::Txn { ops } => ops.iter().find(|op| matches!(op, MicroOp::Append { .. })).map(MicroOp::key),
+            _ => self.key(),
+        }
+    }
+
     /// Returns the name of the operation, as in the field `f` of its file.
     pub fn name(&self) -> &str {
         if let Op::Other(other) = self { &other.function } else { self.kind().name() }

@@ -197,11 +197,11 @@ impl ClusterState {
                 // If clients never talk to the old leader, any node may pass their request on to it.
                 let is_hidden = self.links.topology.group_of(failover.old).is_some_and(|group| !group.serves);
                 let may_arrive = failover.old == node || is_hidden;
-                if !may_arrive || !failover.written.contains(op.key().unwrap_or_default()) {
+                if !may_arrive || !op.keys().into_iter().any(|key| failover.written.contains(key)) {
                     return false;
                 }
                 failover.is_asked = true;
-                failover.is_read_as_leader |= !is_hidden && self.nodes[&node].leads() && op.is_read();
+                failover.is_read_as_leader |= !is_hidden && self.nodes[&node].leads() && op.is_read_only();
                 true
             }
             TimelineEvent::Answer { write: None, .. } => false,
@@ -209,7 +209,8 @@ impl ClusterState {
                 self.end_write_gap();
                 self.last_write_request = self.last_write_request.max(requested_at);
                 let Some(failover) = &mut self.failover else { return false };
-                failover.old != node && failover.written.insert(op.key().unwrap_or_default().to_owned())
+                failover.old != node
+                    && failover.written.insert(op.written_key().unwrap_or_default().to_owned())
             }
             TimelineEvent::Incident(event) => {
                 self.follow_incident(event);

@@ -202,7 +202,7 @@ impl World {
     /// Adds a client that reads every key through the leader.
     pub(super) fn read_back(&mut self, plan: &Plan) {
         let mut reads = self.shared.generator.final_reads();
-        reads.retain(evidence::history::Op::is_read);
+        reads.retain(evidence::history::Op::is_read_only);
         self.add_client(plan, self.leader().unwrap_or(NodeId(1)), Job::Read(reads));
     }
 

@@ -273,7 +273,7 @@ impl ClientProcess {
             (Completion::Ok(_), Some(requested_at)) => {
                 let write = has_written(op, &completion).then_some((op, requested_at));
                 if write.is_some() {
-                    *self.driver.last_acknowledged.lock() = op.key().map(str::to_owned);
+                    *self.driver.last_acknowledged.lock() = op.written_key().map(str::to_owned);
                 }
                 cluster.observer.follow(TimelineEvent::Answer { first_node: self.node, node, write });
             }

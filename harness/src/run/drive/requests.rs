@@ -66,7 +66,7 @@ impl Driver {
                         continue;
                     }
                     let key = self.last_acknowledged.lock().clone();
-                    if let Some(read) = key.and_then(|key| self.read_of(Some(&key))).filter(Op::is_read) {
+                    if let Some(read) = key.and_then(|key| self.read_of(Some(&key))).filter(Op::is_read_only) {
                         let driver = Arc::clone(self);
                         let idle = Arc::clone(&idle);
                         clients.spawn(async move { _ = driver.send(new, &read, &idle).await });
@@ -88,7 +88,7 @@ impl Driver {
                     } else {
                         self.next_write(node, &mut rng)
                     };
-                    written = write.as_ref().and_then(Op::key).map(str::to_owned);
+                    written = write.as_ref().and_then(Op::written_key).map(str::to_owned);
                     write
                 }
                 Request::Read => self.read_of(written.as_deref()),
@@ -99,7 +99,7 @@ impl Driver {
             clients.spawn(async move {
                 if driver.send(node, &op, &idle).await
                     && let Some((old, read)) =
-                        old_leader.zip(op.key().and_then(|key| driver.read_of(Some(key))))
+                        old_leader.zip(op.written_key().and_then(|key| driver.read_of(Some(key))))
                 {
                     driver.send(old, &read, &idle).await;
                 }
@@ -131,7 +131,7 @@ impl Driver {
             for (workload, generator) in self.generators.iter().enumerate() {
                 let mut reads = generator.lock().final_reads();
                 // The final operations on a queue would empty it.
-                reads.retain(Op::is_read);
+                reads.retain(Op::is_read_only);
                 if self.plan.workloads()[workload].is_plain() {
                     let slot = ClientSlot::probe(self.clients_of(workload), node);
                     readers.spawn(
@@ -204,6 +204,6 @@ impl Driver {
             .lock()
             .final_reads()
             .into_iter()
-            .rfind(|read| key.is_none() || read.key() == key)
+            .rfind(|read| key.is_none_or(|key| read.keys().contains(&key)))
     }
 }
