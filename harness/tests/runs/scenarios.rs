@@ -145,12 +145,11 @@ fn the_old_leader_gets_to_answer_a_read(case: &str) {
     let ending = if case == "kill" { "kill all" } else { "heal" };
     checkout.write_steps(3, &format!("wait 1.5; partition leader; until successor; {ending}"));
     let options = match case {
-        "pause" => "--scenario paused-leader-returns --nodes 3",
-        "transaction" => "--scenario ./steps.toml --workload txn",
-        _ => "--scenario ./steps.toml",
+        "pause" => "--scenario paused-leader-returns --nodes 3 --seed 2",
+        "transaction" => "--scenario ./steps.toml --workload txn --seed 1",
+        _ => "--scenario ./steps.toml --seed 2",
     };
-    let test =
-        "test --system black-box --bug stale-read --check-quorum off --rate 10 --mode stepped --seed 2";
+    let test = "test --system black-box --bug stale-read --check-quorum off --rate 10 --mode stepped";
     checkout.run(1, &format!("{test} {options}"));
     checkout
         .assert_verdicts("invalid", &[if case == "transaction" { "transactions" } else { "linearizable" }]);
