@@ -89,6 +89,14 @@ fn a_client_waits_for_a_leader_however_long_it_is_cut_off() {
 }
 
 #[apply(case)]
+fn the_store_survives_a_failed_sync_and_a_power_loss() {
+    let checkout = with_ordinary("correct");
+    let failed_sync = "fsync-error:nth=1:pages=clean:path=*:times=0 n1; wait 4; heal; until recovered";
+    checkout.write_steps(3, &format!("wait 1; {failed_sync}; wait 1; power-loss:mode=ext4 n1; wait 1"));
+    checkout.run(0, &format!("{TEST} --seed 1 --rate 40 --scenario ./steps.toml"));
+}
+
+#[apply(case)]
 fn a_read_back_gets_every_written_key_from_the_leader() {
     let checkout = with_ordinary("correct");
     checkout.write_steps(3, "wait 3; partition follower; until read-back; wait 0.1");
