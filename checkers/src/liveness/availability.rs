@@ -52,7 +52,7 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
     let main = &evidence.by_workload()[0];
     let mut service = Service::of(main);
     let periods = limit.map_or(0, |limit| service.judge_majority(limit));
-    // The planned limit is a sum: the time for a failover, and allowances such as a second election without
+    // The planned limit is a sum: the time for a failover, and allowances such as failed elections without
     // PreVote.
     let limit = limit.map(TimeLimit::total);
     if let Some(limit_ms) = expected.unavailable_max_ms {

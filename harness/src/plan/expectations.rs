@@ -210,7 +210,7 @@ impl Plan {
             let weakness = "without PreVote or CheckQuorum, a partial partition may prevent every election";
             expected.exceptions.entry(Quirk::PartialPartition).or_insert(weakness.to_owned());
         }
-        let is_disrupted = is_weakened && settings.pre_vote == Some(false);
+        let is_disrupted = settings.pre_vote == Some(false);
         let planned = system
             .failover_ms(settings.election_ms)
             .map(|ms| TimeLimit::planned(ms, is_disrupted, write_timeout_ms));

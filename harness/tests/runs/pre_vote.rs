@@ -197,3 +197,14 @@ fn the_returning_leader_stays_cut_off_until_it_has_stepped_down() {
     checkout.simulate(0, "--scenario returning-leader --rate 30");
     checkout.assert_verdicts("valid", &["check-quorum"]);
 }
+
+/// In this scenario only one node of a majority can win, and without PreVote the others can delay it for long.
+#[apply(case)]
+fn the_limit_of_a_named_scenario_allows_for_failed_elections_without_pre_vote() {
+    let checkout = Checkout::new();
+    let limit = |setting: &str| {
+        checkout.simulate(0, &format!("--scenario returning-leader --rate 30 --pre-vote {setting}"));
+        checkout.finding("availability")["limit_ns"].as_u64().expect("it has a limit")
+    };
+    assert_eq!(limit("off"), 3 * limit("on"));
+}
