@@ -234,9 +234,19 @@ mod tests {
         let stamps = kept.lines().iter().map(|line| line.at_ns).collect::<Vec<_>>();
         assert_eq!(stamps.len(), 3);
         assert!(stamps.is_sorted() && stamps[2] <= after_ns);
-        // The conversion reads the two clocks one after the other, so the converted timestamp is slightly
-        // late. But the timestamp is still before the end of the read.
-        assert!(stamps[0] >= before_ns && stamps[0] < stamps[1], "{stamps:?} after {before_ns}");
+        assert!(stamps[0] >= before_ns, "{stamps:?} after {before_ns}");
+    }
+
+    #[test]
+    fn a_timestamp_within_the_read_interval_is_kept() {
+        let scratch = tempfile::tempdir().expect("a temporary directory");
+        let trace = scratch.path().join("trace.jsonl");
+        let mut translation = Translation::new(NodeId(2), Box::new(LeaderTerms), trace).expect("a trace");
+        let before_ns = monotonic_ns();
+        let wall = SystemTime::now().duration_since(UNIX_EPOCH).expect("past 1970");
+        // The conversion reads two clocks, and is late by any delay between them. So this interval has no end.
+        let at_ns = translation.stamp(u64::try_from(wall.as_nanos()).ok(), u64::MAX);
+        assert!((before_ns..=monotonic_ns()).contains(&at_ns), "{at_ns} after {before_ns}");
     }
 
     /// If a node is restarted at once, the next read returns lines from before and after the restart.
