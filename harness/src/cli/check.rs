@@ -135,29 +135,29 @@ pub(super) fn run(args: &Args) -> Result<ExitCode> {
         let outcome = if args.limits().is_limited() && args.runs.len() > 1 {
             judge_in_child(path, args).map(|verdict| worst = worst.max(verdict))
         } else {
-            let judge = || if args.watch { watch(path, args) } else { judge(path, args) };
-            let judged = catch_unwind(AssertUnwindSafe(judge)).unwrap_or_else(|_| {
-                Err(Error::harness(format!(
-                    "{}: the check panicked; this is a bug in harness, please report it",
-                    path.display()
-                )))
-            });
-            judged.and_then(|judged| {
+            judge_here(path, args).and_then(|judged| {
                 worst = worst.max(judged.judgement.verdict);
                 show(&judged, path, args)
             })
         };
-        if let Err(error) = outcome {
-            result = match result {
-                Ok(()) => Err(error),
-                Err(earlier) => {
-                    super::print_error(&earlier);
-                    Err(error)
-                }
-            };
+        if outcome.is_err() {
+            // Only one error can be returned, so the earlier ones are printed here.
+            if let Err(earlier) = &result {
+                super::print_error(earlier);
+            }
+            result = outcome;
         }
     }
     super::conclude(worst, result)
+}
+
+/// Judges a run or file in this process. A panic becomes an error, so that the next file is still judged.
+fn judge_here(path: &Path, args: &Args) -> Result<Judged> {
+    let check = || if args.watch { watch(path, args) } else { judge(path, args) };
+    catch_unwind(AssertUnwindSafe(check)).unwrap_or_else(|_| {
+        let path = path.display();
+        Err(Error::harness(format!("{path}: the check panicked; this is a bug in harness, please report it")))
+    })
 }
 
 /// Judges a run or file in another process, because a limit can end the process, and because the memory of
@@ -249,7 +249,8 @@ fn judge(path: &Path, args: &Args) -> Result<Judged> {
                 finding.summary
             )
         };
-        process::exit(if super::print(&(text + "\n")).is_ok() { 2 } else { 255 });
+        let status = if super::print(&(text + "\n")).is_ok() { Exit::Unknown } else { Exit::Error };
+        process::exit(status as i32);
     };
     let (judged, reached) = args.limits().run(|budget| judge_within(path, args, budget), exit);
     let mut judged = judged?;
