@@ -11,6 +11,7 @@ use self_test::Simulator;
 use serde_json::Value as Json;
 use test_runner::require;
 
+use crate::support::recorded_run::RecordedRun;
 use crate::support::{Checkout, WITH_TWO_VERSIONS, assert_contains};
 
 /// For each scenario that runs only by name: the options of a control run, the extra options with which it
@@ -153,6 +154,27 @@ fn the_old_leader_gets_to_answer_a_read(case: &str) {
     checkout.run(1, &format!("{test} {options}"));
     checkout
         .assert_verdicts("invalid", &[if case == "transaction" { "transactions" } else { "linearizable" }]);
+}
+
+#[apply(case)]
+fn a_read_back_covers_the_lists_of_transactions() {
+    require(Needs::Steps);
+    let checkout = Checkout::new();
+    checkout.write_steps(3, "wait 3; partition follower; until read-back; wait 0.01");
+    checkout.run(0, "test --scenario ./steps.toml --workload txn --rate 10 --mode stepped --seed 1");
+    let record = RecordedRun::read(&checkout.path("results/latest"));
+    let partition = &record.injections()[0];
+    let mut written = BTreeSet::new();
+    let mut read = BTreeSet::new();
+    for operation in record.0.history.operations() {
+        let Some(returned) = operation.returned() else { continue };
+        if returned < partition.began {
+            written.extend(operation.op.written_key());
+        } else if returned < partition.period.end && operation.op.is_read_only() {
+            read.extend(operation.op.keys());
+        }
+    }
+    assert!(written.len() > 2 && written.is_subset(&read), "{written:?} {read:?}");
 }
 
 #[apply(case)]
