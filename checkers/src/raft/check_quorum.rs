@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 
 use evidence::connectivity::{Configurations, possible_voters};
 use evidence::history::trace::TraceEvent;
-use evidence::history::{NodeId, Time};
+use evidence::history::{NodeId, RunStage, Time};
 use evidence::text::{count, names, seconds};
 use evidence::timeline::Window;
 use evidence::{Evidence, Exception, Observable};
@@ -49,7 +49,9 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
             ),
             format!("{} became leader", when(evidence, elected)),
         ];
-        let ended = tenure.ended.map(|event| event.place);
+        // A leader that never steps down exits with the run, which proves nothing.
+        let end = evidence.history.stage_start(RunStage::End).unwrap_or(Time::MAX);
+        let ended = tenure.ended.filter(|event| event.at < end).map(|event| event.place);
         text.extend(ended.map(|ended| format!("{} no longer led", when(evidence, ended))));
         let places: Vec<_> = [elected].into_iter().chain(ended).collect();
         violations.add_text(ViolationKind::LeaderWithoutAQuorum, Some(period.until), &places, text);
