@@ -15,9 +15,10 @@ use crate::spec::left_out::LeftOut;
 /// Width of the label at the beginning of a line, in columns.
 const LABEL_COLUMNS: usize = 9;
 /// The checkers with which a valid verdict begins, each with its promise and the unit of its opportunities.
-const MAIN_PROMISES: [(&str, &str, &str); 6] = [
+const MAIN_PROMISES: [(&str, &str, &str); 7] = [
     ("election-safety", "one leader per term", "term"),
     ("linearizable", "linearizable", "successful operation"),
+    ("transactions", "transactions keep their isolation level", "transaction"),
     ("lost-writes", "no lost write", "acknowledged write"),
     ("durable-commit", "commits are on a majority of disks", "commit"),
     ("returning-node", "PreVote: a returning node deposes no leader", "return"),
