@@ -28,6 +28,7 @@ impl Plan {
     pub(crate) fn differing(&self, options: &RunSpec) -> RunSpec {
         let mut own = self.options();
         own.cluster.bug = Some(self.settings.bug.as_deref().unwrap_or(NO_BUG).to_owned());
+        own.cluster.unsafe_no_fsync = Some(self.settings.unsafe_no_fsync);
         let mut differing = RunSpec::default();
         for option in options.split() {
             if option.over(&own) != own {

@@ -46,7 +46,7 @@ impl ClusterSpec {
             election_timeout: self.election_timeout.or(base.election_timeout),
             snapshot_entries: self.snapshot_entries.or(base.snapshot_entries),
             reads: self.reads.or(base.reads),
-            unsafe_no_fsync: flag(self.unsafe_no_fsync, base.unsafe_no_fsync),
+            unsafe_no_fsync: self.unsafe_no_fsync.or(base.unsafe_no_fsync),
             bug: text(self.bug.as_deref(), base.bug.as_deref()),
         }
     }
@@ -55,11 +55,6 @@ impl ClusterSpec {
 /// Merges an option that an empty value removes.
 fn text(own: Option<&str>, base: Option<&str>) -> Option<String> {
     own.or(base).filter(|text| !text.is_empty()).map(str::to_owned)
-}
-
-/// Merges an option without a value, which `false` removes.
-fn flag(own: Option<bool>, base: Option<bool>) -> Option<bool> {
-    own.or(base).filter(|&is_set| is_set)
 }
 
 /// Merges parameters one by one.

@@ -105,7 +105,15 @@ pub struct ClusterSpec {
     )]
     pub(crate) reads: Option<Reads>,
     /// Start the nodes without fsync, if the system has such a setting
-    #[arg(long, num_args = 0, default_missing_value = "true", help_heading = CLUSTER)]
+    #[arg(
+        long,
+        value_name = "true|false",
+        hide_possible_values = true,
+        num_args = 0..=1,
+        require_equals = true,
+        default_missing_value = "true",
+        help_heading = CLUSTER
+    )]
     pub(crate) unsafe_no_fsync: Option<bool>,
     /// Planted bug of raft-kv (`harness list bugs`)
     #[arg(long, value_name = "NAME", value_parser = NonEmptyStringValueParser::new())]

@@ -132,7 +132,7 @@ impl RunSpec {
         let Ok(Json::Object(mut fields)) = Self::serialize(self, serde_json::value::Serializer) else {
             unreachable!("a specification is serialized as an object")
         };
-        fields.retain(|_, value| !matches!(value, Json::Null | Json::Bool(false)));
+        fields.retain(|_, value| !value.is_null());
         fields
     }
 
@@ -165,12 +165,12 @@ impl RunSpec {
     pub fn to_options(&self) -> String {
         let mut words = Vec::new();
         for (name, value) in self.options() {
-            words.push(format!("--{name}"));
-            match value {
-                Json::Bool(_) => {}
-                Json::Object(_) => words.push(shell::quoted(settings("", &value).join(","))),
-                _ => words.push(shell::quoted(plain(&value))),
-            }
+            words.push(match value {
+                Json::Bool(true) => format!("--{name}"),
+                Json::Bool(false) => format!("--{name}=false"),
+                Json::Object(_) => format!("--{name} {}", shell::quoted(settings("", &value).join(","))),
+                _ => format!("--{name} {}", shell::quoted(plain(&value))),
+            });
         }
         words.join(" ")
     }
@@ -185,7 +185,7 @@ fn settings(prefix: &str, table: &Json) -> Vec<String> {
     let mut all = Vec::new();
     for (name, value) in table.as_object().into_iter().flatten() {
         match value {
-            Json::Bool(_) => all.push(name.clone()),
+            Json::Bool(true) => all.push(name.clone()),
             Json::Object(_) => all.extend(settings(&format!("{name}."), value)),
             _ => all.push(format!("{prefix}{name}={}", plain(value))),
         }

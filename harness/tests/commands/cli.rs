@@ -189,7 +189,8 @@ fn a_seed_that_a_regression_scenario_could_not_keep_is_refused() {
 #[apply(case)]
 fn an_option_without_a_value_can_be_compared() {
     let checkout = crate::support::with_toy("node.env.NO_FSYNC = '{unsafe_no_fsync}'", "");
-    for both in ["", "--unsafe-no-fsync"] {
+    checkout.write("steps.toml", "[unsynced]\nprefers = 'unsafe-no-fsync=true'\nsteps = 'kill n1'");
+    for both in ["", "--unsafe-no-fsync", "--scenario ./steps.toml"] {
         let sides = "--a unsafe-no-fsync=true --b unsafe-no-fsync=false";
         let text = checkout.run(0, &format!("compare --system mine.toml {sides} --print-spec {both}"));
         assert_eq!(text.matches("unsafe-no-fsync = true").count(), 1, "{text}");
