@@ -52,8 +52,8 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
     let main = &evidence.by_workload()[0];
     let mut service = Service::of(main);
     let periods = limit.map_or(0, |limit| service.judge_majority(limit));
-    // The planned limit is a sum: the time for a failover, and allowances such as failed elections without
-    // PreVote.
+    // The planned limit is a sum: the time for a failover, and allowances such as a long timeout of the
+    // clients.
     let limit = limit.map(TimeLimit::total);
     if let Some(limit_ms) = expected.unavailable_max_ms {
         service.judge_nodes(limit_ms.saturating_mul(1_000_000));

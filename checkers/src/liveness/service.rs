@@ -14,12 +14,12 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use evidence::connectivity::StablePeriod;
 use evidence::disturbance::{Disturbance, disturbances, until_healed};
-use evidence::history::trace::{SnapshotOrigin, TraceEvent};
+use evidence::history::trace::{Role, SnapshotOrigin, TraceEvent};
 use evidence::history::{NodeId, OpKind, Operation, RunStage, Time, is_update, is_write};
 use evidence::overload::{counted, counted_between, was_severe};
 use evidence::text::{joined, seconds};
 use evidence::timeline::{Health, Window};
-use evidence::{Evidence, Exception, MajorityService, TimeLimit};
+use evidence::{Evidence, Exception, MajorityService, Observable, TimeLimit};
 
 use crate::finding::{Stall, Violation, ViolationKind};
 use crate::liveness::exceptions::{Outage, OutageException};
@@ -127,7 +127,41 @@ impl<'a> Service<'a> {
         let boot = history.stage_start(RunStage::Drive).unwrap_or(0);
         let mut limit = planned.in_period(demand.period, demand.majority.as_ref(), &self.faults, boot);
         limit.add("the transfer of a snapshot", self.snapshot_transfer(demand));
+        limit.add("failed elections without PreVote", self.failed_elections(demand));
         limit
+    }
+
+    /// Returns the time from the start of the period until the end of the last campaign that another node could
+    /// hear, as far as the plan allows for that. If the logs show no campaigns, none can be ruled out.
+    fn failed_elections(&self, demand: &Demand<'_>) -> Time {
+        let MajorityService::Required(times) = &self.evidence.expectations.majority_service else { return 0 };
+        let allowed = times.failed_elections_ms.saturating_mul(MILLISECOND);
+        if !self.evidence.shows(Observable::Candidate) {
+            return allowed;
+        }
+        let period = demand.period;
+        let mut last_campaign = period.from;
+        for trace in &self.evidence.traces {
+            // A term spreads from node to node, so only a candidate that nobody hears is harmless.
+            let candidate = trace.node();
+            let hears_it = |&node: &NodeId| node != candidate && period.receives_from(node, candidate);
+            if !period.running.iter().any(hears_it) {
+                continue;
+            }
+            // Some systems log only changes of the role, so a campaign lasts until the next role.
+            let mut is_candidate = false;
+            for (at, event) in self.evidence.timed(trace).take_while(|(at, _)| *at <= period.until) {
+                let TraceEvent::Role { role, .. } = event else { continue };
+                if is_candidate {
+                    last_campaign = last_campaign.max(at);
+                }
+                is_candidate = *role == Role::Candidate;
+            }
+            if is_candidate {
+                last_campaign = period.until;
+            }
+        }
+        allowed.min(last_campaign - period.from)
     }
 
     /// Returns the longest time for which a node of the majority received a snapshot that it then installed.

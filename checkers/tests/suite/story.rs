@@ -13,6 +13,7 @@
 //! expect consistency sequential (or: exclusive, at-least-once, or stale-ms=500)
 //! expect raft 100 1000 pre-vote check-quorum   (heartbeat and election timeout in milliseconds, and what is on)
 //! expect client-timeout 1000    (in milliseconds; default: 2000)
+//! expect failed-elections 4000  (what they may add to `majority-serves`, in milliseconds; default: 0)
 //! expect bare-majorities 2      (the number of the injection with which they begin)
 //! expect step-down 5000         (the time that the description allows for it)
 //! workload append-list          (determines the model of each key; default: register)
@@ -258,10 +259,17 @@ impl<'a> StoryLine<'a> {
                     expectations.unavailable_max_ms.or((what == "unavailable").then_some(limit_ms));
                 let times = ServiceTimes {
                     limit: evidence::TimeLimit::stated(limit_ms),
+                    failed_elections_ms: 0,
                     answer_ms: 1000,
                     operation_timeout_ms: 2000,
                 };
                 expectations.majority_service = MajorityService::Required(times);
+            }
+            "failed-elections" => {
+                let MajorityService::Required(times) = &mut expectations.majority_service else {
+                    panic!("`expect majority-serves` must come first");
+                };
+                times.failed_elections_ms = self.number();
             }
             "client-timeout" => {
                 let MajorityService::Required(times) = &mut expectations.majority_service else {

@@ -210,10 +210,16 @@ impl Plan {
             let weakness = "without PreVote or CheckQuorum, a partial partition may prevent every election";
             expected.exceptions.entry(Quirk::PartialPartition).or_insert(weakness.to_owned());
         }
-        let is_disrupted = settings.pre_vote == Some(false);
-        let planned = system
-            .failover_ms(settings.election_ms)
-            .map(|ms| TimeLimit::planned(ms, is_disrupted, write_timeout_ms));
+        let failover_ms = system.failover_ms(settings.election_ms);
+        let planned = failover_ms.map(|ms| TimeLimit::planned(ms, write_timeout_ms));
+        // Without PreVote, a candidate that cannot win may delay the one that can. That delay has no bound where
+        // each higher term resets the election timer, as in etcd. If only one of three nodes can win, about 70 %
+        // of the rounds fail. The usual limit holds ten rounds, which would all fail in 3 % of such elections.
+        // With thirty rounds, it is one in 40,000.
+        let mut failed_elections_ms = 0;
+        if settings.pre_vote == Some(false) && expected.unavailable_max_ms.is_none() {
+            failed_elections_ms = failover_ms.unwrap_or(0).saturating_mul(2);
+        }
         let reason = match expected.unavailable_max_ms.map(TimeLimit::stated).or(planned) {
             _ if has_leases => {
                 format!("updates of {} fail without a lease, also in a healthy cluster", self.workload)
@@ -225,6 +231,7 @@ impl Plan {
             Some(limit) => {
                 let times = ServiceTimes {
                     limit,
+                    failed_elections_ms,
                     answer_ms: settings.election_ms,
                     operation_timeout_ms: self.operation_timeout_ms,
                 };

@@ -304,7 +304,7 @@ impl Plan {
         // The wait must outlast the limit of the checker `availability`, or the heal would hide an outage.
         // The checker extends that limit for delays and for a booting node, and the last request proves
         // nothing until it has timed out.
-        let limit = 2 * Duration::from_nanos(times.limit.total())
+        let limit = 2 * Duration::from_nanos(times.limit_with_failed_elections())
             + boot
             + Duration::from_millis(self.write_timeout_ms());
         Some(Failover { election: Duration::from_millis(times.answer_ms), limit })

@@ -198,13 +198,14 @@ fn the_returning_leader_stays_cut_off_until_it_has_stepped_down() {
     checkout.assert_verdicts("valid", &["check-quorum"]);
 }
 
-/// In this scenario only one node of a majority can win, and without PreVote the others can delay it for long.
+/// The followers still hear the deaf leader, so none of them campaigns.
 #[apply(case)]
-fn the_limit_of_a_named_scenario_allows_for_failed_elections_without_pre_vote() {
+fn without_pre_vote_only_campaigns_extend_the_limit_of_an_outage() {
     let checkout = Checkout::new();
-    let limit = |setting: &str| {
-        checkout.simulate(0, &format!("--scenario returning-leader --rate 30 --pre-vote {setting}"));
-        checkout.finding("availability")["limit_ns"].as_u64().expect("it has a limit")
-    };
-    assert_eq!(limit("off"), 3 * limit("on"));
+    checkout.write_steps(3, "wait 1; partition-deaf leader; wait 10; kill leader; wait 2.5; heal");
+    checkout.simulate(1, "--scenario ./steps.toml --rate 30 --pre-vote off --check-quorum off");
+    checkout.assert_verdicts("invalid", &["availability"]);
+    let plan: serde_json::Value =
+        serde_json::from_str(&checkout.read("results/latest/plan.json")).expect("it is JSON");
+    assert_eq!(plan["expectations"]["majority_service"]["required"]["failed_elections_ms"], 12_000);
 }

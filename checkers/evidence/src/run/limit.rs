@@ -35,17 +35,9 @@ impl TimeLimit {
         Self(vec![("a failover".to_owned(), failover_ms.saturating_mul(MILLISECOND))])
     }
 
-    /// The limit of a plan. Without PreVote, a candidate that cannot win may delay the one that can: it
-    /// `is_disrupted`.
-    ///
-    /// That delay has no bound where each higher term resets the election timer, as in etcd. If only one of three
-    /// nodes can win, about 70 % of the rounds fail. The usual limit holds ten rounds, which would all fail in 3 %
-    /// of such elections. With thirty rounds, it is one in 40,000.
-    pub fn planned(failover_ms: u64, is_disrupted: bool, operation_timeout_ms: u64) -> Self {
+    /// The limit of a plan.
+    pub fn planned(failover_ms: u64, operation_timeout_ms: u64) -> Self {
         let mut limit = Self::stated(failover_ms);
-        if is_disrupted {
-            limit.add("failed elections without PreVote", limit.total().saturating_mul(2));
-        }
         if operation_timeout_ms > PROMPT_TIMEOUT_MAX_MS {
             limit.add("the timeout of the clients", operation_timeout_ms.saturating_mul(MILLISECOND));
         }

@@ -345,10 +345,20 @@ pub struct ServiceTimes {
     /// The maximum time for a connected majority to serve clients after each change of nodes, links or
     /// members.
     pub limit: TimeLimit,
+    /// The most time that failed elections may add to the limit, in milliseconds. It is zero with PreVote.
+    #[serde(default)]
+    pub failed_elections_ms: u64,
     /// The time within which a request must be answered to count as served promptly, in milliseconds.
     pub answer_ms: u64,
     /// The time after which clients stop waiting for a reply, in milliseconds.
     pub operation_timeout_ms: u64,
+}
+
+impl ServiceTimes {
+    /// The limit if elections keep failing, in nanoseconds.
+    pub fn limit_with_failed_elections(&self) -> Time {
+        self.limit.total().saturating_add(self.failed_elections_ms.saturating_mul(1_000_000))
+    }
 }
 
 impl Default for MajorityService {

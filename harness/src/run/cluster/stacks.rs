@@ -158,7 +158,7 @@ impl OutageWatch {
         observer: &Arc<Observer>,
     ) -> Result<Periodic> {
         let limit = match &plan.expectations.majority_service {
-            MajorityService::Required(times) => Duration::from_nanos(times.limit.total()),
+            MajorityService::Required(times) => Duration::from_nanos(times.limit_with_failed_elections()),
             MajorityService::NotJudged(_) => Duration::from_millis(plan.recovery_limit_ms),
         };
         // A signal could wake a stuck node and end the outage before the checker has enough evidence. So the
