@@ -17,6 +17,7 @@ impl Timeline {
     fn before(evidence: &Evidence) -> Self {
         let mut timeline = Self::new(&evidence.expectations.topology());
         timeline.state.resigns_into_next_term = evidence.expectations.declares(Quirk::TermAfterResignation);
+        timeline.state.end_of_clients = end_of_clients(evidence);
         timeline
     }
 
@@ -102,6 +103,20 @@ impl Timeline {
         }
         totals
     }
+}
+
+/// Returns the time of the last request or success before the final reads. After it, the harness only waits
+/// for timeouts and for the status of each node, which can take seconds.
+fn end_of_clients(evidence: &Evidence) -> Option<Time> {
+    let final_reads = evidence.history.stage_start(RunStage::FinalReads)?;
+    let mut end = None;
+    for operation in evidence.history.operations() {
+        if operation.invoked_at < final_reads {
+            let succeeded_at = operation.reply().and(operation.completed_at);
+            end = end.max(Some(succeeded_at.unwrap_or(operation.invoked_at)));
+        }
+    }
+    end
 }
 
 /// Returns the events of the history and of all traces, in the order of their times.

@@ -67,6 +67,8 @@ pub struct ClusterState {
     allows_service: bool,
     /// Whether the faults have kept all clients from the nodes, and no request has been sent since.
     awaits_request: bool,
+    /// When the clients stopped. Only a recorded run shows that.
+    pub(super) end_of_clients: Option<Time>,
     /// The time since the last acknowledged write, as far as it counts; see [`Self::advance`].
     without_write: Time,
     /// The longest such time.
@@ -178,10 +180,12 @@ impl ClusterState {
     ///
     /// The time without a write is meant to measure the system. So it stands still while the faults leave no
     /// way to serve, and while clients that were cut off still wait for the timeouts of their lost requests.
+    /// It ends when the clients stop.
     pub(super) fn advance(&mut self, time: Time) {
         let passed = time.saturating_sub(self.now);
         self.now += passed;
-        if self.allows_service && !self.awaits_request {
+        let has_clients = self.end_of_clients.is_none_or(|end| self.now <= end);
+        if has_clients && self.allows_service && !self.awaits_request {
             self.without_write += passed;
         }
     }
