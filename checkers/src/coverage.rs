@@ -50,6 +50,16 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
     with_unchecked_parts(evidence, finding.excusing(Exception::OptionalStep, optional))
 }
 
+/// Returns the only finding of a run that has ended after its boot, because no log showed a leader. All other
+/// doubts would be consequences.
+pub(crate) fn without_visible_leader(evidence: &Evidence) -> Option<Finding> {
+    evidence.history.incidents().iter().find_map(|(_, event)| {
+        let Event::NoVisibleLeader { text, .. } = event else { return None };
+        let doubt = Doubt::new(UnknownReason::MissingEvidence, text).about("leader");
+        Some(Finding::default().doubting([doubt]).by(CHECKER.name).escaped())
+    })
+}
+
 /// Returns all reasons why the run is not valid, even if no other checker finds anything.
 fn doubts(evidence: &Evidence, summary: &Summary) -> Vec<Doubt> {
     let expected = &evidence.expectations;
@@ -97,10 +107,7 @@ fn doubts(evidence: &Evidence, summary: &Summary) -> Vec<Doubt> {
     if expected.every_step
         && let Some(wait) = expired_waits(history).iter().find(|wait| wait.source == Source::Expired)
     {
-        let text = format!(
-            "the scenario timed out waiting until {}; if that may happen, begin the line with `optional`",
-            printable(&wait.seen, 100)
-        );
+        let text = format!("the scenario waited in vain until {}", printable(&wait.seen, 100));
         doubt(UnknownReason::NotExercised, "", text);
     }
     doubts
@@ -115,12 +122,39 @@ fn with_unchecked_parts(evidence: &Evidence, mut finding: Finding) -> Finding {
         let missing = format!("the final reads of {keys} failed on some nodes, such as {key} on {nodes}");
         finding = finding.without("every node has every key", &missing);
     }
+    let unread = unread_replicas(evidence);
+    if !unread.is_empty() {
+        let missing = format!("the harness could not read every key from {} as the leader", names(&unread));
+        finding = finding.without("each replica has the right state", &missing);
+    }
     let expected = &evidence.expectations;
     if expected.successor && !expected.faults.is_empty() && leadership_intervals(evidence).is_empty() {
         let missing = if expected.lacks_logs { NO_LOGS } else { "no log patterns show leaders and terms" };
         finding = finding.without("a successor takes over", missing);
     }
     finding
+}
+
+/// Returns the nodes whose state the run was meant to read, but has not.
+fn unread_replicas(evidence: &Evidence) -> Vec<NodeId> {
+    let expected = &evidence.expectations;
+    if expected.shown.shows_states() {
+        return Vec::new();
+    }
+    let mut unread = BTreeSet::new();
+    if expected.ending.is_some() {
+        let read = receipts::read_in_ending(evidence);
+        unread.extend(expected.nodes.iter().filter(|node| !read.contains(node)));
+    }
+    // Before the ending, a script reads a node because it is about to erase its memory.
+    for (_, event) in evidence.history.incidents() {
+        let Event::Fault { injection, receipt, .. } = event else { continue };
+        if expected.ending.is_some_and(|first| *injection >= Some(first)) {
+            break;
+        }
+        unread.extend(receipt.nodes_of(Source::StateUnread));
+    }
+    Vec::from_iter(unread)
 }
 
 /// Returns the waits of the scenario that timed out, including the optional ones.

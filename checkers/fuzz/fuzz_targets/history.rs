@@ -12,6 +12,8 @@ fuzz_target!(|text: &str| {
     let lines = std::iter::once(history.header().to_line()).chain(events.iter().map(write_line));
     let written: String = lines.map(|line| line + "\n").collect();
     let (again, warnings) = History::parse(&written, "history.jsonl").expect("what was written can be read");
-    assert_eq!(again, history);
+    // Only the header and the events are written back, and not the appendix.
+    assert_eq!(again.header(), history.header());
+    assert_eq!(again.to_events(), events);
     assert_eq!(warnings, []);
 });

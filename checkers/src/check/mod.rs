@@ -1,5 +1,7 @@
 //! The list of all checkers, and the function that runs them.
 
+mod reporters;
+
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use evidence::history::{History, RunStage};
@@ -13,6 +15,7 @@ use crate::finding::{
 };
 
 use crate::{client, coverage, linearizable, liveness, raft};
+pub use reporters::why_unreportable;
 
 /// All checkers, in causal order. The violation of a rule can cause violations of rules later in the list,
 /// but rarely of rules earlier in the list. The findings have the same order as the checkers, so the first
@@ -80,6 +83,9 @@ const EITHER_FIRST: [[&Checker; 2]; 4] = [
 /// has no finding. The last finding, which is that of `coverage` for a run, lists its promise as not checked,
 /// and its exceptions.
 pub fn check(checkers: &[&Checker], evidence: &Evidence, budget: Budget) -> Vec<Finding> {
+    if let Some(finding) = coverage::without_visible_leader(evidence) {
+        return vec![finding];
+    }
     let workloads = evidence.by_workload();
     let all = checkers.iter().filter_map(|&checker| {
         let parts = match checker.workloads {

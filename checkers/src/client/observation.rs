@@ -27,6 +27,9 @@ fn shows_a_write(history: &History) -> bool {
         _ if is_write(operation) => true,
         None | Some(Reply::Read { value: None }) => false,
         Some(Reply::ReadList { values }) => !values.is_empty(),
+        Some(Reply::Txn { ops }) => ops
+            .iter()
+            .any(|op| matches!(op, MicroOp::Read { values: Some(values), .. } if !values.is_empty())),
         Some(_) => true,
     })
 }

@@ -129,6 +129,16 @@ impl Checker {
         Finding { checker: self.name.to_owned(), violation_form: self.violation_form, ..finding }
     }
 
+    /// Returns why it cannot judge this run, whatever has happened in it; `None` if it can.
+    pub(crate) fn obstacle(&self, evidence: &Evidence) -> Option<String> {
+        let workloads = evidence.by_workload();
+        let Some(part) = workloads.iter().find(|part| (self.applies)(part)) else {
+            return Some(format!("these settings do not promise “{}”", self.promise()));
+        };
+        let finding = self.check(part, Budget::default());
+        finding.is_blind.then_some(finding.summary)
+    }
+
     /// Returns the finding for a run whose evidence does not suffice for this checker; `None` if it does.
     fn without_evidence(&self, evidence: &Evidence) -> Option<Finding> {
         if evidence.expectations.lacks_logs && !self.needs.is_empty() && !self.reads_only_elections {

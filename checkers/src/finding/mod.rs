@@ -65,6 +65,9 @@ pub struct Finding {
     /// What the checker looks for.
     #[serde(skip)]
     pub violation_form: ViolationForm,
+    /// Whether it could not even look for an opportunity, because of the settings or missing evidence.
+    #[serde(skip)]
+    pub is_blind: bool,
 }
 
 /// A promise of the system about which a run shows nothing. It does not affect the verdict of the run.
@@ -248,9 +251,9 @@ impl Finding {
         Finding::default().doubting([Doubt::new(reason, text)])
     }
 
-    /// Creates the finding of a checker that had no opportunity.
+    /// Creates the finding of a checker that cannot judge this run.
     pub(crate) fn skipped(missing: &str) -> Finding {
-        Finding { summary: missing.to_owned(), ..Finding::default() }
+        Finding { summary: missing.to_owned(), is_blind: true, ..Finding::default() }
     }
 
     /// Sets the name of the checker, or of the model.

@@ -22,9 +22,9 @@
 
 use evidence::history::{Event, History, Source, is_update};
 use evidence::text::{count, seconds};
-use evidence::{Evidence, Exception, MajorityService, TimeLimit};
+use evidence::{Evidence, MajorityService, TimeLimit};
 
-use crate::finding::{Budget, Checker, Doubt, Finding, Opportunities, UnknownReason, ViolationForm};
+use crate::finding::{Budget, Checker, Finding, Opportunities, UnknownReason, ViolationForm};
 use crate::liveness::service::Service;
 
 pub(crate) const CHECKER: Checker = Checker {
@@ -58,7 +58,7 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
     if let Some(limit_ms) = expected.unavailable_max_ms {
         service.judge_nodes(limit_ms.saturating_mul(1_000_000));
     }
-    let Service { mut violations, overloaded, ignored, extended, .. } = service;
+    let Service { mut violations, doubt, ignored, extended, .. } = service;
     violations.extend(super::unanswered::requests(evidence));
 
     // Each exception could hide a bug, so the finding counts every outage that was ignored. That includes
@@ -97,13 +97,6 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
         occasions.push(format!("{} of at least this length", count(periods, "period")));
     }
     let held = format!("no outage of {} in {}", seconds(limit.unwrap_or(0)), occasions.join(" and "));
-    let doubt = overloaded.map(|outage| {
-        Doubt::new(
-            UnknownReason::Overload,
-            format!("{outage}, but the machine was overloaded; replay the run with less load"),
-        )
-        .excused_by(Exception::Overload)
-    });
     let mut finding = Finding::new(Opportunities::new(opportunities, &missing), violations, held)
         .doubting(doubt)
         .with_checked("periods", periods)

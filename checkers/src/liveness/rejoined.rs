@@ -1,26 +1,27 @@
 //! Finds the nodes that have demonstrably rejoined their cluster. This is a part of [`super::recovery`].
 //!
 //! A follower that sends its clients to the leader can do so without ever receiving another entry. Two things
-//! show that it does receive them: its own reports, or a write that could not be committed without it.
+//! show that it does receive them: its own reports, or a write that could not be committed without it. For
+//! such writes, `until rejoined` pauses the other followers.
 
 use std::collections::BTreeSet;
 
-use evidence::disturbance::bare_majorities;
+use evidence::disturbance::disturbances;
 use evidence::history::trace::TraceEvent;
-use evidence::history::{NodeId, Time, is_write};
-use evidence::text::seconds;
+use evidence::history::{Event, FaultAction, NodeId, Outcome, Source, Time};
+use evidence::text::{joined, names, seconds};
 use evidence::timeline::leadership_intervals;
-use evidence::{Evidence, Exception, Observable};
+use evidence::{Evidence, Exception, Observable, overload};
 
 use crate::finding::{Doubt, UnknownReason};
 
 /// Returns the members that have rejoined after the faults, the last of which was healed at this time.
 pub(super) fn nodes(evidence: &Evidence, healed_at: Time) -> BTreeSet<NodeId> {
     // The checker `replication` lets no run pass in which the status of a node stays behind.
-    if evidence.shows(Observable::Status) {
+    if evidence.shows(Observable::Status) || were_all_needed(evidence) {
         return evidence.expectations.nodes.iter().copied().collect();
     }
-    let mut rejoined = needed_for_a_write(evidence);
+    let mut rejoined = BTreeSet::new();
     for (place, event) in evidence.events() {
         if matches!(event, TraceEvent::Commit { .. }) && evidence.time(place) >= healed_at {
             rejoined.insert(place.node());
@@ -29,45 +30,55 @@ pub(super) fn nodes(evidence: &Evidence, healed_at: Time) -> BTreeSet<NodeId> {
     rejoined
 }
 
-/// Returns the time of the first election during the bare majorities. A leader that depends on a stuck
-/// follower steps down, and the election may cure that follower. So later writes do not show that it had
-/// rejoined.
-fn election_at_the_end(evidence: &Evidence) -> Option<Time> {
-    let partitions = bare_majorities(evidence);
-    let period = partitions.first()?.began..partitions.last()?.ended?;
-    leadership_intervals(evidence).iter().map(|leader| leader.from).filter(|at| period.contains(at)).min()
-}
-
-/// Returns a doubt if a Raft leader fell when it needed its followers, and they report nothing themselves. It
-/// is no violation, because a follower may only have been slow to reconnect.
-pub(super) fn doubt(evidence: &Evidence) -> Option<Doubt> {
-    if evidence.shows(Observable::Status) || evidence.is_traced() || !evidence.shows(Observable::DurableTerm)
-    {
-        return None;
-    }
-    let text = format!(
-        "a bare majority needed an election at {} before it could write, so one of its nodes may not have rejoined; `actions.status` would show that",
-        seconds(election_at_the_end(evidence)?)
-    );
-    Some(Doubt::new(UnknownReason::NotExercised, text).excused_by(Exception::UnhealthyPeriod))
-}
-
-/// Returns the nodes of the bare majorities that have acknowledged a write.
-fn needed_for_a_write(evidence: &Evidence) -> BTreeSet<NodeId> {
-    let mut needed = BTreeSet::new();
-    let next_election = election_at_the_end(evidence).unwrap_or(Time::MAX);
-    for partition in bare_majorities(evidence) {
-        let Some(period) = partition.certain_period() else { continue };
-        let mut remaining = evidence.expectations.nodes.clone();
-        remaining.retain(|node| !partition.nodes.contains(node));
-        let is_bare = remaining.len() == evidence.expectations.nodes.len() / 2 + 1;
-        let is_same_leader = period.end < next_election;
-        let has_write = evidence.history.operations().iter().any(|write| {
-            is_write(write) && period.start <= write.invoked_at && write.completed_at <= Some(period.end)
-        });
-        if is_bare && is_same_leader && has_write {
-            needed.extend(remaining);
+/// Whether each member has been needed for a write since the last fault of the schedule.
+fn were_all_needed(evidence: &Evidence) -> bool {
+    let mut were_needed = false;
+    for (_, event) in evidence.history.incidents() {
+        let Event::Fault { action, receipt, effect, .. } = event else { continue };
+        // A receipt begins with the waits that preceded its fault.
+        were_needed |= receipt.has(Source::Rejoined);
+        let is_scheduled = *action == FaultAction::Inject && !receipt.has(Source::RejoinTest);
+        if is_scheduled && receipt.outcome != Outcome::Skipped && !effect.is_empty() {
+            were_needed = false;
         }
     }
-    needed
+    were_needed
+}
+
+/// Returns a doubt if an election came between a pause of `until rejoined` and its write. A leader that
+/// depends on a stuck follower steps down, and the election may cure that follower.
+///
+/// Only a pause that a timer could notice is recorded. On a store that is not slow, it follows a whole
+/// recovery limit of failed attempts.
+pub(super) fn doubt(evidence: &Evidence) -> Option<Doubt> {
+    let mut tests = Vec::new();
+    for (index, event) in evidence.history.incidents() {
+        if matches!(event, Event::Fault { receipt, .. } if receipt.has(Source::RejoinTest)) {
+            tests.push(*index);
+        }
+    }
+    let leaders = leadership_intervals(evidence);
+    for pause in disturbances(evidence).iter().filter(|fault| tests.contains(&fault.event)) {
+        let Some(election) = leaders.iter().find(|leader| pause.touches(leader.from, leader.from)) else {
+            continue;
+        };
+        let mut needed = evidence.expectations.nodes.clone();
+        let leader = leaders.iter().rfind(|leader| leader.from < pause.began).map(|leader| leader.node);
+        needed.retain(|&node| !pause.nodes.contains(&node) && Some(node) != leader);
+        let text = format!(
+            "{} may not have rejoined: while {} paused, no write was committed from {} until an election at {}",
+            joined(&needed, " or "),
+            names(&pause.nodes),
+            seconds(pause.began),
+            seconds(election.from)
+        );
+        if overload::occurred(&evidence.history, pause.began, election.from) {
+            let text = format!("{text}, but the machine was overloaded");
+            return Some(Doubt::new(UnknownReason::Overload, text).excused_by(Exception::Overload));
+        }
+        return Some(
+            Doubt::new(UnknownReason::ContraryEvidence, text).excused_by(Exception::AmbiguousEvidence),
+        );
+    }
+    None
 }

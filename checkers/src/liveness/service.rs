@@ -14,14 +14,14 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use evidence::connectivity::StablePeriod;
 use evidence::disturbance::{Disturbance, disturbances, until_healed};
-use evidence::history::trace::{Role, SnapshotOrigin, TraceEvent};
+use evidence::history::trace::{SnapshotOrigin, TraceEvent};
 use evidence::history::{NodeId, OpKind, Operation, RunStage, Time, is_update, is_write};
 use evidence::overload::{counted, counted_between, was_severe};
 use evidence::text::{joined, seconds};
-use evidence::timeline::{Health, Window};
+use evidence::timeline::{Health, LeadershipInterval, Window, leadership_intervals};
 use evidence::{Evidence, Exception, MajorityService, Observable, TimeLimit};
 
-use crate::finding::{Stall, Violation, ViolationKind};
+use crate::finding::{Doubt, Stall, UnknownReason, Violation, ViolationKind};
 use crate::liveness::exceptions::{Outage, OutageException};
 use crate::liveness::outage::{ClientTimes, ServiceGap};
 
@@ -35,14 +35,14 @@ pub(crate) struct Service<'a> {
     evidence: &'a Evidence,
     health: Health<'a>,
     faults: Vec<Disturbance>,
+    leaders: Vec<LeadershipInterval>,
     times: ClientTimes,
     /// Requests that were not served promptly, in the order of their invocation.
     late: Vec<&'a Operation>,
     /// The outages that are violations.
     pub(crate) violations: Vec<Violation>,
-    /// The description of an outage above the limit that an overloaded machine may have caused. It makes the
-    /// verdict unknown.
-    pub(crate) overloaded: Option<String>,
+    /// An outage above the limit that need not be a violation, for example because the machine was overloaded.
+    pub(crate) doubt: Option<Doubt>,
     /// The lengths of the outages above the limit, for each exception that applied.
     pub(crate) ignored: BTreeMap<OutageException, Vec<Time>>,
     /// For each outage that exceeded the planned limit but not the extended limit of its period: the reason
@@ -65,10 +65,11 @@ impl<'a> Service<'a> {
             evidence,
             health: Health::of(evidence),
             faults: disturbances(evidence),
+            leaders: leadership_intervals(evidence),
             times,
             late,
             violations: Vec::new(),
-            overloaded: None,
+            doubt: None,
             ignored: BTreeMap::new(),
             extended: Vec::new(),
         }
@@ -103,11 +104,18 @@ impl<'a> Service<'a> {
             let demand = Demand::in_period(period);
             let updates = self.late.iter().copied().filter(|operation| demand.includes(operation));
             let gap = self.times.longest_gap(updates, &written, (period.from, period.until));
-            let limit = self.extended_limit(planned, &demand);
+            let mut limit = self.extended_limit(planned, &demand);
+            let without_elections = limit.total();
+            if let Some(gap) = &gap {
+                limit.add("elections that no node won", self.failed_elections(&demand, gap));
+            }
             match gap {
                 Some(gap) if gap.length() > limit.total() => {
                     self.judge_outage(&demand, &gap, &limit);
                     continue;
+                }
+                Some(gap) if gap.length() > without_elections && demand.majority.is_some() => {
+                    self.extended.push(Exception::FailedElections);
                 }
                 Some(gap) if gap.length() > planned.total() && demand.majority.is_some() => {
                     self.extended.push(Exception::UnhealthyPeriod);
@@ -127,41 +135,53 @@ impl<'a> Service<'a> {
         let boot = history.stage_start(RunStage::Drive).unwrap_or(0);
         let mut limit = planned.in_period(demand.period, demand.majority.as_ref(), &self.faults, boot);
         limit.add("the transfer of a snapshot", self.snapshot_transfer(demand));
-        limit.add("failed elections without PreVote", self.failed_elections(demand));
         limit
     }
 
-    /// Returns the time from the start of the period until the end of the last campaign that another node could
-    /// hear, as far as the plan allows for that. If the logs show no campaigns, none can be ruled out.
-    fn failed_elections(&self, demand: &Demand<'_>) -> Time {
+    /// Returns the time for the elections of an outage that no node has won, as far as the plan allows for
+    /// them: the longest election timeout for each.
+    ///
+    /// Many logs show no candidates, but all show the terms of leaders. So these elections are the terms
+    /// without a leader, up to that of the leader who ends the outage. The election that succeeds adds
+    /// nothing, or a late campaign would excuse its own lateness.
+    fn failed_elections(&self, demand: &Demand<'_>, gap: &ServiceGap) -> Time {
         let MajorityService::Required(times) = &self.evidence.expectations.majority_service else { return 0 };
-        let allowed = times.failed_elections_ms.saturating_mul(MILLISECOND);
-        if !self.evidence.shows(Observable::Candidate) {
-            return allowed;
-        }
+        let Some(majority) = &demand.majority else { return 0 };
         let period = demand.period;
-        let mut last_campaign = period.from;
-        for trace in &self.evidence.traces {
-            // A term spreads from node to node, so only a candidate that nobody hears is harmless.
-            let candidate = trace.node();
-            let hears_it = |&node: &NodeId| node != candidate && period.receives_from(node, candidate);
-            if !period.running.iter().any(hears_it) {
-                continue;
-            }
-            // Some systems log only changes of the role, so a campaign lasts until the next role.
-            let mut is_candidate = false;
-            for (at, event) in self.evidence.timed(trace).take_while(|(at, _)| *at <= period.until) {
-                let TraceEvent::Role { role, .. } = event else { continue };
-                if is_candidate {
-                    last_campaign = last_campaign.max(at);
-                }
-                is_candidate = *role == Role::Candidate;
-            }
-            if is_candidate {
-                last_campaign = period.until;
-            }
-        }
-        allowed.min(last_campaign - period.from)
+        let highest_term = |nodes: &BTreeSet<NodeId>, until: Time| {
+            let events = nodes.iter().flat_map(|&node| self.evidence.of_node(node));
+            events
+                .filter(|(at, _)| *at <= until)
+                .filter_map(|(_, event)| event.entered_term())
+                .max()
+                .unwrap_or(0)
+        };
+        // A node that returns brings terms along, which have passed before this outage.
+        let mut heard = period.running.clone();
+        heard
+            .retain(|&node| majority.iter().any(|&other| other == node || period.receives_from(other, node)));
+        let first = highest_term(&heard, period.from.max(gap.from));
+        let reached = highest_term(majority, gap.until);
+
+        let won = BTreeSet::from_iter(self.leaders.iter().map(|leader| leader.term));
+        let ending_leader = self.leaders.iter().find(|leader| {
+            leader.term >= reached && leader.until >= gap.until && majority.contains(&leader.node)
+        });
+        let last = ending_leader.map_or(reached, |leader| leader.term);
+        let won_meanwhile = won.iter().filter(|&&term| first < term && term <= last).count() as u64;
+        let failed = last.saturating_sub(first) - won_meanwhile;
+        failed
+            .saturating_mul(2 * self.times.answer)
+            .min(times.failed_elections_ms.saturating_mul(MILLISECOND))
+    }
+
+    /// Whether elections without a winner could explain a gap, but the run shows no terms to count them.
+    fn may_have_unseen_elections(&self, gap: &ServiceGap, limit: &TimeLimit) -> bool {
+        let MajorityService::Required(times) = &self.evidence.expectations.majority_service else {
+            return false;
+        };
+        let allowed = times.failed_elections_ms.saturating_mul(MILLISECOND);
+        !self.evidence.shows(Observable::Term) && gap.length() <= limit.total().saturating_add(allowed)
     }
 
     /// Returns the longest time for which a node of the majority received a snapshot that it then installed.
@@ -193,6 +213,15 @@ impl<'a> Service<'a> {
             return;
         }
         let mut what = demand.describe();
+        if self.may_have_unseen_elections(gap, limit) {
+            let text = format!(
+                "{what}, but no update succeeded for {}; `leader.term` would show whether failed elections explain that",
+                seconds(gap.length())
+            );
+            let doubt = Doubt::new(UnknownReason::MissingEvidence, text);
+            self.doubt = Some(doubt.excused_by(Exception::AmbiguousEvidence));
+            return;
+        }
         let mut causes = outage.cause();
         if let nodes @ [_, ..] = &outage.stepped_back()[..] {
             what += &format!(", and the time of day has stepped back on {}", joined(nodes, ", "));
@@ -245,7 +274,8 @@ impl<'a> Service<'a> {
         if counted_between(history, gap.from, gap.until) <= limit.min(counted(length, length / 2))
             || was_severe(history, gap.from, gap.until)
         {
-            self.overloaded = Some(headline);
+            let text = format!("{headline}, but the machine was overloaded; replay the run with less load");
+            self.doubt = Some(Doubt::new(UnknownReason::Overload, text).excused_by(Exception::Overload));
             return;
         }
         let requests = format!("clients sent requests from {} to {}", seconds(gap.from), seconds(gap.until));

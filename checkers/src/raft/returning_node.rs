@@ -17,7 +17,7 @@
 
 use std::ops::Range;
 
-use evidence::disturbance::{Disturbance, bare_majorities, disturbances};
+use evidence::disturbance::{Disturbance, disturbances};
 use evidence::history::{FaultEffect, NodeId, Time, is_write};
 use evidence::text::{count, names, seconds};
 use evidence::timeline::Window;
@@ -53,8 +53,7 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
     let mut returns = 0;
     let mut has_deposal = false;
     let faults = disturbances(evidence);
-    let ending = bare_majorities(evidence);
-    for fault in faults.iter().filter(|fault| !ending.contains(fault)) {
+    for fault in &faults {
         let Some(absence) = Absence::of(run, fault, &faults) else { continue };
         absence.judge_terms(&mut violations);
         let Some(leader) = absence.leader_at_return() else { continue };
@@ -179,7 +178,8 @@ impl<'a> Absence<'a> {
         (self.period.end..self.judged_until).contains(&first.at).then_some(first)
     }
 
-    /// Adds a violation if nothing but the return explains the deposal. Returns a doubt if load might.
+    /// Adds a violation if nothing but the return explains the deposal. Returns a doubt if load or a transfer
+    /// might.
     fn judge_deposal(
         &self,
         leader: &Tenure<'_>,
@@ -199,6 +199,9 @@ impl<'a> Absence<'a> {
             seconds(self.period.end),
             leader.leader()
         );
+        if let Some(doubt) = super::transfers::doubt(run, leader, deposal.at) {
+            return Some(doubt);
+        }
         let is_defended = self.is_defended(leader);
         if has_kept_writing(run, leader, deposal.at) || (is_defended && run.is_punctual()) {
             let proof = [(leader.elected.place, format!("became leader of term {term}"))];

@@ -15,9 +15,9 @@ use super::campaigns::Campaigns;
 use super::conditions::Conditions;
 use super::events::{ElectionEvent, NodeEvent, Reason, Tenure};
 use super::repeated::RepeatedViolations;
-use super::{NO_EXACT_TIMES, Violations, without_settings};
+use super::{NO_EXACT_TIMES, Violations, transfers, without_settings};
 use crate::Verdict;
-use crate::finding::{Budget, Checker, Finding, Opportunities, ViolationForm, ViolationKind};
+use crate::finding::{Budget, Checker, Doubt, Finding, Opportunities, ViolationForm, ViolationKind};
 
 /// A fault explains an event for this number of election timeouts.
 const EXPLAINED_TIMEOUTS: u64 = 2;
@@ -56,6 +56,7 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
         step_down(run, tenure, &mut violations);
     }
     let mut campaigns = 0;
+    let mut doubts = Vec::new();
     let unrequested = Campaigns::of(run);
     for event in run.events().all() {
         if let ElectionEvent::Term { previous, reason: Reason::Campaign } = event.kind {
@@ -68,14 +69,15 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
                 let what = format!("raised its term from {previous} to {} for one campaign", event.term);
                 violations.add(ViolationKind::TermJump, event.place, &what, &[]);
             }
-            challenge(run, event, previous, &mut violations);
+            doubts.extend(challenge(run, event, previous, &mut violations));
         } else if event.kind == ElectionEvent::PreVote {
-            challenge(run, event, event.term, &mut violations);
+            doubts.extend(challenge(run, event, event.term, &mut violations));
         }
     }
     let valid = format!("{}, no leader disturbed without a cause", count(campaigns, "campaign"));
     violations
         .finding(Opportunities::new(campaigns + run.events().tenures.len(), "no node sought election"), valid)
+        .doubting(doubts.into_iter().next())
         .with_checked("campaigns", campaigns)
 }
 
@@ -106,17 +108,23 @@ fn step_down(run: &Conditions<'_>, tenure: &Tenure<'_>, violations: &mut Violati
     }
 }
 
-/// Judges a campaign or a PreVote round of a node that was in `term`.
-fn challenge(run: &Conditions<'_>, event: &NodeEvent<'_>, term: Term, violations: &mut Violations<'_>) {
+/// Judges a campaign or a PreVote round of a node that was in `term`. Returns a doubt in place of a
+/// violation that a transfer could explain.
+fn challenge(
+    run: &Conditions<'_>,
+    event: &NodeEvent<'_>,
+    term: Term,
+    violations: &mut Violations<'_>,
+) -> Option<Doubt> {
     let events = run.events();
-    let Some(tenure) = events.tenure(term) else { return };
+    let tenure = events.tenure(term)?;
     let leader = tenure.leader();
     let candidate = event.place.node();
     let period = explaining(run, event);
     // From this time on, every node that is connected to the leader follows it.
     let established = tenure.elected.at.max(period.from) + run.heartbeat + run.slack;
     if candidate == leader || !(established..=tenure.until()).contains(&event.at) {
-        return;
+        return None;
     }
     // A PreVote that was granted before the leader was established may arrive at any later time.
     let granted = ElectionEvent::Answer { term: term + 1, candidate, answer: PreVoteAnswer::Granted };
@@ -130,15 +138,23 @@ fn challenge(run: &Conditions<'_>, event: &NodeEvent<'_>, term: Term, violations
     {
         (ViolationKind::CampaignAgainstAWorkingLeader, "a majority")
     } else {
-        return;
+        return None;
     };
-    if !events.is_transferred(candidate, term, event.at) {
-        let action = if is_campaign { "campaigned" } else { "requested PreVotes" };
-        let what = format!(
-            "{action}, although no fault separated {connected} from {leader}, the leader of term {term}"
-        );
-        violations.add(kind, event.place, &what, &[election(tenure)]);
+    if events.is_transferred(candidate, term, event.at) {
+        return None;
     }
+    let is_winner = events.tenure(event.term).is_some_and(|won| won.leader() == candidate);
+    if is_campaign
+        && is_winner
+        && let Some(doubt) = transfers::doubt(run, tenure, event.at)
+    {
+        return Some(doubt);
+    }
+    let action = if is_campaign { "campaigned" } else { "requested PreVotes" };
+    let what =
+        format!("{action}, although no fault separated {connected} from {leader}, the leader of term {term}");
+    violations.add(kind, event.place, &what, &[election(tenure)]);
+    None
 }
 
 fn election<'a>(tenure: &Tenure<'a>) -> (Place<'a>, String) {

@@ -69,6 +69,21 @@ fn every_checker_accepts_a_story_and_rejects_one() {
     }
 }
 
+/// A replay relies on the table of the checkers that can report each kind of violation.
+#[test]
+fn every_violation_could_have_been_reported_by_its_checker() {
+    for (path, text, _) in stories() {
+        let story = Story::read(&path.to_string_lossy(), &text);
+        let Some(checker) = CHECKERS.iter().find(|checker| checker.name == story.subject) else { continue };
+        let findings = checkers::check(&[checker], &story.evidence, story.budget);
+        for violation in findings.iter().flat_map(Finding::proven_violations) {
+            let obstacle =
+                checkers::why_unreportable(violation.kind, &violation.identity, &story.evidence, &findings);
+            assert_eq!(obstacle, None, "{}", story.name);
+        }
+    }
+}
+
 fn failures(story: &Story) -> String {
     let mut checkers = CHECKERS.to_vec();
     checkers.retain(|checker| story.subject.split(' ').any(|name| name == checker.name));

@@ -14,7 +14,7 @@
 //! expect raft 100 1000 pre-vote check-quorum   (heartbeat and election timeout in milliseconds, and what is on)
 //! expect client-timeout 1000    (in milliseconds; default: 2000)
 //! expect failed-elections 4000  (what they may add to `majority-serves`, in milliseconds; default: 0)
-//! expect bare-majorities 2      (the number of the injection with which they begin)
+//! expect ending 2               (the number of its first injection)
 //! expect step-down 5000         (the time that the description allows for it)
 //! workload append-list          (determines the model of each key; default: register)
 //! checker {"type":"checked",…}  (a line that the user's checker has printed; also: checker-failure TEXT)
@@ -36,6 +36,7 @@
 //! fault slow-fsync inject installed delay 800 n1   (in milliseconds; for `clock-step`, the size of the step)
 //! fault delay inject installed delay 10 n1 cut n1 n2   (delays these links)
 //! fault power-loss inject installed damages n1 data/log n1
+//! fault kill heal installed seen rejoined n1 n1   (the receipt has an observation from this source, about this node)
 //! fault demote inject installed n3    (makes it a learner; `remove-stale` leaves a request at a former leader)
 //! panic n1 assertion failed           (or: error n1 …, a line of its log)
 //! unexpected-exit n1 crash signal 6 (SIGABRT)   (or: unexpected-exit n1 machine …)
@@ -309,10 +310,7 @@ impl<'a> StoryLine<'a> {
                     Some(self.number());
             }
             "complete" => expectations.complete = true,
-            "bare-majorities" => {
-                expectations.ends_with_bare_majorities = true;
-                expectations.last_scenario = Some(self.next().parse().expect("a number"));
-            }
+            "ending" => expectations.ending = Some(self.parse("a number")),
             "successor" => expectations.successor = true,
             "exception" => expectations.exceptions.extend([(self.named(), self.rest())]),
             "shows" => expectations.shown = self.observables(),
@@ -346,6 +344,10 @@ impl<'a> StoryLine<'a> {
                 let injection = injection.parse().ok();
                 let action = self.named();
                 let mut receipt = Receipt { outcome: self.named(), evidence: Vec::new() };
+                while self.accept("seen") {
+                    let source: Source = self.named();
+                    receipt.evidence.push(source.saw("the story says so").on(self.node()));
+                }
                 while self.accept("damages") {
                     receipt.evidence.push(Source::DiskLoss.saw("emptied").on(self.node()).of(self.next()));
                 }

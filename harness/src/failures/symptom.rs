@@ -5,8 +5,9 @@
 
 use std::fmt;
 
-use checkers::UnknownReason;
 use checkers::finding::ViolationKind;
+use checkers::{Finding, UnknownReason};
+use evidence::Evidence;
 use serde::{Deserialize, Serialize};
 
 use crate::results::symptom::{Symptom, SymptomKind};
@@ -83,6 +84,12 @@ impl SymptomKey {
         self.message == other.message
             && (self.kind == other.kind
                 || ALIKE.iter().any(|kinds| is_in(self, kinds) && is_in(other, kinds)))
+    }
+
+    /// Returns why a run with these findings could not have had this violation, naming the check that has not
+    /// run. Exits, errors and doubts need no particular check.
+    pub(crate) fn why_unreportable(&self, evidence: &Evidence, findings: &[Finding]) -> Option<String> {
+        checkers::why_unreportable(self.kind.parse().ok()?, &self.message, evidence, findings)
     }
 
     /// Its kind in words, such as `lost write`.

@@ -16,7 +16,6 @@ use systems::Reads;
 
 use super::Plan;
 use super::options::FaultSource;
-use super::scenarios::BARE_MAJORITIES;
 use crate::spec::left_out::Omitted;
 use crate::spec::scenario::Scenario;
 
@@ -124,8 +123,10 @@ impl Plan {
         self.expectations.parts = parts(&self.schedule);
         let of_last = self.schedule.0.last().map_or(0, |script| script.injections().count());
         self.expectations.last_scenario = (of_last > 0).then(|| self.schedule.injections().count() - of_last);
-        self.expectations.ends_with_bare_majorities =
-            self.schedule.0.last().is_some_and(|script| script.name == BARE_MAJORITIES);
+        let before_ending = self.schedule.0.iter().take_while(|script| !script.is_ending);
+        let injections = before_ending.flat_map(Script::injections).count();
+        self.expectations.ending =
+            self.schedule.0.iter().any(|script| script.is_ending).then_some(injections);
     }
 
     /// `required` receives the name of a fault and its planned injections, and returns how many of them must
@@ -164,6 +165,12 @@ impl Plan {
                 if value != Some(wanted) {
                     continue 'expectations;
                 }
+            }
+            // An update that begins with a read never reaches the log of a leader that is cut off.
+            if bound.counter == "truncations" && !bound.is_asserted && self.main_workload().may_read_first() {
+                let reason = format!("the updates of {} may begin with a read", self.workload);
+                self.left_out.add(Omitted::Bound, &bound.counter, reason);
+                continue;
             }
             match Counter::find(&bound.counter).and_then(|counter| counter.lacks(&self.expectations)) {
                 Some(fields) if !bound.is_asserted => unseen.push((bound.clone(), fields)),

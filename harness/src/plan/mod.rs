@@ -24,6 +24,7 @@ mod changes;
 pub mod consent;
 mod context;
 mod crash_points;
+mod ending;
 mod expectations;
 mod goal;
 mod machine;
@@ -258,14 +259,7 @@ impl Plan {
         if self.deadline_ms.is_some() {
             return Duration::from_millis(self.time_limit_ms);
         }
-        let mut length_ms = 0;
-        for script in &self.schedule.0 {
-            // The bare majorities wait for no election.
-            let election_ms =
-                if script.name == scenarios::BARE_MAJORITIES { 0 } else { self.settings.election_ms };
-            length_ms += script.length_ms(election_ms);
-        }
-        let length_ms = length_ms.max(self.time_limit_ms);
+        let length_ms = self.schedule.length_ms(self.settings.election_ms).max(self.time_limit_ms);
         Duration::from_millis(length_ms) + INJECTION_TIME * self.schedule.injections().count() as u32
     }
 

@@ -4,8 +4,9 @@
 //! whose fault is allowed and whose nodes exist. `scenarios.rs` applies the same test to the alternatives
 //! that it draws, so it finds one for each line.
 
-use nemesis::faults::{FAULTS, Fault};
-use nemesis::script::{Injection, Instruction, Line, Schedule, Script};
+use evidence::Observable;
+use nemesis::faults::{FAULTS, Fault, PAUSE, Params};
+use nemesis::script::{Condition, Injection, Instruction, Line, Schedule, Script};
 use nemesis::target::{ANY_GROUP, Target};
 use systems::error::{Error, Result};
 
@@ -61,6 +62,11 @@ impl ScheduleContext<'_> {
         if matches!(step, Instruction::Wait(_) | Instruction::Heal(_)) {
             return Ok(());
         }
+        if let Some(reason) = self.why_futile(step)
+            && let Instruction::Until(condition, _) = step
+        {
+            return Err(Error::usage(format!("`until {condition}` cannot succeed: {reason}")));
+        }
         if let Instruction::Inject(Injection { fault, params, .. }) = step {
             self.allows(fault, params, chosen)
                 .map_err(|error| error.within(format!("{} cannot be injected", fault.name)))?;
@@ -82,6 +88,40 @@ impl ScheduleContext<'_> {
             check_targets(&script, &topology)?;
         }
         Ok(())
+    }
+
+    /// Returns why this step waits for an event that cannot occur in the run, or that nothing would show.
+    pub(super) fn why_futile(&self, step: &Instruction) -> Option<&'static str> {
+        let Instruction::Until(condition, _) = step else { return None };
+        let expected = &self.plan.expectations;
+        match condition {
+            Condition::CaughtUp if !expected.shown.contains(Observable::Status) => {
+                Some("it needs `actions.status` in a description")
+            }
+            Condition::SteppedDown if !expected.raft.is_some_and(|raft| raft.check_quorum) => {
+                Some("it needs CheckQuorum")
+            }
+            Condition::ReadBack if !self.plan.main_workload().can_be_read_back() => {
+                Some("the workload has no keys that an extra client can read")
+            }
+            Condition::Rejoined if !self.shows_leader || !self.serves_with_any_majority() => {
+                Some("it needs a known leader, and a system in which any majority must serve")
+            }
+            Condition::Rejoined if !self.plan.main_workload().is_plain() => {
+                Some("the workload has no writes that an extra client can send")
+            }
+            Condition::Rejoined if self.allows(&PAUSE, &Params::default(), ChosenBy::Seed).is_err() => {
+                Some("it needs the fault `pause`")
+            }
+            _ => None,
+        }
+    }
+
+    /// Whether the system promises that any majority of its members serves.
+    pub(super) fn serves_with_any_majority(&self) -> bool {
+        let topology = self.plan.topology();
+        topology.members() == topology.voters()
+            && self.plan.system().failover_ms(self.plan.settings.election_ms).is_some()
     }
 
     /// Whether the line `any`, with this target, may stand for the fault.

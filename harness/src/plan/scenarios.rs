@@ -7,7 +7,7 @@
 
 use std::sync::{Arc, LazyLock};
 
-use evidence::Observable;
+use evidence::history::OpKind;
 use evidence::timeline::Counter;
 use nemesis::faults::{FAULTS, Fault, Needs, Params};
 use nemesis::script::{Condition, Injection, Instruction, Line, Schedule, Script, StepCommand};
@@ -34,9 +34,6 @@ const SCRIPTS_MAX: usize = 100_000;
 
 /// The count of passes wraps around at this number, so that its product with the repetitions cannot overflow.
 const TURNS: u64 = 1 << 40;
-
-/// The name of the script that [`ScheduleContext::bare_majorities`] returns.
-pub(super) const BARE_MAJORITIES: &str = "bare-majorities";
 
 pub(super) static TOUR: LazyLock<Vec<Arc<Scenario>>> = LazyLock::new(|| {
     scenario::read("tour.toml", include_str!("../../suites/scenarios/tour.toml"))
@@ -77,8 +74,9 @@ impl ScheduleContext<'_> {
             length_ms += round.length_ms(self.plan.settings.election_ms);
             let fits = is_repeated && length_ms <= self.plan.time_limit_ms && schedule.0.len() < SCRIPTS_MAX;
             if !fits && !schedule.0.is_empty() {
-                if scenarios.iter().any(|scenario| scenario.ends_with_bare_majorities) {
-                    schedule.0.extend(self.bare_majorities());
+                if scenarios.iter().any(|scenario| scenario.each_node_leads) && self.needs_reads_of_replicas()
+                {
+                    schedule.0.extend(self.each_node_leads());
                 }
                 return Ok(schedule);
             }
@@ -86,38 +84,6 @@ impl ScheduleContext<'_> {
             schedule.0.extend(round.0);
             self.turn = self.turn.wrapping_add(1);
         }
-    }
-
-    /// Returns the script in which every follower is needed for a write; `None` unless the system promises
-    /// that any majority of its nodes serves.
-    ///
-    /// A follower that refuses or forwards requests looks the same to clients whether or not it has rejoined.
-    /// So one minority of followers is cut off until a write succeeds, and then another. The leader stays,
-    /// because an election cures many followers that are stuck.
-    fn bare_majorities(&mut self) -> Option<Script> {
-        let topology = self.plan.topology();
-        let minority = (topology.members().len() - 1) / 2;
-        let needs_majority = topology.members() == topology.voters()
-            && self.plan.system().failover_ms(self.plan.settings.election_ms).is_some();
-        if !needs_majority || !self.shows_leader || minority == 0 {
-            return None;
-        }
-        let mut script = Script { name: BARE_MAJORITIES.to_owned(), ..Script::default() };
-        for role in ["some", "others"] {
-            script.roles.insert(role.to_owned(), Target::SomeFollowers(minority));
-            script.steps.extend([
-                // Nodes that have just returned need a moment to reconnect.
-                Instruction::Wait(self.plan.settings.election_ms),
-                self.step(&format!("partition @{role}"))?,
-                self.until(Condition::Injected),
-                // The checker `availability` judges a missing write.
-                self.until(Condition::Served).optional(),
-                // The history rounds the start of a heal down, and the write must precede it.
-                Instruction::Wait(2),
-                Instruction::Heal([].into()),
-            ]);
-        }
-        Some(script)
     }
 
     /// Cuts off the healthiest minority, then heals all earlier faults, and waits for a write of the
@@ -213,6 +179,8 @@ impl ScheduleContext<'_> {
         for number in missing.into_iter().rev() {
             script.forget_fault(number);
         }
+        // `choose` has refused the required waits whose events cannot occur.
+        script.steps.retain(|step| self.why_futile(step.unmarked()).is_none());
         if !self.shows_leader {
             self.adapt_to_unknown_leader(&mut script, chosen)?;
         }
@@ -239,18 +207,12 @@ impl ScheduleContext<'_> {
             {
                 *times = PROGRAM_WRITES_MAX.min(*times);
             }
-            // Without a trace or `actions.status`, only an acknowledged write shows a commit. No client waits
-            // for an entry of an old term any more, so its commit may go unnoticed.
-            if let Some(Instruction::StepCommand(StepCommand::Deliver { until_commit: true, .. })) = step
-                && !self.plan.expectations.shown.contains(Observable::Entry)
-                && !self.plan.system().file.has(systems::Action::Status)
+            if let Some(Instruction::Until(Condition::Counted { counter: counter @ "successors", .. }, _)) =
+                &mut step
+                && self.plan.main_workload().operation_kinds == [OpKind::Write]
             {
-                self.left_out.add(
-                    Omitted::Bound,
-                    "the check of `until commit`",
-                    "it needs `actions.status` in a description",
-                );
-                step = step.map(Instruction::optional);
+                // No client can ask the old leader for the key that its successor has written.
+                *counter = "successor_writes";
             }
             let Some(step) = step else { return Ok(None) };
             match (self.check_step(scenario, &step, chosen), step) {
@@ -289,7 +251,7 @@ impl ScheduleContext<'_> {
 
     /// Adapts a script to a system that does not report its leader: targets such as `leader` become random
     /// nodes, and waits for Raft events become fixed waits. A scenario that the user has named is refused
-    /// instead, if it targets the leader.
+    /// instead, if it targets the leader, and keeps the waits that it requires.
     pub(super) fn adapt_to_unknown_leader(&self, script: &mut Script, chosen: ChosenBy) -> Result<()> {
         for target in script.targets_mut().into_iter().filter(|target| target.needs_leader()) {
             if chosen == ChosenBy::Name {
@@ -308,6 +270,7 @@ impl ScheduleContext<'_> {
         for step in &mut script.steps {
             if let Instruction::Until(Condition::Counted { counter, .. }, _) = step.unmarked()
                 && Counter::find(counter).is_some_and(|counter| !counter.needs.is_empty())
+                && (chosen != ChosenBy::Name || matches!(step, Instruction::Optional(_)))
             {
                 *step = Instruction::Wait(FALLBACK_WAIT_TIMEOUTS * self.plan.settings.election_ms);
             }

@@ -1,6 +1,6 @@
 //! Tests of the layers of options, and of the schedules that plans draw.
 
-use nemesis::script::Instruction;
+use nemesis::script::{Condition, Instruction};
 use rand::seq::SliceRandom;
 use rand::{RngExt, SeedableRng};
 use systems::error::Result;
@@ -43,22 +43,41 @@ fn the_clients_do_not_depend_on_the_source_of_the_faults() {
 
 #[test]
 fn a_plain_run_is_the_tour_without_what_is_impossible() {
-    let all = ["leader-returns", "follower-returns", "kill", "pause", "clock-skew"];
+    let all =
+        ["follower-restarts", "leader-returns", "follower-returns", "leader-restarts", "pause", "clock-skew"];
     for (options, parts) in [
         ("", &all[..]),
         ("--rate 100 --workload set", &all),
         ("--system quorum", &all),
         ("--nodes 2", &all),
-        ("--nodes 1", &all[2..]),
-        ("--reads lease", &all[..4]),
+        ("--nodes 1", &["follower-restarts", "leader-restarts", "pause", "clock-skew"]),
+        ("--reads lease", &all[..5]),
     ] {
         let plan = plan(options, 1).expect(options);
-        let mut scripts = Vec::from_iter(plan.schedule.0.iter().map(|script| &*script.name));
-        let has_ending = scripts.pop_if(|last| *last == "bare-majorities").is_some();
-        assert_eq!(has_ending, plan.nodes >= 3 && plan.system().shows_leader, "{options}");
+        let scripts = Vec::from_iter(plan.schedule.0.iter().map(|script| &*script.name));
         assert_eq!(scripts, parts, "{options}");
         assert!(all.iter().all(|part| parts.contains(part) || plan.left_out.to_text().contains(part)));
-        assert!(plan.duration().as_secs() <= 35, "{options}");
+        // Without a visible leader, each fault lasts for a fixed time.
+        let seconds_max = if plan.system().shows_leader { 35 } else { 40 };
+        assert!(plan.duration().as_secs() <= seconds_max, "{options}");
+    }
+}
+
+#[test]
+fn no_built_in_scenario_waits_for_more_answers_than_its_default_rate_gives() {
+    let mut options = vec!["--mode stepped".to_owned()];
+    options.extend(
+        scenario::SCENARIOS.iter().map(|scenario| format!("--mode stepped --scenario {}", scenario.name)),
+    );
+    // Some scenarios need more options, such as another version.
+    for plan in options.iter().filter_map(|options| plan(options, 1).ok()) {
+        for step in plan.schedule.0.iter().flat_map(|script| &script.steps) {
+            if let Instruction::Until(Condition::Counted { counter: "answers", times, .. }, limit_ms) =
+                step.unmarked()
+            {
+                assert!(*times <= u64::from(plan.rate) * limit_ms / 1000, "{}: {step}", plan.schedule);
+            }
+        }
     }
 }
 

@@ -262,6 +262,8 @@ impl Plan {
             ("it needs a stepped run", "add --mode stepped")
         } else if !system.shows_leader {
             ("the system does not show its leader", "add `library` or a [leader] section to its description")
+        } else if self.expectations.unavailable_max_ms.is_some() {
+            ("held messages would count towards the limit of an outage", "leave out --unavailable-max")
         } else if !self.main_workload().is_plain() || has_sessions || self.checks_durations() {
             ("the promises of this workload rely on clocks", "choose --workload register")
         } else {

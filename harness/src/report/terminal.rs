@@ -194,7 +194,9 @@ pub(super) fn promises_held(findings: &[Finding]) -> Vec<String> {
 /// Appends a valid verdict: what held, and what was not checked.
 fn held(text: &mut String, findings: &[Finding]) {
     let mut lines = promises_held(findings);
-    let lacks = checkers::finding::not_checked(findings);
+    let mut lacks = checkers::finding::not_checked(findings);
+    // What this run has tried and missed comes before what no run of its system can show.
+    lacks.sort_by_key(|lack| lack.checker != checkers::COVERAGE.name);
     let mut promises = Vec::from_iter(lacks.iter().map(|lack| format!("\"{}\"", lack.promise)));
     let more = promises.split_off(promises.len().min(NOT_CHECKED_SHOWN)).len();
     promises.extend((more > 0).then(|| format!("and {more} more")));

@@ -43,7 +43,7 @@ pub(crate) struct Sought {
 #[serde(rename_all = "kebab-case")]
 pub(crate) enum ReplayOutcome {
     Recurred,
-    /// The run was valid, and the faults of the failure took effect in it.
+    /// The run was valid, although the faults of the failure took effect and its checks ran.
     Passed,
     /// The faults took effect, and the run had only this other failure, which may have hidden the sought one.
     FailedOtherwise(String),
@@ -124,6 +124,11 @@ impl Sought {
         let symptoms = symptoms(&findings);
         if let Some((doubt, text)) = symptoms.iter().find(|(symptom, _)| !symptom.is_of_system()) {
             return Ok(ReplayOutcome::Inconclusive(format!("{}: {text}", doubt.checker)));
+        }
+        if let Some(reason) =
+            self.symptoms.iter().find_map(|sought| sought.why_unreportable(&evidence, &findings))
+        {
+            return Ok(ReplayOutcome::Inconclusive(reason));
         }
         let in_effect = faults_before(&evidence, Time::MAX);
         if let Some(name) = self.faults.difference(&in_effect).next() {

@@ -38,6 +38,10 @@ impl Candidate {
     /// Returns the scenario of a plan. Its `assert` lines stay only if the failure `is_assertion`.
     pub(super) fn of(plan: &Plan, is_assertion: bool) -> Self {
         let mut schedule = plan.schedule.clone();
+        // Assertions do not count the ending, but a scenario file cannot say which script that is.
+        if is_assertion {
+            schedule.0.retain(|script| !script.is_ending);
+        }
         if schedule.0.is_empty() {
             schedule.0.push(Script { name: "no-faults".to_owned(), ..Script::default() });
         }
@@ -87,7 +91,7 @@ impl Candidate {
             .flat_map(|same| same.chunks(scenario::REPEAT_MAX))
             .enumerate()
         {
-            let Script { name, roles, steps } = &same[0];
+            let Script { name, roles, steps, .. } = &same[0];
             let name = name.replace(|character: char| !character.is_ascii_alphanumeric(), "-");
             let mut lines: Vec<_> = steps.iter().map(Instruction::to_string).collect();
             if lines.is_empty() {

@@ -95,6 +95,7 @@ pub(super) fn check_belongs(plan: &Plan, history: &History) -> Result<()> {
         | Event::Complete { .. }
         | Event::Overload { .. }
         | Event::NotSteppable { .. }
+        | Event::NoVisibleLeader { .. }
         | Event::Stepped { .. }
         | Event::Stage { .. } => &[],
     });

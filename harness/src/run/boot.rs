@@ -29,6 +29,9 @@ use crate::workload::{self, Workload};
 
 /// Maximum time for which [`boot`] waits for the observer to find a leader, after all nodes serve requests.
 const OBSERVER_LIMIT: Duration = Duration::from_secs(2);
+/// A run ends if its logs show no leader for this number of election timeouts more. A node that answers only
+/// reads may still be waiting for the first election.
+const LEADER_TIMEOUTS: u64 = 6;
 /// A node that has exited this often during the boot is in a crash loop.
 const CRASH_LOOP: usize = 10;
 /// With `kill:before=boot`, the boot limit divided by this is the time for the other nodes to serve without
@@ -110,6 +113,39 @@ pub async fn boot(plan: &Plan, cluster: &RunningCluster, stop: &StopRequest) -> 
         leader: leader(cluster),
     });
     Ok(())
+}
+
+/// Waits for the leader of a cluster that has booted, if its description promises to show one. Otherwise,
+/// describes the likely mistake. Every script would wait for that leader, and then skip its faults.
+pub(super) async fn missing_leader(
+    plan: &Plan,
+    cluster: &RunningCluster,
+    stop: &StopRequest,
+) -> Option<String> {
+    let began = Instant::now();
+    let limit = Duration::from_millis(LEADER_TIMEOUTS * plan.settings.election_ms);
+    loop {
+        if !plan.system().shows_leader || cluster.observer.has_seen_a_leader() {
+            return None;
+        }
+        if overload::elapsed(began) >= limit {
+            break;
+        }
+        if !stop.sleep(RETRY_PERIOD).await {
+            return None;
+        }
+    }
+    // A crash is a better explanation, and the checkers report it.
+    if cluster.specs.members().iter().any(|&node| cluster.nodes.pid(node).is_none())
+        && plan.schedule.late_founder().is_none()
+    {
+        return None;
+    }
+    let has_output = cluster.specs.iter().flat_map(streams).any(|(_, lines)| !lines.is_empty());
+    let symptom = if has_output { "nothing shows a leader" } else { "their logs are empty" };
+    Some(format!(
+        "the nodes serve, but {symptom}; check that `leader.leader` in the description matches, and that the log is not buffered"
+    ))
 }
 
 /// Lets a client of each workload prepare the system, through this node.

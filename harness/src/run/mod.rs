@@ -32,7 +32,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use evidence::Consistency;
-use evidence::history::{Header, Object};
+use evidence::history::{Event, Header, Object};
 use sandbox::net::{Network, NetworkOptions, Sandbox, Tcp};
 use sandbox::os::DEFECT_HELP;
 use systems::error::{Error, Result};
@@ -91,7 +91,7 @@ pub(crate) async fn run(
     let monitor = context.time.monitor_overload(&context.recorder, run)?;
     let driven = match context.boot(&cluster).await {
         Ok(Boot::Serving) => context.drive(&cluster).await,
-        Ok(Boot::NotSteppable) => context.record_failed_boot(&cluster),
+        Ok(Boot::Untestable) => context.record_failed_boot(&cluster),
         Err(error) => context.record_failed_boot(&cluster).and(Err(error)),
     };
     drop(monitor);
@@ -112,8 +112,8 @@ pub(crate) async fn run(
 /// How a boot has ended without an error.
 enum Boot {
     Serving,
-    /// The history will contain the reason.
-    NotSteppable,
+    /// The nodes cannot be stepped, or show no leader. The history will contain the reason.
+    Untestable,
 }
 
 /// What the stages of a run share.
@@ -175,7 +175,14 @@ impl<'a> RunContext<'a> {
             }
         }
         // Nodes can serve before the next poll would have found the obstacle.
-        if cluster.supervisor.cannot_be_stepped() { Ok(Boot::NotSteppable) } else { Ok(Boot::Serving) }
+        if cluster.supervisor.cannot_be_stepped() {
+            return Ok(Boot::Untestable);
+        }
+        if let Some(text) = boot::missing_leader(self.plan, cluster, self.stop).await {
+            self.recorder.record(|time| Event::NoVisibleLeader { time, text });
+            return Ok(Boot::Untestable);
+        }
+        Ok(Boot::Serving)
     }
 
     fn record_failed_boot(&self, cluster: &RunningCluster) -> Result<()> {

@@ -224,10 +224,7 @@ impl Search {
             plan.search.push(goal);
             schedule.0.push(script);
         }
-        // A run has only one of the two endings, because both together would take a third of its time.
-        let ending =
-            if batch.ends_with_crash { context.final_crash(has_disks) } else { context.each_node_leads() };
-        schedule.0.extend(Some(ending).filter(|script| script.injections().next().is_some()));
+        schedule.0.extend(context.end_of_run(batch.ends_with_crash, has_disks));
         context.left_out.extend(self.left_out());
         for name in &self.omitted {
             context.left_out.add(Omitted::Fault, name, OMITTED);

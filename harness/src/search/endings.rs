@@ -8,7 +8,7 @@
 //! - Its files: some scripts restart the victim at once, before a snapshot replaces what the fault has
 //!   damaged.
 //! - Its state machine: at the end of a run, each node becomes the leader, and every key is read.
-//! - Its disk: alternatively, all nodes crash at the end of a run, and the final reads see only what was
+//! - Its disk: in some runs, all nodes crash at the end, and the final reads see only what was
 //!   stored.
 //!
 //! An ending also causes elections, which cure most clusters that are stuck. So half of the scripts first
@@ -80,41 +80,37 @@ impl ScheduleContext<'_> {
         }
     }
 
-    /// Makes each node the leader in turn, and reads every key from it. Uses the step command `elect` if
-    /// possible, or else a leadership transfer. Without either, it leaves a bare majority once per node, so
-    /// that each node is needed for a quorum.
-    pub(super) fn each_node_leads(&mut self) -> Script {
-        let mut script = Script { name: "each-node-leads".to_owned(), ..Script::default() };
-        let read_back = Instruction::Until(Condition::ReadBack, self.plan.recovery_limit_ms);
-        for node in self.plan.topology().members() {
-            if let Some(hold) = self.step("hold all")
-                && !self.plan.relies_on_clocks()
-            {
-                script.steps.push(hold);
-                script.steps.extend(self.step("deliver all"));
-                script.steps.extend(self.step(&format!("elect {node}")));
-            } else if let Some(transfer) = self.step(&format!("transfer-leadership leader->@next{}", node.0))
-                && self.shows_leader
-            {
-                // A random target avoids the nodes of other roles, so each transfer goes to another node.
-                script.roles.insert(format!("next{}", node.0), Target::Follower);
-                script.steps.extend([transfer, self.until(Condition::Injected)]);
-            } else {
-                self.leave_bare_majority(&mut script);
-                script.steps.push(read_back.clone());
-                continue;
+    /// Returns the scripts that end a run. If digests or traces compare the replicas, it either `crashes` or
+    /// reads each node, because both would take a third of its time. Otherwise, the reads must precede the
+    /// crash, which erases a wrong state in memory.
+    pub(super) fn end_of_run(&mut self, crashes: bool, has_disks: bool) -> Vec<Script> {
+        let mut scripts = Vec::new();
+        if !crashes {
+            scripts.push(self.each_node_leads().unwrap_or_else(|| self.each_node_is_needed()));
+        } else {
+            if self.needs_reads_of_replicas() {
+                scripts.extend(self.each_node_leads());
             }
-            script.steps.extend([
-                Instruction::Heal([].into()),
-                self.until(Condition::Served),
-                read_back.clone(),
-            ]);
+            scripts.push(self.final_crash(has_disks));
+        }
+        scripts.retain(|script| script.injections().next().is_some());
+        scripts
+    }
+
+    /// If the harness cannot choose the leader, reads every key from one bare majority per node.
+    fn each_node_is_needed(&mut self) -> Script {
+        let mut script = Script { name: "each-node-is-needed".to_owned(), ..Script::default() };
+        for _ in self.plan.topology().members() {
+            self.leave_bare_majority(&mut script);
+            if self.plan.main_workload().can_be_read_back() {
+                script.steps.push(self.read_back());
+            }
         }
         script
     }
 
     /// Crashes all nodes, so that the final reads see only what they have stored.
-    pub(super) fn final_crash(&mut self, has_disks: bool) -> Script {
+    fn final_crash(&mut self, has_disks: bool) -> Script {
         let crash = self.crash("all", has_disks);
         let steps = crash.into_iter().chain([self.until(Condition::Injected)]).collect();
         Script { name: "final-crash".to_owned(), steps, ..Script::default() }

@@ -242,7 +242,7 @@ pub(super) fn calibrate(
     Ok(failed)
 }
 
-/// Prints and journals the rules that no run will check, grouped by what they lack.
+/// Prints and journals the rules that no run can confirm, grouped by what they lack.
 fn announce_uncheckable(cases: &[PreparedCase], journal: &SeriesJournal) -> Result<()> {
     let mut by_reason = BTreeMap::<_, BTreeSet<_>>::new();
     for (position, PreparedCase { uncheckable, .. }) in cases.iter().enumerate() {

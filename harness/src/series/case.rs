@@ -12,6 +12,7 @@ use std::collections::BTreeMap;
 use std::os::unix::fs::MetadataExt;
 use std::path::PathBuf;
 
+use evidence::timeline::Counter;
 use sandbox::os::resources::free_memory;
 use systems::error::{self, Error, Result};
 use systems::program::sha256;
@@ -48,7 +49,7 @@ pub(super) struct PreparedCase {
     pub planner: Result<Planner>,
     /// Why the case does not apply to its system. It then has no planner either.
     inapplicable: Option<String>,
-    /// The rules that its runs cannot check, once it has been calibrated. If that is all, it has no planner.
+    /// The rules that its runs cannot confirm, once it has been calibrated.
     pub uncheckable: Uncheckable,
     files: Vec<ProgramFile>,
 }
@@ -191,8 +192,8 @@ impl PreparedCase {
             };
             self.uncheckable.extend(reason.map(|reason| (rule.about.clone(), reason)));
         }
-        if entry.rules.iter().all(|rule| self.uncheckable.contains_key(&rule.about)) {
-            self.planner = plan.and(Err(Error::usage("none of its rules can be checked")));
+        if let Err(error) = plan {
+            self.planner = Err(error);
         }
     }
 
@@ -333,6 +334,14 @@ impl PreparedCase {
                     "the entry uses only the faults of its scenario",
                 );
             }
+        }
+        // A counter that the logs lack makes the rules of the entry uncheckable. It need not also make the
+        // run unknown, which is there to look for other violations.
+        if !entry.rules.is_empty() {
+            let expected = plan.expectations.clone();
+            plan.expectations.bounds.retain(|bound| {
+                Counter::find(&bound.counter).is_none_or(|counter| counter.lacks(&expected).is_none())
+            });
         }
         Ok(plan)
     }

@@ -1,5 +1,5 @@
 //! The rules of a protocol that an entry tests, and the row that a report has for each: held, broken, not
-//! checked, or does not apply.
+//! checkable, not staged, or does not apply.
 //!
 //! A *protocol rule* is a statement that the entry names, and is judged separately for each case. A
 //! *promise*, in contrast, is the property that a checker tests in any run.
@@ -9,8 +9,9 @@
 //! names it, it gets a row of its own.
 //!
 //! Some rules are *uncheckable*: it is known before the runs that the description lacks a log pattern for
-//! them, or that their scenario cannot run. They get no runs, and the suite can pass without those that are
-//! optional. It can also pass without an optional rule that [`ATTEMPTS`] runs have failed to stage.
+//! them, or that their scenario cannot run. They cannot hold, but a scenario that can run does, because it may
+//! still break them. A suite can pass without an optional rule that is uncheckable, or that [`ATTEMPTS`] runs
+//! have failed to stage. But some rule must hold.
 
 use std::collections::BTreeMap;
 
@@ -38,8 +39,12 @@ const ATTEMPTS: u64 = 3;
 pub(super) enum RuleState {
     Held,
     Broken,
-    #[strum(to_string = "not checked")]
-    NotChecked,
+    /// The description or the machine cannot show that it holds.
+    #[strum(to_string = "not checkable")]
+    NotCheckable,
+    /// No valid run has brought about the situation that tests it.
+    #[strum(to_string = "not staged")]
+    NotStaged,
     /// The system lacks a switch or an action that the scenario of the rule needs.
     #[strum(to_string = "does not apply")]
     DoesNotApply,
@@ -60,7 +65,7 @@ pub(super) struct RuleResult {
 impl RuleResult {
     /// Whether the suite cannot pass, because the rule was not checked.
     pub(super) fn is_missing(&self) -> bool {
-        self.state == RuleState::NotChecked && !self.is_waived
+        matches!(self.state, RuleState::NotCheckable | RuleState::NotStaged) && !self.is_waived
     }
 }
 
@@ -134,10 +139,10 @@ pub(super) fn judge(
         let judged = rule.judge(tally);
         rows.push(match (inapplicable, uncheckable.get(&rule.about)) {
             (Some(reason), _) => rule.result(RuleState::DoesNotApply, reason.clone()),
-            // The runs for the other rules of its entry can still break it.
-            (None, Some(reason)) if judged.state != RuleState::Broken => {
-                RuleResult { is_waived: rule.optional, ..rule.result(RuleState::NotChecked, reason.clone()) }
-            }
+            (None, Some(reason)) if judged.state != RuleState::Broken => RuleResult {
+                is_waived: rule.optional,
+                ..rule.result(RuleState::NotCheckable, reason.clone())
+            },
             (None, _) => judged,
         });
     }
@@ -204,9 +209,17 @@ impl ProtocolRule {
         Some(format!("it needs {}", expected.shown.lacks(&[Observable::StepDown]).unwrap_or(fields)))
     }
 
-    /// Whether it needs no further runs: it is held, broken or waived, or the case has a failure anyway.
-    pub(super) fn is_decided(&self, tally: &Tally) -> bool {
-        !tally.failures.is_empty() || !self.judge(tally).is_missing()
+    /// Whether it needs no further runs: it is held, broken or waived, or the case has a failure anyway. No
+    /// run shows whether an uncheckable rule was staged, so that gets all its attempts.
+    pub(super) fn is_decided(&self, tally: &Tally, uncheckable: &Uncheckable) -> bool {
+        if !tally.failures.is_empty() {
+            return true;
+        }
+        if uncheckable.contains_key(&self.about) {
+            tally.runs >= ATTEMPTS
+        } else {
+            !self.judge(tally).is_missing()
+        }
     }
 
     /// Judges the rule by the runs of one case, whose sum is `tally`.
@@ -252,7 +265,7 @@ impl ProtocolRule {
             return self.result(RuleState::Held, evidence.join(", "));
         };
         let is_waived = self.optional && tally.runs >= ATTEMPTS && tally.failures.is_empty();
-        RuleResult { is_waived, ..self.result(RuleState::NotChecked, evidence) }
+        RuleResult { is_waived, ..self.result(RuleState::NotStaged, evidence) }
     }
 }
 

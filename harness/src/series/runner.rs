@@ -470,9 +470,7 @@ impl<'a> SeriesRunner<'a> {
         let rules = &self.worker.journal.header.entries[entry].rules;
         let are_rules_decided = !rules.is_empty()
             && cases.clone().all(|case| {
-                let mut open =
-                    rules.iter().filter(|rule| !self.cases[case].uncheckable.contains_key(&rule.about));
-                open.all(|rule| rule.is_decided(&state.tallies[case]))
+                rules.iter().all(|rule| rule.is_decided(&state.tallies[case], &self.cases[case].uncheckable))
             });
         if is_found
             || are_rules_decided

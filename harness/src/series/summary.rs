@@ -29,7 +29,7 @@ use super::journal::{self, JournalLine, SeriesHeader, Shard};
 use super::missing_faults::MissingFaults;
 use super::nightly_state::{Night, NightlyState};
 use super::observations::{Observation, Observations, regression_name};
-use super::rules::{self, RuleResult, Uncheckable};
+use super::rules::{self, RuleResult, RuleState, Uncheckable};
 use super::suite::{SuiteCase, cases};
 use super::tally::Tally;
 use crate::exit::Exit;
@@ -87,7 +87,7 @@ pub(super) enum CaseOutcome {
     Undecided,
     /// Not an error: the system lacks a switch or an action that the case needs.
     DoesNotApply,
-    /// Not an error: all its rules are optional, and cannot be checked.
+    /// Not an error: all its rules are optional, and were not checked.
     Waived,
 }
 
@@ -470,10 +470,7 @@ impl SeriesSummary {
 
     /// Derives the verdict and the exit status, and adds the failures to the outcomes of their cases.
     fn decide(&mut self) {
-        // If every case is waived, the suite has tested nothing.
-        let has_run = self.cases.iter().any(|case| case.tally.runs > 0);
-        let mut untested_cases =
-            self.cases.iter().filter(|case| case.outcome == CaseOutcome::Waived && !has_run).count();
+        let mut untested_cases = usize::from(self.has_decided_no_rule());
         for case in &mut self.cases {
             let has_doubts = case.tally.doubts().count() + case.tally.search.broken_actions().len() > 0;
             untested_cases += usize::from(has_doubts || case.is_incomplete);
@@ -500,6 +497,16 @@ impl SeriesSummary {
             noise: self.noise,
             is_incomplete: self.is_interrupted || !self.errors.is_empty(),
         });
+    }
+
+    /// Whether the suite has rules that apply, but none has held or is broken. A single shard may leave
+    /// them to the others.
+    pub(super) fn has_decided_no_rule(&self) -> bool {
+        let mut states =
+            Vec::from_iter(self.cases.iter().flat_map(|case| &case.rules).map(|rule| rule.state));
+        states.retain(|state| *state != RuleState::DoesNotApply);
+        let is_decided = |state: &RuleState| matches!(state, RuleState::Held | RuleState::Broken);
+        self.header.shard == Shard::WHOLE && !states.is_empty() && !states.iter().any(is_decided)
     }
 
     pub(super) fn cases_of(&self, entry: usize) -> Vec<&CaseResult> {

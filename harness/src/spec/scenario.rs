@@ -91,9 +91,10 @@ pub struct Scenario {
     pub(crate) nodes: Vec<u16>,
     /// How many times in a row it runs; by default once.
     pub(crate) repeat: Option<usize>,
-    /// Whether the run ends with the script `bare-majorities`, which shows that every node has rejoined.
-    #[serde(default, rename = "bare-majorities")]
-    pub(crate) ends_with_bare_majorities: bool,
+    /// Whether each node becomes the leader and is read at the end of the run, unless the replicas can be
+    /// compared directly.
+    #[serde(default, rename = "each-node-leads")]
+    pub(crate) each_node_leads: bool,
     /// The targets from which the definition of each role is drawn.
     #[serde(default)]
     pub(crate) roles: BTreeMap<String, RoleChoice>,
@@ -208,7 +209,7 @@ impl Scenario {
             prefers,
             nodes,
             repeat: None,
-            ends_with_bare_majorities: false,
+            each_node_leads: false,
             roles,
             steps: Spanned::new(0..steps.len(), steps.to_owned()),
             lines: Vec::new(),

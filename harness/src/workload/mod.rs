@@ -129,6 +129,16 @@ impl Workload {
         self.lease.is_some() || self.object == Object::Lease
     }
 
+    /// Whether it lacks plain writes, so that a client may have to read a key before it can update it.
+    pub(crate) fn may_read_first(&self) -> bool {
+        !self.operation_kinds.contains(&OpKind::Write)
+    }
+
+    /// Whether an extra client can read its whole state without changing it.
+    pub(crate) fn can_be_read_back(&self) -> bool {
+        self.is_plain() && (self.has_reads() || self.object == Object::Custom)
+    }
+
     /// Whether its clients keep no state at a node, and no timer of their own, and use the general load.
     pub(crate) fn is_plain(&self) -> bool {
         let has_state = |kind: &OpKind| matches!(kind, OpKind::Acquire | OpKind::Campaign | OpKind::Watch);

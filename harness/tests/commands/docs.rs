@@ -150,6 +150,9 @@ fn the_reference_matches_the_code() {
 /// The most common real bug that an exception can hide. A new exception does not compile without one.
 fn hidden_by(exception: Exception) -> &'static str {
     match exception {
+        Exception::FailedElections => {
+            "candidates that keep splitting the vote, because their timeouts are hardly random"
+        }
         Exception::UnhealthyPeriod => {
             "a slow leader that cannot commit, but whose heartbeats prevent an election"
         }

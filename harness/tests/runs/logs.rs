@@ -23,7 +23,7 @@ fn a_buffered_log_is_not_judged_by_its_times() {
     // In real time, a slow boot could use up the period of the buffer.
     require(Needs::Steps);
     let checkout = Checkout::with_python();
-    let text = checkout.run(2, "test --system buffered-log.toml --nodes 1 --faults none --time-limit 6 --rate 20 --election-timeout 300ms --mode stepped --seed 1");
+    let text = checkout.run(2, "test --system buffered-log.toml --nodes 1 --faults kill --time-limit 8 --rate 20 --election-timeout 900ms --mode stepped --seed 1");
     assert!(text.contains("when no log showed a leader"), "{text}");
     assert_eq!(checkout.finding("coverage")["doubts"][0]["reason"], "missing-evidence");
 }

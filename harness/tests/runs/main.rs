@@ -35,6 +35,7 @@ mod timers;
 
 // Verdicts.
 mod crashes;
+mod endings;
 mod evidence;
 mod liveness;
 mod logs;
@@ -42,6 +43,7 @@ mod shortages;
 mod spins;
 mod states;
 mod stores;
+mod unearned;
 mod workloads;
 
 // Systems and their descriptions.

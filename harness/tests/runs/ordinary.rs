@@ -9,14 +9,14 @@ use evidence::history::is_write;
 use serde_json::Value as Json;
 
 use crate::support::recorded_run::RecordedRun;
-use crate::support::{Checkout, assert_contains, require_exactness, with_ordinary};
+use crate::support::{has_done_harm, require_exactness, with_described_ordinary, with_ordinary};
 
 const TEST: &str = "test --system kv.toml --mode stepped --nodes 3 --election-timeout 500ms --keep-files";
 const TOUR: &str = "";
 const RETURNS: &str = "--scenario returning-leader";
 
 /// Each bug, with the options that provoke it, and a checker that must report it.
-const BUGS: [(&str, &str, &str); 17] = [
+const BUGS: [(&str, &str, &str); 19] = [
     ("applies-tail", RETURNS, "linearizable"),
     ("ack-by-index", RETURNS, "lost-writes"),
     ("ack-on-step-down", RETURNS, "lost-writes"),
@@ -29,7 +29,7 @@ const BUGS: [(&str, &str, &str); 17] = [
         "--scenario returning-leader --unavailable-max 3s --recovery-limit 3s",
         "availability",
     ),
-    ("early-ack", TOUR, "lost-writes"),
+    ("early-ack", TOUR, "linearizable"),
     ("local-read", TOUR, "linearizable"),
     ("early-read", TOUR, "linearizable"),
     ("forgets-term", TOUR, "monotone"),
@@ -37,12 +37,10 @@ const BUGS: [(&str, &str, &str); 17] = [
     ("pre-vote-raises-term", TOUR, "returning-node"),
     ("grants-despite-leader", "--scenario isolated-follower-returns", "bounds"),
     ("leader-grants", "--scenario leader-is-asked-for-a-pre-vote", "bounds"),
-    ("never-rejoins", "--scenario candidate-returns-to-older-leader", "bounds"),
+    ("never-rejoins", "--scenario candidate-returns-to-older-leader --rate 10 --recovery-limit 3s", "bounds"),
+    ("stalls", "--scenario leader-cut-off --rate 4 --unavailable-max 3s", "availability"),
+    ("stuck-candidate", "--scenario candidates-split-the-vote --rate 5 --recovery-limit 2s", "availability"),
 ];
-
-fn has_done_harm(checkout: &Checkout) -> bool {
-    checkout.path("results/latest/nodes/shared/harm").exists()
-}
 
 #[apply(case)]
 #[each(BUGS.map(|(bug, ..)| bug))]
@@ -61,26 +59,6 @@ fn the_harm_of_a_bug_is_reported(bug: &str) {
 }
 
 #[apply(case)]
-fn the_tour_shows_that_each_refusing_follower_has_rejoined() {
-    let checkout = with_ordinary("correct");
-    let text = checkout.run(0, &format!("{TEST} --seed 1"));
-    assert_contains(&text, &["a returning node deposes no leader (", "after the faults (3 nodes)"]);
-    let (story, _) = text.split_once("  VALID").expect("it has a verdict");
-    assert_contains(
-        story,
-        &["leader-returns:", "follower-returns:", "was killed", "was paused", "bare-majorities:"],
-    );
-    assert!(!has_done_harm(&checkout));
-
-    let record = RecordedRun::read(&checkout.path("results/latest"));
-    let [.., some, others] = &record.injections()[..] else { panic!("the tour has more faults") };
-    assert_ne!(some.nodes, others.nodes);
-    for partition in [some, others] {
-        assert!(!record.writers(&partition.period, partition.period.start).is_empty());
-    }
-}
-
-#[apply(case)]
 fn a_client_waits_for_a_leader_however_long_it_is_cut_off() {
     let checkout = with_ordinary("ack-by-index");
     checkout.write_steps(3, "wait 1; partition leader; wait 12; heal; wait 2");
@@ -94,6 +72,15 @@ fn the_store_survives_a_failed_sync_and_a_power_loss() {
     let failed_sync = "fsync-error:nth=1:pages=clean:path=*:times=0 n1; wait 4; heal; until recovered";
     checkout.write_steps(3, &format!("wait 1; {failed_sync}; wait 1; power-loss:mode=ext4 n1; wait 1"));
     checkout.run(0, &format!("{TEST} --seed 1 --rate 40 --scenario ./steps.toml"));
+}
+
+#[apply(case)]
+fn the_store_survives_a_write_with_a_hole() {
+    let checkout = with_ordinary("correct");
+    let torn = "torn-write:mode=ext4:nth=1:survive_percent=50:unit=sector n1";
+    checkout.write_steps(3, &format!("partition-refuse n1; wait 1.6; {torn}; heal 1; until injected"));
+    checkout.append("steps.toml", "repeat = 4");
+    checkout.run(0, &format!("{TEST} --seed 1 --rate 50 --scenario ./steps.toml"));
 }
 
 #[apply(case)]
@@ -123,30 +110,11 @@ const SUITE: &str = "suite pre-vote --system kv.toml --mode stepped --jobs 1 --s
 /// The ways to describe the store, from the least evidence to the most.
 const FORMS: [&str; 4] = ["status", "three-patterns", "four-patterns", "five-patterns"];
 
-fn described(bug: &str, form: &str) -> Checkout {
-    let checkout = with_ordinary(bug);
-    match form {
-        "status" => {
-            let text = checkout.read("kv.toml");
-            checkout.write("kv.toml", text.split_once("[leader]").expect("it has that table").0);
-            checkout.append(
-                "kv.toml",
-                "[leader]\nstatus.request = 'GET /status'\nterm = '/term'\nleader.'/role' = 'leader'",
-            );
-        }
-        "three-patterns" => {}
-        "four-patterns" => checkout.append("kv.toml", "candidate = 'became candidate'"),
-        _ => checkout
-            .append("kv.toml", "candidate = 'became candidate'\npre_candidate = 'became pre-candidate'"),
-    }
-    checkout
-}
-
 #[apply(case)]
 #[ignore = "many runs"]
 #[each(FORMS)]
 fn the_correct_store_passes_the_suite(form: &str) {
-    described("correct", form).run(0, SUITE);
+    with_described_ordinary("correct", form).run(0, SUITE);
 }
 
 /// The bugs that break a rule of the suite, each with the entry of that rule.
@@ -168,7 +136,7 @@ fn a_rule_that_a_bug_breaks_holds_in_no_form_of_description(bug: &str) {
     let (_, entry) = RULE_BREAKERS.iter().find(|(known, _)| *known == bug).expect(bug);
     let mut states = BTreeMap::<String, Vec<Json>>::new();
     for form in FORMS {
-        let summary = described(bug, form).json(1, &format!("{SUITE} {entry}"));
+        let summary = with_described_ordinary(bug, form).json(1, &format!("{SUITE} {entry}"));
         for rule in summary["cases"][0]["rules"].as_array().expect("a list") {
             states.entry(rule["about"].to_string()).or_default().push(rule["state"].clone());
         }

@@ -96,7 +96,7 @@ fn a_status_shows_outcomes_and_a_rule_about_messages_is_left_out_before_the_runs
     let output = checkout.output(&suite).split_whitespace().collect::<Vec<_>>().join(" ");
     let position = |text| output.find(text).unwrap_or_else(|| panic!("{text}: {output}"));
     assert!(position("“a former leader can get PreVotes”: it needs") < position("300ms, seed 1"));
-    assert_contains(&output, &["VALID", "no failure in 1 run; 3 rules held, 1 not checked"]);
+    assert_contains(&output, &["VALID", "no failure in 4 runs; 3 rules held, 1 not checkable"]);
 }
 
 #[apply(case)]
@@ -119,9 +119,9 @@ fn an_optional_rule_is_given_up_after_three_runs_that_miss_their_aim() {
         "nightly.toml",
         "runs = 10\nrules = [{ about = 'a rule', broken-by = ['recovery'], optional = true }]",
     );
-    let case = &checkout.json(0, "suite nightly.toml --jobs 1")["cases"][0];
+    let case = &checkout.json(2, "suite nightly.toml --jobs 1")["cases"][0];
     assert_eq!(case["runs"], 3, "{case}");
-    assert_contains(&case["rules"][0].to_string(), &["not-checked", "split_votes was 0"]);
+    assert_contains(&case["rules"][0].to_string(), &["not-staged", "split_votes was 0"]);
 }
 
 #[apply(case)]
@@ -129,12 +129,12 @@ fn the_suite_does_not_pass_without_the_rules_on_outcomes() {
     require(Needs::Steps);
     let checkout = with_leader_table(THREE_PATTERNS);
     let summary = checkout.json(2, &format!("suite pre-vote former-leader {ON_MINE}"));
-    assert_eq!(summary["cases"][0]["rules"][0]["state"], "not-checked", "{summary}");
+    assert_eq!(summary["cases"][0]["rules"][0]["state"], "not-checkable", "{summary}");
     // The description no longer says whether the system has PreVote.
     checkout.edit("mine.toml", "\"--pre-vote={pre_vote_is}\", ", "");
     checkout.edit("mine.toml", "pre_vote_is = [{ if = \"pre_vote\", then = \"on\" }, \"off\"]", "");
     let summary = checkout.json(2, &format!("suite pre-vote isolated-node former-leader leader-returns {ON_MINE} --vary election-timeout=300ms"));
-    assert_eq!(summary["cases"][0]["rules"][0]["state"], "not-checked", "{summary}");
+    assert_eq!(summary["cases"][0]["rules"][0]["state"], "not-checkable", "{summary}");
 }
 
 /// The bugs that terms and leaders are enough to find, each after the entry of the suite that finds it.

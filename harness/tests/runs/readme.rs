@@ -39,12 +39,12 @@ fn the_story_of_the_tour_is_complete_and_names_its_parts() {
     let checkout = Checkout::new();
     let text = checkout.run(0, "test --mode stepped --seed 1 --rate 20 --election-timeout 300ms");
     let parts: [&[&str]; 7] = [
+        &["follower-restarts:", "was killed", "was restarted"],
         &["leader-returns:", "was cut off", "won term"],
         &["follower-returns:", "asked for PreVotes", "was reconnected", "was still the leader"],
-        &["kill:", "was killed", "was restarted"],
+        &["leader-restarts:", "was killed", "was restarted"],
         &["pause:", "was paused"],
         &["clock-skew:", "ran at 1500 %"],
-        &["bare-majorities:", "were cut off"],
         &["VALID"],
     ];
     assert_in_order(&text, &parts.concat());

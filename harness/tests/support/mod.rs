@@ -23,7 +23,8 @@ use test_runner::require;
 
 pub(crate) use self::checkout::Checkout;
 pub(crate) use self::systems::{
-    QUICK, STEPPED_ALONE, with_bundled, with_journal, with_ordinary, with_script, with_store, with_toy,
+    QUICK, STEPPED_ALONE, add_switches, has_done_harm, with_bundled, with_described_ordinary, with_journal,
+    with_ordinary, with_script, with_store, with_toy,
 };
 
 /// These scenarios need two versions of a system, which raft-kv does not have. `released/redis.rs`

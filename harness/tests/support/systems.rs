@@ -87,3 +87,42 @@ pub(crate) fn with_ordinary(variant: &str) -> Checkout {
     checkout.edit("kv.toml", "/kv.py\"", &format!("/ordinary_bugs.py\", '{variant}', '{{shared}}'"));
     checkout
 }
+
+/// Like [`with_ordinary`], with one of these forms of description: `status`, which has no log patterns,
+/// `three-patterns`, `four-patterns`, `five-patterns`, or `full`, which adds transfers and a status.
+pub(crate) fn with_described_ordinary(variant: &str, form: &str) -> Checkout {
+    let checkout = with_ordinary(variant);
+    let additions = [
+        "candidate = 'became candidate'",
+        "pre_candidate = 'became pre-candidate'",
+        r"transfer = 'transferring leadership to (\S+)'",
+        "[actions]\nstatus = { request = 'GET /status', save = { commit = '/commit' } }",
+    ];
+    match form {
+        "status" => {
+            let text = checkout.read("kv.toml");
+            checkout.write("kv.toml", text.split_once("[leader]").expect("it has that table").0);
+            checkout.append(
+                "kv.toml",
+                "[leader]\nstatus.request = 'GET /status'\nterm = '/term'\nleader.'/role' = 'leader'",
+            );
+        }
+        "three-patterns" => {}
+        "four-patterns" => checkout.append("kv.toml", additions[0]),
+        "five-patterns" => checkout.append("kv.toml", &additions[..2].join("\n")),
+        "full" => checkout.append("kv.toml", &additions.join("\n")),
+        _ => panic!("there is no form {form}"),
+    }
+    checkout
+}
+
+/// Lets the options `--pre-vote` and `--check-quorum` reach the ordinary store.
+pub(crate) fn add_switches(checkout: &Checkout) {
+    let switches = "env = { PRE_VOTE = '{pre_vote}', CHECK_QUORUM = '{check_quorum}' }";
+    checkout.edit("kv.toml", "[node]", &format!("[node]\n{switches}"));
+}
+
+/// Whether a bug of the ordinary store has done harm in the latest run.
+pub(crate) fn has_done_harm(checkout: &Checkout) -> bool {
+    checkout.path("results/latest/nodes/shared/harm").exists()
+}

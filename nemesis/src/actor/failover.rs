@@ -56,10 +56,11 @@ impl<I: Injector> Nemesis<'_, I> {
     /// leader was known, every fault that stops a node or cuts a link counts. Forgets the loss when no such
     /// fault is left.
     pub(super) fn note_leader_loss(&mut self) {
-        let Some(failover) = self.execution.failover else { return };
+        if self.execution.failover.is_none() {
+            return;
+        }
         for (effect, leader) in std::mem::take(&mut self.faults.new_effects) {
-            if separates(&effect) && self.connectivity(failover).could_lead().all(|node| Some(node) != leader)
-            {
+            if separates(&effect) && self.connectivity().could_lead().all(|node| Some(node) != leader) {
                 self.failover_watch.loss = Some((self.time_source.now(), self.faults.injector.counts().now));
             }
         }
@@ -68,11 +69,10 @@ impl<I: Injector> Nemesis<'_, I> {
         }
     }
 
-    /// Executes `until served`: waits for a new write as long as a connected majority exists, with or without
-    /// the leader.
-    pub(super) fn await_write(&mut self, if_expired: Source) -> Result<(), ScheduleAbort> {
+    /// Executes `until served`, and returns whether a new write has succeeded.
+    pub(super) fn await_write(&mut self) -> Result<bool, ScheduleAbort> {
         let now = self.faults.injector.counts().now;
-        self.await_write_after(now, if_expired)
+        Ok(self.await_majority_write(now)? == Some(true))
     }
 
     /// Waits for a write if the active faults have disabled the leader but left a connected majority.
@@ -86,9 +86,11 @@ impl<I: Injector> Nemesis<'_, I> {
         if !is_requested && self.time_source.now() < lost_at + ELECTION_TIMEOUTS * failover.election {
             return Ok(());
         }
-        // No line of the script requires this write, so a timeout is recorded as `Waived`, which unlike
-        // `Expired` does not make the run unknown. The checker `availability` reports the outage.
-        self.await_write_after(last_request, Source::Waived)
+        if self.await_majority_write(last_request)? == Some(false) {
+            // No line of the script requires this write, and the checker `availability` reports the outage.
+            self.faults.records.waits.push(Source::Waived.saw("the remaining majority acknowledges a write"));
+        }
+        Ok(())
     }
 
     /// Gives the old leader one heartbeat interval for the request that has ended `until successor`. An
@@ -103,54 +105,80 @@ impl<I: Injector> Nemesis<'_, I> {
         Ok(())
     }
 
-    /// Waits until a write that was invoked after `last_request` is acknowledged. Without a connected
-    /// majority, Raft promises no progress, so the wait ends.
-    fn await_write_after(&mut self, last_request: Time, if_expired: Source) -> Result<(), ScheduleAbort> {
-        let Some(failover) = self.execution.failover else { return Ok(()) };
+    /// Waits for a write that was invoked after `last_request`, until the checker `availability` can decide.
+    /// Returns whether one has succeeded, or `None` if there is no point in waiting: without a connected
+    /// majority, Raft promises no progress.
+    fn await_majority_write(&mut self, last_request: Time) -> Result<Option<bool>, ScheduleAbort> {
+        let Some(failover) = self.execution.failover else { return Ok(None) };
         let began = self.time_source.now();
-        let mut source = Source::Until;
-        while self.failover_watch.expired < EXPIRED_MAX && self.connectivity(failover).spares_majority() {
+        let mut result = None;
+        let mut is_failover = false;
+        while result.is_none()
+            && self.failover_watch.expired < EXPIRED_MAX
+            && self.connectivity().spares_majority()
+        {
             // The write is recorded as a failover only if the leader was lost, and only once for each loss.
-            if self.failover_watch.loss.take().is_some() {
-                source = Source::Failover;
-            }
-            let now = self.time_source.now();
-            let records = &mut self.faults.records;
-            if self.faults.injector.counts().last_write_request > last_request {
-                let seen = format!(
-                    "a write succeeded; the faults were extended by {} ms",
-                    (now - began).as_millis()
-                );
-                records.waits.push(source.saw(seen));
-                break;
-            }
+            is_failover |= self.failover_watch.loss.take().is_some();
             // The limit counts from the last injection or heal, which began the current period of unchanged
-            // faults.
-            if now >= records.changed_at + failover.limit {
-                // The record of an expired wait names the condition that was not met.
-                records.waits.push(if_expired.saw("the remaining majority acknowledges a write"));
-                self.failover_watch.expired += 1;
-                if self.faults.effects().all(|effect| effect.is_empty()) {
-                    // No fault is active, so no heal can end this outage, and another fault could destroy its
-                    // evidence.
-                    return Err(ScheduleAbort::NotReady);
-                }
-                break;
+            // faults. One that is still in progress can move it.
+            let end = self.faults.records.changed_at + failover.limit;
+            let next_look = end.min(self.time_source.now() + failover.election);
+            if self.await_write_after(last_request, next_look)? {
+                result = Some(true);
+            } else if self.time_source.now() >= self.faults.records.changed_at + failover.limit {
+                result = Some(false);
             }
-            let end = records.changed_at + failover.limit;
-            self.await_next(Awaited::counters(move |now| now.last_write_request > last_request), end)?;
         }
-        self.failover_watch.waited += self.time_source.now() - began;
-        Ok(())
+        let waited = self.time_source.now() - began;
+        self.failover_watch.waited += waited;
+        if result == Some(true) && is_failover {
+            let seen = format!("a write succeeded; the faults were extended by {} ms", waited.as_millis());
+            self.faults.records.waits.push(Source::Failover.saw(seen));
+        }
+        if result == Some(false) {
+            self.failover_watch.expired += 1;
+            // If no fault is active, no heal can end this outage, and another fault could destroy its evidence.
+            if self.faults.effects().all(|effect| effect.is_empty()) {
+                return Err(ScheduleAbort::NotReady);
+            }
+        }
+        Ok(result)
+    }
+
+    /// Waits until a write that was invoked after `last_request` is acknowledged, but at most until `end`.
+    /// At a low rate, the workload may draw no write for a long time. So a leader that has a majority gets
+    /// one in each election timeout.
+    pub(super) fn await_write_after(
+        &mut self,
+        last_request: Time,
+        end: Duration,
+    ) -> Result<bool, ScheduleAbort> {
+        while self.faults.injector.counts().last_write_request <= last_request {
+            let left = end.saturating_sub(self.time_source.now());
+            if left.is_zero() {
+                return Ok(false);
+            }
+            let leader = self.faults.injector.leader();
+            if self.connectivity().could_lead().any(|node| Some(node) == leader) {
+                self.faults.injector.write_to_leader();
+            }
+            let limit_ms = (left.as_nanos().div_ceil(1_000_000) as u64).min(self.execution.election_ms);
+            self.wait_for(limit_ms, &|_| Awaited::write_after(last_request))?;
+        }
+        Ok(true)
     }
 
     /// Returns which nodes run and can reach each other under the active faults, in the model that the
     /// checkers use.
-    fn connectivity(&mut self, failover: Failover) -> StablePeriod {
+    pub(super) fn connectivity(&mut self) -> StablePeriod {
         let mut effects: Vec<_> = self.faults.effects().collect();
         // A node may also have exited without a fault.
         effects.push(FaultEffect { down: self.faults.down(), ..FaultEffect::default() });
-        StablePeriod::under(&self.faults.injector.topology(), &effects, failover.election.as_nanos() as Time)
+        StablePeriod::under(
+            &self.faults.injector.topology(),
+            &effects,
+            self.execution.election_ms * 1_000_000,
+        )
     }
 }
 

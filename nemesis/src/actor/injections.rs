@@ -21,7 +21,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use evidence::history::{FINAL_HEAL, FaultAction, FaultEffect, NodeId, Outcome, Receipt, Source};
+use evidence::history::{FINAL_HEAL, FaultAction, FaultEffect, NodeId, Outcome, Receipt, Source, Time};
 use sandbox::net::Link;
 
 use super::NemesisError;
@@ -29,7 +29,7 @@ use super::injector::{Changes, Ended, Injector, Task, TaskState};
 use super::record::{FaultRecord, Records, delayed_by, skipped};
 use super::time_source::TimeSource;
 use crate::Rng;
-use crate::faults::{Fault, FaultError, InjectionParams, Needs, Params};
+use crate::faults::{Fault, FaultError, InjectionParams, Needs, PAUSE, Params};
 use crate::script::{Injection, Script};
 use crate::target::roles::{Assigned, Resolver};
 use crate::target::{Roles, Target, TargetError};
@@ -66,6 +66,26 @@ pub(super) struct Injections<'a, I: Injector> {
     /// The targets of the faults that did not hit all nodes, most recent first. The target `healthiest` uses
     /// this order.
     recent_targets: Vec<NodeId>,
+    /// The position of the latest injection that has been proven to take effect.
+    last_installed: Option<usize>,
+}
+
+/// A pause that is not in the schedule, by which `until rejoined` makes a write need certain nodes.
+pub(super) struct Pause<I: Injector> {
+    /// When the first node may have stopped.
+    pub began: Duration,
+    /// When all had stopped, in the time of the history.
+    pub proven_at: Time,
+    nodes: Vec<NodeId>,
+    receipt: Receipt,
+    changes: I::Changes,
+    is_recorded: bool,
+}
+
+impl<I: Injector> Pause<I> {
+    pub(super) fn is_proven(&self) -> bool {
+        self.receipt.outcome == Outcome::Installed
+    }
 }
 
 struct OpenFault<'a, I: Injector> {
@@ -135,6 +155,7 @@ impl<'a, I: Injector> Injections<'a, I> {
             open: BTreeMap::new(),
             removed: BTreeSet::new(),
             recent_targets: Vec::new(),
+            last_installed: None,
         }
     }
 
@@ -150,6 +171,16 @@ impl<'a, I: Injector> Injections<'a, I> {
     /// Whether an injection has no record yet, because it waits or will be retried.
     pub(super) fn is_injecting(&self) -> bool {
         self.open.values().any(|(_, stage)| matches!(stage, Stage::Injecting(_) | Stage::Retrying(_)))
+    }
+
+    /// Whether the last injection has a receipt that proves its effect.
+    pub(super) fn has_last_taken_effect(&self) -> bool {
+        self.last_installed.is_some_and(|number| number + 1 == self.begun)
+    }
+
+    /// The nodes that led when one of the open faults began.
+    pub(super) fn leaders_at_injections(&self) -> impl Iterator<Item = NodeId> {
+        self.open.values().filter_map(|(open, _)| open.leader)
     }
 
     pub(super) fn is_healing(&self) -> bool {
@@ -346,6 +377,9 @@ impl<'a, I: Injector> Injections<'a, I> {
             self.recent_targets.retain(|node| !open.nodes.contains(node));
             self.recent_targets.splice(..0, open.nodes.iter().copied());
         }
+        if result.as_ref().is_ok_and(|receipt| receipt.outcome == Outcome::Installed) {
+            self.last_installed = self.last_installed.max(Some(open.number));
+        }
         self.new_effects.push((effect.clone(), open.leader));
         let record = FaultRecord { effect, ..open.record(FaultAction::Inject) };
         let error =
@@ -485,6 +519,48 @@ impl<'a, I: Injector> Injections<'a, I> {
             Some(source) => result.and(Err(NemesisError { action: "heal", fault: FINAL_HEAL, source })),
             None => result,
         }
+    }
+
+    /// Pauses these nodes, without a record so far.
+    pub(super) fn begin_pause(&mut self, nodes: &[NodeId]) -> Result<Pause<I>, NemesisError> {
+        let began = self.time_source.now();
+        let injection = InjectionParams { targets: nodes, links: None, params: &Params::default() };
+        let state = self.injector.inject(&PAUSE, injection, Rng::new(self.seed, 0));
+        let (result, changes) = self.finish(state);
+        let receipt = match result {
+            Ok(receipt) => receipt,
+            Err(error) => {
+                let evidence = vec![Source::Error.saw(error.to_string())];
+                fatal("inject", &PAUSE, Some(error))?;
+                Receipt { outcome: Outcome::Indeterminate, evidence }
+            }
+        };
+        let proven_at = self.injector.counts().now;
+        Ok(Pause { began, proven_at, nodes: nodes.to_vec(), receipt, changes, is_recorded: false })
+    }
+
+    /// Records the pause as a fault, unless that has been done. It has no position in the schedule.
+    pub(super) fn record_pause(&mut self, pause: &mut Pause<I>) {
+        if std::mem::replace(&mut pause.is_recorded, true) {
+            return;
+        }
+        let record = FaultRecord::new(FaultAction::Inject, None, PAUSE.name, &pause.nodes);
+        let record = FaultRecord { effect: pause.changes.effect(), ..record };
+        self.records.waits.push(Source::RejoinTest.saw("a write must need all other nodes"));
+        self.records.add(record, pause.began, Ok(pause.receipt.clone()), None);
+    }
+
+    /// Resumes the nodes, and records that if the pause has a record.
+    pub(super) fn end_pause(&mut self, mut pause: Pause<I>) -> Result<(), NemesisError> {
+        let began = self.time_source.now();
+        let others = Vec::from_iter(self.open.values().map(|(other, _)| &other.changes));
+        let state = self.injector.heal(std::mem::take(&mut pause.changes), &others);
+        let (result, _) = self.finish(state);
+        if !pause.is_recorded {
+            return fatal("heal", &PAUSE, result.err());
+        }
+        let record = FaultRecord::new(FaultAction::Heal, None, PAUSE.name, &pause.nodes);
+        fatal("heal", &PAUSE, self.records.add(record, began, result, None))
     }
 
     /// Runs a task to its end.

@@ -12,6 +12,7 @@ use evidence::history::{FaultEffect, NodeId, Receipt};
 use evidence::timeline::CounterValues;
 
 use crate::Rng;
+use crate::cluster::ReadBack;
 use crate::faults::{Fault, FaultError, InjectionParams};
 
 /// Injects and heals faults. A method that starts or resumes a task returns as soon as the task waits or has
@@ -44,10 +45,12 @@ pub trait Injector: Sized {
     fn between_scripts(&mut self) {}
     /// See [`Cluster::send_write`](crate::cluster::Cluster::send_write).
     fn send_write(&mut self) {}
-    /// See [`Cluster::read_back`](crate::cluster::Cluster::read_back).
-    fn read_back(&mut self);
-    /// See [`Cluster::is_reading_back`](crate::cluster::Cluster::is_reading_back).
-    fn is_reading_back(&mut self) -> bool;
+    /// See [`Cluster::write_to_leader`](crate::cluster::Cluster::write_to_leader).
+    fn write_to_leader(&mut self);
+    /// See [`Cluster::start_read_back`](crate::cluster::Cluster::start_read_back).
+    fn start_read_back(&mut self);
+    /// The state of the last read-back.
+    fn read_back(&mut self) -> ReadBack;
     /// Whether a node has exited by itself and stays down. See
     /// [`Cluster::has_lost_a_node`](crate::cluster::Cluster::has_lost_a_node).
     fn has_lost_a_node(&mut self) -> bool {

@@ -20,16 +20,18 @@ mod failover;
 mod injections;
 mod injector;
 mod record;
+mod rejoin;
 mod step_commands;
 mod task;
 mod time_source;
+mod until;
 
 use std::collections::BTreeSet;
 use std::thread;
 use std::time::Duration;
 
-use evidence::history::Source;
-use evidence::timeline::{Counter, CounterValues};
+use evidence::history::{Source, Time};
+use evidence::timeline::CounterValues;
 use rand::RngExt;
 
 pub use failover::Failover;
@@ -168,41 +170,13 @@ impl Awaited {
         Self::Counters(Box::new(condition))
     }
 
-    fn only_if(self, is_needed: bool) -> Self {
-        if is_needed { self } else { Self::Nothing }
+    /// A write that was invoked after this time of the history has been acknowledged.
+    fn write_after(time: Time) -> Self {
+        Self::counters(move |now| now.last_write_request > time)
     }
 
-    /// What `until` needs, with events counted since `before`.
-    fn of(condition: &Condition, before: CounterValues, faults: &mut Injections<'_, impl Injector>) -> Self {
-        match *condition {
-            Condition::Injected => Self::Task.only_if(faults.is_injecting()),
-            Condition::Healed => Self::Task.only_if(faults.is_healing()),
-            Condition::Served => Self::counters(move |now| now.last_write_request > before.now),
-            Condition::SteppedDown => Self::counters(|now| !now.has_cut_off_leader),
-            Condition::ReadBack => Self::Poll.only_if(faults.injector.is_reading_back()),
-            Condition::Recovered => unreachable!("`await_recovery` waits for it"),
-            Condition::CaughtUp => {
-                let nodes = faults.injector.topology().members();
-                Self::counters(move |now| nodes.iter().all(|&node| now.has_caught_up(node, &before)))
-            }
-            Condition::Counted { counter, times, ref by } => {
-                let owners = match by.as_ref().map(|target| faults.nodes_of(target)) {
-                    None => vec![None],
-                    Some(Ok(nodes)) => nodes.into_iter().map(Some).collect(),
-                    Some(Err(_)) => return Self::Poll,
-                };
-                let has_risen = move |now: &CounterValues| {
-                    owners.iter().all(|&node| now.get(counter, node) >= before.get(counter, node) + times)
-                };
-                // A target such as `leader` can come to mean another node during the wait.
-                let is_fixed = by.as_ref().is_none_or(|target| !target.needs_leader());
-                if is_fixed && Counter::find(counter).is_some_and(Counter::follows_events) {
-                    Self::counters(has_risen)
-                } else {
-                    Self::Poll.only_if(!has_risen(&faults.injector.counts()))
-                }
-            }
-        }
+    fn only_if(self, is_needed: bool) -> Self {
+        if is_needed { self } else { Self::Nothing }
     }
 }
 
@@ -373,74 +347,6 @@ impl<'a, I: Injector> Nemesis<'a, I> {
         self.let_old_leader_answer()?;
         self.faults.heal(numbers)?;
         self.note_leader_loss();
-        Ok(())
-    }
-
-    /// Executes `until`, with events counted since `before`. The history has no record for a wait, so its
-    /// result becomes evidence in the next receipt. A timeout is recorded with the source `if_expired`, and
-    /// the script continues.
-    fn until(
-        &mut self,
-        condition: &Condition,
-        limit_ms: u64,
-        before: &CounterValues,
-        if_expired: Source,
-    ) -> Result<(), ScheduleAbort> {
-        // These waits must outlast the limit of a checker, so `limit_ms` does not apply.
-        match condition {
-            Condition::Served if self.execution.failover.is_some() => return self.await_write(if_expired),
-            Condition::Recovered => return self.await_recovery(),
-            Condition::SteppedDown => return self.await_step_down(),
-            _ => {}
-        }
-        if *condition == Condition::ReadBack {
-            self.faults.injector.read_back();
-        }
-        let began = self.time_source.now();
-        let holds = self.wait_for(limit_ms, &|faults| Awaited::of(condition, before.clone(), faults))?;
-        let waited_ms = (self.time_source.now() - began).as_millis();
-        self.faults.records.waits.push(if holds {
-            Source::Until.saw(format!("{condition}, after {waited_ms} ms"))
-        } else {
-            if_expired.saw(condition.to_string())
-        });
-        if holds && let Condition::Counted { counter: "successors" | "deposed_reads", .. } = condition {
-            self.failover_watch.asked_at = Some(self.time_source.now());
-        }
-        if let Condition::Counted { counter: "successors" | "successor_writes", .. } = condition {
-            // The script expects a failover. Even if its own wait has expired, keep the faults until the
-            // checker can decide.
-            self.await_failover(true)?;
-        }
-        Ok(())
-    }
-
-    /// Executes `until recovered`. If the cluster is stuck, the schedule ends, because the next fault could
-    /// cure it. The checker `recovery` then reports the node.
-    fn await_recovery(&mut self) -> Result<(), ScheduleAbort> {
-        let before = self.faults.injector.counts();
-        let limit_ms = self.execution.recovery_ms;
-        // Without a limit for failovers, the workload may have no writes that must succeed.
-        let needs_write = self.execution.failover.is_some();
-        let has_written = |faults: &mut Injections<'a, I>| {
-            Awaited::of(&Condition::Served, before.clone(), faults).only_if(needs_write)
-        };
-        if self.await_service(limit_ms)? && self.wait_despite_overload(limit_ms, &has_written)? {
-            return Ok(());
-        }
-        Err(ScheduleAbort::NotReady)
-    }
-
-    /// Executes `until stepped-down`. The checker `check-quorum` reports a leader that stays. One such leader
-    /// is enough, so later waits end at once.
-    fn await_step_down(&mut self) -> Result<(), ScheduleAbort> {
-        let Some(limit_ms) = self.execution.step_down_ms else { return Ok(()) };
-        let is_over = |faults: &mut Injections<'a, I>| {
-            Awaited::of(&Condition::SteppedDown, CounterValues::default(), faults)
-        };
-        if !self.wait_despite_overload(limit_ms, &is_over)? {
-            self.execution.step_down_ms = None;
-        }
         Ok(())
     }
 

@@ -22,7 +22,7 @@ use crate::target::Target;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FaultRecord {
     /// The position of the injection in the schedule, which its heal has too. `None` for the final heal,
-    /// which undoes all faults at the end of the schedule.
+    /// which undoes all faults at the end of the schedule, and for a long pause of `until rejoined`.
     pub injection: Option<usize>,
     /// The fault's name, or [`FINAL_HEAL`](evidence::history::FINAL_HEAL).
     pub fault: String,

@@ -36,7 +36,7 @@ use super::time_source::TimeSource;
 use crate::Rng;
 use crate::cluster::{
     ActiveFault, Clients, Clocks, Cluster, Disks, Failpoints, Links, Maintenance, Membership, Processes,
-    StepControl,
+    ReadBack, StepControl,
 };
 use crate::faults::{Fault, FaultError, InjectionParams, heal};
 
@@ -156,12 +156,16 @@ impl<'e> Injector for TaskRunner<'_, 'e> {
         self.cluster().between_scripts();
     }
 
-    fn read_back(&mut self) {
-        self.cluster().read_back();
+    fn write_to_leader(&mut self) {
+        self.cluster().write_to_leader();
     }
 
-    fn is_reading_back(&mut self) -> bool {
-        self.cluster().is_reading_back()
+    fn start_read_back(&mut self) {
+        self.cluster().start_read_back();
+    }
+
+    fn read_back(&mut self) -> ReadBack {
+        self.cluster().read_back()
     }
 
     fn send_write(&mut self) {

@@ -297,11 +297,13 @@ pub trait Cluster {
     fn between_scripts(&mut self) {}
     /// Makes a client send a write now, because a fault is about to hit. Does not wait for it.
     fn send_write(&mut self) {}
-    /// Makes a client read every key through the leader. Does not wait for it.
-    fn read_back(&mut self) {}
-    /// Whether such a client is still at work.
-    fn is_reading_back(&self) -> bool {
-        false
+    /// Makes a client send a write to the leader now, because a script waits for one. Does not wait for it.
+    fn write_to_leader(&mut self) {}
+    /// Makes clients read every key through the leader. Does not wait for them.
+    fn start_read_back(&mut self) {}
+    /// The state of the last read-back.
+    fn read_back(&self) -> ReadBack {
+        ReadBack::Failed
     }
     /// The time so far that does not count towards limits, because the machine was overloaded.
     fn uncounted_time(&self) -> Duration {
@@ -372,4 +374,15 @@ pub enum ClusterError {
         /// The error.
         source: std::io::Error,
     },
+}
+
+/// How far clients have come in reading every key through the leader.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ReadBack {
+    /// Some reads have no answer yet.
+    Running,
+    /// Every key has been read.
+    Complete,
+    /// A read has kept failing, or the workload has nothing to read.
+    Failed,
 }

@@ -48,6 +48,7 @@ use partitions::{Cuts, ExpectedService, nodes_outside_core};
 pub use process::crash_at::failpoint;
 pub use process::kill::BEFORE;
 pub use process::named::NAMED_PROCESS;
+pub use process::pause::PAUSE;
 
 /// All faults, in the order in which `harness list` shows them.
 pub const FAULTS: &[&Fault] = &[

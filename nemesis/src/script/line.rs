@@ -124,22 +124,24 @@ pub struct Injection {
 /// What a script can wait for.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Condition {
-    /// No injection is in progress.
+    /// No injection is in progress, and the last one has taken effect.
     Injected,
     /// No heal is in progress.
     Healed,
-    /// A new write has succeeded. If `availability` is checked, the wait outlasts the limit of that checker,
-    /// and also ends if the faults leave no connected majority.
+    /// A new write has succeeded. The wait sends one to the leader. If `availability` is checked, it outlasts
+    /// the limit of that checker, and fails at once if the faults leave no connected majority.
     Served,
     /// Each node reports at least the highest index that any node had at the last injection, heal or `until`.
     CaughtUp,
     /// The cluster has recovered from its healed faults: a new write has succeeded, and every node serves and
     /// has caught up. The limit is that for a recovery. If it expires, no further fault is injected.
     Recovered,
-    /// No leader is cut off from the majority. The wait outlasts the limit of the checker `check-quorum`. It
-    /// ends at once if the system has no CheckQuorum.
+    /// Like `Recovered`, and each member has been part of a bare majority that has committed a write.
+    Rejoined,
+    /// A leader that a fault has cut off from the majority has stepped down. The wait outlasts the limit of
+    /// the checker `check-quorum`.
     SteppedDown,
-    /// A client has read every key through the leader. The wait starts this client.
+    /// Clients have read every key through the leader. The wait starts these clients.
     ReadBack,
     /// A counter has increased since the last injection, heal or `until`.
     Counted {
@@ -154,12 +156,13 @@ pub enum Condition {
 
 impl Condition {
     /// The conditions without arguments.
-    pub(super) const NAMED: [(&str, Self); 7] = [
+    pub(super) const NAMED: [(&str, Self); 8] = [
         ("injected", Self::Injected),
         ("healed", Self::Healed),
         ("served", Self::Served),
         ("caught-up", Self::CaughtUp),
         ("recovered", Self::Recovered),
+        ("rejoined", Self::Rejoined),
         ("stepped-down", Self::SteppedDown),
         ("read-back", Self::ReadBack),
     ];

@@ -49,6 +49,10 @@ pub struct Script {
     pub roles: Roles,
     /// The instructions, in order. The field has the name of its key in scenarios and plans.
     pub steps: Vec<Instruction>,
+    /// Whether the planner has appended it only to read the state of each node. The counters of the run end
+    /// where it begins.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_ending: bool,
 }
 
 /// Why an instruction cannot be executed in its script, or on a cluster of this size.
@@ -138,7 +142,7 @@ impl Script {
         let event_ms = election_ms * 3 / 2;
         let lengths = self.steps.iter().map(|instruction| match instruction.unmarked() {
             Instruction::Wait(time_ms) => *time_ms,
-            Instruction::Until(Condition::ReadBack, _) => 0,
+            Instruction::Until(Condition::ReadBack | Condition::Rejoined, _) => 0,
             Instruction::Until(..) | Instruction::StepCommand(StepCommand::Elect { .. }) => event_ms,
             Instruction::Inject(_)
             | Instruction::Heal(_)

@@ -2,13 +2,15 @@
 //!
 //! ```text
 //! line   = FAULT {":" NAME "=" VALUE} TARGET | "any" [TARGET] | "-" | "heal" {NUMBER} | "wait" amount
-//!        | "until" ("injected" | "healed" | "served" | "caught-up" | [amount] COUNTER ["by" TARGET]) ["within" amount]
+//!        | "until" (CONDITION | [amount] COUNTER ["by" TARGET]) ["within" amount]
 //!        | ("expect" | "assert") COUNTER [(">=" | "<=") NUMBER] ["if" SETTING {"," SETTING}] ["because" TEXT]
 //!        | "elect" TARGET ["by" TARGET] | "deliver" [amount] TARGET ["until commit"] | "lose" TARGET
 //!        | ("write" | "advance") amount "at" TARGET | "read" "at" TARGET
 //!        | "rounds" amount | "crash-point" TARGET | "bare-majority" | "optional" line
 //! amount = NUMBER [".." NUMBER] ["t" | "ms" | "s"]
 //! ```
+//!
+//! A `CONDITION` is one of [`Condition::NAMED`], such as `served`.
 //!
 //! A choice `{a|b}` can stand for any part of a line. So the choices are expanded first, and each combination
 //! is parsed. A mistake in a rarely drawn choice is thus reported when the file is read.

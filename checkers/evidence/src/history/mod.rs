@@ -684,6 +684,13 @@ pub enum Event {
         /// The reason.
         text: String,
     },
+    /// The nodes serve, but their logs show no leader. The run ends after its boot.
+    NoVisibleLeader {
+        /// The time when the harness gave up.
+        time: Time,
+        /// What the logs contain instead, and what to check.
+        text: String,
+    },
     /// The machine was overloaded: the harness had to wait for a CPU or for the disk.
     Overload {
         /// The end of the measurement.

@@ -312,6 +312,7 @@ impl Event {
             | Event::ChildCrash { time, .. }
             | Event::Spin { time, .. }
             | Event::NotSteppable { time, .. }
+            | Event::NoVisibleLeader { time, .. }
             | Event::Stepped { time, .. }
             | Event::Shortage { time, .. }
             | Event::Overload { time, .. }

@@ -15,6 +15,18 @@ pub struct Receipt {
     pub evidence: Vec<Observation>,
 }
 
+impl Receipt {
+    /// Whether it has an observation from this source.
+    pub fn has(&self, source: Source) -> bool {
+        self.evidence.iter().any(|seen| seen.source == source)
+    }
+
+    /// Returns the nodes about which it has an observation from this source.
+    pub fn nodes_of(&self, source: Source) -> impl Iterator<Item = NodeId> {
+        self.evidence.iter().filter(move |seen| seen.source == source).filter_map(|seen| seen.node)
+    }
+}
+
 /// Whether an injection or heal worked.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
@@ -61,6 +73,14 @@ pub enum Source {
     /// A write after the loss of the leader, without which the faults would have outlasted the limit of
     /// `availability`.
     Failover,
+    /// The fault is a pause by which `until rejoined` makes a write need the other nodes.
+    RejoinTest,
+    /// Since the last fault, each member has been part of a bare majority that has committed a write.
+    Rejoined,
+    /// A node has answered a read of every key while it led.
+    StateRead,
+    /// A script has tried that with this node, and failed.
+    StateUnread,
     /// A remark of the nemesis, such as the reason why it skipped a node.
     Nemesis,
     /// The reason why an earlier attempt had no effect.
@@ -140,6 +160,8 @@ impl Observation {
             Source::Expired => "expired",
             Source::Waived => "expired (optional)",
             Source::Failover => "failover",
+            Source::RejoinTest | Source::Rejoined => "rejoined",
+            Source::StateRead | Source::StateUnread => "read-back",
             Source::Nemesis | Source::Retry => "nemesis",
             Source::Shape => "shape",
             Source::Error => "error",

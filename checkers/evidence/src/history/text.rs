@@ -101,6 +101,9 @@ pub fn write_line(event: &Event) -> String {
         Event::Spin { node, began, cpu_ms, .. } => {
             format!(r#""began":{began},"type":"spin","node":"{node}","cpu_ms":{cpu_ms}"#)
         }
+        Event::NoVisibleLeader { text, .. } => {
+            format!(r#""type":"no-visible-leader","text":{}"#, to_json(text))
+        }
         Event::NotSteppable { text, .. } => format!(r#""type":"not-steppable","text":{}"#, to_json(text)),
         Event::Overload { began, slowdown, .. } => {
             format!(r#""began":{began},"type":"overload","slowdown":{slowdown}"#)
@@ -337,6 +340,7 @@ fn read_event(line: &Line<'_>, kind: &str, time: Time) -> Result<Event, Malforme
             began: read_began(line, time)?,
             cpu_ms: line.field("cpu_ms")?,
         }),
+        "no-visible-leader" => Ok(Event::NoVisibleLeader { time, text: line.field("text")? }),
         "not-steppable" => Ok(Event::NotSteppable { time, text: line.field("text")? }),
         "overload" => {
             Ok(Event::Overload { time, began: read_began(line, time)?, slowdown: line.field("slowdown")? })

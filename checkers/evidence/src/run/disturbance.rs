@@ -76,16 +76,10 @@ impl Disturbance {
 
 const EXIT: &str = "exit";
 
-/// Returns the partitions with which the run ends in order to show that its nodes have rejoined. Each cuts
-/// off as many followers as the cluster can spare, so that a write needs all other nodes.
-pub fn bare_majorities(evidence: &Evidence) -> Vec<Disturbance> {
-    let expected = &evidence.expectations;
-    let (true, Some(first)) = (expected.ends_with_bare_majorities, expected.last_scenario) else {
-        return Vec::new();
-    };
-    let mut faults = disturbances(evidence);
-    faults.retain(|fault| fault.injection >= Some(first));
-    faults
+/// Returns the time at which the [ending](crate::Expectations::ending) began, if the run got that far.
+pub fn start_of_ending(evidence: &Evidence) -> Option<Time> {
+    let first = evidence.expectations.ending?;
+    disturbances(evidence).iter().find(|fault| fault.injection >= Some(first)).map(|fault| fault.began)
 }
 
 /// Returns all faults that were or may have been in force, and all unexpected exits of nodes, ordered by

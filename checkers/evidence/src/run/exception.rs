@@ -25,6 +25,7 @@ use serde::{Deserialize, Serialize};
 #[expect(missing_docs, reason = "`about` describes each variant")]
 pub enum Exception {
     UnhealthyPeriod,
+    FailedElections,
     Load,
     ExpectedExit,
     OptionalStep,
@@ -44,6 +45,7 @@ impl Exception {
     pub fn phrase(self) -> &'static str {
         match self {
             Self::UnhealthyPeriod => "side effect of a fault, such as a delay or an election",
+            Self::FailedElections => "outage that elections without a winner have prolonged",
             Self::Load => "timing deviation that machine load can explain",
             Self::ExpectedExit => "expected exit of a node",
             Self::OptionalStep => "optional fault or wait that did not happen",
@@ -61,6 +63,9 @@ impl Exception {
         match self {
             Self::UnhealthyPeriod => {
                 "an outage, a late or early timer, a campaign or a missing line in a log, while a fault that can cause it acts on the nodes or links concerned; a wrong time of day does not count as one"
+            }
+            Self::FailedElections => {
+                "without PreVote: two more election timeouts of an outage for each of its terms that no node has won, up to three times the limit"
             }
             Self::Load => {
                 "unless the run is stepped: a delay within the longer time limits of an overloaded machine; or a timer that is late or early fewer than three times, or on at most two thirds of its occasions, which load can explain"
@@ -87,7 +92,7 @@ impl Exception {
                 "the verdict is unknown instead of invalid: a busy node or missing writes when the run ended before their time limit; an asserted minimum when a fault of the scenario did not take effect"
             }
             Self::AmbiguousEvidence => {
-                "the verdict is unknown instead of invalid: a lower term after a restart, if nothing shows that the higher one had to be stored; digests that never become comparable"
+                "the verdict is unknown instead of invalid: a lower term after a restart, if nothing shows that the higher one had to be stored; digests that never become comparable; a takeover that may have been a transfer; a write that needed an election while `until rejoined` paused other nodes; a long outage without PreVote, if no terms are visible"
             }
         }
     }

@@ -197,10 +197,9 @@ pub struct Expectations {
     /// The number of the first injection of the last scenario. The run must get that far.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub last_scenario: Option<usize>,
-    /// Whether the last scenario only shows that the nodes have rejoined; see
-    /// [`bare_majorities`](crate::disturbance::bare_majorities).
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub ends_with_bare_majorities: bool,
+    /// The number of the first injection of the ending, in which each node leads and is read.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub ending: Option<usize>,
     /// Whether each wait and step command that is not marked as optional must succeed, as in a named
     /// scenario.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
@@ -345,7 +344,7 @@ pub struct ServiceTimes {
     /// The maximum time for a connected majority to serve clients after each change of nodes, links or
     /// members.
     pub limit: TimeLimit,
-    /// The most time that failed elections may add to the limit, in milliseconds. It is zero with PreVote.
+    /// The most time that elections without a winner may add to the limit, in milliseconds. It is zero with PreVote.
     #[serde(default)]
     pub failed_elections_ms: u64,
     /// The time within which a request must be answered to count as served promptly, in milliseconds.

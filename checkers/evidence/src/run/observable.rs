@@ -126,6 +126,11 @@ impl Observables {
         self.0.contains(&observable)
     }
 
+    /// Returns whether the states of the replicas can be compared without reading them.
+    pub fn shows_states(&self) -> bool {
+        self.contains(Observable::Digest) || self.contains(Observable::Entry)
+    }
+
     /// Returns what a description must add to make all that is `needed` visible; `None` if it already is.
     pub fn lacks(&self, needed: &[Observable]) -> Option<String> {
         let mut fields = Vec::new();

@@ -1,10 +1,11 @@
-//! Injections and heals that the harness could not prove.
+//! What the receipts of a run say, above all about injections and heals that the harness could not prove.
 //!
 //! The checkers assume that a fault ends with its heal. If a probe shows that a link, a clock or a disk still
 //! does not work, this assumption is false, and an outage says nothing about the system. Violations of safety
 //! still count, because no fault permits them.
 
-use crate::history::{Event, FaultAction, Observation, Outcome, Receipt, Source};
+use crate::Evidence;
+use crate::history::{Event, FaultAction, NodeId, Observation, Outcome, Receipt, Source};
 use crate::text::seconds;
 
 /// Only probes count, because they do not involve the system. If a node does not start again, the heal is
@@ -68,4 +69,20 @@ fn contrary(receipt: &Receipt) -> Option<&Observation> {
         .evidence
         .iter()
         .rfind(|seen| !matches!(seen.source, Source::Nemesis | Source::Retry | Source::Shape))
+}
+
+/// Returns the nodes that have answered a read of every key in the [ending](crate::Expectations::ending), in
+/// this order.
+pub fn read_in_ending(evidence: &Evidence) -> Vec<NodeId> {
+    let mut nodes = Vec::new();
+    let Some(first) = evidence.expectations.ending else { return nodes };
+    let mut has_begun = false;
+    for (_, event) in evidence.history.incidents() {
+        let Event::Fault { injection, receipt, .. } = event else { continue };
+        has_begun |= *injection >= Some(first);
+        if has_begun {
+            nodes.extend(receipt.nodes_of(Source::StateRead));
+        }
+    }
+    nodes
 }

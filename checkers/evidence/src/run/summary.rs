@@ -51,7 +51,7 @@ pub struct FaultCounts {
 impl Summary {
     /// Counts the operations, leader changes, terms and faults of a run.
     pub fn of(evidence: &Evidence) -> Summary {
-        let timeline = crate::timeline::Timeline::of(evidence);
+        let timeline = crate::timeline::Timeline::with_ending(evidence);
         Summary {
             operations: count_operations(&evidence.history),
             leader_changes: timeline.counts().get("leader_changes", None),

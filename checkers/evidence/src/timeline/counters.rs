@@ -195,9 +195,9 @@ pub const COUNTERS: &[Counter] = &[
     },
     Counter {
         name: "terms_ahead",
-        about: "by how much the highest term of any node exceeded that of the last leader in the end",
+        about: "by how much the highest term of any node exceeded that of the last leader in the end, or when `until rejoined` gave up",
         needs: &[Observable::Leader, Observable::Term],
-        ..counter(Value(|state| Some(state.highest_term - state.newest?.0)))
+        ..counter(Value(|state| state.terms_ahead_before_test.or(state.terms_ahead())))
     },
     Counter {
         name: "term_jumps",

@@ -7,7 +7,7 @@ use super::counters::{COUNTERS, Counter, Counting};
 use super::leadership::untraced_exits;
 use super::state::TimelineEvent;
 use super::{CounterValues, Timeline};
-use crate::disturbance::bare_majorities;
+use crate::disturbance::start_of_ending;
 use crate::history::{Event, FaultAction, RunStage, Time, is_write};
 use crate::trace::TraceEvent;
 use crate::{Evidence, Quirk, gaps};
@@ -21,16 +21,23 @@ impl Timeline {
         timeline
     }
 
-    /// Follows a run, and counts from its first request until its final reads. The [`bare_majorities`] at the
-    /// end are no part of the scenario whose counters are asserted or compared, so they end the count too.
+    /// Follows a run, and counts from its first request until its final reads. The elections of an
+    /// [ending](crate::Expectations::ending) are not part of the scenario whose counters are asserted or
+    /// compared, so it ends the count too.
     pub fn of(evidence: &Evidence) -> Self {
+        Self::until(evidence, start_of_ending(evidence).map(|began| began.saturating_sub(1)))
+    }
+
+    /// Like [`of`](Self::of), but includes the ending.
+    pub fn with_ending(evidence: &Evidence) -> Self {
+        Self::until(evidence, None)
+    }
+
+    fn until(evidence: &Evidence, end: Option<Time>) -> Self {
         let history = &evidence.history;
         // After the last event of a run, the harness stops the nodes.
         let last = history.stage_start(RunStage::Drive).map_or(Time::MAX, |_| history.last_time());
-        let end = match bare_majorities(evidence).first() {
-            Some(partition) => partition.began.saturating_sub(1),
-            None => history.stage_start(RunStage::FinalReads).unwrap_or(last),
-        };
+        let end = end.or(history.stage_start(RunStage::FinalReads)).unwrap_or(last);
         let mut timeline = Self::before(evidence);
         for (time, event) in events(evidence).into_iter().take_while(|(time, _)| *time <= end) {
             timeline.follow_recorded(time, event);

@@ -12,7 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::Topology;
 use crate::connectivity::StablePeriod;
-use crate::history::{Event, FaultAction, FaultEffect, NodeId, Op, Outcome, RunStage, Time};
+use crate::history::{Event, FaultAction, FaultEffect, NodeId, Op, Outcome, RunStage, Source, Time};
 use crate::trace::{Role, Term, TraceEvent};
 
 /// Something that happens in a run.
@@ -58,6 +58,8 @@ pub struct ClusterState {
     pub(super) resigns_into_next_term: bool,
     /// Whether the recovery stage has begun.
     pub(super) is_healed: bool,
+    /// [`Self::terms_ahead`] when `until rejoined` began its first long pause, which can cause an election.
+    pub(super) terms_ahead_before_test: Option<u64>,
     /// The times of the last won election and the last heal.
     pub(super) last_election: Time,
     pub(super) last_heal: Option<Time>,
@@ -272,9 +274,17 @@ impl ClusterState {
         }
     }
 
+    /// By how much the highest term exceeds that of the latest leader; `None` before the first election.
+    pub(super) fn terms_ahead(&self) -> Option<u64> {
+        Some(self.highest_term - self.newest?.0)
+    }
+
     fn follow_incident(&mut self, event: &Event) {
         match event {
             Event::Fault { began, injection, fault, action, nodes, receipt, effect, .. } => {
+                if receipt.has(Source::RejoinTest) {
+                    self.terms_ahead_before_test = self.terms_ahead_before_test.or(self.terms_ahead());
+                }
                 let identity = (*injection, fault.clone(), nodes.clone());
                 // An injection without evidence of its effect may still have had one, so only a skipped one
                 // is not in force.

@@ -177,7 +177,14 @@ impl Converter<'_> {
             (_, function) if !self.model.knows(function) => return None,
             (_, "read" | "get") => Op::Read { key },
             (Object::Register, "cas" | "compare-and-set") => {
-                let (from, to) = request.pair()?;
+                let Some((from, to)) = request.pair() else {
+                    self.problem = Some(format!(
+                        "the value {} of `{}` must have the form [from to], or with a key [key [from to]]",
+                        request.shown(),
+                        operation.function
+                    ));
+                    return None;
+                };
                 Op::Cas { key, from: values.held(from)?, to: values.held(to)? }
             }
             (Object::Register | Object::List, "write" | "put") => {

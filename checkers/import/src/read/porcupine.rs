@@ -140,6 +140,8 @@ fn operation(line: usize, form: &Edn) -> Result<Operation, String> {
     };
     let call = time(&call, "Call")?;
     let returned = (returned != Edn::Nil).then(|| time(&returned, "Return")).transpose()?;
+    // Porcupine has no operations without a return, so tests give those that timed out the latest time.
+    let returned = returned.filter(|&returned| returned != i64::MAX);
     if returned.is_some_and(|returned| returned < call) {
         return Err("`Return` is before `Call`; omit it if the operation never returned".to_owned());
     }

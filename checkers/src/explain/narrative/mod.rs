@@ -24,8 +24,9 @@ mod violations;
 use std::fmt;
 
 use evidence::Evidence;
-use evidence::disturbance::{Disturbance, until_healed};
+use evidence::disturbance::{Disturbance, start_of_ending, until_healed};
 use evidence::history::{NodeId, RunStage, Time};
+use evidence::receipts::read_in_ending;
 use evidence::text::plain::message;
 use evidence::text::wording::{Wording, Wordings};
 use evidence::timeline::leadership_intervals;
@@ -175,15 +176,30 @@ pub fn story(
     failures: &[Vec<Diagnosis>],
     shown: Option<&Diagnosis>,
 ) -> Vec<StoryLine> {
-    let lines = all(evidence, wordings, failures, shown);
+    let mut lines = all(evidence, wordings, failures, shown);
+    let ending = summarize_ending(evidence, &mut lines);
     let events = lines.iter().filter(|line| !matches!(line.topic, Topic::Part | Topic::Proof)).count();
     if events <= EVENTS_MAX || evidence.expectations.is_told_in_full {
-        return lines.iter().map(StoryLine::from).collect();
+        return lines.iter().map(StoryLine::from).chain(ending).collect();
     }
     match violations::period(evidence, shown) {
         Some((onset, proven)) => excerpt::around(&lines, &timed_faults(evidence, wordings), onset, proven),
         None => Vec::from_iter(excerpt::gap(&lines)),
     }
+}
+
+/// Replaces the lines of an uneventful ending, whose many elections the harness has staged, by one note.
+fn summarize_ending(evidence: &Evidence, lines: &mut Vec<Line>) -> Option<StoryLine> {
+    let began = start_of_ending(evidence)?;
+    let heading = lines.iter().position(|line| line.topic == Topic::Part && line.at >= began)?;
+    let is_eventful =
+        |line: &Line| matches!(line.topic, Topic::Part | Topic::Proof | Topic::Violation | Topic::Damage);
+    let read = read_in_ending(evidence);
+    if read.is_empty() || lines[heading + 1..].iter().any(is_eventful) {
+        return None;
+    }
+    lines.truncate(heading + 1);
+    Some(StoryLine::Note(format!("… {} led in turn, and every key was read from each", listed(&read))))
 }
 
 fn timed_faults(evidence: &Evidence, wordings: Wordings) -> Vec<TimedFault> {
@@ -226,7 +242,7 @@ fn events(evidence: &Evidence, faults: &[TimedFault]) -> Vec<Line> {
     for (number, TimedFault { fault, from, .. }) in faults.iter().enumerate() {
         let part =
             evidence.expectations.parts.iter().rfind(|part| Some(part.first_injection) <= fault.injection);
-        if part != current_part {
+        if fault.injection.is_some() && part != current_part {
             lines.extend(part.map(|part| Line::new(*from, Topic::Part, &part.name)));
             current_part = part;
         }

@@ -34,6 +34,8 @@ pub(super) enum Job {
     Finish(ClientSlot),
     /// The client repeats each of these reads until it succeeds.
     Read(Vec<Op>),
+    /// The client sends this write once.
+    Write(Option<Op>),
 }
 
 /// Whether clients can use a node.
@@ -105,8 +107,13 @@ impl SimClient {
         let leaves = short_ms.is_some() && patience == TimeoutPolicy::Leaves;
         let mut rng = Pcg64Mcg::new(shared.operations.random());
         let period = SECOND * Time::from(plan.concurrency) / Time::from(plan.rate);
-        let due =
-            shared.agenda.now + if matches!(job, Job::Work(_)) { rng.random_range(0..=period) } else { 0 };
+        let delay = match job {
+            Job::Work(_) => rng.random_range(0..=period),
+            // The nemesis waits for a write that is invoked after this instant.
+            Job::Write(_) => 1,
+            Job::Probe(_) | Job::Finish(_) | Job::Read(_) => 0,
+        };
+        let due = shared.agenda.now + delay;
         shared.agenda.add(due, Due::Client(number));
         Self {
             number,
@@ -141,6 +148,7 @@ impl SimClient {
                 Job::Work(_) | Job::Probe(_) => false,
                 Job::Finish(slot) => shared.generator.holds(*slot).is_none(),
                 Job::Read(reads) => reads.is_empty(),
+                Job::Write(write) => write.is_none(),
             }
     }
 
@@ -172,11 +180,12 @@ impl SimClient {
     }
 
     fn invoke(&mut self, shared: &mut SimContext) {
-        let op = match &self.job {
+        let op = match &mut self.job {
             Job::Work(slot) | Job::Probe(slot) | Job::Finish(slot) => {
                 shared.generator.next(*slot, &mut self.rng)
             }
             Job::Read(reads) => reads.last().expect("the client is not done").clone(),
+            Job::Write(write) => write.take().expect("the client is not done"),
         };
         shared.record(|time| Event::Invoke {
             time,
@@ -269,6 +278,7 @@ impl SimClient {
                 }
                 earliest
             }
+            Job::Write(_) => earliest,
         };
         let next = if is_ok { None } else { self.leaves_among.map(|nodes| NodeId(self.node.0 % nodes + 1)) };
         if let Some(next) = next {

@@ -9,6 +9,7 @@ use evidence::timeline::CounterValues;
 use harness::plan::Plan;
 use nemesis::Rng;
 use nemesis::actor::{Changes, Injector, Task, TaskState, TimeSource, WaitEnd};
+use nemesis::cluster::ReadBack;
 use nemesis::faults::{Fault, FaultError, FaultModel, InjectionParams};
 
 use super::agenda::{MILLISECOND, SECOND, nanos};
@@ -102,12 +103,16 @@ impl Injector for Simulated<'_> {
         counts
     }
 
-    fn read_back(&mut self) {
+    fn write_to_leader(&mut self) {
+        self.world.borrow_mut().write_to_leader(self.plan);
+    }
+
+    fn start_read_back(&mut self) {
         self.world.borrow_mut().read_back(self.plan);
     }
 
-    fn is_reading_back(&mut self) -> bool {
-        self.world.borrow().is_busy(self.plan.concurrency as usize)
+    fn read_back(&mut self) -> ReadBack {
+        if self.world.borrow().is_reading_back() { ReadBack::Running } else { ReadBack::Complete }
     }
 
     fn inject(

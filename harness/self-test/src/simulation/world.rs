@@ -206,6 +206,21 @@ impl World {
         self.add_client(plan, self.leader().unwrap_or(NodeId(1)), Job::Read(reads));
     }
 
+    /// Whether the client of the last read-back has work left.
+    pub(super) fn is_reading_back(&self) -> bool {
+        let reader = self.clients.iter().rfind(|client| matches!(client.job, Job::Read(_)));
+        reader.is_some_and(|client| !client.is_done(&self.shared))
+    }
+
+    /// Adds a client that sends one write to the leader. Other workloads than registers wait for their own.
+    pub(super) fn write_to_leader(&mut self, plan: &Plan) {
+        if let Some(leader) = self.leader()
+            && let Some(write) = self.shared.generator.write_once()
+        {
+            self.add_client(plan, leader, Job::Write(Some(write)));
+        }
+    }
+
     fn add_client(&mut self, plan: &Plan, node: NodeId, job: Job) {
         self.clients.push(SimClient::new(self.clients.len() as u32, node, job, plan, &mut self.shared));
     }

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
-use systems::error::Result;
+use systems::error::{Error, Result};
 
 use super::ShrinkOptions;
 use super::edit::Edit;
@@ -18,6 +18,7 @@ use crate::os::pool;
 use crate::report::{Task, print_progress};
 use crate::reproduce::failure::RunOccurrence;
 use crate::reproduce::replay::varied;
+use crate::results::evidence::read_evidence;
 use crate::results::symptom::symptoms;
 use crate::run::child::{RunResult, Runner, is_interrupted};
 
@@ -218,8 +219,12 @@ impl Round<'_> {
         let is_similar = symptoms(&ran.found.findings)
             .iter()
             .any(|(other, _)| other.is_of_system() && other.checker == sought.symptom.checker);
-        let is_clear = ran.found.is_judged() && !is_similar;
-        if is_clear || trial.edit.removes.is_none() {
+        let could_have_shown = || {
+            let (evidence, _) = read_evidence(&ran.run)?;
+            let symptom = &sought.occurrence.lead().symptom;
+            Ok::<_, Error>(symptom.why_unreportable(&evidence, &ran.found.findings).is_none())
+        };
+        if trial.edit.removes.is_none() || (ran.found.is_judged() && !is_similar && could_have_shown()?) {
             trial.rate.count(false);
         }
         ran.prune()

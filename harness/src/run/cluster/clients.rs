@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use std::future::Future;
 
 use evidence::history::NodeId;
-use nemesis::cluster::Clients;
+use nemesis::cluster::{Clients, ReadBack};
 use tokio::sync::{Notify, watch};
 
 /// The requests that the nemesis wants the clients to send.
@@ -16,8 +16,10 @@ use tokio::sync::{Notify, watch};
 pub(crate) struct WantedRequests {
     /// Gets a notification just before a fault hits.
     fault_is_near: Notify,
-    /// How many passes over all keys the nemesis has asked for that are not finished.
-    read_backs: watch::Sender<usize>,
+    /// Gets a notification when a script waits for a write.
+    write_is_awaited: Notify,
+    /// The state of each read-back that the nemesis has asked for.
+    read_backs: watch::Sender<Vec<ReadBack>>,
 }
 
 impl WantedRequests {
@@ -25,12 +27,16 @@ impl WantedRequests {
         self.fault_is_near.notify_one();
     }
 
-    pub(super) fn request_read_back(&self) {
-        self.read_backs.send_modify(|passes| *passes += 1);
+    pub(super) fn request_write(&self) {
+        self.write_is_awaited.notify_one();
     }
 
-    pub(super) fn is_reading_back(&self) -> bool {
-        *self.read_backs.borrow() > 0
+    pub(super) fn request_read_back(&self) {
+        self.read_backs.send_modify(|all| all.push(ReadBack::Running));
+    }
+
+    pub(super) fn last_read_back(&self) -> ReadBack {
+        self.read_backs.borrow().last().copied().unwrap_or(ReadBack::Failed)
     }
 
     /// Waits until a fault is about to hit.
@@ -38,15 +44,20 @@ impl WantedRequests {
         self.fault_is_near.notified().await;
     }
 
-    /// Waits until the nemesis wants every key to be read.
-    pub(crate) async fn next_read_back(&self) {
-        let mut wanted = self.read_backs.subscribe();
-        wanted.wait_for(|&passes| passes > 0).await.expect("`self` owns the sender");
+    /// Waits until a script wants the leader to get a write.
+    pub(crate) async fn next_write(&self) {
+        self.write_is_awaited.notified().await;
     }
 
-    /// Tells the nemesis that every key has been read.
-    pub(crate) fn finish_read_back(&self) {
-        self.read_backs.send_modify(|passes| *passes -= 1);
+    /// Waits until the nemesis has asked for the read-back with this number, counted from 0.
+    pub(crate) async fn await_read_back(&self, number: usize) {
+        let mut wanted = self.read_backs.subscribe();
+        wanted.wait_for(|all| all.len() > number).await.expect("`self` owns the sender");
+    }
+
+    /// Passes the result of a read-back to the nemesis.
+    pub(crate) fn finish_read_back(&self, number: usize, result: ReadBack) {
+        self.read_backs.send_modify(|all| all[number] = result);
     }
 }
 

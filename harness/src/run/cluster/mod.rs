@@ -35,7 +35,7 @@ use std::time::Duration;
 use evidence::history::NodeId;
 use evidence::timeline::CounterValues;
 use nemesis::cluster::{
-    Clients, Clocks, Disks, Failpoints, Links, Maintenance, Membership, Processes, StepControl,
+    Clients, Clocks, Disks, Failpoints, Links, Maintenance, Membership, Processes, ReadBack, StepControl,
 };
 use sandbox::disk::FaultyDisk;
 use sandbox::net::{Link, Network};
@@ -265,12 +265,16 @@ impl nemesis::cluster::Cluster for RunningCluster {
         self.cpu_meter.may_spin(node)
     }
 
-    fn read_back(&mut self) {
+    fn write_to_leader(&mut self) {
+        self.wanted_requests.request_write();
+    }
+
+    fn start_read_back(&mut self) {
         self.wanted_requests.request_read_back();
     }
 
-    fn is_reading_back(&self) -> bool {
-        self.wanted_requests.is_reading_back()
+    fn read_back(&self) -> ReadBack {
+        self.wanted_requests.last_read_back()
     }
 
     fn send_write(&mut self) {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use evidence::history::{Completion, NodeId, Op, Reply};
-use nemesis::cluster::Request;
+use nemesis::cluster::{ReadBack, Request};
 use parking_lot::Mutex;
 use rand::{RngExt, SeedableRng};
 use rand_pcg::Pcg64Mcg;
@@ -17,6 +17,12 @@ use crate::os::stop::StopRequest;
 use crate::plan::RandomStream;
 use crate::run::step_controller::StepController;
 use crate::workload::{ClientSlot, has_written};
+
+/// The number of clients that share the keys of a read-back. A slow store answers each read only with its next
+/// heartbeat.
+const READERS: usize = 16;
+/// The same if each client is a program that must be started.
+const PROGRAM_READERS: usize = 2;
 
 /// For each node, a client process that is free for an extra request (see `Driver::send`).
 type IdleProcesses = Arc<Mutex<BTreeMap<NodeId, ClientProcess>>>;
@@ -52,6 +58,10 @@ impl Driver {
                 () = self.cluster.wanted_requests.next_fault(), if is_plain => {
                     (self.node_to_write_before_fault(&mut rng), Request::Write, None)
                 }
+                () = self.cluster.wanted_requests.next_write(), if is_plain => {
+                    let Some((leader, _)) = self.cluster.observer.leader() else { continue };
+                    (leader, Request::Write, None)
+                }
                 leader = self.cluster.observer.next_lost_leader(), if is_plain => {
                     if self.is_holding() {
                         continue;
@@ -79,11 +89,11 @@ impl Driver {
             };
             let op = match request {
                 Request::Write => {
-                    // A leader's writes just before a fault, and just after its election, are the likeliest
-                    // to get lost. The others stay on the usual keys, where a write that is applied twice
-                    // shows.
+                    // A leader's writes just before a fault, just after its election, or at the command of a
+                    // script are the likeliest to get lost. The others stay on the usual keys, where a write
+                    // that is applied twice shows.
                     let is_leader = self.cluster.observer.leader().is_some_and(|(leader, _)| leader == node);
-                    let write = if is_leader && !self.is_holding() {
+                    let write = if is_leader || self.is_holding() {
                         self.lasting_write(node, &mut rng)
                     } else {
                         self.next_write(node, &mut rng)
@@ -122,26 +132,44 @@ impl Driver {
     /// Reads every key through the leader whenever a script says `until read-back`, until the caller drops
     /// this future. Where followers forward or refuse reads, a node's state is visible only while it leads.
     pub(super) async fn read_back_on_request(self: &Arc<Self>) {
-        loop {
-            self.cluster.wanted_requests.next_read_back().await;
-            // If no log shows the leader, any node leads to it.
-            let leader = self.cluster.observer.leader().map_or(NodeId(1), |(node, _)| node);
-            let node = self.server_for(leader);
-            let mut readers = JoinSet::new();
-            for (workload, generator) in self.generators.iter().enumerate() {
-                let mut reads = generator.lock().final_reads();
-                // The final operations on a queue would empty it.
-                reads.retain(Op::is_read_only);
-                if self.plan.workloads()[workload].is_plain() {
-                    let slot = ClientSlot::probe(self.clients_of(workload), node);
-                    readers.spawn(
-                        self.process(workload, node, slot, self.plan.operation_timeout_ms).read_all(reads),
-                    );
-                }
-            }
-            readers.join_all().await;
-            self.cluster.wanted_requests.finish_read_back();
+        // An earlier read-back may still be waiting for a node that has lost its majority.
+        let mut read_backs = JoinSet::new();
+        for number in 0.. {
+            self.cluster.wanted_requests.await_read_back(number).await;
+            let driver = Arc::clone(self);
+            read_backs.spawn(async move {
+                let result = driver.read_back().await;
+                driver.cluster.wanted_requests.finish_read_back(number, result);
+            });
         }
+    }
+
+    async fn read_back(self: &Arc<Self>) -> ReadBack {
+        // If no log shows the leader, any node leads to it.
+        let leader = self.cluster.observer.leader().map_or(NodeId(1), |(node, _)| node);
+        let node = self.server_for(leader);
+        let is_program = self.cluster.specs.system().client.is_program();
+        let readers_max = if is_program { PROGRAM_READERS } else { READERS };
+        let mut readers = JoinSet::new();
+        for (workload, generator) in self.generators.iter().enumerate() {
+            let mut reads = generator.lock().final_reads();
+            // The final operations on a queue would empty it.
+            reads.retain(Op::is_read_only);
+            if reads.is_empty() || !self.plan.workloads()[workload].is_plain() {
+                continue;
+            }
+            let slot = ClientSlot::probe(self.clients_of(workload), node);
+            for share in reads.chunks(reads.len().div_ceil(readers_max)) {
+                let process = self.process(workload, node, slot, self.plan.operation_timeout_ms);
+                readers.spawn(process.read_all(share.to_vec()));
+            }
+        }
+        let unresponsive = readers.join_all().await;
+        // Readers also end without a complaint if their node has exited.
+        let is_complete = !unresponsive.is_empty()
+            && unresponsive.iter().all(Option::is_none)
+            && !self.cluster.exits.exited().contains(&node);
+        if is_complete { ReadBack::Complete } else { ReadBack::Failed }
     }
 
     /// Draws operations of the main workload until one is a write.

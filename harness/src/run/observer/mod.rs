@@ -267,6 +267,11 @@ impl Observer {
         now
     }
 
+    /// Whether any node has led so far.
+    pub(crate) fn has_seen_a_leader(&self) -> bool {
+        self.traces.view.lock().timeline.state.newest.is_some()
+    }
+
     /// Whether the faults in force leave a healthy majority.
     pub(crate) fn has_majority(&self) -> bool {
         self.traces.view.lock().timeline.state.links.spares_majority()

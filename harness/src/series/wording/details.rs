@@ -155,7 +155,7 @@ impl SeriesSummary {
             let verdict = match rule.state {
                 RuleState::Held => Some(SeriesVerdict::Valid),
                 RuleState::Broken => Some(SeriesVerdict::Invalid),
-                RuleState::NotChecked => Some(SeriesVerdict::Unknown),
+                RuleState::NotCheckable | RuleState::NotStaged => Some(SeriesVerdict::Unknown),
                 RuleState::DoesNotApply => None,
             };
             let cells = [&rule.about, &rule.state.to_string(), &rule.evidence, &rule.source];

@@ -179,7 +179,13 @@ impl SeriesSummary {
     /// The clause with the number of rules in each state; empty for a suite without rules.
     fn rule_counts(&self) -> String {
         let mut parts = Vec::new();
-        for state in [RuleState::Broken, RuleState::Held, RuleState::NotChecked, RuleState::DoesNotApply] {
+        for state in [
+            RuleState::Broken,
+            RuleState::Held,
+            RuleState::NotStaged,
+            RuleState::NotCheckable,
+            RuleState::DoesNotApply,
+        ] {
             // Several entries may show that the same promise is broken.
             let rules = self.cases.iter().flat_map(|case| &case.rules).filter(|rule| rule.state == state);
             let number = BTreeSet::from_iter(rules.map(|rule| &rule.about)).len();
@@ -259,7 +265,7 @@ impl SeriesSummary {
         notices
     }
 
-    /// The reasons, apart from its failures and its cases, why a night cannot be green.
+    /// The reasons, apart from its failures and its cases, why a series cannot pass.
     fn untested(&self) -> Vec<String> {
         let mut gaps = Vec::new();
         for (file, reason) in &self.overlooked {
@@ -286,6 +292,9 @@ impl SeriesSummary {
                     )
                 }
             });
+        }
+        if self.has_decided_no_rule() {
+            gaps.push("no run has shown that any of the rules holds".to_owned());
         }
         match self.noise.filter(|noise| is_too_noisy(*noise)) {
             Some((_, 0)) => gaps.push("no run has ended; raise --budget, or shorten the runs".to_owned()),
@@ -388,7 +397,7 @@ impl CaseResult {
         let expect = &self.case.expect;
         let runs = count(tally.runs as usize, "run");
         let unchecked = self.rules.iter().filter(|rule| rule.is_missing());
-        lines.extend(unchecked.map(|rule| format!("not checked: {} ({})", rule.about, rule.evidence)));
+        lines.extend(unchecked.map(|rule| format!("{}: {} ({})", rule.state, rule.about, rule.evidence)));
         lines.extend(self.unfinished.clone());
         if tally.runs > 0 && expect.is_violation_expected() && !expect.optional {
             let sought = match &self.case.spec.cluster.bug {

@@ -157,7 +157,7 @@ impl SeriesSummary {
 
     fn waived_rules(&self) -> Vec<String> {
         let waived = self.cases.iter().flat_map(|case| &case.rules).filter(|rule| rule.is_waived);
-        waived.map(|rule| format!("not checked: {} ({})", rule.about, rule.evidence)).collect()
+        waived.map(|rule| format!("{}: {} ({})", rule.state, rule.about, rule.evidence)).collect()
     }
 
     /// The gaps of the whole series, and then what each case has tested.

@@ -22,7 +22,8 @@ use crate::faults::error::{FaultError, FaultResult};
 use crate::faults::{Fault, FaultModel, InjectionParams, Mechanism, Needs};
 use crate::target::Target;
 
-pub(crate) const PAUSE: Fault = Fault {
+/// The fault `pause`, which `until rejoined` uses too.
+pub const PAUSE: Fault = Fault {
     name: "pause",
     noun: "pause",
     about: "pause the target nodes with SIGSTOP, then resume them with SIGCONT",

@@ -1,0 +1,118 @@
+//! The ending `each-node-leads`, which answers the question whether the replicas agree.
+//!
+//! A node can apply a write that was dropped, or skip one that was committed. If followers forward or refuse
+//! reads, its state is visible only while it leads. So each node becomes the leader in turn, and clients read
+//! every key from it. The first node leads again at the end: a dropped write that only the last node has
+//! applied could be a late one, until it vanishes under the next leader.
+//!
+//! The ending consists of ordinary lines, so the shrinker removes those that a failure does not need. They
+//! are optional, and the checker `coverage` names the nodes that were not read.
+//!
+//! Its limits: it deposes leaders itself, and does not read them afterwards. And without a leadership
+//! transfer, it cannot choose between two possible winners in a cluster of even size.
+
+use evidence::Observable;
+use nemesis::script::{Condition, Instruction, Script};
+use nemesis::target::Target;
+
+use super::context::ScheduleContext;
+
+impl ScheduleContext<'_> {
+    /// Whether only reads can show that replicas differ. A digest or a trace shows it at any time.
+    pub(crate) fn needs_reads_of_replicas(&self) -> bool {
+        !self.plan.expectations.shown.shows_states() && self.plan.main_workload().can_be_read_back()
+    }
+
+    /// Returns the ending; `None` if the harness cannot choose the leader.
+    pub(crate) fn each_node_leads(&mut self) -> Option<Script> {
+        if !self.shows_leader {
+            return None;
+        }
+        let mut script = self.by_transfers().or_else(|| self.by_partitions())?;
+        script.steps.retain(|step| self.why_futile(step.unmarked()).is_none());
+        Some(Script { name: "each-node-leads".to_owned(), is_ending: true, ..script })
+    }
+
+    fn by_transfers(&mut self) -> Option<Script> {
+        let mut script = Script::default();
+        let members = self.plan.topology().members().len();
+        for turn in 0..=members {
+            // A role avoids the nodes of other roles, so each transfer goes to another node.
+            let mut successor = "follower".to_owned();
+            if turn < members {
+                script.roles.insert(role(turn), Target::Follower);
+                successor = format!("@{}", role(turn));
+            }
+            script.steps.extend([
+                self.step(&format!("transfer-leadership leader->{successor}"))?,
+                self.until(Condition::Injected).optional(),
+                Instruction::Heal([].into()),
+                self.until(Condition::Served).optional(),
+                self.read_back(),
+            ]);
+        }
+        Some(script)
+    }
+
+    /// Uses the election restriction (Raft paper, §5.4.1). A minority misses a write. Then another minority,
+    /// which includes the leader, is cut off in its place. Of the remaining majority, only one node has that
+    /// write, and so only it can win.
+    fn by_partitions(&mut self) -> Option<Script> {
+        let members = self.plan.topology().members().len();
+        let minority = (members - 1) / 2;
+        let is_raft = self.plan.expectations.shown.contains(Observable::DurableTerm);
+        if minority == 0 || !is_raft || !self.serves_with_any_majority() {
+            return None;
+        }
+        // The roles form a ring, around which the leadership moves. The first turn uses all of them but its
+        // winner, while the first leader still leads.
+        let mut script = Script::default();
+        for position in 0..members {
+            let is_cut_at_first = (1..=2 * minority).any(|back| (1 + members - back) % members == position);
+            let target = match position {
+                0 => Target::Leader,
+                _ if is_cut_at_first => Target::Follower,
+                _ => Target::One,
+            };
+            script.roles.insert(role(position), target);
+        }
+        script.steps.push(self.read_back());
+        for winner in 1..=members {
+            let before_winner = |back: usize| role((winner + members - back) % members);
+            let deposed = Vec::from_iter((1..=minority).map(before_winner));
+            let behind = Vec::from_iter((minority + 1..=2 * minority).map(before_winner));
+            let behind_cut = script.injections().count() + 1;
+            script.steps.extend([
+                self.isolate(&behind)?,
+                self.until(Condition::Injected).optional(),
+                self.until(Condition::Served).optional(),
+                self.isolate(&deposed)?,
+                self.until(Condition::Injected).optional(),
+                Instruction::Heal([behind_cut].into()),
+                self.until(Condition::Served).optional(),
+                self.read_back(),
+                Instruction::Heal([].into()),
+                self.until(Condition::Rejoined).optional(),
+            ]);
+        }
+        Some(script)
+    }
+
+    /// Returns the partition that cuts off the nodes with these roles.
+    fn isolate(&mut self, roles: &[String]) -> Option<Instruction> {
+        if let [only] = roles {
+            return self.step(&format!("partition @{only}"));
+        }
+        let links = Vec::from_iter(roles.iter().map(|role| format!("@{role}<->all")));
+        self.step(&format!("partition {}", links.join(", ")))
+    }
+
+    /// Returns the wait in which every key is read through the leader.
+    pub(crate) fn read_back(&self) -> Instruction {
+        Instruction::Until(Condition::ReadBack, self.plan.recovery_limit_ms).optional()
+    }
+}
+
+fn role(position: usize) -> String {
+    format!("node{}", position + 1)
+}
