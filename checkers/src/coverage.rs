@@ -41,6 +41,12 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
         Opportunities::new(history.operations().len() + history.incidents().len(), "the history is empty");
     let mut finding = with_counts(Finding::new(events, Vec::new(), exercised.join(", ")), &summary);
 
+    let is_torn =
+        |event: &Event| matches!(event, Event::Fault { receipt, .. } if receipt.has(Source::TornFile));
+    if let torn @ 1.. = history.incidents().iter().filter(|(_, event)| is_torn(event)).count() {
+        finding = finding.with_checked("torn writes", torn);
+    }
+
     let doubts = doubts(evidence, &summary);
     if !doubts.is_empty() {
         finding.violations.push(Violation::new(ViolationKind::WhatTheRunExercised, exercised, Vec::new()));
@@ -107,7 +113,11 @@ fn doubts(evidence: &Evidence, summary: &Summary) -> Vec<Doubt> {
     if expected.every_step
         && let Some(wait) = expired_waits(history).iter().find(|wait| wait.source == Source::Expired)
     {
-        let text = format!("the scenario waited in vain until {}", printable(&wait.seen, 100));
+        let seen = printable(&wait.seen, 200);
+        let text = match &*wait.subject {
+            "" => format!("the scenario waited in vain until {seen}"),
+            command => format!("the step `{}` failed: {seen}", printable(command, 100)),
+        };
         doubt(UnknownReason::NotExercised, "", text);
     }
     doubts
@@ -128,6 +138,9 @@ fn with_unchecked_parts(evidence: &Evidence, mut finding: Finding) -> Finding {
         finding = finding.without("each replica has the right state", &missing);
     }
     let expected = &evidence.expectations;
+    if unread.is_empty() && (expected.ending.is_some() || expected.shown.shows_states()) {
+        finding = finding.with_checked("compared replicas", expected.nodes.len());
+    }
     if expected.successor && !expected.faults.is_empty() && leadership_intervals(evidence).is_empty() {
         let missing = if expected.lacks_logs { NO_LOGS } else { "no log patterns show leaders and terms" };
         finding = finding.without("a successor takes over", missing);

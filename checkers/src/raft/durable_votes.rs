@@ -20,7 +20,7 @@ pub(crate) const CHECKER: Checker = Checker {
     name: "durable-votes",
     about: "a node votes at most once per term and keeps its vote and term across restarts (Raft, Figure 2)",
     promise: Some("one durable vote per term"),
-    needs: &[Observable::Leader, Observable::Role, Observable::VoteReceived],
+    needs: &[Observable::Leader, Observable::Role, Observable::Vote],
     ..Checker::new(check)
 };
 
@@ -40,8 +40,9 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
         if votes == 0 && violations.found == 0 {
             return Finding::unknown(UnknownReason::MissingEvidence, "not checked: no node voted");
         }
-    } else if !shows_votes(evidence) {
-        votes = 0;
+    } else {
+        let granted = one_grant(evidence, &mut violations);
+        votes = if shows_votes(evidence) { votes } else { granted };
     }
     let valid = format!("{} kept across {}", count(votes, "vote"), count(restarts, "restart"));
     let finding = violations.finding(Opportunities::new(votes, NO_VOTES), valid);
@@ -133,9 +134,7 @@ impl<'a> Voter<'a> {
         }
         let (first_candidate, first) = *self.votes.entry(term).or_insert((candidate, place));
         if first_candidate != candidate {
-            let what = format!("had voted for both {first_candidate} and {candidate} in term {term}");
-            let proof = [(first, format!("voted for {first_candidate}"))];
-            violations.add(ViolationKind::TwoVotesInOneTerm, place, &what, &proof);
+            report_two_votes(violations, term, (first_candidate, first), (candidate, place));
         }
         self.persist(term, place);
     }
@@ -158,6 +157,41 @@ impl<'a> Voter<'a> {
             self.persisted = Some((term, place));
         }
     }
+}
+
+/// No log shows votes for two candidates in one term. A node may log a vote and crash before it has stored or
+/// sent it, so this compares only votes between two exits. Returns the number of votes for other nodes.
+fn one_grant(evidence: &Evidence, violations: &mut Violations<'_>) -> usize {
+    let mut granted = 0;
+    for trace in &evidence.traces {
+        let mut votes = BTreeMap::new();
+        for (place, event) in trace.events() {
+            match *event {
+                TraceEvent::Exit | TraceEvent::Reset => votes.clear(),
+                TraceEvent::Vote { term, candidate } => {
+                    granted += usize::from(candidate != trace.node());
+                    let (first_candidate, first) = *votes.entry(term).or_insert((candidate, place));
+                    if first_candidate != candidate {
+                        report_two_votes(violations, term, (first_candidate, first), (candidate, place));
+                    }
+                }
+                _ => {}
+            }
+        }
+    }
+    granted
+}
+
+/// Reports two votes of one node, each with its candidate.
+fn report_two_votes(
+    violations: &mut Violations<'_>,
+    term: Term,
+    (first_candidate, first): (NodeId, Place<'_>),
+    (candidate, place): (NodeId, Place<'_>),
+) {
+    let what = format!("had voted for both {first_candidate} and {candidate} in term {term}");
+    let proof = [(first, format!("voted for {first_candidate}"))];
+    violations.add(ViolationKind::TwoVotesInOneTerm, place, &what, &proof);
 }
 
 /// No two candidates receive the vote of one node in one term. Returns the number of different votes.

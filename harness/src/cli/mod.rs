@@ -21,6 +21,7 @@ use crate::report::{NextSteps, live};
 use crate::results::judgement::Judgement;
 use crate::results::locate::locate;
 use crate::spec::refuse_unused;
+use evidence::Observable;
 
 mod check;
 mod child;
@@ -195,8 +196,18 @@ fn next_steps(judgement: &Judgement, record: &Path, plan: &Plan) -> NextSteps {
         report: judgement.has_report.then(|| short_path(&record.join("report.html"))),
         bug: plan.settings.bug.clone(),
         left_out: plan.left_out.clone(),
+        toured_system: toured_system(plan),
         is_interrupted: crate::os::stop::was_signalled(),
     }
+}
+
+/// Returns `--system` with the user's value if the plan is the tour of a described store with Raft's terms.
+fn toured_system(plan: &Plan) -> Option<String> {
+    let spec = plan.spec.as_ref()?;
+    let is_tour = plan.scenario.is_none() && plan.search.is_empty() && spec.faults.is_none();
+    let is_raft = plan.described.is_some() && plan.expectations.shown.contains(Observable::DurableTerm);
+    let system = spec.cluster.system.as_ref().filter(|_| is_tour && is_raft)?;
+    Some(format!("--system {}", quoted(system.clone())))
 }
 
 /// Colours the verdicts at the beginning of a line.

@@ -13,7 +13,7 @@
 //! are optional.
 
 use evidence::history::NodeId;
-use nemesis::script::{Instruction, Script, StepCommand};
+use nemesis::script::{DeliveryGoal, Instruction, Script, StepCommand};
 use nemesis::target::Target;
 use rand::RngExt;
 use rand::seq::SliceRandom;
@@ -143,11 +143,7 @@ impl Rounds<'_, '_> {
             return;
         };
         self.script.steps.push(stall);
-        self.add(StepCommand::Deliver {
-            links: target(&[leader, receiver]),
-            trips: None,
-            until_commit: false,
-        });
+        self.add(StepCommand::Deliver { links: target(&[leader, receiver]), trips: None, until: None });
         self.write(receiver);
         self.heal_last();
     }
@@ -176,7 +172,7 @@ impl Rounds<'_, '_> {
                         self.add(StepCommand::Deliver {
                             links: target(&[leader, other]),
                             trips,
-                            until_commit: false,
+                            until: None,
                         });
                     }
                 }
@@ -184,12 +180,12 @@ impl Rounds<'_, '_> {
             2 => {
                 let links = target(&[quorum, &[leader]].concat());
                 if self.context.rng.random() {
-                    self.add(StepCommand::Deliver { links: links.clone(), trips: None, until_commit: false });
+                    self.add(StepCommand::Deliver { links: links.clone(), trips: None, until: None });
                     self.add(StepCommand::Write(1, target(&[leader])));
                 }
-                self.add(StepCommand::Deliver { links, trips: None, until_commit: true });
+                self.add(StepCommand::Deliver { links, trips: None, until: Some(DeliveryGoal::Commit) });
             }
-            _ => self.add(StepCommand::Deliver { links: Target::All, trips: None, until_commit: false }),
+            _ => self.add(StepCommand::Deliver { links: Target::All, trips: None, until: None }),
         }
     }
 

@@ -42,6 +42,8 @@ pub(crate) struct NextSteps {
     pub bug: Option<String>,
     /// What was requested, but is not part of the run.
     pub left_out: LeftOut,
+    /// If the run was the tour of a user's Raft store: the option that names that store.
+    pub toured_system: Option<String>,
     /// Whether a signal has ended the run.
     pub is_interrupted: bool,
 }
@@ -157,6 +159,9 @@ fn commands(text: &mut String, judgement: &Judgement, next: &NextSteps) {
         if let Some(run) = &next.run {
             line(text, command, &format!("{} {command} {run}", next.program));
         }
+    }
+    if let (Verdict::Valid, Some(system)) = (judgement.verdict, &next.toured_system) {
+        line(text, "next", &format!("{} suite raft {system}", next.program));
     }
 }
 

@@ -22,7 +22,7 @@ use systems::error::Result;
 use systems::{System, names};
 
 use crate::spec::RunSpec;
-use crate::spec::scenario::{self, RoleChoice, Scenario};
+use crate::spec::scenario::{self, RAFT_RULES, RoleChoice, Scenario};
 
 /// The row of overlapping random faults, and its visits per round of the queue.
 const OVERLAPPING: &str = "overlapping";
@@ -194,6 +194,9 @@ fn all(has_groups: bool) -> Vec<Combination> {
         let scenario = scenario::select(name).expect("it is built in").remove(0);
         all.push(named(scenario, fraction(nth, SPACE.scenarios.len())));
     }
+    for (nth, scenario) in RAFT_RULES.iter().enumerate() {
+        all.push(named(Arc::clone(scenario), fraction(nth, RAFT_RULES.len())));
+    }
     all
 }
 
@@ -274,7 +277,8 @@ impl Combination {
     /// Its index in `basics`, the few cheap combinations with which every search begins; `None` for all
     /// others.
     pub(crate) fn basic_rank(&self) -> Option<usize> {
-        SPACE.basics.iter().position(|name| *name == self.name)
+        let rules = RAFT_RULES.iter().map(|scenario| &scenario.name);
+        SPACE.basics.iter().chain(rules).position(|name| *name == self.name)
     }
 
     /// The sizes of clusters for which it is written; empty for any size from three on.

@@ -17,7 +17,11 @@ use crate::spec::{RunKind, RunSpec, Searching, Span};
 /// The name and the text of the default night, which `harness init` copies.
 pub(crate) const NIGHTLY: (&str, &str) = ("nightly", include_str!("../../suites/nightly.toml"));
 /// The built-in suites.
-const FILES: [(&str, &str); 2] = [NIGHTLY, ("pre-vote", include_str!("../../suites/pre-vote.toml"))];
+const FILES: [(&str, &str); 3] = [
+    NIGHTLY,
+    ("pre-vote", include_str!("../../suites/pre-vote.toml")),
+    ("raft", include_str!("../../suites/raft.toml")),
+];
 /// The counter that is not computed from the history: packets per second between nodes.
 pub(crate) const PACKETS: &str = "packets_per_s";
 

@@ -21,23 +21,25 @@ use toml::Spanned;
 use super::RunSpec;
 use crate::spec::Mode;
 
-/// The built-in scenarios, in the order of their file.
+/// The built-in scenarios, in the order of their files.
 pub static SCENARIOS: LazyLock<Vec<Arc<Scenario>>> = LazyLock::new(|| {
-    read("common.toml", include_str!("../../suites/scenarios/common.toml"))
-        .expect("a test parses the built-in scenarios")
+    let common = read_built_in("common.toml", include_str!("../../suites/scenarios/common.toml"));
+    [common, RAFT_RULES.clone()].concat()
 });
+
+/// Those of them that stage the rules of the suite `raft`.
+pub(crate) static RAFT_RULES: LazyLock<Vec<Arc<Scenario>>> =
+    LazyLock::new(|| read_built_in("raft.toml", include_str!("../../suites/scenarios/raft.toml")));
 
 /// The scenarios that reproduce one planted bug, or test one rule.
 pub static REPRODUCTIONS: LazyLock<Vec<Arc<Scenario>>> = LazyLock::new(|| {
-    let files = [
-        ("bugs/scenarios.toml", raft_kv::bugs::SCENARIOS),
-        ("properties.toml", include_str!("../../suites/scenarios/properties.toml")),
-    ];
-    files
-        .into_iter()
-        .flat_map(|(file, text)| read(file, text).expect("a test parses these scenarios"))
-        .collect()
+    let properties = read_built_in("properties.toml", include_str!("../../suites/scenarios/properties.toml"));
+    [read_built_in("bugs/scenarios.toml", raft_kv::bugs::SCENARIOS), properties].concat()
 });
+
+fn read_built_in(file: &str, text: &str) -> Vec<Arc<Scenario>> {
+    read(file, text).expect("a test parses the built-in scenarios")
+}
 
 /// Returns all scenarios that `--scenario` knows by name, grouped by topic, in the order of their files.
 pub fn by_topic() -> Vec<(&'static str, Vec<&'static Scenario>)> {

@@ -143,7 +143,13 @@ impl<'a, I: Injector> Injections<'a, I> {
     ) -> Self {
         Self {
             injector,
-            records: Records { time_source, write, waits: Vec::new(), changed_at: time_source.now() },
+            records: Records {
+                time_source,
+                write,
+                waits: Vec::new(),
+                steps: Vec::new(),
+                changed_at: time_source.now(),
+            },
             begun: 0,
             first: 0,
             draws: 0,
@@ -214,7 +220,7 @@ impl<'a, I: Injector> Injections<'a, I> {
     pub(super) fn links_of(&mut self, target: &Target) -> Result<Vec<Link>, TargetError> {
         let rng = &mut self.target_rng();
         let (nodes, links) = self.resolver().resolve(target, rng)?;
-        Ok(links.map_or_else(|| super::step_commands::links_between(&nodes, &nodes), Vec::from_iter))
+        Ok(links.map_or_else(|| super::step_driver::links_between(&nodes, &nodes), Vec::from_iter))
     }
 
     /// A fresh generator for each resolution, so that the number of polls, which depends on timing, changes

@@ -22,6 +22,7 @@ mod injector;
 mod record;
 mod rejoin;
 mod step_commands;
+mod step_driver;
 mod task;
 mod time_source;
 mod until;

@@ -61,10 +61,12 @@ impl FaultRecord {
 pub(crate) struct Records<'a> {
     pub(crate) time_source: &'a dyn TimeSource,
     pub(crate) write: &'a mut dyn FnMut(FaultRecord),
-    /// The results of the `until` lines and of the [step commands](super::step_commands), such as `elect`,
-    /// since the last record. They are put before the next receipt's own evidence, because the last item of a
+    /// The results of the `until` lines and the failures of [step commands](super::step_commands) since the
+    /// last record. They are put before the next receipt's own evidence, because the last item of a
     /// receipt explains its outcome.
     pub(crate) waits: Vec<Observation>,
+    /// What the step commands have done since the last record, each with the time at which it began.
+    pub(crate) steps: Vec<(Duration, Observation)>,
     /// The time of the last record.
     pub(crate) changed_at: Duration,
 }
@@ -92,8 +94,13 @@ impl Records<'_> {
             receipt.outcome = Outcome::Indeterminate;
             receipt.evidence.push(Source::Error.saw("success was reported without evidence"));
         }
-        receipt.evidence.splice(..0, self.waits.drain(..));
-        self.changed_at = self.time_source.now();
+        let now = self.time_source.now();
+        let steps = self.steps.drain(..).map(|(began, step)| Observation {
+            age_ns: now.saturating_sub(began).as_nanos().try_into().ok(),
+            ..step
+        });
+        receipt.evidence.splice(..0, steps.chain(self.waits.drain(..)));
+        self.changed_at = now;
         if let Some(target) = target {
             let seen = if nodes.is_empty() { "no node".to_owned() } else { joined(nodes, "+") };
             receipt.evidence.insert(0, Source::Target.saw(seen).of(target));

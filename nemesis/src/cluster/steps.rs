@@ -37,7 +37,8 @@ pub trait StepControl {
     fn waiting(&self, link: Link) -> usize;
 
     /// Delivers the first segment of a link. With `all`, delivers in one step all that no fault delays.
-    fn deliver(&self, link: Link, all: bool);
+    /// Returns whether the receiving node has reacted, which it does not if the connection is dead.
+    fn deliver(&self, link: Link, all: bool) -> bool;
 
     /// Drops the segments that wait on a link, and resets their connections.
     fn lose(&self, link: Link);
@@ -56,8 +57,8 @@ pub trait StepControl {
     /// The role and the term that the node has last reported.
     fn state(&self, node: NodeId) -> NodeState;
 
-    /// The number of campaigns and pre-vote rounds that the node has begun.
-    fn timeouts(&self, node: NodeId) -> u64;
+    /// Makes all that the node has written so far durable. Returns whether that has succeeded.
+    fn sync(&self, node: NodeId) -> bool;
 
     /// A number that rises when the node commits; `None` if the node does not answer.
     fn committed(&self, node: NodeId) -> Option<u64>;

@@ -36,10 +36,8 @@ impl Instruction {
     #[must_use]
     pub fn optional(self) -> Self {
         match self {
-            Self::Until(..)
-            | Self::StepCommand(
-                StepCommand::Elect { .. } | StepCommand::Deliver { until_commit: true, .. },
-            ) => Self::Optional(Box::new(self)),
+            Self::Until(..) => Self::Optional(Box::new(self)),
+            Self::StepCommand(ref command) if command.can_fail() => Self::Optional(Box::new(self)),
             _ => self,
         }
     }
@@ -60,14 +58,21 @@ pub enum StepCommand {
         /// The nodes that get its requests; by default, all.
         voters: Option<Target>,
     },
+    /// Makes a node begin a term that is newer than those of its voters. Its vote requests then wait.
+    Campaign {
+        /// The node.
+        candidate: Target,
+        /// The nodes that it may ask for PreVotes; by default, all.
+        voters: Option<Target>,
+    },
     /// Delivers the messages that wait on some links.
     Deliver {
         /// The links, or a group of nodes that stands for all links among them.
         links: Target,
         /// The number of round trips; by default, until nothing waits.
         trips: Option<u64>,
-        /// Whether it stops when the leader among these nodes commits.
-        until_commit: bool,
+        /// The event at which it stops.
+        until: Option<DeliveryGoal>,
     },
     /// Drops the messages that wait on these links, by resetting their connections.
     Lose(Target),
@@ -77,16 +82,39 @@ pub enum StepCommand {
     Read(Target),
     /// Advances only the clocks of these nodes, by this time.
     Advance(u64, Target),
+    /// Makes all that these nodes have written so far durable, as the kernel does after some time.
+    Sync(Target),
+}
+
+/// An event at which `deliver` stops, before the other nodes hear of it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum DeliveryGoal {
+    /// The leader among the nodes commits.
+    Commit,
+    /// One of the nodes wins an election.
+    Leader,
 }
 
 impl StepCommand {
+    /// Whether it needs the nodes to act in a certain way.
+    fn can_fail(&self) -> bool {
+        match self {
+            Self::Elect { .. } | Self::Campaign { .. } => true,
+            Self::Deliver { links, until, .. } => until.is_some() || matches!(links, Target::Links(_)),
+            Self::Lose(_) | Self::Write(..) | Self::Read(_) | Self::Advance(..) | Self::Sync(_) => false,
+        }
+    }
+
     /// Its targets, the main one first.
     pub(crate) fn targets(&self) -> Vec<&Target> {
         match self {
-            Self::Elect { candidate, voters } => [candidate].into_iter().chain(voters).collect(),
+            Self::Elect { candidate, voters } | Self::Campaign { candidate, voters } => {
+                [candidate].into_iter().chain(voters).collect()
+            }
             Self::Deliver { links: target, .. }
             | Self::Lose(target)
             | Self::Read(target)
+            | Self::Sync(target)
             | Self::Write(_, target)
             | Self::Advance(_, target) => vec![target],
         }
@@ -98,10 +126,20 @@ impl fmt::Display for StepCommand {
         match self {
             Self::Elect { candidate, voters: None } => write!(f, "elect {candidate}"),
             Self::Elect { candidate, voters: Some(voters) } => write!(f, "elect {candidate} by {voters}"),
-            Self::Deliver { links, trips, until_commit } => {
-                let trips = trips.map(|trips| format!("{trips} ")).unwrap_or_default();
-                write!(f, "deliver {trips}{links}{}", if *until_commit { " until commit" } else { "" })
+            Self::Campaign { candidate, voters: None } => write!(f, "campaign {candidate}"),
+            Self::Campaign { candidate, voters: Some(voters) } => {
+                write!(f, "campaign {candidate} by {voters}")
             }
+            Self::Deliver { links, trips, until } => {
+                let trips = trips.map(|trips| format!("{trips} ")).unwrap_or_default();
+                let until = match until {
+                    None => "",
+                    Some(DeliveryGoal::Commit) => " until commit",
+                    Some(DeliveryGoal::Leader) => " until leader",
+                };
+                write!(f, "deliver {trips}{links}{until}")
+            }
+            Self::Sync(nodes) => write!(f, "sync at {nodes}"),
             Self::Lose(links) => write!(f, "lose {links}"),
             Self::Read(nodes) => write!(f, "read at {nodes}"),
             Self::Write(times, nodes) => write!(f, "write {times} at {nodes}"),

@@ -24,7 +24,9 @@ use evidence::history::NodeId;
 use evidence::text::ParseError;
 use serde::{Deserialize, Serialize};
 
-pub use line::{Condition, ConditionSetting, Expectation, Injection, Instruction, Line, StepCommand};
+pub use line::{
+    Condition, ConditionSetting, DeliveryGoal, Expectation, Injection, Instruction, Line, StepCommand,
+};
 pub use parse::{SyntaxError, alternatives};
 
 use sandbox::time::ClockLevel;

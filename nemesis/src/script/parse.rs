@@ -4,8 +4,9 @@
 //! line   = FAULT {":" NAME "=" VALUE} TARGET | "any" [TARGET] | "-" | "heal" {NUMBER} | "wait" amount
 //!        | "until" (CONDITION | [amount] COUNTER ["by" TARGET]) ["within" amount]
 //!        | ("expect" | "assert") COUNTER [(">=" | "<=") NUMBER] ["if" SETTING {"," SETTING}] ["because" TEXT]
-//!        | "elect" TARGET ["by" TARGET] | "deliver" [amount] TARGET ["until commit"] | "lose" TARGET
-//!        | ("write" | "advance") amount "at" TARGET | "read" "at" TARGET
+//!        | ("elect" | "campaign") TARGET ["by" TARGET] | "lose" TARGET
+//!        | "deliver" [amount] TARGET ["until" ("commit" | "leader")]
+//!        | ("write" | "advance") amount "at" TARGET | ("read" | "sync") "at" TARGET
 //!        | "rounds" amount | "crash-point" TARGET | "bare-majority" | "optional" line
 //! amount = NUMBER [".." NUMBER] ["t" | "ms" | "s"]
 //! ```
@@ -23,7 +24,9 @@ use winnow::error::StrContext::Label;
 use winnow::token::{rest, take_till, take_until};
 use winnow::{Parser, Result};
 
-use super::line::{Amount, Condition, ConditionSetting, Expectation, Injection, Line, StepCommand};
+use super::line::{
+    Amount, Condition, ConditionSetting, DeliveryGoal, Expectation, Injection, Line, StepCommand,
+};
 use crate::faults::{self, Params};
 use crate::target::Target;
 
@@ -136,8 +139,9 @@ fn unmarked(input: &mut &str) -> Result<Line> {
         amount(input, Some(1)).map(Line::Rounds)
     } else if keyword(input, "assert") {
         expectation(input, true)
-    } else if let Some(name) =
-        ["elect", "deliver", "lose", "write", "read", "advance"].into_iter().find(|name| keyword(input, name))
+    } else if let Some(name) = ["elect", "campaign", "deliver", "lose", "write", "read", "advance", "sync"]
+        .into_iter()
+        .find(|name| keyword(input, name))
     {
         step_command(input, name)
     } else {
@@ -160,10 +164,18 @@ fn step_command(input: &mut &str, name: &str) -> Result<Line> {
             candidate: nodes(input)?,
             voters: keyword(input, "by").then(|| nodes(input)).transpose()?,
         },
+        "campaign" => StepCommand::Campaign {
+            candidate: nodes(input)?,
+            voters: keyword(input, "by").then(|| nodes(input)).transpose()?,
+        },
         "deliver" => StepCommand::Deliver {
             links: links(input)?,
             trips: None,
-            until_commit: opt(" until commit").parse_next(input)?.is_some(),
+            until: opt(alt((
+                " until commit".value(DeliveryGoal::Commit),
+                " until leader".value(DeliveryGoal::Leader),
+            )))
+            .parse_next(input)?,
         },
         "lose" => StepCommand::Lose(links(input)?),
         _ => {
@@ -171,6 +183,7 @@ fn step_command(input: &mut &str, name: &str) -> Result<Line> {
             match name {
                 "write" => StepCommand::Write(0, nodes(input)?),
                 "read" => StepCommand::Read(nodes(input)?),
+                "sync" => StepCommand::Sync(nodes(input)?),
                 _ => StepCommand::Advance(0, nodes(input)?),
             }
         }

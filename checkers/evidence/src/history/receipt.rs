@@ -52,6 +52,9 @@ pub struct Observation {
     pub node: Option<NodeId>,
     /// The observed value.
     pub seen: String,
+    /// For a [step](Source::Step): how long before the end of this receipt it began.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub age_ns: Option<u64>,
 }
 
 /// Where an observation comes from.
@@ -66,7 +69,9 @@ pub enum Source {
     Trigger,
     /// A condition for which a scenario has waited.
     Until,
-    /// A condition for which a scenario has waited in vain.
+    /// What a step command has done, in words. The subject is the command.
+    Step,
+    /// A condition for which a scenario has waited in vain. Or why a step command, the subject, has failed.
     Expired,
     /// Like `Expired`, for a wait or a step command that is optional.
     Waived,
@@ -113,6 +118,8 @@ pub enum Source {
     DiskJournal,
     /// What the faulty disk discarded in a power loss. The subject is the path of the file.
     DiskLoss,
+    /// A power loss has kept some of the unsynced data of a file, but not all.
+    TornFile,
     /// A faulty disk on which its node has never stored anything.
     UnusedDisk,
     /// The members that the nodes report.
@@ -128,7 +135,7 @@ pub enum Source {
 impl Source {
     /// Returns an observation from this source.
     pub fn saw(self, seen: impl Into<String>) -> Observation {
-        Observation { source: self, subject: String::new(), node: None, seen: seen.into() }
+        Observation { source: self, subject: String::new(), node: None, seen: seen.into(), age_ns: None }
     }
 
     /// Whether the source is a probe, whose result does not depend on the system under test.
@@ -157,6 +164,7 @@ impl Observation {
             Source::Params => "params",
             Source::Trigger => "trigger",
             Source::Until => "until",
+            Source::Step => "step",
             Source::Expired => "expired",
             Source::Waived => "expired (optional)",
             Source::Failover => "failover",
@@ -174,7 +182,7 @@ impl Observation {
             Source::DiskProbe => "probe on the disk",
             Source::TcpInfo => "TCP_INFO of a new connection",
             Source::Mount => "files through the mount",
-            Source::DiskJournal | Source::DiskLoss | Source::UnusedDisk => "disk journal",
+            Source::DiskJournal | Source::DiskLoss | Source::TornFile | Source::UnusedDisk => "disk journal",
             Source::MemberList => "members",
             Source::Response => "response",
             Source::Traces => "traces",

@@ -32,6 +32,8 @@ pub enum Observable {
     Candidate,
     /// A node requests PreVotes.
     PreCandidate,
+    /// A node votes for another. The log of either the voter or the candidate may show this.
+    Vote,
     /// A candidate receives a vote.
     VoteReceived,
     /// A node grants a PreVote. The log of either the voter or the candidate may show this.
@@ -71,6 +73,7 @@ impl Observable {
             Self::ExactTimers => "`settings.exact_timers`",
             Self::Candidate => "`leader.candidate`",
             Self::PreCandidate => "`leader.pre_candidate`",
+            Self::Vote => "`leader.vote_granted` (or `vote_received`)",
             Self::VoteReceived => "`leader.vote_received`",
             Self::PreVoteGranted => "`leader.pre_vote_granted` (or `pre_vote_received`)",
             Self::PreVoteRefused => "`leader.pre_vote_refused`",

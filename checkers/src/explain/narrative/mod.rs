@@ -25,7 +25,7 @@ use std::fmt;
 
 use evidence::Evidence;
 use evidence::disturbance::{Disturbance, start_of_ending, until_healed};
-use evidence::history::{NodeId, RunStage, Time};
+use evidence::history::{Event, NodeId, RunStage, Source, Time};
 use evidence::receipts::read_in_ending;
 use evidence::text::plain::message;
 use evidence::text::wording::{Wording, Wordings};
@@ -59,6 +59,8 @@ pub enum Topic {
     Fault(usize),
     /// The heal of the fault with this number.
     Heal(usize),
+    /// A step command of the scenario.
+    Step,
     /// An event that belongs to the proof of a violation.
     Proof,
     /// The proof of a violation is complete.
@@ -157,6 +159,9 @@ pub fn all(
         return Vec::new();
     }
     let mut lines = events(evidence, &timed_faults(evidence, wordings));
+    if !failures.is_empty() {
+        lines.extend(steps(evidence));
+    }
     // Without other events, these lines would only repeat the proof that every report has.
     if let Some(shown) = shown
         && !lines.is_empty()
@@ -178,7 +183,8 @@ pub fn story(
 ) -> Vec<StoryLine> {
     let mut lines = all(evidence, wordings, failures, shown);
     let ending = summarize_ending(evidence, &mut lines);
-    let events = lines.iter().filter(|line| !matches!(line.topic, Topic::Part | Topic::Proof)).count();
+    let is_event = |line: &&Line| !matches!(line.topic, Topic::Part | Topic::Step | Topic::Proof);
+    let events = lines.iter().filter(is_event).count();
     if events <= EVENTS_MAX || evidence.expectations.is_told_in_full {
         return lines.iter().map(StoryLine::from).chain(ending).collect();
     }
@@ -254,6 +260,18 @@ fn events(evidence: &Evidence, faults: &[TimedFault]) -> Vec<Line> {
         lines.extend(nodes.lines(stretch));
     }
     lines.extend(service::outages(evidence, start, end));
+    lines
+}
+
+/// Returns a line for each step command. They are many, and explain only why something went wrong.
+fn steps(evidence: &Evidence) -> Vec<Line> {
+    let mut lines = Vec::new();
+    for (_, event) in evidence.history.incidents() {
+        let Event::Fault { time, receipt, .. } = event else { continue };
+        for step in receipt.evidence.iter().filter(|seen| seen.source == Source::Step) {
+            lines.push(Line::new(time.saturating_sub(step.age_ns.unwrap_or(0)), Topic::Step, &step.seen));
+        }
+    }
     lines
 }
 

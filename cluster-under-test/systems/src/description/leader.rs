@@ -228,6 +228,7 @@ impl Description {
         let shown = [
             (Observable::Candidate, table.candidate.is_some()),
             (Observable::PreCandidate, table.pre_candidate.is_some()),
+            (Observable::Vote, table.vote_granted.is_some() || table.vote_received.is_some()),
             (Observable::VoteReceived, table.vote_received.is_some()),
             (
                 Observable::PreVoteGranted,

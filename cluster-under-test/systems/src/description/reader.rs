@@ -380,9 +380,12 @@ impl LogReader {
             events.push(TraceEvent::PreVoteReceived { from });
         }
         if let Some(groups) = find(&table.vote_granted) {
+            // A vote often begins a new term, which no earlier line has shown.
+            let has_term = term_in(&groups, false).is_some() || find(&table.term).is_some();
             // The line of a campaign already stands for the node's own vote.
             if let Some(candidate) = self.candidate_in(&groups)
                 && candidate != self.node.id
+                && has_term
             {
                 events.push(TraceEvent::Vote { term: term_of(&groups), candidate });
             }

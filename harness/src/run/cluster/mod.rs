@@ -177,9 +177,9 @@ impl RunningCluster {
             failpoints: FailpointFiles::new(&specs, &nodes, &exits),
             membership: MemberRequests::new(&specs, &nodes, &exits, &next_starts, removals),
             maintenance: MaintenanceRequests::new(&specs, &next_starts, run),
-            steps: step_controller
-                .as_ref()
-                .map(|controller| StepCommands::new(plan, &specs, &network, &clocks, &observer, controller)),
+            steps: step_controller.as_ref().map(|controller| {
+                StepCommands::new(plan, &specs, &network, &clocks, &disks, &observer, controller)
+            }),
             paused_clients: PausedClients::default(),
             wanted_requests: Arc::default(),
             supervisor: Arc::new(Supervisor::new(specs.ids(), &nodes, &exits, &errors, &shortages, &clocks)),

@@ -7,12 +7,13 @@ use evidence::Observable;
 use evidence::history::NodeId;
 use evidence::timeline::NodeState;
 use nemesis::cluster::{Request, StepControl};
-use sandbox::net::{Link, Network};
+use sandbox::net::{Endpoint, Link, Network};
 use sandbox::time::Clock;
-use sandbox::time::stepper::{ThreadCommand, ThreadReport};
+use sandbox::time::stepper::{self, ThreadCommand, ThreadReport};
 use systems::Action;
 
 use super::clocks::NodeClocks;
+use super::disks::NodeDisks;
 use super::specs::NodeSpecs;
 use crate::plan::Plan;
 use crate::run::observer::Observer;
@@ -23,6 +24,7 @@ pub(super) struct StepCommands {
     specs: Arc<NodeSpecs>,
     network: Network,
     clocks: Arc<NodeClocks>,
+    disks: NodeDisks,
     observer: Arc<Observer>,
     controller: Arc<StepController>,
     relies_on_clocks: bool,
@@ -36,6 +38,7 @@ impl StepCommands {
         specs: &Arc<NodeSpecs>,
         network: &Network,
         clocks: &Arc<NodeClocks>,
+        disks: &NodeDisks,
         observer: &Arc<Observer>,
         controller: &Arc<StepController>,
     ) -> Self {
@@ -43,6 +46,7 @@ impl StepCommands {
             specs: Arc::clone(specs),
             network: network.clone(),
             clocks: Arc::clone(clocks),
+            disks: disks.clone(),
             observer: Arc::clone(observer),
             controller: Arc::clone(controller),
             relies_on_clocks: plan.expectations.relies_on_clocks,
@@ -70,8 +74,11 @@ impl StepControl for StepCommands {
         waiting.due.map_or(0, |_| waiting.segments)
     }
 
-    fn deliver(&self, link: Link, all: bool) {
+    fn deliver(&self, link: Link, all: bool) -> bool {
+        let Endpoint::Node(receiver) = link.to else { return false };
+        let runs = stepper::runs(receiver.0.into());
         self.controller.deliver(link, all);
+        stepper::runs(receiver.0.into()) != runs
     }
 
     fn lose(&self, link: Link) {
@@ -83,7 +90,7 @@ impl StepControl for StepCommands {
         // Advancing one node alone is clock drift. A system that relies on clocks need not tolerate that. And
         // under a clock fault, it would spoil the receipt, which compares the clock with the effect of the
         // fault alone. So then time passes for all nodes.
-        let is_for_all = self.relies_on_clocks || clock.is_skewed(Clock::Monotonic);
+        let is_for_all = self.relies_on_clocks || Clock::ALL.into_iter().any(|kind| clock.is_skewed(kind));
         if is_for_all {
             std::thread::sleep(time);
         } else {
@@ -108,19 +115,25 @@ impl StepControl for StepCommands {
         self.observer.refresh(node).0
     }
 
-    fn timeouts(&self, node: NodeId) -> u64 {
-        self.observer.counts().get("timeouts", Some(node))
+    fn sync(&self, node: NodeId) -> bool {
+        self.disks.get(node).is_none_or(|disk| disk.sync().is_ok())
     }
 
     fn committed(&self, node: NodeId) -> Option<u64> {
-        let counts = self.observer.counts();
         match self.specs.system_of(node).action(Action::Status) {
-            _ if self.shows_entries => Some(counts.get("commits", Some(node))),
+            _ if self.shows_entries => Some(self.observer.counts().get("commits", Some(node))),
             Some(file) => self
                 .observer
                 .ask(node, &|| file.status(self.specs.of(node)).ok())
                 .and_then(|status| status.commit.or(status.applied)),
-            None => Some(counts.last_write_request),
+            None => {
+                // Only an acknowledged write shows a commit, so let the node's responses reach its clients.
+                let to_clients = Link::new(node, Endpoint::Harness);
+                if self.waiting(to_clients) > 0 {
+                    self.controller.deliver(to_clients, true);
+                }
+                Some(self.observer.counts().last_write_request)
+            }
         }
     }
 }

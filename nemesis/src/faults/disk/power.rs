@@ -14,7 +14,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use evidence::history::NodeId;
-use evidence::history::Source::{DiskJournal, DiskLoss, File, Mount};
+use evidence::history::Source::{DiskJournal, DiskLoss, File, Mount, TornFile};
 use evidence::text::wording::{Remark, Wording};
 use sandbox::disk::{DiskAction, DiskOperation, DiskRule, FaultyDisk, FileId, Losses, Mode, Unsynced};
 use sandbox::net::Resets;
@@ -236,6 +236,9 @@ pub(super) fn lose_power(
     } else {
         changed.values().cloned().collect::<Vec<_>>().join("; ")
     };
+    if !changed.is_empty() && losses.files.iter().any(|file| file.torn > 0) {
+        cx.proof.note(TornFile.saw("only a part of the unsynced data has survived").on(node));
+    }
     let shown = agrees(&*disk, &losses, &changed.into_keys().collect(), &after);
     cx.proof.require(shown, Mount.saw(seen).on(node));
     if losses.is_empty() {
@@ -245,7 +248,7 @@ pub(super) fn lose_power(
         cx.active.lost_unsynced.insert(node);
     }
     if disk.was_synced_after_boot() {
-        let seen = "the harness had synced all files after the boot, as `node.sync_after_boot` asks";
+        let seen = "the harness had synced all files once, for `node.sync_after_boot` or the step `sync`";
         cx.proof.note(DiskJournal.saw(seen).on(node));
     }
     if !losses.by_strict_mode.is_empty() {

@@ -141,8 +141,7 @@ impl NodeClock {
         self.restart_waits()
     }
 
-    /// In a stepped run, lets this time pass on the MONOTONIC clock of this node only. An active skew still
-    /// applies.
+    /// In a stepped run, lets this time pass on the clocks of this node only. An active skew still applies.
     pub fn advance(&self, time: Duration) {
         stepper::advance(&self.page, time);
     }

@@ -250,9 +250,14 @@ impl Page {
         Some(TimeMapping { base_real_ns: now_ns(id).ok()? - 1_000_000_000, base_fake_ns, rate: 0 })
     }
 
-    /// Moves MONOTONIC as if this time had passed at its current rate.
+    /// Moves both clocks of a stepped run as if this time had passed at their current rates.
     pub(crate) fn run_ahead(&self, time_ns: i64) {
         let Some(now) = self.stepped_ns(libc::CLOCK_MONOTONIC) else { return };
+        // This is no skew, which a heal would take back. The unskewed MONOTONIC must stay as it is, because
+        // it dates the lines of the node's log.
+        for &id in Clock::Realtime.ids() {
+            self.layout().entries[id as usize].origin_ns.fetch_add(time_ns, Ordering::Relaxed);
+        }
         let mapping = self.mapping(libc::CLOCK_MONOTONIC).unwrap_or(TimeMapping::identity(now));
         self.change(Clock::Monotonic, mapping.fake_ns(now + time_ns) - mapping.fake_ns(now), mapping.rate);
     }

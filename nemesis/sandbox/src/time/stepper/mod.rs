@@ -297,7 +297,7 @@ pub fn runs(node: usize) -> u64 {
     PAGES.get().map_or(0, |pages| pages[node].runs().load(Ordering::Relaxed))
 }
 
-/// Lets this time pass on the MONOTONIC clock of one node only, from timeout to timeout. Returns when the run
+/// Lets this time pass on the clocks of one node only, from timeout to timeout. Returns when the run
 /// is idle again.
 pub(super) fn advance(page: &Page, time: Duration) {
     StepperRequest::Advance { machine: page.machine, ticks: time.as_millis() as i64 }.send();

@@ -141,9 +141,7 @@ impl SteppedTimers {
     pub(super) fn continue_solo(&mut self, table: &ThreadTable, tracers: &[Tracer]) -> Option<PendingTimer> {
         let (machine, left) = self.solo.take()?;
         let tracer = &tracers[machine];
-        let mut own = deadlines(tracer, table);
-        own.retain(|deadline| Clock::Monotonic.ids().contains(&deadline.clock));
-        let next = earliest(&own, &tracer.page).filter(|timer| timer.ticks <= left);
+        let next = earliest(&deadlines(tracer, table), &tracer.page).filter(|timer| timer.ticks <= left);
         let ticks = match next {
             None => left,
             Some(PendingTimer { ticks: 0, .. }) => 0,
