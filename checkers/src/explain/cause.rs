@@ -12,8 +12,7 @@ use evidence::text::{names, seconds};
 use crate::finding::{Finding, Verdict, Violation};
 
 /// Adds a likely cause to each invalid finding if it depends on an update that a client of a described system
-/// called failed, or if an earlier power loss with `mode=strict` removed directory entries that common file
-/// systems keep.
+/// called failed, or if an earlier power loss with `mode=strict` removed what ext4 keeps.
 pub(crate) fn add(evidence: &Evidence, findings: &mut [Finding]) {
     if findings.iter().all(|finding| finding.verdict() != Verdict::Invalid) {
         return;
@@ -73,7 +72,7 @@ fn refusal(history: &History, violation: &Violation) -> Option<String> {
 fn strict_mode_cause(fault: &Disturbance) -> String {
     let nodes = fault.effect.lost_by_strict_mode.iter().copied().collect::<Vec<_>>();
     format!(
-        "note: {} with mode=strict at {} removed directory entries of synced files on {}. ext4, XFS and btrfs keep \
+        "note: {} with mode=strict at {} removed unsynced names or data on {}. ext4 keeps \
          them; repeat the run with mode=ext4",
         fault.fault,
         seconds(fault.began),

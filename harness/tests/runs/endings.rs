@@ -29,6 +29,7 @@ fn the_tour_shows_that_each_node_has_rejoined_and_reads_each_replica() {
     let text = checkout.run(0, TEST);
     assert_contains(&text, &["a returning node deposes no leader (", "after the faults (3 nodes)"]);
     assert_contains(&text, &["leader-returns:", "was killed", "was paused", "led in turn, and every key"]);
+    assert_contains(&text, &["suite raft --system kv.toml"]);
     assert!(!has_done_harm(&checkout));
 
     // One follows each of the six parts, and each of the three turns of the ending.
@@ -144,7 +145,9 @@ fn the_old_leader_returns_with_a_workload_that_reads_first_or_never(workload: &s
 }
 
 /// The correct variants, each with a form of description that shows enough of it.
-const CORRECT: [&str; 7] = [
+const CORRECT: [&str; 9] = [
+    "calls three-patterns",
+    "handshake three-patterns",
     "correct three-patterns",
     "backoff three-patterns",
     "channel three-patterns",

@@ -19,6 +19,7 @@ mod fallback;
 mod lifecycle;
 mod like_linux;
 mod mutants;
+mod raft_rules;
 mod readme;
 mod scenarios;
 mod stepped;

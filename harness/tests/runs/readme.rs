@@ -1,4 +1,4 @@
-//! The four cases with which the README opens, and the shrinking of its failure. The gate reads their stories
+//! The cases with which the README opens, and the shrinking of its failure. The gate reads their stories
 //! from simulated runs, and the second tier runs the commands of the README.
 
 use std::process::Stdio;
@@ -105,9 +105,10 @@ fn the_commands_that_open_the_readme_show_their_cases() {
         std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../README.md")).expect("the README");
     let mut commands = readme.lines().filter_map(|line| line.strip_prefix("$ harness "));
     let checkout = Checkout::new();
-    let mut run = |status| checkout.run(status, commands.next().expect("the README has four commands"));
+    let mut run = |status| checkout.run(status, commands.next().expect("the README has five commands"));
     assert_in_order(&run(0), &LEADER_RETURNS);
     assert_in_order(&run(0), &[&WITHOUT_PRE_VOTE[..], &WITH_PRE_VOTE].concat());
+    assert_in_order(&run(0), &["VALID", "rules held"]);
     assert_in_order(&run(1), &["the clock of the leader n", "ran at", "INVALID  stale read"]);
     assert_in_order(&run(1), &["already led the same term", "INVALID", "two leaders in one term", "origin"]);
 }

@@ -57,8 +57,8 @@ pub struct FaultEffect {
     /// Nodes that lost data which they had written but not synced.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub lost_unsynced: BTreeSet<NodeId>,
-    /// Nodes that lost directory entries because the fault was set to `mode=strict`. The file systems ext4,
-    /// XFS and btrfs would have kept these directory entries.
+    /// Nodes that lost directory entries or data because the fault was set to `mode=strict`. ext4 would have
+    /// kept them.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub lost_by_strict_mode: BTreeSet<NodeId>,
     /// Nodes whose disks were wiped.

@@ -253,6 +253,10 @@ fn events(evidence: &Evidence, faults: &[TimedFault]) -> Vec<Line> {
             current_part = part;
         }
         lines.extend(faults::lines(evidence, faults, number, &nodes));
+        for node in &fault.effect.lost_by_strict_mode {
+            let text = format!("{node} lost data only on this strict disk; ext4 would have kept it");
+            lines.push(Line::new(*from, Topic::Damage, text));
+        }
     }
     // The reader must know who led at first, but not how many attempts that took.
     lines.extend(nodes.leaderships(&(0..cuts[0])));

@@ -46,7 +46,8 @@ pub struct Losses {
     pub names_gone: Vec<String>,
     /// Names that reappeared because their removal was not synced.
     pub names_back: Vec<String>,
-    /// The names in `names_gone` and `names_back` that would not have changed with [`Mode::Ext4`].
+    /// The names in `names_gone` and `names_back` that would not have changed with [`Mode::Ext4`], and the
+    /// `files` that would have lost less.
     pub by_strict_mode: Vec<String>,
 }
 
@@ -132,6 +133,9 @@ impl Tree {
                     let Some(path) = before.get(number).or(path_after) else { continue };
                     let pages = volatile.differing(durable).len();
                     if pages > 0 || volatile.size() != durable.size() {
+                        if mode == Mode::Strict && inode.written_back.is_some() {
+                            losses.by_strict_mode.push(path.clone());
+                        }
                         losses.files.push(FileLoss {
                             file: FileId(*number),
                             path: path.clone(),

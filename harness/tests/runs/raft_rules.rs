@@ -1,0 +1,99 @@
+//! The suite `raft`, and the step commands that it relies on, on a store that logs only terms and roles.
+
+use nemesis::faults::Needs;
+use test_runner::require;
+
+use crate::support::{Checkout, add_switches, assert_contains, require_exactness, with_ordinary};
+
+const SUITE: &str = "suite raft --system kv.toml --election-timeout 500ms --jobs 1 --shrink-budget 0";
+
+/// An entry of the suite, a text of `kv.py`, and a replacement that breaks the rule of that entry.
+const MUTATIONS: [(&str, &str, &str); 12] = [
+    ("one-vote", "self.storage.vote in (None, peer) and ", ""),
+    ("shorter-log", "(None, peer) and position >= self.last_position()", "(None, peer)"),
+    ("repeated-append", "if not self.has_entry(index, Entry(*entry)):", "if True:"),
+    ("newer-conflict", "self.log[previous].term != previous_term", "self.log[previous].term < previous_term"),
+    ("own-vote", "self.term + 1, self.address)", "self.term + 1, None)"),
+    ("older-log", "[self.log[-1].term, len(self.log) - 1]", "[len(self.log) - 1]"),
+    ("half", "(len(peers) + 1) > len", "(len(peers) + 1) >= len"),
+    ("late-append", "if term < self.term:", "if False:"),
+    ("older-conflict", "self.commit(min(commit_index, matched))", "self.commit(min(commit_index, len(self.log) - 1))"),
+    ("own-term-commit", " and self.log[candidate].term == self.term", ""),
+    ("durable-vote", "self.storage.save_term(self.term, peer)", "self.storage.vote = peer"),
+    ("leads-again", "self.match_index = dict.fromkeys(self.peers, 0)", "self.match_index = dict.fromkeys(self.peers, 0) | self.match_index"),
+];
+/// The gate tries this many of them.
+const IN_THE_GATE: usize = 4;
+
+fn assert_breaks_its_rule(entry: &str) {
+    require_exactness();
+    require(Needs::Disks);
+    let (_, old, new) = MUTATIONS.iter().find(|(known, ..)| *known == entry).expect(entry);
+    let checkout = with_ordinary("correct");
+    checkout.edit("kv.py", old, new);
+    let summary = checkout.json(1, &format!("{SUITE} {entry}"));
+    assert_eq!(summary["cases"][0]["rules"][0]["state"], "broken", "{}", summary["cases"][0]["rules"]);
+}
+
+#[apply(case)]
+#[each(MUTATIONS[..IN_THE_GATE].iter().map(|(entry, ..)| *entry))]
+fn a_mutant_breaks_its_rule(entry: &str) {
+    assert_breaks_its_rule(entry);
+}
+
+#[apply(case)]
+#[ignore = "a sweep over bugs"]
+#[each(MUTATIONS[IN_THE_GATE..].iter().map(|(entry, ..)| *entry))]
+fn a_further_mutant_breaks_its_rule(entry: &str) {
+    assert_breaks_its_rule(entry);
+}
+
+#[apply(case)]
+fn a_broken_rule_comes_with_its_steps_and_says_if_it_needs_the_strict_disk() {
+    require_exactness();
+    require(Needs::Disks);
+    let checkout = with_ordinary("correct");
+    checkout.edit("kv.py", "os.fsync(parent)", "pass");
+    let text = checkout.run(1, &format!("{SUITE} durable-entries"));
+    assert_contains(&text, &["breaks the rule “entries are on disk", "harness replay"]);
+    assert_contains(&text, &["were delivered until a commit", "ext4 would have kept it"]);
+}
+
+#[apply(case)]
+#[each(["calls", "handshake", "time-of-day"])]
+fn two_candidates_meet_in_one_term_with_any_transport_and_any_clock(variant: &str) {
+    require_exactness();
+    let summary = with_ordinary(variant).json(0, &format!("{SUITE} own-vote"));
+    assert_eq!(summary["cases"][0]["rules"][0]["state"], "held");
+}
+
+#[apply(case)]
+fn a_failed_step_says_what_it_saw() {
+    require(Needs::Steps);
+    let checkout = with_ordinary("correct");
+    let failure = |steps: &str| {
+        checkout.write_steps(3, &format!("hold all; deliver all; elect n1; deliver all; {steps}"));
+        checkout.run(2, "test --system kv.toml --scenario ./steps.toml --rate 5 --seed 1");
+        checkout.finding("coverage")["summary"].to_string()
+    };
+    let outdated = failure("write 1 at n1; deliver n1<->n3 until commit; elect n2 by n3");
+    assert_contains(&outdated, &["the step `elect n2 by n3` failed: n2 did not win", "n2 was in term"]);
+    assert_contains(&failure("deliver n2->n3"), &["no message waited for n3"]);
+}
+
+#[apply(case)]
+fn without_stepping_the_suite_runs_what_it_can() {
+    let text = Checkout::new().run(0, "suite raft one-vote half all-restart --mode real-time --election-timeout 300ms");
+    assert_contains(&text, &["1 rule held, 2 not checkable", "needs a stepped run"]);
+}
+
+#[apply(case)]
+#[ignore = "many runs"]
+#[each(["correct on", "correct off", "calls on", "calls off", "handshake on", "channel on"])]
+fn a_correct_store_passes(case: &str) {
+    require_exactness();
+    let (variant, pre_vote) = case.split_once(' ').expect("two words");
+    let checkout = with_ordinary(variant);
+    add_switches(&checkout);
+    checkout.run(0, &format!("{SUITE} --pre-vote {pre_vote}"));
+}
