@@ -242,6 +242,9 @@ pub(super) fn calibrate(
     Ok(failed)
 }
 
+/// If more rules than these have the same obstacle, only the report names them.
+const RULES_NAMED_MAX: usize = 3;
+
 /// Prints and journals the rules that no run can confirm, grouped by what they lack.
 fn announce_uncheckable(cases: &[PreparedCase], journal: &SeriesJournal) -> Result<()> {
     let mut by_reason = BTreeMap::<_, BTreeSet<_>>::new();
@@ -254,9 +257,14 @@ fn announce_uncheckable(cases: &[PreparedCase], journal: &SeriesJournal) -> Resu
         }
     }
     for (reason, rules) in &by_reason {
-        print_labelled("left out", &format!("{}: {reason}", joined(&Vec::from_iter(rules), ", ")));
+        let named = match rules.len() {
+            ..=RULES_NAMED_MAX => joined(&Vec::from_iter(rules), ", "),
+            many => format!("{many} rules"),
+        };
+        print_labelled("left out", &format!("{named}: {reason}"));
     }
-    if !by_reason.is_empty() {
+    // If its scenario can run, a rule lacks only evidence.
+    if cases.iter().any(|case| case.planner.is_ok() && !case.uncheckable.is_empty()) {
         print_labelled("help", "docs/own-system.md lists the log lines that the rules need");
     }
     Ok(())

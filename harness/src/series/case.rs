@@ -188,7 +188,8 @@ impl PreparedCase {
                     Some("it needs `settings.election_ms`".to_owned())
                 }
                 Ok(plan) => rule.why_uncheckable(&plan.expectations),
-                Err(error) => Some(error.message.clone()),
+                // Without the name of the scenario, so that rules with the same obstacle share one line.
+                Err(error) => Some(error.bare_message.as_ref().unwrap_or(&error.message).clone()),
             };
             self.uncheckable.extend(reason.map(|reason| (rule.about.clone(), reason)));
         }

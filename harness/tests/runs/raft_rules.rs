@@ -17,10 +17,18 @@ const MUTATIONS: [(&str, &str, &str); 12] = [
     ("older-log", "[self.log[-1].term, len(self.log) - 1]", "[len(self.log) - 1]"),
     ("half", "(len(peers) + 1) > len", "(len(peers) + 1) >= len"),
     ("late-append", "if term < self.term:", "if False:"),
-    ("older-conflict", "self.commit(min(commit_index, matched))", "self.commit(min(commit_index, len(self.log) - 1))"),
+    (
+        "older-conflict",
+        "self.commit(min(commit_index, matched))",
+        "self.commit(min(commit_index, len(self.log) - 1))",
+    ),
     ("own-term-commit", " and self.log[candidate].term == self.term", ""),
     ("durable-vote", "self.storage.save_term(self.term, peer)", "self.storage.vote = peer"),
-    ("leads-again", "self.match_index = dict.fromkeys(self.peers, 0)", "self.match_index = dict.fromkeys(self.peers, 0) | self.match_index"),
+    (
+        "leads-again",
+        "self.match_index = dict.fromkeys(self.peers, 0)",
+        "self.match_index = dict.fromkeys(self.peers, 0) | self.match_index",
+    ),
 ];
 /// The gate tries this many of them.
 const IN_THE_GATE: usize = 4;
@@ -83,8 +91,11 @@ fn a_failed_step_says_what_it_saw() {
 
 #[apply(case)]
 fn without_stepping_the_suite_runs_what_it_can() {
-    let text = Checkout::new().run(0, "suite raft one-vote half all-restart --mode real-time --election-timeout 300ms");
-    assert_contains(&text, &["1 rule held, 2 not checkable", "needs a stepped run"]);
+    let text = Checkout::new().run(
+        0,
+        "suite raft one-vote own-vote half minority all-restart --mode real-time --election-timeout 300ms",
+    );
+    assert_contains(&text, &["1 rule held, 4 not checkable", "left out 4 rules: "]);
 }
 
 #[apply(case)]

@@ -44,7 +44,7 @@ pub(super) enum StepFailure {
     NotStepped,
     #[error("{candidate} did not win, {}; in the end, {states}", answers(*.was_answered))]
     NotElected { candidate: NodeId, was_answered: bool, states: States },
-    #[error("{candidate} did not begin term {term}, {}; in the end, {states}", answers(*.was_answered))]
+    #[error("no log showed {candidate} as the first in term {term}, {}; in the end, {states}", answers(*.was_answered))]
     NoCampaign { candidate: NodeId, term: Term, was_answered: bool, states: States },
     #[error("no node won; in the end, {0}")]
     NoWinner(States),
@@ -325,7 +325,8 @@ impl StepDriver<'_> {
         unreached.first().map_or(Ok(()), |&node| Err(StepFailure::NothingArrived(node)))
     }
 
-    /// Delivers until the next commit of the leader among `nodes`.
+    /// Delivers until the leader among `nodes` acknowledges the last write of the script. If it owes none,
+    /// delivers until its next commit, which only a status or a trace shows.
     pub(super) fn deliver_until_commit(
         &self,
         nodes: &[NodeId],
@@ -333,12 +334,21 @@ impl StepDriver<'_> {
         trips: Option<u64>,
     ) -> Result<(), StepFailure> {
         let leader = self.leader_among(nodes).ok_or_else(|| StepFailure::NoLeader(self.states(nodes)))?;
-        let before = self.steps.committed(leader).ok_or(StepFailure::NoCommit(leader))?;
+        let term = self.steps.state(leader).term;
+        // The next commit could be that of an earlier request of the workload.
+        let owes_write = self.steps.owes_write(leader);
+        let before = self.steps.committed(leader);
         // `!=` also ends the command if the leader stops reporting its status, because each later query would
         // take a whole timeout.
-        let goal = Goal { watched: &[leader], is_reached: &|| self.steps.committed(leader) != Some(before) };
+        let is_over = || {
+            if owes_write { !self.steps.owes_write(leader) } else { self.steps.committed(leader) != before }
+        };
+        let goal = Goal { watched: &[leader], is_reached: &is_over };
         self.round_trips(links, trips, goal, Some((leader, self.election_ms / self.heartbeat_ms)));
-        if self.steps.committed(leader) > Some(before) { Ok(()) } else { Err(StepFailure::NoCommit(leader)) }
+        let has_committed = is_over()
+            && self.steps.state(leader).term == term
+            && (owes_write || self.steps.committed(leader) > before);
+        if has_committed { Ok(()) } else { Err(StepFailure::NoCommit(leader)) }
     }
 
     /// Delivers until one of `nodes` wins an election.

@@ -60,6 +60,10 @@ pub trait StepControl {
     /// Makes all that the node has written so far durable. Returns whether that has succeeded.
     fn sync(&self, node: NodeId) -> bool;
 
-    /// A number that rises when the node commits; `None` if the node does not answer.
+    /// Whether the last [write](Self::request) went to this node in its current term, and neither it nor a
+    /// later one has been acknowledged.
+    fn owes_write(&self, node: NodeId) -> bool;
+
+    /// A number that rises when the node commits; `None` if it does not answer, or shows no commits.
     fn committed(&self, node: NodeId) -> Option<u64>;
 }

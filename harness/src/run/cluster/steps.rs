@@ -4,9 +4,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use evidence::Observable;
-use evidence::history::NodeId;
+use evidence::history::trace::Term;
+use evidence::history::{NodeId, Time};
 use evidence::timeline::NodeState;
 use nemesis::cluster::{Request, StepControl};
+use parking_lot::Mutex;
 use sandbox::net::{Endpoint, Link, Network};
 use sandbox::time::Clock;
 use sandbox::time::stepper::{self, ThreadCommand, ThreadReport};
@@ -30,6 +32,16 @@ pub(super) struct StepCommands {
     relies_on_clocks: bool,
     /// Whether the traces contain the entries of the Raft log.
     shows_entries: bool,
+    last_write: Arc<Mutex<Option<ScriptedWrite>>>,
+}
+
+/// A write that a script has sent to a node in this term.
+#[derive(Clone, Copy)]
+struct ScriptedWrite {
+    node: NodeId,
+    term: Term,
+    /// It was invoked after this time.
+    after: Time,
 }
 
 impl StepCommands {
@@ -49,6 +61,7 @@ impl StepCommands {
             disks: disks.clone(),
             observer: Arc::clone(observer),
             controller: Arc::clone(controller),
+            last_write: Arc::default(),
             relies_on_clocks: plan.expectations.relies_on_clocks,
             shows_entries: plan.expectations.shown.contains(Observable::Entry),
         }
@@ -100,6 +113,14 @@ impl StepControl for StepCommands {
     }
 
     fn request(&self, node: NodeId, request: Request) {
+        if matches!(request, Request::Write) {
+            let write = ScriptedWrite {
+                node,
+                term: self.observer.refresh(node).0.term,
+                after: self.observer.counts().now,
+            };
+            *self.last_write.lock() = Some(write);
+        }
         self.controller.request(node, request);
     }
 
@@ -119,6 +140,19 @@ impl StepControl for StepCommands {
         self.disks.get(node).is_none_or(|disk| disk.sync().is_ok())
     }
 
+    fn owes_write(&self, node: NodeId) -> bool {
+        let Some(write) = *self.last_write.lock() else { return false };
+        // Responses would otherwise wait for the end of the command.
+        for server in self.specs.ids() {
+            let to_clients = Link::new(server, Endpoint::Harness);
+            if self.waiting(to_clients) > 0 {
+                self.controller.deliver(to_clients, true);
+            }
+        }
+        (write.node, write.term) == (node, self.state(node).term)
+            && self.observer.counts().last_write_request <= write.after
+    }
+
     fn committed(&self, node: NodeId) -> Option<u64> {
         match self.specs.system_of(node).action(Action::Status) {
             _ if self.shows_entries => Some(self.observer.counts().get("commits", Some(node))),
@@ -126,14 +160,7 @@ impl StepControl for StepCommands {
                 .observer
                 .ask(node, &|| file.status(self.specs.of(node)).ok())
                 .and_then(|status| status.commit.or(status.applied)),
-            None => {
-                // Only an acknowledged write shows a commit, so let the node's responses reach its clients.
-                let to_clients = Link::new(node, Endpoint::Harness);
-                if self.waiting(to_clients) > 0 {
-                    self.controller.deliver(to_clients, true);
-                }
-                Some(self.observer.counts().last_write_request)
-            }
+            None => None,
         }
     }
 }
