@@ -57,8 +57,8 @@ fn a_plain_run_is_the_tour_without_what_is_impossible() {
         let scripts = Vec::from_iter(plan.schedule.0.iter().map(|script| &*script.name));
         assert_eq!(scripts, parts, "{options}");
         assert!(all.iter().all(|part| parts.contains(part) || plan.left_out.to_text().contains(part)));
-        // Without a visible leader, each fault lasts for a fixed time.
-        let seconds_max = if plan.system().shows_leader { 35 } else { 40 };
+        // Where no failover can be seen, each fault lasts for a fixed time.
+        let seconds_max = if plan.system().shows_leader && plan.nodes >= 3 { 35 } else { 40 };
         assert!(plan.duration().as_secs() <= seconds_max, "{options}");
     }
 }
