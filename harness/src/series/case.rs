@@ -179,7 +179,8 @@ impl PreparedCase {
         if entry.rules.is_empty() || self.inapplicable.is_some() {
             return;
         }
-        let plan = self.planner().and_then(|planner| planner.plan(entry.seed.unwrap_or_default()));
+        let planner = self.planner.as_ref().map_err(Error::clone);
+        let plan = planner.and_then(|planner| planner.plan(entry.seed.unwrap_or_default()));
         for rule in &entry.rules {
             let reason = match &plan {
                 // The faults of a scenario last for a number of election timeouts. With a guess, no timer may

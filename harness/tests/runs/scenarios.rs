@@ -78,6 +78,7 @@ fn every_named_scenario_is_in_the_search_or_has_a_known_failure() {
     let space: Json = toml::from_str(include_str!("../../suites/scenarios/search.toml")).expect("TOML");
     let mut known: Vec<String> = serde_json::from_value(space["scenarios"].clone()).expect("names");
     known.extend(failing_scenarios(include_str!("../../suites/pre-vote.toml")));
+    known.extend(failing_scenarios(include_str!("../../suites/raft.toml")));
     known.extend(failing_scenarios(include_str!("../../suites/conformance.toml")));
     known.extend(FAILURES.iter().map(|(name, ..)| name.to_string()));
     known.extend(STEPPED_FAILURES.iter().map(|(name, ..)| name.to_string()));

@@ -86,7 +86,7 @@ fn a_move_needs_a_hold_and_a_stepped_run() {
 #[apply(case)]
 fn a_scripted_read_reaches_a_deposed_leader_behind_a_stalled_connection() {
     let checkout = with_moves(
-        "hold all; elect n1; deliver all; elect n2 by n3; hold:connections=busy n2->n1; write 3 at n2; deliver n2+n3; deliver n2->n1; read at n1; heal; wait 3",
+        "hold all; elect n1; deliver all; elect n2 by n3; hold:connections=busy n2->n1; write 3 at n2; deliver n2+n3; optional deliver n2->n1; read at n1; heal; wait 3",
     );
     let test = format!("{BLACK_BOX} --scenario steps.toml --rate 5");
     checkout.run(0, &test);

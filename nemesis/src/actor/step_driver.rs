@@ -343,7 +343,9 @@ impl StepDriver<'_> {
         let is_over = || {
             if owes_write { !self.steps.owes_write(leader) } else { self.steps.committed(leader) != before }
         };
-        let goal = Goal { watched: &[leader], is_reached: &is_over };
+        let watched = [leader];
+        let is_visible = owes_write || before.is_some();
+        let goal = if is_visible { Goal { watched: &watched, is_reached: &is_over } } else { NO_GOAL };
         self.round_trips(links, trips, goal, Some((leader, self.election_ms / self.heartbeat_ms)));
         let has_committed = is_over()
             && self.steps.state(leader).term == term
