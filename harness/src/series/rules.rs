@@ -198,6 +198,8 @@ impl ProtocolRule {
         needed.extend(
             counters.filter_map(|name| Counter::find(name)).flat_map(|counter| counter.needs_in(expected)),
         );
+        // A trace shows all that a status would.
+        needed.retain(|&kind| kind != Observable::Status || !expected.shown.contains(Observable::Entry));
         needed.sort();
         needed.dedup();
         let Some(fields) = expected.shown.lacks(&needed).or_else(|| checker.lacks(expected)) else {

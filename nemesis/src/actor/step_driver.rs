@@ -222,6 +222,11 @@ impl StepDriver<'_> {
                 // A voter may need time to reconnect, or may send its response only at its next tick.
                 heartbeats_left -= 1;
                 self.advance(&silent, self.heartbeat_ms);
+                // One that seeks election itself may have repeated its request meanwhile.
+                silent.retain(|&voter| {
+                    self.seeks_election(voter) && self.steps.waiting(Link::new(voter, candidate)) > 0
+                });
+                self.foil_voters(candidate, &silent);
             }
         }
         was_answered
@@ -264,6 +269,10 @@ impl StepDriver<'_> {
 
     fn leads(&self, node: NodeId) -> bool {
         self.steps.state(node).leads()
+    }
+
+    fn seeks_election(&self, node: NodeId) -> bool {
+        matches!(self.steps.state(node).role, Some(Role::PreCandidate | Role::Candidate))
     }
 
     fn highest_term(&self, nodes: &[NodeId]) -> Term {
