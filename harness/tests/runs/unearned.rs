@@ -4,10 +4,7 @@
 use nemesis::faults::Needs;
 use test_runner::require;
 
-use crate::support::{
-    Checkout, add_switches, assert_contains, column, require_exactness, with_described_ordinary,
-    with_ordinary,
-};
+use crate::support::{Checkout, add_switches, assert_contains, column, require_exactness, with_ordinary};
 
 const TEST: &str = "test --mode stepped --nodes 3 --election-timeout 300ms --rate 20 --seed 1";
 
@@ -122,6 +119,13 @@ fn an_entry_that_cannot_confirm_its_rule_can_still_break_it() {
 fn a_suite_in_which_no_rule_has_held_is_unknown() {
     require_exactness();
     assert_contains(&with_ordinary("correct").run(2, SPLIT_VOTE), &["2 rules not checkable"]);
-    let unstaged = with_described_ordinary("stuck-candidate-with-deadline", "five-patterns");
-    assert_contains(&unstaged.run(2, SPLIT_VOTE), &["2 rules not staged"]);
+    // A remote call expires before its candidate campaigns again.
+    let late_vote = "suite raft late-vote --system kv.toml --jobs 1";
+    assert_contains(&with_ordinary("calls").run(2, late_vote), &["1 rule not staged"]);
+}
+
+#[apply(case)]
+fn a_split_vote_is_staged_although_requests_expire() {
+    require_exactness();
+    with_ordinary("stuck-candidate-with-deadline").run(1, SPLIT_VOTE);
 }
