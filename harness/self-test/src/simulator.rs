@@ -5,8 +5,8 @@ use evidence::{Observable, Tolerance};
 use harness::plan::Planner;
 use harness::plan::consent::Admitted;
 use harness::search::{self, Batch, Search};
-use harness::spec::{Mode, RunKind, RunSpec, Searching};
-use nemesis::faults::{BEFORE, Fault, Params};
+use harness::spec::{RunKind, RunSpec, Searching};
+use nemesis::faults::{BEFORE, Fault, Needs, Params};
 use rand::{RngExt, SeedableRng};
 use rand_pcg::Pcg64Mcg;
 use systems::error::{Error, Result};
@@ -55,8 +55,7 @@ impl Simulator {
         }
         let kind = given.kind(Searching::ByDefault)?;
         let is_search = kind == RunKind::Search;
-        // Virtual time takes the place of real time. Neither a scenario nor the search may ask for steps.
-        let mut spec = RunSpec { mode: Some(Mode::RealTime), ..given.clone() };
+        let mut spec = given.clone();
         spec.rate = spec.rate.or(is_search.then_some(SEARCH_RATE));
         let planner = search::planner(&Admitted::spec(spec, false)?, &kind, check_fault)?;
         let search = is_search.then(|| Search::new(planner.clone())).transpose()?;
@@ -91,6 +90,10 @@ impl Simulator {
         let main = plan.main_workload();
         plan.workload = main.name.to_owned();
         plan.expectations.operation_kinds.retain(|kind| main.operation_kinds.contains(kind));
+        // Step commands leave the clients almost no time. Only a real run makes up for that when it recovers.
+        if plan.schedule.needs(Needs::Steps) {
+            plan.expectations.operation_kinds.clear();
+        }
         // A simulation has no time of day, and its files depend only on its seed.
         plan.date = 0;
         let expected = &mut plan.expectations;

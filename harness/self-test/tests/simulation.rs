@@ -18,7 +18,7 @@ use harness::plan::Plan;
 use harness::report::files::judge_run;
 use harness::results::evidence::read_evidence;
 use harness::search::Coverage;
-use nemesis::faults::FAULTS;
+use nemesis::faults::{FAULTS, Needs};
 use nemesis::script::Instruction;
 use raft_kv::bugs::{self, BUGS, Bug};
 use self_test::matrix::{self, Row, Search, is_alarm};
@@ -79,7 +79,8 @@ fn a_longer_search_is_valid_and_reaches_every_counter_of_events() {
 /// The checker `coverage` fails if the fault was not installed or not healed.
 #[test]
 fn every_fault_can_be_simulated() {
-    for fault in FAULTS.iter().filter(|fault| fault.is_simulated()) {
+    // `hold` makes sense only with step commands, which have their own test.
+    for fault in FAULTS.iter().filter(|fault| fault.is_simulated() && fault.needs != Needs::Steps) {
         let findings = findings(&draw(&format!("--faults {} --time-limit 12 --rate 40", fault.name), 1));
         let is_expected =
             |finding: &Finding| fault.opt_in_reason.is_some() && !finding.summary.contains("took effect");
@@ -102,9 +103,15 @@ fn ramps_and_single_links_are_simulated() {
 
 #[test]
 fn what_cannot_be_simulated_is_refused() {
-    for options in ["--faults new-address", "--tcp congestion=reno", "--system etcd", "--scenario figure-8"] {
+    for options in ["--faults new-address", "--tcp congestion=reno", "--system etcd"] {
         assert!(command(254, &format!("simulate {options}")).contains("cannot be simulated"), "{options}");
     }
+}
+
+#[test]
+fn step_commands_stage_figure_8() {
+    assert_eq!(findings(&draw("--scenario figure-8", 1)), []);
+    assert_ne!(findings(&draw("--scenario figure-8 --bug commit-old-term", 1)), []);
 }
 
 /// A follower used to start again with each new snapshot of its leader.

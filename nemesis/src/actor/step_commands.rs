@@ -97,7 +97,7 @@ impl<I: Injector> Nemesis<'_, I> {
             StepCommand::Deliver { links: Target::Links(_), trips, .. } => {
                 driver.deliver_to_each(nodes, links, trips)?;
             }
-            StepCommand::Deliver { trips, .. } => _ = driver.deliver(nodes, links, trips),
+            StepCommand::Deliver { trips, .. } => driver.deliver(nodes, links, trips),
             StepCommand::Lose(_) => driver.lose(links),
             StepCommand::Write(times, _) => {
                 for &node in &nodes.repeat(times as usize) {

@@ -308,10 +308,14 @@ impl StepDriver<'_> {
         }
     }
 
-    /// Makes `trips` round trips, or by default as many as the nodes need. Returns the nodes that have reacted.
-    pub(super) fn deliver(&self, nodes: &[NodeId], links: &[Link], trips: Option<u64>) -> BTreeSet<NodeId> {
-        let leader = self.leader_among(nodes).map(|leader| (leader, SETTLING_HEARTBEATS));
-        self.round_trips(links, trips, NO_GOAL, leader).receivers()
+    /// Makes `trips` round trips, or by default as many as the nodes need.
+    pub(super) fn deliver(&self, nodes: &[NodeId], links: &[Link], trips: Option<u64>) {
+        self.round_trips(links, trips, NO_GOAL, self.settling(nodes));
+    }
+
+    /// The leader among these nodes, and the heartbeat intervals that it gets in a delivery without a goal.
+    fn settling(&self, nodes: &[NodeId]) -> Option<(NodeId, u64)> {
+        self.leader_among(nodes).map(|leader| (leader, SETTLING_HEARTBEATS))
     }
 
     /// Like [`deliver`](Self::deliver), but each receiver must react to a message. If one has not, a leader
@@ -324,8 +328,10 @@ impl StepDriver<'_> {
     ) -> Result<(), StepFailure> {
         let mut unreached = nodes.to_vec();
         unreached.retain(|&node| links.iter().any(|link| link.to == node.into()));
+        // A node that gets two requests at once may drop its second answer while it dials for the first.
+        let one_by_one = Goal { watched: nodes, ..NO_GOAL };
         for _ in 0..self.election_ms.div_ceil(SETTLING_HEARTBEATS * self.heartbeat_ms) {
-            let receivers = self.deliver(nodes, links, trips);
+            let receivers = self.round_trips(links, trips, one_by_one, self.settling(nodes)).receivers();
             unreached.retain(|node| !receivers.contains(node));
             if unreached.is_empty() || trips.is_some() {
                 break;
@@ -335,7 +341,7 @@ impl StepDriver<'_> {
     }
 
     /// Delivers until the leader among `nodes` acknowledges the last write of the script. If it owes none,
-    /// delivers until its next commit, which only a status or a trace shows.
+    /// delivers until its next commit.
     pub(super) fn deliver_until_commit(
         &self,
         nodes: &[NodeId],
@@ -399,9 +405,13 @@ impl StepDriver<'_> {
         links.sort_by_key(|link| Some(link.from) != leader.map(Endpoint::from));
         let mut delivered = Delivered::default();
         let mut trips_left = trips.unwrap_or(TRIPS_MAX);
-        while trips_left > 0 && !delivered.has_reached_goal {
+        for _ in 0..TRIPS_MAX {
+            if trips_left == 0 || delivered.has_reached_goal {
+                break;
+            }
             if links.iter().any(|&link| self.steps.waiting(link) > 0) {
-                trips_left -= 1;
+                // The end of a connection is no message.
+                trips_left -= u64::from(links.iter().any(|&link| self.steps.has_data(link)));
                 self.deliver_once(&links, goal, &mut delivered);
             } else if heartbeats_left > 0 {
                 heartbeats_left -= 1;

@@ -36,7 +36,7 @@ use super::time_source::TimeSource;
 use crate::Rng;
 use crate::cluster::{
     ActiveFault, Clients, Clocks, Cluster, Disks, Failpoints, Links, Maintenance, Membership, Processes,
-    ReadBack, StepControl,
+    ReadBack, StepControl, StepFaults,
 };
 use crate::faults::{Fault, FaultError, InjectionParams, heal};
 
@@ -127,7 +127,7 @@ impl<'e> Injector for TaskRunner<'_, 'e> {
 
     /// The control over the messages and clocks of a stepped run; `None` in other runs.
     fn steps(&mut self) -> Option<&dyn StepControl> {
-        self.cluster().steps()
+        Some(self.cluster().steps()?)
     }
 
     fn counts(&mut self) -> CounterValues {
@@ -309,7 +309,7 @@ impl Cluster for BorrowedCluster<'_> {
         self.get_mut().clients()
     }
 
-    fn steps(&self) -> Option<&dyn StepControl> {
+    fn steps(&self) -> Option<&dyn StepFaults> {
         self.get().steps()
     }
 

@@ -25,7 +25,7 @@ mod steps;
 pub use active::{ActiveFault, Flip, Paused, Slowed};
 pub(crate) use active::{SkewedClock, Storm};
 pub use maintenance::{Compacted, Maintenance, VersionChange};
-pub use steps::{Request, StepControl};
+pub use steps::{Request, StepControl, StepFaults};
 
 /// Starts, stops and lists the OS processes of the nodes.
 pub trait Processes {
@@ -254,7 +254,7 @@ pub trait Cluster {
     }
 
     /// The messages and clocks of a stepped run.
-    fn steps(&self) -> Option<&dyn StepControl> {
+    fn steps(&self) -> Option<&dyn StepFaults> {
         None
     }
     /// The leader of the highest known term; `None` if this leader is down or not known.

@@ -26,15 +26,11 @@ pub trait StepControl {
     /// Labels the next recorded step with the line of the script that causes it.
     fn label_next_step(&self, line: String);
 
-    /// Stops or resumes the automatic delivery on a link. Returns the number of segments that wait.
-    fn hold(&self, link: Link, is_held: bool) -> usize;
-
-    /// Like [`hold`](Self::hold), but only for the connections that have data in flight, so that others
-    /// overtake them. Even [`deliver`](Self::deliver) skips a stalled connection.
-    fn stall(&self, link: Link, is_stalled: bool) -> usize;
-
     /// The number of segments that could be delivered.
     fn waiting(&self, link: Link) -> usize;
+
+    /// Whether one of those segments has data, and does not just open or close a connection.
+    fn has_data(&self, link: Link) -> bool;
 
     /// Delivers the first segment of a link. With `all`, delivers in one step all that no fault delays.
     /// Returns whether the receiving node has reacted, which it does not if the connection is dead.
@@ -51,9 +47,6 @@ pub trait StepControl {
     /// Lets a new client send a request to the node, and does not wait for the answer.
     fn request(&self, node: NodeId, request: Request);
 
-    /// Pauses a thread of the node or continues it, and returns the state of that thread.
-    fn command_thread(&self, node: NodeId, command: &ThreadCommand) -> ThreadReport;
-
     /// The role and the term that the node has last reported.
     fn state(&self, node: NodeId) -> NodeState;
 
@@ -64,6 +57,20 @@ pub trait StepControl {
     /// later one has been acknowledged.
     fn owes_write(&self, node: NodeId) -> bool;
 
-    /// A number that rises when the node commits; `None` if it does not answer, or shows no commits.
+    /// A number that rises when the node commits; `None` if it does not answer. Without a status or a trace, only
+    /// an acknowledged write shows a commit.
     fn committed(&self, node: NodeId) -> Option<u64>;
+}
+
+/// What the faults of a stepped run change. The simulation has models of these faults instead.
+pub trait StepFaults: StepControl {
+    /// Stops or resumes the automatic delivery on a link. Returns the number of segments that wait.
+    fn hold(&self, link: Link, is_held: bool) -> usize;
+
+    /// Like [`hold`](Self::hold), but only for the connections that have data in flight, so that others
+    /// overtake them. Even [`deliver`](StepControl::deliver) skips a stalled connection.
+    fn stall(&self, link: Link, is_stalled: bool) -> usize;
+
+    /// Pauses a thread of the node or continues it, and returns the state of that thread.
+    fn command_thread(&self, node: NodeId, command: &ThreadCommand) -> ThreadReport;
 }

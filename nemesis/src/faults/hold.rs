@@ -1,15 +1,16 @@
 //! The fault under which a script controls a stepped run.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
-use evidence::history::Source;
+use evidence::history::{NodeId, Source};
 use evidence::text::wording::Wording;
 use sandbox::net::{Link, Resets};
 
 use super::context::FaultContext;
 use super::error::FaultResult;
 use super::partitions::all_links;
-use super::{Fault, InjectionParams, Mechanism, Needs, Param, Range};
+use super::{Fault, FaultModel, InjectionParams, Mechanism, Needs, Param, Range};
 use crate::Rng;
 use crate::cluster::{ActiveFault, ClusterError};
 use crate::faults::partitions::shapes::PARTITION;
@@ -26,7 +27,7 @@ pub(super) const HOLD: Fault = Fault {
     params: &[CONNECTIONS],
     nodes_min: 2,
     affected_nodes: |size, _| size,
-    mechanism: Mechanism::Custom(inject, None),
+    mechanism: Mechanism::Custom(inject, Some(model)),
     ..Fault::on(Needs::Steps)
 };
 
@@ -39,11 +40,24 @@ const CONNECTIONS: Param = Param::new("connections", Range::OptionalWord(&["busy
 const SENT_WITHIN: Duration = Duration::from_secs(2);
 const POLL: Duration = Duration::from_millis(10);
 
-fn inject(cx: &mut FaultContext<'_>, injection: &InjectionParams<'_>, _: &mut Rng) -> FaultResult {
+fn held_links(nodes: &[NodeId], injection: &InjectionParams<'_>) -> BTreeSet<Link> {
     let touches =
         |link: &Link| injection.targets.iter().any(|&node| [link.from, link.to].contains(&node.into()));
-    let links =
-        injection.links.cloned().unwrap_or_else(|| all_links(&cx.cluster.nodes()).filter(touches).collect());
+    injection.links.cloned().unwrap_or_else(|| all_links(nodes).filter(touches).collect())
+}
+
+/// A simulated link is a single connection, so `connections=busy` holds all of it.
+fn model(nodes: &[NodeId], injection: &InjectionParams<'_>, _: &mut Rng) -> FaultModel {
+    let links = held_links(nodes, injection);
+    if injection.params.has_word(CONNECTIONS.name, "abandoned") {
+        FaultModel::Overtake(links, SENT_WITHIN)
+    } else {
+        FaultModel::Hold(links)
+    }
+}
+
+fn inject(cx: &mut FaultContext<'_>, injection: &InjectionParams<'_>, _: &mut Rng) -> FaultResult {
+    let links = held_links(&cx.cluster.nodes(), injection);
     let steps = cx.cluster.steps().ok_or(Needs::Steps)?;
     let is_partial = injection.params.optional_word(CONNECTIONS.name).is_some();
     for &link in &links {

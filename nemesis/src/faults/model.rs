@@ -42,6 +42,11 @@ pub enum FaultModel {
     Ramp(BTreeSet<Link>, net::Rule, Duration),
     /// The first links are cut. After the given time, the second links are cut instead.
     CutInTurn(BTreeSet<Link>, Duration, BTreeSet<Link>),
+    /// The messages on these links wait until a step command delivers them.
+    Hold(BTreeSet<Link>),
+    /// The messages that wait on these links, or else the next ones, arrive only at the heal. Later messages
+    /// overtake them. The links must have such a message within the given time.
+    Overtake(BTreeSet<Link>, Duration),
     /// These clocks of the targets are changed.
     Clocks(Vec<(Clock, ClockChange)>),
     /// The targets are removed from the cluster.

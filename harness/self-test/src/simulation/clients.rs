@@ -34,8 +34,8 @@ pub(super) enum Job {
     Finish(ClientSlot),
     /// The client repeats each of these reads until it succeeds.
     Read(Vec<Op>),
-    /// The client sends this write once.
-    Write(Option<Op>),
+    /// The client sends this operation once.
+    Once(Option<Op>),
 }
 
 /// Whether clients can use a node.
@@ -110,7 +110,7 @@ impl SimClient {
         let delay = match job {
             Job::Work(_) => rng.random_range(0..=period),
             // The nemesis waits for a write that is invoked after this instant.
-            Job::Write(_) => 1,
+            Job::Once(_) => 1,
             Job::Probe(_) | Job::Finish(_) | Job::Read(_) => 0,
         };
         let due = shared.agenda.now + delay;
@@ -148,7 +148,7 @@ impl SimClient {
                 Job::Work(_) | Job::Probe(_) => false,
                 Job::Finish(slot) => shared.generator.holds(*slot).is_none(),
                 Job::Read(reads) => reads.is_empty(),
-                Job::Write(write) => write.is_none(),
+                Job::Once(op) => op.is_none(),
             }
     }
 
@@ -185,7 +185,7 @@ impl SimClient {
                 shared.generator.next(*slot, &mut self.rng)
             }
             Job::Read(reads) => reads.last().expect("the client is not done").clone(),
-            Job::Write(write) => write.take().expect("the client is not done"),
+            Job::Once(op) => op.take().expect("the client is not done"),
         };
         shared.record(|time| Event::Invoke {
             time,
@@ -278,7 +278,7 @@ impl SimClient {
                 }
                 earliest
             }
-            Job::Write(_) => earliest,
+            Job::Once(_) => earliest,
         };
         let next = if is_ok { None } else { self.leaves_among.map(|nodes| NodeId(self.node.0 % nodes + 1)) };
         if let Some(next) = next {

@@ -89,6 +89,14 @@ impl SimFile {
         self.durable[range.clone()].copy_from_slice(&self.volatile[range]);
     }
 
+    fn sync(&mut self) {
+        self.durable.truncate(self.truncated.take().unwrap_or(usize::MAX));
+        self.durable.resize(self.volatile.len(), 0);
+        while let Some(range) = self.dirty.pop() {
+            self.save(range);
+        }
+    }
+
     fn truncate(&mut self, length: usize) {
         self.volatile.resize(length, 0);
         self.truncated = Some(self.truncated.map_or(length, |before| before.min(length)));
@@ -99,6 +107,17 @@ impl SimDiskState {
     /// Whether the disk accepts no more operations. The node then waits until it is killed.
     pub(super) fn is_frozen(&self) -> bool {
         self.operations_left == Some(0)
+    }
+
+    /// Makes all data and all names durable.
+    pub(super) fn sync_all(&mut self) {
+        self.files.iter_mut().for_each(SimFile::sync);
+        self.sync_names();
+    }
+
+    fn sync_names(&mut self) {
+        self.renames.drain(..).for_each(|rename| rename.apply(&mut self.durable_names));
+        self.journaled = 0;
     }
 
     /// Discards unsynced data and names. In a torn write, each part survives independently of the others, so
@@ -250,8 +269,7 @@ impl Directory for SimDisk {
     fn sync(&self) -> io::Result<()> {
         let state = &mut *self.lock();
         state.admit(DiskOperation::FsyncDirectory, None)?;
-        state.renames.drain(..).for_each(|rename| rename.apply(&mut state.durable_names));
-        state.journaled = 0;
+        state.sync_names();
         Ok(())
     }
 
@@ -297,11 +315,7 @@ impl OpenFile for Handle {
                 Ok(())
             };
         }
-        file.durable.truncate(file.truncated.take().unwrap_or(usize::MAX));
-        file.durable.resize(file.volatile.len(), 0);
-        while let Some(range) = file.dirty.pop() {
-            file.save(range);
-        }
+        file.sync();
         state.journaled = state.renames.len();
         Ok(())
     }

@@ -9,6 +9,7 @@ use std::time::Duration;
 use evidence::history::{FaultEffect, NodeId, Outcome, Time};
 use nemesis::faults::FaultModel;
 use raft_kv::failpoint::USUAL;
+use raft_kv::raft::Envelope;
 use rand::seq::IndexedRandom;
 use sandbox::disk::{self, DiskAction, RuleId};
 use sandbox::net::{Endpoint, Link, Rule};
@@ -36,6 +37,8 @@ pub(super) struct Active {
     flips: Vec<(NodeId, FlippedBit)>,
     /// The targets whose removal the cluster has applied.
     removed: BTreeSet<NodeId>,
+    /// The messages that later ones overtake, with their links.
+    overtaken: Vec<(Link, Envelope)>,
 }
 
 pub(super) enum InjectionState {
@@ -55,6 +58,15 @@ impl Active {
             _ => None,
         };
         links.into_iter().flat_map(|(links, rule)| links.iter().map(move |&link| (link, rule)))
+    }
+
+    /// The links on which messages wait because of the fault.
+    fn scripted_links(&self) -> Option<&BTreeSet<Link>> {
+        match &self.model {
+            FaultModel::Hold(links) => Some(links),
+            FaultModel::Overtake(links, _) if self.overtaken.is_empty() => Some(links),
+            _ => None,
+        }
     }
 
     fn note_links(&mut self) {
@@ -81,11 +93,20 @@ impl Active {
 impl World {
     /// Begins an injection, and returns its index in [`World::faults`].
     pub(super) fn inject(&mut self, model: FaultModel, targets: &[NodeId]) -> usize {
-        let (effect, rules, flips, removed) = Default::default();
+        let (effect, rules, flips, removed, overtaken) = Default::default();
         let began = self.shared.agenda.now;
         let waited = Duration::ZERO;
-        let mut active =
-            Active { model, targets: targets.to_vec(), began, waited, effect, rules, flips, removed };
+        let mut active = Active {
+            model,
+            targets: targets.to_vec(),
+            began,
+            waited,
+            effect,
+            rules,
+            flips,
+            removed,
+            overtaken,
+        };
         targets.iter().for_each(|&node| self.affect(node, &mut active));
         self.faults.push(Some(active));
         self.update();
@@ -113,6 +134,12 @@ impl World {
             FaultModel::Reset(links) => {
                 shared.network.reset(links);
                 effect.impaired.extend(self.nodes());
+                return;
+            }
+            FaultModel::Hold(_) | FaultModel::Overtake(..) => {
+                for nodes in [&mut effect.driven, &mut effect.skewed, &mut effect.impaired] {
+                    nodes.extend(self.nodes());
+                }
                 return;
             }
             FaultModel::Pause => &mut effect.stopped,
@@ -193,7 +220,7 @@ impl World {
                 InjectionState::Ended(outcome, seen)
             }
         };
-        let Active { targets, effect, rules, .. } = active;
+        let Active { targets, effect, rules, overtaken, .. } = active;
         match &active.model {
             FaultModel::CutInTurn(_, lag, _) | FaultModel::Ramp(_, _, lag)
                 if may_wait && waited < nanos(*lag) =>
@@ -205,6 +232,16 @@ impl World {
                 // all nodes are impaired.
                 effect.impaired.extend(self.nodes());
                 active.model = FaultModel::Links(then.clone(), Rule::BLOCK);
+            }
+            FaultModel::Overtake(links, limit) => {
+                for &link in links {
+                    let waiting =
+                        self.shared.network.waiting(link, self.shared.agenda.now).map(std::mem::take);
+                    overtaken.extend(waiting.into_iter().flatten().map(|envelope| (link, envelope)));
+                }
+                if overtaken.is_empty() {
+                    return wait(nanos(*limit), Outcome::Skipped, "no message was sent");
+                }
             }
             FaultModel::CrashAt { wait: limit, .. } => {
                 let has_crashed = self.keep_crashed_down(targets, active.began, effect);
@@ -324,8 +361,13 @@ impl World {
 
     /// Undoes a fault, except for changes of the membership.
     pub(super) fn heal(&mut self, fault: usize) {
-        let Active { model, targets, rules, flips, effect, .. } =
+        let Active { model, targets, rules, flips, effect, overtaken, .. } =
             self.faults[fault].take().expect("a fault is healed once");
+        for (link, envelope) in overtaken {
+            if let Some(waiting) = self.shared.network.waiting(link, self.shared.agenda.now) {
+                waiting.push_back(envelope);
+            }
+        }
         for (node, rule) in rules {
             self.machines[index(node)].disk.lock().rules.disarm(rule);
         }
@@ -334,13 +376,11 @@ impl World {
             self.machines[index(node)].disk.lock().flip_back(flip);
         }
         for node in targets {
-            let machine = &mut self.machines[index(node)];
             if let FaultModel::CrashAt { .. } = model {
-                machine.failpoints.arm(String::new());
+                self.machines[index(node)].failpoints.arm(String::new());
             }
-            if effect.skewed.contains(&node)
-                && !self.faults.iter().flatten().any(|other| other.effect.skewed.contains(&node))
-            {
+            if matches!(model, FaultModel::Clocks(_)) && !self.is_skewed(node) {
+                let machine = &mut self.machines[index(node)];
                 sandbox::time::Clock::ALL
                     .into_iter()
                     .for_each(|clock| machine.set_clock(clock, None, &mut self.shared));
@@ -370,8 +410,27 @@ impl World {
         self.revive(node);
     }
 
+    fn update_scripted_links(&mut self) {
+        let links = self.faults.iter().flatten().filter_map(Active::scripted_links).flatten();
+        let links = BTreeSet::from_iter(links.copied());
+        self.shared.is_scripted = !links.is_empty();
+        for envelope in self.shared.network.set_scripted(&links) {
+            let machine = &mut self.machines[envelope.to as usize - 1];
+            machine.receive(envelope);
+            machine.run(&mut self.shared);
+        }
+    }
+
+    /// Whether a fault changes a clock of this node.
+    pub(super) fn is_skewed(&self, node: NodeId) -> bool {
+        let skews =
+            |fault: &Active| matches!(fault.model, FaultModel::Clocks(_)) && fault.targets.contains(&node);
+        self.faults.iter().flatten().any(skews)
+    }
+
     /// Computes the state of links, CPUs, disks and clients from the faults in force.
     fn update(&mut self) {
+        self.update_scripted_links();
         let Self { shared, machines, clients, faults, .. } = self;
         let rules = faults.iter().flatten().flat_map(Active::links).filter_map(|(link, rule)| {
             match (link.from, link.to) {

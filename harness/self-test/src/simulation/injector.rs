@@ -9,7 +9,7 @@ use evidence::timeline::CounterValues;
 use harness::plan::Plan;
 use nemesis::Rng;
 use nemesis::actor::{Changes, Injector, Task, TaskState, TimeSource, WaitEnd};
-use nemesis::cluster::ReadBack;
+use nemesis::cluster::{ReadBack, StepControl};
 use nemesis::faults::{Fault, FaultError, FaultModel, InjectionParams};
 
 use super::agenda::{MILLISECOND, SECOND, nanos};
@@ -101,6 +101,10 @@ impl Injector for Simulated<'_> {
             counts.add("syncs", tracer.node, tracer.syncs);
         }
         counts
+    }
+
+    fn steps(&mut self) -> Option<&dyn StepControl> {
+        Some(self)
     }
 
     fn write_to_leader(&mut self) {

@@ -311,7 +311,7 @@ impl SimMachine {
         if !inputs.is_empty() {
             node.step(inputs, &mut StepHost { devices, shared })?;
             process.idle_ticks = node.raft().idle_ticks();
-            process.busy_until = now + Time::from(shared.environment.step_us) * MICROSECOND;
+            process.busy_until = now + Time::from(shared.environment().step_us) * MICROSECOND;
         }
         if devices.batch.1 == 0 && !devices.writes.is_empty() {
             devices.batch = (devices.sync_ends(shared), devices.writes.len());
@@ -352,6 +352,16 @@ impl SimMachine {
         });
     }
 
+    /// Lets time pass for this machine alone. Unlike after a jump of its clock, the node gets every tick.
+    pub(super) fn advance(&mut self, time: Time, shared: &mut SimContext) {
+        for _ in 0..time.div_ceil(TICK_NS) {
+            for clock in [&mut self.devices.monotonic, &mut self.devices.realtime] {
+                clock.change(ClockChange::Step { offset_ns: TICK_NS.cast_signed() }, shared.agenda.now);
+            }
+            self.run(shared);
+        }
+    }
+
     /// Skews a clock, or restores it if `change` is `None`. The monotonic clock never goes back.
     pub(super) fn set_clock(&mut self, clock: Clock, change: Option<ClockChange>, shared: &mut SimContext) {
         self.adjust(shared, |Self { devices, .. }, now| match (clock, change) {
@@ -381,7 +391,7 @@ impl SimProcess {
 
 impl Devices {
     fn sync_ends(&self, shared: &mut SimContext) -> Time {
-        let sync = Time::from(shared.environment.sync_us) * MICROSECOND;
+        let sync = Time::from(shared.environment().sync_us) * MICROSECOND;
         shared.agenda.now + self.sync_delay + shared.rng.random_range(sync / 4..=sync)
     }
 }
@@ -420,7 +430,7 @@ impl Host for StepHost<'_> {
 
     fn take_snapshot(&mut self, job: SnapshotJob) {
         let encoding =
-            self.shared.rng.random_range(0..=8 * Time::from(self.shared.environment.sync_us) * MICROSECOND);
+            self.shared.rng.random_range(0..=8 * Time::from(self.shared.environment().sync_us) * MICROSECOND);
         self.devices.snapshot = (self.devices.sync_ends(self.shared) + encoding, Some(job));
     }
 

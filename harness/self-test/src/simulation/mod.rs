@@ -16,6 +16,7 @@ mod injector;
 mod machine;
 mod network;
 mod operator;
+mod steps;
 mod tracer;
 mod world;
 

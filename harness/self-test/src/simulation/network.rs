@@ -6,7 +6,7 @@
 //! [`Environment::datagrams`], faults really lose, duplicate and reorder frames, which Raft must also
 //! tolerate.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, VecDeque};
 use std::time::Duration;
 
 use evidence::history::Time;
@@ -67,6 +67,9 @@ struct SimLink {
     /// The frames that wait for the end of a cut.
     held: Vec<u32>,
     held_since: Time,
+    /// Whether step commands deliver the messages, and those that wait for such a command.
+    is_scripted: bool,
+    waiting: VecDeque<Envelope>,
     last_arrival: Time,
     /// A second of the run, and the number of messages in it.
     load: (u64, u32),
@@ -100,6 +103,8 @@ impl SimNetwork {
             connection: 0,
             held: Vec::new(),
             held_since: 0,
+            is_scripted: false,
+            waiting: VecDeque::new(),
             last_arrival: 0,
             load: (0, 0),
         };
@@ -135,13 +140,39 @@ impl SimNetwork {
 
     /// Resets the connections over these links. The frames in transit are lost.
     pub(super) fn reset(&mut self, links: &BTreeSet<Link>) {
-        for link in links {
-            if let (Endpoint::Node(from), Endpoint::Node(to)) = (link.from, link.to) {
-                let number = index(from) * self.nodes + index(to);
+        for &link in links {
+            if let Some(number) = self.number(link) {
                 self.disconnect(number);
                 self.links[number].decoder = None;
+                self.links[number].waiting.clear();
             }
         }
+    }
+
+    /// The position of a link in `links`; `None` for a link of the clients.
+    fn number(&self, link: Link) -> Option<usize> {
+        let (Endpoint::Node(from), Endpoint::Node(to)) = (link.from, link.to) else { return None };
+        Some(index(from) * self.nodes + index(to))
+    }
+
+    /// Leaves the deliveries on these links to step commands. Returns the messages that have waited on others.
+    pub(super) fn set_scripted(&mut self, links: &BTreeSet<Link>) -> Vec<Envelope> {
+        let scripted = Vec::from_iter(links.iter().filter_map(|&link| self.number(link)));
+        let mut released = Vec::new();
+        for (number, link) in self.links.iter_mut().enumerate() {
+            link.is_scripted = scripted.contains(&number);
+            if !link.is_scripted {
+                released.extend(link.waiting.drain(..));
+            }
+        }
+        released
+    }
+
+    /// The messages that a step command can deliver on a link; `None` while the link is cut.
+    pub(super) fn waiting(&mut self, link: Link, now: Time) -> Option<&mut VecDeque<Envelope>> {
+        let number = self.number(link)?;
+        let link = &mut self.links[number];
+        (!link.is_down(now)).then_some(&mut link.waiting)
     }
 
     /// Whether all peers of a node refuse its connections.
@@ -160,6 +191,7 @@ impl SimNetwork {
             (self.links[to].encoder, self.links[from].decoder) = (None, None);
             self.disconnect(to);
             self.disconnect(from);
+            self.links[from].waiting.clear();
             self.links[to].connects_at = now;
             // While the node was down, it has refused the attempts of its peer.
             let attempt = &mut self.links[from].connects_at;
@@ -208,7 +240,7 @@ impl SimNetwork {
         self.transmit(number, agenda);
     }
 
-    /// Passes the messages in a frame that has arrived to `receive`.
+    /// Passes the messages in a frame that has arrived to `receive`, unless they must wait for a step command.
     pub(super) fn deliver(&mut self, number: u32, now: Time, mut receive: impl FnMut(Envelope)) {
         let frame = &self.frames[number as usize];
         let link = &mut self.links[frame.link];
@@ -231,7 +263,7 @@ impl SimNetwork {
                     link.is_connected = false;
                     return;
                 };
-                receive(envelope);
+                if link.is_scripted { link.waiting.push_back(envelope) } else { receive(envelope) }
             }
         }
     }
@@ -274,7 +306,8 @@ impl SimNetwork {
 
     fn schedule(&mut self, number: u32, leaves: Time, agenda: &mut EventQueue) {
         let link = &mut self.links[self.frames[number as usize].link];
-        let latency = Time::from(self.environment.latency_us) * MICROSECOND;
+        let latency =
+            if link.is_scripted { 0 } else { Time::from(self.environment.latency_us) * MICROSECOND };
         let mut arrival = leaves + self.rng.random_range(latency / 4..=latency);
         if !self.environment.datagrams || link.rule.is_none() {
             arrival = arrival.max(link.last_arrival + 1);

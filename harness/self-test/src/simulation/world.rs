@@ -27,6 +27,7 @@ use super::faults::Active;
 use super::injector::Simulated;
 use super::machine::SimMachine;
 use super::network::{CLUSTER, SimNetwork};
+use super::steps::ScriptedWrite;
 use super::tracer::SimTracer;
 use super::{Environment, SimulatedRun, Simulation};
 
@@ -44,13 +45,16 @@ pub(super) struct World {
     status_due: Time,
     /// Every injection so far; `None` after its heal.
     pub(super) faults: Vec<Option<Active>>,
+    pub(super) last_write: Option<ScriptedWrite>,
 }
 
 /// What all machines and clients use.
 pub(super) struct SimContext {
     pub(super) agenda: EventQueue,
     pub(super) network: SimNetwork,
-    pub(super) environment: Environment,
+    environment: Environment,
+    /// Whether step commands deliver the messages of some link.
+    pub(super) is_scripted: bool,
     pub(super) generator: Box<dyn Generator>,
     /// The random choices of the machines.
     pub(super) rng: Pcg64Mcg,
@@ -65,6 +69,15 @@ pub(super) struct SimContext {
 }
 
 impl SimContext {
+    /// The present speed of the machines. As in a stepped run, the steps of a script take no time.
+    pub(super) fn environment(&self) -> Environment {
+        if self.is_scripted {
+            Environment { sync_us: 0, step_us: 0, ..self.environment }
+        } else {
+            self.environment
+        }
+    }
+
     pub(super) fn record(&mut self, event: impl FnOnce(Time) -> Event) {
         let event = event(self.agenda.stamp());
         if let Event::Fault { time, .. } = event {
@@ -168,6 +181,7 @@ impl World {
                     harness::plan::raft_kv_rules(plan.settings.bug.as_deref())?,
                 ),
                 environment,
+                is_scripted: false,
                 generator: plan.start_generator(workload::find(&plan.workload)?)?,
                 rng: Pcg64Mcg::seed_from_u64(plan.seed_of(RandomStream::Nodes)),
                 operations: Pcg64Mcg::seed_from_u64(plan.seed_of(RandomStream::Operations)),
@@ -181,6 +195,7 @@ impl World {
             clients: Vec::new(),
             status_due: if plan.described.is_some() { 0 } else { NEVER },
             faults: Vec::new(),
+            last_write: None,
         })
     }
 
@@ -217,11 +232,11 @@ impl World {
         if let Some(leader) = self.leader()
             && let Some(write) = self.shared.generator.write_once()
         {
-            self.add_client(plan, leader, Job::Write(Some(write)));
+            self.add_client(plan, leader, Job::Once(Some(write)));
         }
     }
 
-    fn add_client(&mut self, plan: &Plan, node: NodeId, job: Job) {
+    pub(super) fn add_client(&mut self, plan: &Plan, node: NodeId, job: Job) {
         self.clients.push(SimClient::new(self.clients.len() as u32, node, job, plan, &mut self.shared));
     }
 

@@ -35,7 +35,7 @@ use std::time::Duration;
 use evidence::history::NodeId;
 use evidence::timeline::CounterValues;
 use nemesis::cluster::{
-    Clients, Clocks, Disks, Failpoints, Links, Maintenance, Membership, Processes, ReadBack, StepControl,
+    Clients, Clocks, Disks, Failpoints, Links, Maintenance, Membership, Processes, ReadBack, StepFaults,
 };
 use sandbox::disk::FaultyDisk;
 use sandbox::net::{Link, Network};
@@ -317,8 +317,8 @@ impl nemesis::cluster::Cluster for RunningCluster {
         Some(&mut self.paused_clients)
     }
 
-    fn steps(&self) -> Option<&dyn StepControl> {
-        self.steps.as_ref().map(|steps| steps as &dyn StepControl)
+    fn steps(&self) -> Option<&dyn StepFaults> {
+        self.steps.as_ref().map(|steps| steps as &dyn StepFaults)
     }
 
     fn counts(&self) -> CounterValues {

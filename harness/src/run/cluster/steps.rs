@@ -7,7 +7,7 @@ use evidence::Observable;
 use evidence::history::trace::Term;
 use evidence::history::{NodeId, Time};
 use evidence::timeline::NodeState;
-use nemesis::cluster::{Request, StepControl};
+use nemesis::cluster::{Request, StepControl, StepFaults};
 use parking_lot::Mutex;
 use sandbox::net::{Endpoint, Link, Network};
 use sandbox::time::Clock;
@@ -68,23 +68,31 @@ impl StepCommands {
     }
 }
 
+impl StepCommands {
+    /// Delivers the responses to clients, which would otherwise wait for the end of the command.
+    fn answer_clients(&self) {
+        for server in self.specs.ids() {
+            let to_clients = Link::new(server, Endpoint::Harness);
+            if self.waiting(to_clients) > 0 {
+                self.controller.deliver(to_clients, true);
+            }
+        }
+    }
+}
+
 impl StepControl for StepCommands {
     fn label_next_step(&self, line: String) {
         self.controller.label_next_step(line);
     }
 
-    fn hold(&self, link: Link, is_held: bool) -> usize {
-        self.controller.hold(link, is_held);
-        self.waiting(link)
-    }
-
-    fn stall(&self, link: Link, is_stalled: bool) -> usize {
-        self.network.set_stalled(link, is_stalled)
-    }
-
     fn waiting(&self, link: Link) -> usize {
         let waiting = self.network.waiting(link);
         waiting.due.map_or(0, |_| waiting.segments)
+    }
+
+    fn has_data(&self, link: Link) -> bool {
+        let waiting = self.network.waiting(link);
+        waiting.due.is_some() && waiting.bytes > 0
     }
 
     fn deliver(&self, link: Link, all: bool) -> bool {
@@ -124,10 +132,6 @@ impl StepControl for StepCommands {
         self.controller.request(node, request);
     }
 
-    fn command_thread(&self, node: NodeId, command: &ThreadCommand) -> ThreadReport {
-        self.clocks.of(node).command_thread(command)
-    }
-
     fn state(&self, node: NodeId) -> NodeState {
         // The next regular status request would come too late for a step command.
         if self.specs.system_of(node).file.poll_leader(self.specs.of(node)) == Some(false) {
@@ -142,13 +146,7 @@ impl StepControl for StepCommands {
 
     fn owes_write(&self, node: NodeId) -> bool {
         let Some(write) = *self.last_write.lock() else { return false };
-        // Responses would otherwise wait for the end of the command.
-        for server in self.specs.ids() {
-            let to_clients = Link::new(server, Endpoint::Harness);
-            if self.waiting(to_clients) > 0 {
-                self.controller.deliver(to_clients, true);
-            }
-        }
+        self.answer_clients();
         (write.node, write.term) == (node, self.state(node).term)
             && self.observer.counts().last_write_request <= write.after
     }
@@ -160,7 +158,25 @@ impl StepControl for StepCommands {
                 .observer
                 .ask(node, &|| file.status(self.specs.of(node)).ok())
                 .and_then(|status| status.commit.or(status.applied)),
-            None => None,
+            None => {
+                self.answer_clients();
+                Some(self.observer.counts().last_write_request)
+            }
         }
+    }
+}
+
+impl StepFaults for StepCommands {
+    fn hold(&self, link: Link, is_held: bool) -> usize {
+        self.controller.hold(link, is_held);
+        self.waiting(link)
+    }
+
+    fn stall(&self, link: Link, is_stalled: bool) -> usize {
+        self.network.set_stalled(link, is_stalled)
+    }
+
+    fn command_thread(&self, node: NodeId, command: &ThreadCommand) -> ThreadReport {
+        self.clocks.of(node).command_thread(command)
     }
 }

@@ -72,6 +72,8 @@ struct HeldConnections {
 pub struct Waiting {
     /// The number of segments.
     pub segments: usize,
+    /// The bytes of their data. A segment that only opens or closes a connection has none.
+    pub bytes: usize,
     /// When the first of them arrives; `None` if there is none, or if the link is cut.
     pub due: Option<Instant>,
     /// The number of segments with data that have ever waited.
@@ -140,6 +142,7 @@ impl Network {
         for lane in self.lanes(link) {
             let queue = &self.table().held.links.lock()[lane];
             waiting.segments += queue.segments.len();
+            waiting.bytes += queue.segments.iter().map(|(_, segment, _)| segment.bytes).sum::<usize>();
             waiting.sent += queue.sent;
         }
         waiting

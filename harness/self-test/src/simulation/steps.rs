@@ -1,0 +1,135 @@
+//! Lets the step commands of a script, such as `elect`, control a simulated cluster. A message takes the place
+//! of a TCP segment.
+
+use std::time::Duration;
+
+use evidence::history::trace::Term;
+use evidence::history::{Completion, NodeId, Op, Reply, Time};
+use evidence::timeline::NodeState;
+use harness::workload::{ClientSlot, has_written};
+use nemesis::cluster::{Request, StepControl};
+use sandbox::net::Link;
+
+use super::agenda::{MICROSECOND, nanos};
+use super::clients::Job;
+use super::injector::Simulated;
+use super::world::{SimContext, World, index};
+
+/// Only timestamps take time in a step, one nanosecond each. So all its effects occur within this time.
+const STEP: Time = 5 * MICROSECOND;
+
+/// The operations that are drawn in search of a write.
+const DRAWS_MAX: usize = 100;
+
+/// A write that a script has sent to a node in this term.
+pub(super) struct ScriptedWrite {
+    node: NodeId,
+    term: Term,
+    /// It was invoked after this time.
+    after: Time,
+    key: Option<String>,
+}
+
+impl World {
+    fn finish_step(&mut self) {
+        self.run_until(self.shared.agenda.now + STEP);
+    }
+
+    /// What the trace or the log of a node has last shown.
+    fn state(&mut self, node: NodeId) -> NodeState {
+        self.machines[index(node)].devices.tracer.report(&mut self.shared.timeline);
+        self.shared.timeline.state.nodes[&node]
+    }
+
+    fn scripted_write(&mut self, slot: ClientSlot, node: NodeId) -> Option<Op> {
+        let SimContext { generator, operations, .. } = &mut self.shared;
+        let is_write = |op: &Op| has_written(op, &Completion::Ok(Reply::Write));
+        let write = generator.write_once().or_else(|| {
+            std::iter::repeat_with(|| generator.next(slot, operations)).take(DRAWS_MAX).find(is_write)
+        })?;
+        let key = write.written_key().map(str::to_owned);
+        let term = self.state(node).term;
+        self.last_write = Some(ScriptedWrite { node, term, after: self.shared.agenda.now, key });
+        Some(write)
+    }
+
+    fn scripted_read(&mut self) -> Option<Op> {
+        let key = self.last_write.as_ref().and_then(|write| write.key.as_deref());
+        let reads = self.shared.generator.final_reads();
+        reads.into_iter().rfind(|read| key.is_none_or(|key| read.keys().contains(&key)))
+    }
+}
+
+impl StepControl for Simulated<'_> {
+    /// A simulation records no steps.
+    fn label_next_step(&self, _: String) {}
+
+    fn waiting(&self, link: Link) -> usize {
+        let shared = &mut self.world.borrow_mut().shared;
+        shared.network.waiting(link, shared.agenda.now).map_or(0, |waiting| waiting.len())
+    }
+
+    fn has_data(&self, link: Link) -> bool {
+        self.waiting(link) > 0
+    }
+
+    fn deliver(&self, link: Link, all: bool) -> bool {
+        let world = &mut *self.world.borrow_mut();
+        let Some(waiting) = world.shared.network.waiting(link, world.shared.agenda.now) else { return false };
+        let Some(receiver) = waiting.front().map(|first| first.to as usize - 1) else { return false };
+        let machine = &mut world.machines[receiver];
+        waiting.drain(..if all { waiting.len() } else { 1 }).for_each(|envelope| machine.receive(envelope));
+        let reacts = machine.raft().is_some() && !machine.is_paused();
+        machine.run(&mut world.shared);
+        world.finish_step();
+        reacts
+    }
+
+    fn lose(&self, link: Link) {
+        self.world.borrow_mut().shared.network.reset(&[link].into());
+    }
+
+    fn advance(&self, node: NodeId, time: Duration) -> bool {
+        let world = &mut *self.world.borrow_mut();
+        let is_for_all = self.plan.expectations.relies_on_clocks || world.is_skewed(node);
+        if is_for_all {
+            world.run_until(world.shared.agenda.now + nanos(time));
+        } else {
+            world.machines[index(node)].advance(nanos(time), &mut world.shared);
+            world.finish_step();
+        }
+        is_for_all
+    }
+
+    fn request(&self, node: NodeId, request: Request) {
+        let world = &mut *self.world.borrow_mut();
+        let op = match request {
+            Request::Write => world.scripted_write(ClientSlot::probe(self.plan.concurrency, node), node),
+            Request::Read => world.scripted_read(),
+        };
+        world.add_client(self.plan, node, Job::Once(op));
+        world.finish_step();
+    }
+
+    fn state(&self, node: NodeId) -> NodeState {
+        self.world.borrow_mut().state(node)
+    }
+
+    fn sync(&self, node: NodeId) -> bool {
+        self.world.borrow().machines[index(node)].disk.lock().sync_all();
+        true
+    }
+
+    fn owes_write(&self, node: NodeId) -> bool {
+        let term = self.state(node).term;
+        let world = self.world.borrow();
+        let acknowledged = world.shared.timeline.counts().last_write_request;
+        let is_owed =
+            |write: &ScriptedWrite| (write.node, write.term) == (node, term) && acknowledged <= write.after;
+        world.last_write.as_ref().is_some_and(is_owed)
+    }
+
+    fn committed(&self, node: NodeId) -> Option<u64> {
+        Some(self.world.borrow().machines[index(node)].status()?.commit_index)
+    }
+}
