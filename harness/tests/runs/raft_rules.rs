@@ -8,7 +8,7 @@ use crate::support::{Checkout, add_switches, assert_contains, require_exactness,
 const SUITE: &str = "suite raft --system kv.toml --election-timeout 500ms --jobs 1 --shrink-budget 0";
 
 /// An entry of the suite, a text of `kv.py`, and a replacement that breaks the rule of that entry.
-const MUTATIONS: [(&str, &str, &str); 12] = [
+const MUTATIONS: [(&str, &str, &str); 14] = [
     ("one-vote", "self.storage.vote in (None, peer) and ", ""),
     ("shorter-log", "(None, peer) and position >= self.last_position()", "(None, peer)"),
     ("repeated-append", "if not self.has_entry(index, Entry(*entry)):", "if True:"),
@@ -24,6 +24,8 @@ const MUTATIONS: [(&str, &str, &str); 12] = [
     ),
     ("own-term-commit", " and self.log[candidate].term == self.term", ""),
     ("durable-vote", "self.storage.save_term(self.term, peer)", "self.storage.vote = peer"),
+    ("mixed-votes", "if self.role == \"candidate\":", "if True:"),
+    ("failed-sync", "os._exit(1)", "pass"),
     (
         "leads-again",
         "self.match_index = dict.fromkeys(self.peers, 0)",
@@ -33,11 +35,11 @@ const MUTATIONS: [(&str, &str, &str); 12] = [
 /// The gate tries this many of them.
 const IN_THE_GATE: usize = 4;
 
-fn assert_breaks_its_rule(entry: &str) {
+fn assert_variant_breaks_its_rule(variant: &str, entry: &str) {
     require_exactness();
     require(Needs::Disks);
     let (_, old, new) = MUTATIONS.iter().find(|(known, ..)| *known == entry).expect(entry);
-    let checkout = with_ordinary("correct");
+    let checkout = with_ordinary(variant);
     checkout.edit("kv.py", old, new);
     let summary = checkout.json(1, &format!("{SUITE} {entry}"));
     assert_eq!(summary["cases"][0]["rules"][0]["state"], "broken", "{}", summary["cases"][0]["rules"]);
@@ -46,14 +48,14 @@ fn assert_breaks_its_rule(entry: &str) {
 #[apply(case)]
 #[each(MUTATIONS[..IN_THE_GATE].iter().map(|(entry, ..)| *entry))]
 fn a_mutant_breaks_its_rule(entry: &str) {
-    assert_breaks_its_rule(entry);
+    assert_variant_breaks_its_rule("correct", entry);
 }
 
 #[apply(case)]
 #[ignore = "a sweep over bugs"]
 #[each(MUTATIONS[IN_THE_GATE..].iter().map(|(entry, ..)| *entry))]
 fn a_further_mutant_breaks_its_rule(entry: &str) {
-    assert_breaks_its_rule(entry);
+    assert_variant_breaks_its_rule("correct", entry);
 }
 
 #[apply(case)]
@@ -73,6 +75,14 @@ fn two_candidates_meet_in_one_term_with_any_transport_and_any_clock(variant: &st
     require_exactness();
     let summary = with_ordinary(variant).json(0, &format!("{SUITE} own-vote"));
     assert_eq!(summary["cases"][0]["rules"][0]["state"], "held");
+}
+
+/// A voter that refuses for another reason, or whose answer is dropped, would hide that it has forgotten its vote.
+#[apply(case)]
+#[ignore = "a sweep over stores"]
+#[each(["wary-at-start", "channel", "calls"])]
+fn the_habits_of_a_store_do_not_hide_a_forgotten_vote(variant: &str) {
+    assert_variant_breaks_its_rule(variant, "durable-vote");
 }
 
 #[apply(case)]
