@@ -34,7 +34,7 @@ use crate::finding::{
     Budget, Checker, Doubt, Finding, Opportunities, Stall, UnknownReason, Violation, ViolationKind, Workloads,
 };
 use evidence::history::{History, NodeId, Object, Op, Operation, Reply, RunStage, Time, Value, by_key};
-use evidence::text::{count, seconds};
+use evidence::text::{count, listed, seconds};
 use evidence::{Evidence, Exception, receipts};
 use rustc_hash::FxHashSet;
 
@@ -277,8 +277,15 @@ fn violation(
     for node in lost.iter().filter_map(|(write, _)| write.node) {
         *nodes.entry(node).or_default() += 1;
     }
-    let nodes = nodes.iter().map(|(node, writes)| format!("{writes} through {node}")).collect::<Vec<_>>();
-    let through = if nodes.is_empty() { String::new() } else { format!(", {}", nodes.join(", ")) };
+    let through = match Vec::from_iter(&nodes)[..] {
+        [] => String::new(),
+        [(node, _)] => format!(" by {node}"),
+        ref several => {
+            let shares =
+                several.iter().map(|(node, writes)| format!("{node} ({})", count(**writes, "write")));
+            format!(" by {}", listed(&Vec::from_iter(shares)))
+        }
+    };
     let seen = match read.reply() {
         Some(Reply::ReadList { values }) => evidence.history.values().list(values),
         Some(Reply::Read { value }) => evidence.history.values().show(*value),
@@ -288,15 +295,20 @@ fn violation(
     let [from, to] = [first, last].map(|write| seconds(acknowledged_at(write)));
     let when = if from == to { format!("at {from}") } else { format!("from {from} to {to}") };
     let text = vec![
-        format!("acknowledged {when}{through}"),
-        format!("the first: p{}'s {} on {key}; the final read returned {seen}", first.process.0, first.op),
+        format!("acknowledged{through} {when}"),
+        format!(
+            "the first: p{}'s {} on key {key}; the final read returned {seen}",
+            first.process.0, first.op
+        ),
     ];
-    let of_keys = if checked.keys < all.keys {
-        format!(" to {} of {}", checked.keys, count(all.keys, "key"))
-    } else {
-        String::new()
+    let unchecked = match all.keys - checked.keys {
+        0 => String::new(),
+        keys => format!(" ({} could not be checked)", count(keys, "more key")),
     };
-    let title = format!("{} of {} acknowledged writes{of_keys} were lost", lost.len(), checked.writes);
+    let title = match (lost.len(), checked.writes) {
+        (1, _) => format!("an acknowledged write was lost{unchecked}"),
+        (lost, all) => format!("{lost} of {all} acknowledged writes were lost{unchecked}"),
+    };
     // The first read that misses the write shows when it was lost.
     let of_key = evidence.history.operations().iter().filter(|operation| operation.op.key() == Some(key));
     let of_key = of_key.collect::<Vec<_>>();

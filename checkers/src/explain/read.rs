@@ -25,7 +25,8 @@ impl ViolationCase<'_> {
         let node = read.node?;
         let answered = read.completed_ns?;
         let Some(Completion::Ok(Reply::Read { value })) = &read.completion else { return None };
-        let (old, new) = self.deposed(node, read.invoked_ns)?;
+        let (old, new) =
+            self.deposed(node, read.invoked_ns).filter(|(old, _)| old.touches(answered, answered))?;
         // If the value was already overwritten before the new leader took over, the answer is stale for
         // another reason. If the time of an election comes from a log line, the election was up to
         // `LOG_DELAY` earlier.
@@ -46,7 +47,7 @@ impl ViolationCase<'_> {
             )
         };
         Some(format!(
-            "At {}, {change}. At {}, {node} answered a read of {} with {}, which had been overwritten before the read began.",
+            "At {}, {change}. At {}, {node} answered a read of key {} with {}, which had been overwritten before the read began.",
             seconds(new.from),
             seconds(answered),
             read.op.key()?,
@@ -87,13 +88,15 @@ impl ViolationCase<'_> {
         self.is_stale_read && self.evidence.shows(Observable::DurableTerm)
     }
 
-    /// Describes the role that a node considered itself to have when it received or answered the last read.
+    /// Describes the role that a node considered itself to have when it answered the last read.
     pub(super) fn role_of_reader(&self) -> Option<Vec<String>> {
         let read = self.last_read()?;
         let node = read.node?;
         let invoked = read.invoked_ns;
         let answered = read.completed_ns?;
-        if let Some((old, new)) = self.deposed(node, invoked) {
+        if let Some((old, new)) = self.deposed(node, invoked)
+            && old.touches(answered, answered)
+        {
             let mut lines = vec![format!(
                 "When {node} received the read, it still considered itself leader{}, but {} had won{} {} earlier.",
                 old.term_after(" of term "),
@@ -129,7 +132,8 @@ impl ViolationCase<'_> {
             Role::PreCandidate | Role::Candidate => "a candidate",
         };
         let leader = self
-            .newest(invoked)
+            .newest(answered)
+            .filter(|newest| newest.node != node && newest.touches(answered, answered))
             .map(|newest| format!("; {} led{}", newest.node, newest.term_after(" term ")));
         let term = if has_term { format!(" in term {term}") } else { String::new() };
         let mut lines =

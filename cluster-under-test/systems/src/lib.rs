@@ -28,7 +28,7 @@ pub use description::digests::StateComparison;
 pub use description::groups::NODES_MAX;
 pub use description::leader::PRESETS;
 pub use description::reader::{PatternMatches, recognize_library};
-pub use description::{ActionError, DescriptionFile, MAIN_PROCESS};
+pub use description::{ActionError, DescriptionFile, MAIN_PROCESS, checkout};
 pub use node::observe::{LogLine, Observe, StateDigest, Translator};
 pub use node::settings::{Reads, Settings, TIMEOUT_MAX_MS};
 pub use node::version::VersionChanges;

@@ -11,6 +11,7 @@ use import::CheckOptions;
 use systems::error::{Error, Result};
 
 use crate::os::wrap;
+use crate::plan::Plan;
 use crate::report::WITHOUT_LOGS;
 use crate::results::argument::{LATEST, Record};
 use crate::results::locate::{locate, series_at};
@@ -43,12 +44,16 @@ pub(super) fn run(args: &ExplainArgs) -> Result<ExitCode> {
     let record = Record::open(&args.run, &CheckOptions::default())?;
     let judgement = record.judge(Budget::default());
     // The explanation of another tool's history begins with the name of its file.
-    let opened = if record.is_imported() {
+    let mut opened = if record.is_imported() {
         String::new()
     } else {
         format!("{}\n", one_line(&super::short_path(&record.path)))
     };
     let Record { evidence, plan, run, .. } = record;
+    let settings = Vec::from_iter(plan.iter().flat_map(Plan::notable_settings));
+    if !settings.is_empty() {
+        opened += &format!("with {}\n", one_line(&settings.join(", ")));
+    }
     let symptoms = judgement.failures.iter().flatten().count();
     if let Some(number) = args.symptom.filter(|number| number.get() > symptoms) {
         return Err(Error::usage(format!("there is no symptom {number}; the run has {symptoms}"))

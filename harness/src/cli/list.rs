@@ -20,7 +20,7 @@ use crate::workload::WORKLOADS;
 
 #[derive(clap::Args)]
 pub(super) struct ListArgs {
-    /// List only this kind
+    /// What to list; without it, the subjects are named
     #[arg(value_name = "KIND")]
     kind: Option<ListKind>,
     /// For `faults` and `parameters`: the system whose faults or parameters are shown
@@ -30,41 +30,56 @@ pub(super) struct ListArgs {
 
 #[derive(Clone, Copy, PartialEq, Eq, ValueEnum)]
 enum ListKind {
+    /// what the nemesis can do, with the settings of each fault
     Faults,
+    /// names for several faults, for --faults
     Groups,
+    /// the nodes that a fault can hit
     Targets,
+    /// the promises that are checked
     Checkers,
+    /// what a run counts, and a scenario can wait for
     Counters,
+    /// the systems that come with the harness
     Systems,
+    /// their releases, and which of them are downloaded
     Versions,
+    /// the settings of a system, for --param
     Parameters,
+    /// what the clients can do
     Workloads,
+    /// named sequences of faults, and the phases of the search
     Scenarios,
+    /// tables of runs, for `harness suite`
     Suites,
+    /// what --bug can plant in raft-kv
     Bugs,
+    /// the data types of other tools' histories, for `harness check`
     Models,
+    /// the levels of consistency and isolation
     Levels,
 }
 
 pub(super) fn run(args: &ListArgs) -> Result<ExitCode> {
     let (system, _) = systems::find_version(&args.system)?;
-    let is_general = !matches!(args.kind, None | Some(ListKind::Faults | ListKind::Parameters));
+    let is_general = !matches!(args.kind, Some(ListKind::Faults | ListKind::Parameters));
     super::refuse_unused("on this list", &[("--system", is_general && args.system != "raft-kv")])?;
     let rows = match args.kind {
         Some(ListKind::Faults) => {
             super::print(FAULTS_HELP)?;
             // A defect of the probe is an error, and no missing capability.
             machine()?;
-            faults(system)
+            items(ListKind::Faults, system)
         }
-
         Some(kind) => items(kind, system),
         None => {
-            for &kind in ListKind::value_variants().iter().filter(|kind| **kind != ListKind::Versions) {
-                let name = kind.to_possible_value().expect("no kind is skipped");
-                super::print_wrapped(&format!("{}\n{}\n", name.get_name(), table(&items(kind, system))))?;
-            }
-            Vec::new()
+            super::print("Choose a subject, as in `harness list faults`:\n\n")?;
+            let kinds = ListKind::value_variants().iter().filter_map(ValueEnum::to_possible_value);
+            kinds
+                .map(|kind| {
+                    item(kind.get_name(), &kind.get_help().map(ToString::to_string).unwrap_or_default())
+                })
+                .collect()
         }
     };
     super::print_wrapped(&table(&rows)).map(|()| ExitCode::SUCCESS)
@@ -118,7 +133,7 @@ fn about(system: &System) -> String {
 
 fn items(kind: ListKind, system: &System) -> Vec<(String, String)> {
     match kind {
-        ListKind::Faults => FAULTS.iter().map(|fault| item(fault.name, fault.about)).collect(),
+        ListKind::Faults => faults(system),
         ListKind::Groups => GROUPS.iter().map(|(name, about)| item(name, about)).collect(),
         ListKind::Targets => nemesis::target::ABOUT.iter().map(|(name, about)| item(name, about)).collect(),
         ListKind::Checkers => {

@@ -192,13 +192,25 @@ fn print_wrapped(text: &str) -> Result<()> {
 fn next_steps(judgement: &Judgement, record: &Path, plan: &Plan) -> NextSteps {
     NextSteps {
         program: program(),
-        run: Some(path_argument(record)),
+        run: Some(shortest_argument(record)),
         report: judgement.has_report.then(|| short_path(&record.join("report.html"))),
         bug: plan.settings.bug.clone(),
         left_out: plan.left_out.clone(),
         toured_system: toured_system(plan),
         is_interrupted: crate::os::stop::was_signalled(),
     }
+}
+
+/// Names a run for the next command: by the link `latest` if that leads to it, which is also the default.
+fn shortest_argument(record: &Path) -> String {
+    let is_link_to_it = |link: &PathBuf| {
+        link.canonicalize().is_ok_and(|real| record.canonicalize().is_ok_and(|own| own == real))
+    };
+    if is_link_to_it(&crate::results::argument::LATEST.into()) {
+        return String::new();
+    }
+    let latest = record.ancestors().nth(2).map(|results| results.join("latest")).filter(is_link_to_it);
+    path_argument(latest.as_deref().unwrap_or(record))
 }
 
 /// Returns `--system` with the user's value if the plan is the tour of a described store with Raft's terms.
@@ -283,6 +295,7 @@ fn short_help(argument: clap::Arg) -> clap::Arg {
         "mode",
         "seed",
         "runs",
+        "budget",
         "results",
         "json",
         "a",

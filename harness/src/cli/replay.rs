@@ -7,16 +7,16 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use checkers::Verdict;
-use evidence::text::{count, joined, names, seconds};
+use evidence::text::{count, names, seconds};
 use sandbox::time::stepper::{check_architecture, check_exactness};
 use serde_json::json;
 use systems::error::{Error, Result};
-use systems::shell::quoted;
 
 use super::locations::Locations;
 use super::single_run::{SingleRun, with_derived_expectations};
 use crate::exit::Exit;
 use crate::failures::Occurrence;
+use crate::plan::fallback_notice;
 use crate::report::{self, labelled, print_labelled, print_progress};
 use crate::reproduce::failure::RunOccurrence;
 use crate::reproduce::local::LocalSystem;
@@ -103,20 +103,23 @@ pub(super) fn run(args: &ReplayArgs) -> Result<ExitCode> {
     let mut named =
         if args.until.is_some() { Named::open(&path)? } else { args.locations.open_shrunk(&path)? };
     let recorded_plan = named.record.as_ref().and_then(|record| record.plan.as_ref());
-    let stays_stepped =
-        recorded_plan.is_some_and(|plan| plan.stepped) && args.options.mode != Some(Mode::RealTime);
-    if stays_stepped || args.until.is_some() {
+    let was_stepped = recorded_plan.is_some_and(|plan| plan.stepped);
+    // A run in real time cannot be frozen.
+    let mode = if args.until.is_some() && was_stepped { Some(Mode::Stepped) } else { args.options.mode };
+    let mut plans = Plans::new(&named, &path, &replacements, mode, args.allow_programs)?;
+    let stays_stepped = was_stepped && plans.recorded.stepped;
+    if stays_stepped {
         warn_if_inexact();
+    } else if mode.is_none() && (was_stepped || plans.has_other_mode) {
+        print_labelled("mode", &fallback_notice("it was stepped, but is replayed")?);
     }
-
-    let mut plans = Plans::new(&named, &path, &replacements, args.options.mode, args.allow_programs)?;
     let changes = plans.recorded.differing(&settings);
     if changes != settings {
         print_progress("the record already has some of these options");
     }
     let unchanged = if changes == RunSpec::default() { None } else { Some(plans.change(&changes)?) };
-    for command in plans.recorded.commands() {
-        print_progress(&command);
+    if args.allow_programs {
+        plans.recorded.commands().iter().for_each(|command| print_progress(command));
     }
     // Real time never repeats the order of events, and other settings are meant to give another run.
     let record = if stays_stepped && unchanged.is_none() { named.record.take() } else { None };
@@ -149,15 +152,11 @@ fn warn_if_inexact() {
     }
     let Err(missing) = check_exactness() else { return };
     print_labelled("warning", &format!("this replay cannot be exact: {}", missing.reason));
-    if nix::unistd::geteuid().is_root() {
-        print_labelled("", &missing.help);
-        return;
-    }
-    // `sudo` resets `PATH`, in which the programs of a description are looked up.
-    let words = Vec::from_iter(std::env::args_os().map(quoted));
+    let Some(command) = crate::os::sudo_command() else {
+        return print_labelled("", &missing.help);
+    };
     print_labelled("", "for the same run as the record, use");
     // A command must not be wrapped. As with all progress, a closed standard error is ignored.
-    let command = format!("sudo -E env \"PATH=$PATH\" {}", joined(&words, " "));
     let _ = write!(stderr(), "{}", labelled("", 9, &[command]));
 }
 
@@ -212,8 +211,7 @@ fn print_result(
     let verdict = conclusion.verdict();
     let warning = caveat.as_ref().map(warning);
 
-    let mut text = plans.recorded.left_out.to_text();
-    text += &plans.local.as_ref().map(LocalSystem::to_text).unwrap_or_default();
+    let mut text = plans.local.as_ref().map(LocalSystem::to_text).unwrap_or_default();
     let mut add = |label: &str, lines: &[String]| text.push_str(&labelled(label, 9, lines));
     add("failure", failure.map(Occurrence::title).as_slice());
     add("replays", &replays.lines());
@@ -288,6 +286,9 @@ fn warning(caveat: &Caveat) -> String {
     match caveat {
         Caveat::RateUnknown => "its failure rate was never measured, so this may be chance; \
             `harness shrink` measures it on a build that fails"
+            .to_owned(),
+        Caveat::OtherMode => "nobody has measured how often it fails in this mode, so this may be chance; \
+            `harness shrink` measures that on a build that fails"
             .to_owned(),
         Caveat::TooFewRuns { rate, needed } => {
             format!("it failed in {rate} runs before, so fewer than {needed} replays may pass by chance")

@@ -29,9 +29,11 @@ pub(super) struct SeriesArgs {
     /// Without this option, a series ends as soon as it has found the expected violation or difference
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..=1_000_000_000))]
     pub runs: Option<u64>,
-    /// Time for the whole series, such as 90m or 2h; a higher budget continues a series that has used up its
-    /// budget
-    #[arg(long, value_name = "TIME", help_heading = HEADING)]
+    /// Time for many runs or a search, such as 10m
+    ///
+    /// Without --faults or --scenario, `test` then searches for bugs. A higher budget continues a series that
+    /// has used up its budget
+    #[arg(long, value_name = "TIME")]
     pub budget: Option<Span>,
 
     /// Number of runs at the same time [default: as many as the CPUs and the memory allow]

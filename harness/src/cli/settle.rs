@@ -3,15 +3,19 @@
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
+use nemesis::faults::Needs;
 use systems::error::{Error, Result};
 
 use super::locations::Locations;
 use super::path_argument;
 use crate::failures::{self, Occurrence, Saved, SymptomKey};
+use crate::plan::fallback_notice;
 use crate::report::labelled;
 use crate::reproduce::listing::{Listing, is_in_checkout};
 use crate::reproduce::named::{Named, no_failure};
+use crate::reproduce::scenario::is_stepped;
 use crate::results::locate::{EXAMPLES, find_failure};
+use crate::spec::faults::machine;
 
 #[derive(clap::Args)]
 pub(super) struct AcceptArgs {
@@ -119,6 +123,9 @@ pub(super) fn close(args: &SettleArgs) -> Result<ExitCode> {
             Some(other) => labelled("kept", 9, &[format!("its rule in {file}, because {other} needs it")]),
             None => labelled("removed", 9, &[format!("its rule in {file}")]),
         };
+    }
+    if is_stepped(&example.reproduction) && machine()?.missing(Needs::Steps).is_some() {
+        text += &labelled("mode", 9, &[fallback_notice("its scenario stays stepped; here it is tried")?]);
     }
     let mut warnings = Vec::new();
     if example.reproduction.retired {

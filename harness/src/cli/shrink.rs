@@ -12,7 +12,8 @@ use systems::program::sha256_of;
 use super::locations::Locations;
 use crate::exit::Exit;
 use crate::failures::{Occurrence, SymptomKey};
-use crate::report::{labelled, print_progress};
+use crate::plan::fallback_notice;
+use crate::report::{labelled, print_labelled, print_progress};
 use crate::reproduce::failure::RunOccurrence;
 use crate::reproduce::local::{Replacements, build_of, localize, programs_for};
 use crate::reproduce::named::{self, Named};
@@ -50,13 +51,23 @@ pub(super) fn run(args: &ShrinkArgs) -> Result<ExitCode> {
     let named = Named::open(&path)?;
     let failure = &failure_in(&named, &path, args)?;
     let mut occurrence = named.stored.unwrap_or_else(|| failure.occurrence.clone());
-    let (plan, local) = localize(&failure.plan, &path, &args.replacements, args.allow_programs)?;
+    let runnable = failure.plan.clone().for_this_machine()?;
+    let (plan, local) = localize(&runnable, &path, &args.replacements, args.allow_programs)?;
     super::print_wrapped(&local.to_text())?;
     plan.check_machine()?;
-    plan.commands().iter().for_each(|command| print_progress(command));
+    if failure.plan.stepped && !plan.stepped {
+        print_labelled("mode", &fallback_notice("it was stepped, but is shrunk")?);
+    }
+    if args.allow_programs {
+        plan.commands().iter().for_each(|command| print_progress(command));
+    }
     // What an earlier search has learned holds only for its build, and for its plan: the file may have been
     // replaced since.
-    let inputs = sha256_of(json!([build_of(&plan), failure.plan]).to_string().as_bytes());
+    let inputs = sha256_of(
+        json!([build_of(&plan), plan.last_change(&args.locations.results), failure.plan])
+            .to_string()
+            .as_bytes(),
+    );
     let directory = shrunk::directory(args.locations.prepared(), &occurrence, &inputs);
     print_progress(&format!("shrinking {}", occurrence.title()));
     cancel_on_signals()?;
@@ -160,6 +171,9 @@ fn failure_in(named: &Named, path: &Path, args: &ShrinkArgs) -> Result<RunOccurr
     print_progress("the file has no run, so its scenario runs until it fails");
     let programs = programs_for(stored, &args.replacements, args.allow_programs)?;
     let plan = scenario::plan(&stored.reproduction, &programs)?;
+    if scenario::is_stepped(&stored.reproduction) && !plan.stepped {
+        print_labelled("mode", &fallback_notice("it was stepped, but runs")?);
+    }
     let is_meant =
         |symptom: &Symptom| symptom.is_of_system() && stored.symptoms().contains(&SymptomKey::of(symptom));
     let deadline = Instant::now() + Duration::from(args.budget);

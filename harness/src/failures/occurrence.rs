@@ -11,14 +11,14 @@ use checkers::Verdict;
 use checkers::explain::narrative::StoryLine;
 use checkers::finding::{Harm, ViolationKind};
 use evidence::history::NodeId;
-use evidence::text::listed;
+use evidence::text::{count, listed};
 use serde::{Deserialize, Serialize};
 use systems::names::is_plain_name;
 use systems::program::sha256_of;
 
 use super::regression::Reproduction;
 use super::symptom::SymptomKey;
-use crate::plan::SettingSet;
+use crate::plan::{SAFEGUARDS_OFF, SettingSet};
 
 /// The names of some faults, such as `kill`.
 pub(crate) type FaultNames = BTreeSet<String>;
@@ -117,6 +117,27 @@ impl Occurrence {
         symptoms.sort_by_key(|symptom| symptom.kind.parse().map_or(Harm::Doubt, ViolationKind::harm));
         let mut seen = BTreeSet::new();
         symptoms.iter().map(|symptom| symptom.title()).filter(|title| seen.insert(title.clone())).collect()
+    }
+
+    /// The symptom at which `explain` and the page of its example open, and then the worst other one.
+    pub(crate) fn headline(&self, nodes: &str) -> String {
+        let first = self.lead().symptom.title();
+        let mut others = self.harms();
+        others.retain(|title| *title != first);
+        match &others[..] {
+            [] => format!("{first}{nodes}"),
+            [only] => format!("{first}{nodes}, and {only}"),
+            [worst, rest @ ..] => {
+                format!("{first}{nodes}, {worst}, and {}", count(rest.len(), "more violation"))
+            }
+        }
+    }
+
+    /// The settings that a reader must know: the fixed ones, and the safeguards that were off.
+    pub(crate) fn notable_settings(&self) -> Vec<&str> {
+        let is_notable =
+            |setting: &&String| self.fixed.contains(*setting) || SAFEGUARDS_OFF.contains(&setting.as_str());
+        self.settings.iter().filter(is_notable).map(String::as_str).collect()
     }
 
     pub(crate) fn symptoms(&self) -> BTreeSet<SymptomKey> {

@@ -71,3 +71,13 @@ pub(crate) fn short_path(path: &Path) -> String {
     let path = relative.as_deref().unwrap_or(path);
     if path.as_os_str().is_empty() { ".".to_owned() } else { path.display().to_string() }
 }
+
+/// The command line of this process with `sudo`; `None` for root.
+pub(crate) fn sudo_command() -> Option<String> {
+    if nix::unistd::geteuid().is_root() {
+        return None;
+    }
+    let words = Vec::from_iter(std::env::args_os().map(systems::shell::quoted));
+    // `sudo` resets `PATH`, in which the programs of a description are looked up.
+    Some(format!("sudo -E env \"PATH=$PATH\" {}", words.join(" ")))
+}

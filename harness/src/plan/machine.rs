@@ -6,17 +6,32 @@ use sandbox::net::SandboxKind;
 use sandbox::os::MissingCapability;
 use systems::error::{Error, Result};
 
-use super::Plan;
+use super::{Plan, Trial};
+use crate::spec::Mode;
 use crate::spec::faults::machine;
 
 impl Plan {
+    /// Returns a stepped plan in real time, if that is the only way in which it can run here.
+    pub(crate) fn for_this_machine(self) -> Result<Self> {
+        let can_step = machine()?.missing(Needs::Steps).is_none()
+            && self.calibration.obstacle(Trial::Stepping).is_none();
+        if !self.stepped || can_step || self.needs_stepping() {
+            return Ok(self);
+        }
+        Ok(self.in_mode(Mode::RealTime))
+    }
+
+    /// Whether it has a fault or a command that exists only in a stepped run.
+    fn needs_stepping(&self) -> bool {
+        self.schedule.needs(Needs::Steps) || self.schedule.needs(Needs::Threads)
+    }
+
     /// Fails with the first thing that the plan needs and the machine lacks.
     pub(crate) fn check_machine(&self) -> Result<()> {
         let machine = machine()?;
         let require = |action: &str, missing: Option<&MissingCapability>| match missing {
-            Some(missing) => {
-                Err(Error::harness(format!("this machine cannot {action}: {missing}")).help(&missing.help))
-            }
+            Some(missing) => Err(Error::harness(format!("this machine cannot {action}: {missing}"))
+                .help(format!("{}{}", missing.help, or_as_root()))),
             None => Ok(()),
         };
         if machine.sandbox.kind == Ok(SandboxKind::Cooperative)
@@ -33,14 +48,19 @@ impl Plan {
         for Injection { fault, .. } in self.schedule.injections() {
             // If no sandbox works, entering it gives the exact error.
             if fault.needs != Needs::Links {
-                require(&format!("inject {}", fault.name), machine.missing(fault.needs))?;
+                let which = match fault.needs {
+                    Needs::Steps | Needs::Threads => ", which needs a stepped run",
+                    Needs::Disks => ", which needs a faulty disk",
+                    _ => "",
+                };
+                require(&format!("inject {}{which}", fault.name), machine.missing(fault.needs))?;
             }
         }
         if self.stepped
             && let Some(missing) = machine.missing(Needs::Steps)
         {
             // The faults that only a stepped run has were refused above.
-            let help = format!("{}; or test or replay with `--mode real-time`", missing.help);
+            let help = format!("{}; or test or replay with `--mode real-time`{}", missing.help, or_as_root());
             return Err(Error::harness(format!("this machine cannot step a run: {missing}")).help(help));
         }
         if !self.tcp.is_default() {
@@ -48,4 +68,17 @@ impl Plan {
         }
         Ok(())
     }
+}
+
+/// The end of a help text: this command for root, unless root has started it.
+fn or_as_root() -> String {
+    crate::os::sudo_command().map(|command| format!("\nas root: {command}")).unwrap_or_default()
+}
+
+/// Says in one line that stepped runs take place in real time here.
+pub(crate) fn fallback_notice(subject: &str) -> Result<String> {
+    let reason = machine()?
+        .missing(Needs::Steps)
+        .map_or("the system cannot be stepped", |_| "this machine or user cannot step a run");
+    Ok(format!("{subject} in real time, because {reason} (see `harness doctor`)"))
 }

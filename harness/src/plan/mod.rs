@@ -53,6 +53,7 @@ use evidence::text::count;
 use evidence::timeline::SETTLING;
 use evidence::{Consistency, Expectations, MajorityService, RaftSettings, Tolerance, Topology};
 pub use goal::CoverageGoal;
+pub(crate) use machine::fallback_notice;
 pub(crate) use options::{FaultSource, OPERATION_TIMEOUT_MS, RATE_PER_ELECTION};
 pub use planner::Planner;
 use rand::{Rng, SeedableRng};
@@ -64,7 +65,7 @@ use nemesis::faults::Needs;
 use nemesis::script::Schedule;
 use sandbox::net::Tcp;
 use serde::{Deserialize, Serialize};
-pub(crate) use settings::{SettingSet, is_setting, is_small_limit};
+pub(crate) use settings::{SAFEGUARDS_OFF, SettingSet, is_setting, is_small_limit};
 use systems::error::{Error, Result};
 use systems::program::Program;
 use systems::{ClientOptions, DescriptionFile, Padding, Settings, System, file, shell};
@@ -249,9 +250,16 @@ impl Plan {
     /// The system with its version, in the format of `--system`, for example `etcd@3.4.23`.
     pub fn system_label(&self) -> String {
         match &self.program {
-            Some(program) => format!("{}@{}", self.system, program.version),
-            None => self.system.clone(),
+            Some(program) if !program.version.is_empty() => format!("{}@{}", self.system, program.version),
+            _ => self.system.clone(),
         }
+    }
+
+    /// The latest change to a file from which its system may load code that the plan has no hash of. The files
+    /// that the harness writes into `results` and into its cache do not count.
+    pub(crate) fn last_change(&self, results: &Path) -> Option<systems::checkout::LastChange> {
+        let cache = systems::fetch::cache().unwrap_or_default();
+        self.described.as_ref()?.last_change(self.program.as_ref()?, &[results, &cache])
     }
 
     /// The real time for which clients and faults are expected to run.
@@ -401,17 +409,6 @@ impl Plan {
                     .clamp(1, self.ok_operations_min().max(1)),
             }),
         }
-    }
-
-    /// A summary in one line: nodes, clients, duration and faults.
-    pub(crate) fn summary(&self) -> String {
-        let steps = &self.schedule;
-        format!(
-            "{}, {}, {} s: {steps}",
-            self.describe_nodes(),
-            count(self.concurrency as usize, "client"),
-            self.duration().as_millis().div_ceil(1000)
-        )
     }
 
     /// The commands that the plan starts, and the configuration files that the harness writes for these

@@ -11,6 +11,9 @@ use crate::spec::{ClusterSpec, RunSpec};
 /// release of a downloaded system is `version=3.7.4`.
 pub(crate) type SettingSet = BTreeSet<String>;
 
+/// Settings that change what a failure means, even where they are the default.
+pub(crate) const SAFEGUARDS_OFF: [&str; 2] = ["pre-vote=off", "check-quorum=off"];
+
 const VERSION: &str = "version";
 
 impl Plan {
@@ -19,6 +22,14 @@ impl Plan {
         let release = self.program.iter().filter(|program| program.package.is_some());
         let version = release.map(|program| format!("{VERSION}={}", program.version));
         self.options().to_settings().into_iter().chain(version).collect()
+    }
+
+    /// Returns the options that differ from their defaults, and the safeguards that are off.
+    pub(crate) fn notable_settings(&self) -> SettingSet {
+        let mut settings = self.setting_set();
+        settings.retain(|setting| SAFEGUARDS_OFF.contains(&setting.as_str()));
+        settings.extend(self.scenario_options());
+        settings
     }
 
     /// Returns the settings on which the promises of its system may rest: those that the user has `chosen`,

@@ -106,8 +106,11 @@ impl Plan {
         self.settings.check()?;
         self.check_consistency()?;
         // The version is used as the name of a directory, so it must not contain path separators.
-        if let Some(program) =
-            self.program.iter().chain(&self.other_program).find(|program| !is_plain_name(&program.version))
+        if let Some(program) = self
+            .program
+            .iter()
+            .chain(&self.other_program)
+            .find(|program| !program.version.is_empty() && !is_plain_name(&program.version))
         {
             return Err(Error::usage(format!("`{}` is not a version of {}", program.version, self.system)));
         }

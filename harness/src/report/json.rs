@@ -39,7 +39,7 @@ pub(crate) fn object(judgement: &Judgement, run: Option<&JudgedRun<'_>>) -> Json
         "run": run.map(|run| run.path),
         "seed": run.map(|run| run.plan.seed),
         "system": run.map(|run| &run.plan.system),
-        "version": run.and_then(|run| run.plan.program.as_ref()).map(|program| &program.version),
+        "version": run.and_then(|run| run.plan.program.as_ref()).map(|program| &program.version).filter(|version| !version.is_empty()),
         "harness": run.map(|run| &run.plan.harness),
         "report": file("report.html", judgement.has_report),
         "picture": file("counterexample.svg", judgement.picture.is_some() && !judgement.lacks_logs),

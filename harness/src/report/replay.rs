@@ -46,8 +46,8 @@ pub(crate) fn summary(exactness: &Exactness) -> String {
 
 fn cause(exactness: &Exactness) -> String {
     if exactness.changes.is_empty() {
-        return "nothing is known to have changed, so a node may have read something that the harness does not \
-            control, or waited for the host's disk"
+        return "perhaps a file has changed that the description does not name, such as a module; or a node has read \
+            something that the harness does not control, or waited for the host's disk"
             .to_owned();
     }
     joined(&exactness.changes, "; ")

@@ -27,14 +27,15 @@ const MAIN_PROMISES: [(&str, &str, &str); 7] = [
 /// The verdict names this many promises that were not checked, and counts the others.
 const NOT_CHECKED_SHOWN: usize = 2;
 /// Beside its headline and its origin, a failure names this many symptoms.
-const SYMPTOMS_SHOWN: usize = 3;
+const SYMPTOMS_SHOWN: usize = 1;
 
 /// The data for the commands and files that the outcome suggests to the user after the verdict.
 #[derive(Debug, Default)]
 pub(crate) struct NextSteps {
     /// The program as the user started it, such as `harness` or `target/release/harness`.
     pub program: String,
-    /// The run directory or the history as an argument for this program. `None` for a history without a plan.
+    /// The run directory or the history as an argument for this program; empty if it is the default. `None` for
+    /// a history without a plan.
     pub run: Option<String>,
     /// The path of the HTML report.
     pub report: Option<String>,
@@ -94,8 +95,14 @@ pub(crate) fn outcome(judgement: &Judgement, next: &NextSteps, verbose: bool) ->
 }
 
 fn verdict(text: &mut String, judgement: &Judgement, next: &NextSteps) {
-    for symptoms in &judgement.failures {
-        failure(text, symptoms, next);
+    // The first failure must stay on a screen of 24 lines, so the others are short.
+    for (position, symptoms) in judgement.failures.iter().enumerate() {
+        headline(text, symptoms);
+        if position == 0 {
+            failure(text, symptoms, next);
+        } else {
+            line(text, "", &checkers::headline(symptoms)[0].observed);
+        }
     }
     match judgement.verdict {
         _ if !judgement.failures.is_empty() => {
@@ -157,7 +164,7 @@ fn commands(text: &mut String, judgement: &Judgement, next: &NextSteps) {
     };
     for command in commands {
         if let Some(run) = &next.run {
-            line(text, command, &format!("{} {command} {run}", next.program));
+            line(text, command, format!("{} {command} {run}", next.program).trim_end());
         }
     }
     if let (Verdict::Valid, Some(system)) = (judgement.verdict, &next.toured_system) {
@@ -214,13 +221,18 @@ fn held(text: &mut String, findings: &[Finding]) {
     }
 }
 
-/// Appends one failure: its worst harm in full, then the first broken rule, and the names of its other
-/// symptoms.
+/// Appends the line that names a failure.
+fn headline(text: &mut String, symptoms: &[Diagnosis]) {
+    let headline = checkers::headline(symptoms);
+    let label = if headline[0].violation().kind.is_violation() { "INVALID" } else { "UNKNOWN" };
+    line(text, label, &Vec::from_iter(headline.iter().map(|symptom| symptom.heading())).join(", and "));
+}
+
+/// Appends the rest of a failure: its worst harm in full, then the first broken rule, and the name of another
+/// symptom.
 fn failure(text: &mut String, symptoms: &[Diagnosis], next: &NextSteps) {
     let headline = checkers::headline(symptoms);
     let worst = headline[0];
-    let label = if worst.violation().kind.is_violation() { "INVALID" } else { "UNKNOWN" };
-    line(text, label, &Vec::from_iter(headline.iter().map(|symptom| symptom.heading())).join(", and "));
     for symptom in &headline {
         line(text, "", &symptom.observed);
     }

@@ -382,23 +382,27 @@ fn digests(plan: &Plan) -> BTreeMap<PathBuf, String> {
 }
 
 impl LocalSystem {
-    /// The lines for the terminal.
+    /// The lines for the terminal, if anything is known to differ. Other files may differ too, so no line says
+    /// that the program is the same.
     pub(crate) fn to_text(&self) -> String {
-        let mut lines = vec![format!("program  {} ({})", shell::quoted(&self.program), self.system)];
-        if let Some(description) = &self.description {
-            let is_elsewhere = description.is_absolute()
-                && !std::env::current_dir().is_ok_and(|current| description.starts_with(current));
-            let remark =
-                if is_elsewhere { ", outside the current directory; --system selects another" } else { "" };
-            lines.push(format!("system   {}{remark}", shell::quoted(description)));
-            if !self.differences.iter().any(|difference| matches!(difference, Difference::File { .. })) {
-                lines.push(
-                    "same     the program and the files that the description names are as recorded"
-                        .to_owned(),
-                );
-            }
+        let mut lines = Vec::new();
+        let current = std::env::current_dir().unwrap_or_default();
+        if let Some(description) = &self.description
+            && description.is_absolute()
+            && !description.starts_with(current)
+        {
+            let description = shell::quoted(description);
+            lines.push(format!(
+                "system   {description}, outside the current directory; --system selects another"
+            ));
         }
-        lines.extend(self.differences.iter().map(|difference| format!("differs  {difference}")));
+        // Every other checkout has another path.
+        let matters = |difference: &&Difference| !matches!(difference, Difference::Moved { .. });
+        let differences = Vec::from_iter(self.differences.iter().filter(matters));
+        if !differences.is_empty() {
+            lines.push(format!("program  {} ({})", shell::quoted(&self.program), self.system));
+        }
+        lines.extend(differences.iter().map(|difference| format!("differs  {difference}")));
         lines.iter().map(|line| format!("  {}\n", evidence::text::plain::one_line(line))).collect()
     }
 }

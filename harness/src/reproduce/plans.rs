@@ -20,11 +20,13 @@ pub(crate) struct Plans {
     pub sought: Sought,
     /// How the programs differ from those of the record, if there is one.
     pub local: Option<LocalSystem>,
+    /// Whether the failure was recorded or shrunk in one mode, and is replayed in the other.
+    pub has_other_mode: bool,
 }
 
 impl Plans {
     /// Returns the plans for a record, for the file of a failure, or for an example that has both. `mode`
-    /// replaces the recorded one.
+    /// replaces the recorded one. Without it, stepped plans fall back to real time where they must.
     pub(crate) fn new(
         named: &Named,
         path: &Path,
@@ -34,7 +36,7 @@ impl Plans {
     ) -> Result<Self> {
         let (programs, local) = match (&named.record, &named.stored) {
             (Some(record), _) => {
-                let recorded = in_mode(record.plan_to_run()?.clone(), mode);
+                let recorded = in_mode(record.plan_to_run()?.clone(), mode)?;
                 let (plan, local) = localize(&recorded, path, replacements, allows_programs)?;
                 (plan, Some(local))
             }
@@ -54,24 +56,37 @@ impl Plans {
         for failure in &named.failures {
             sought.symptoms.extend(failure.occurrence.symptoms());
         }
-        let targeted = with_programs(&in_mode(targeted, mode), &programs)?;
-        let recorded = if named.record.is_some() { programs } else { targeted.clone() };
-        recorded.check_machine()?;
-        Ok(Self { recorded, targeted, sought, local })
+        let was_stepped = named.stored.as_ref().map_or_else(
+            || named.record.as_ref().and_then(|record| record.plan.as_ref()).is_some_and(|plan| plan.stepped),
+            |stored| scenario::is_stepped(&stored.reproduction),
+        );
+        let targeted = with_programs(&in_mode(targeted, mode)?, &programs)?;
+        // A record may have faults that this machine lacks, although its failure does not need them.
+        let runs_record = named.record.is_some() && programs.check_machine().is_ok();
+        let recorded = if runs_record { programs } else { targeted.clone() };
+        let has_other_mode = targeted.stepped != was_stepped;
+        Ok(Self { recorded, targeted, sought, local, has_other_mode })
     }
 
     /// Gives the plans other settings. Returns them as they were, for a control.
     pub(crate) fn change(&mut self, changes: &RunSpec) -> Result<Self> {
         let recorded = settings::changed(&self.recorded, changes, &self.sought)?;
         let targeted = settings::changed(&self.targeted, changes, &self.sought)?;
-        let changed = Self { recorded, targeted, sought: self.sought.clone(), local: self.local.take() };
+        let changed = Self {
+            recorded,
+            targeted,
+            sought: self.sought.clone(),
+            local: self.local.take(),
+            has_other_mode: self.has_other_mode,
+        };
         Ok(std::mem::replace(self, changed))
     }
 }
 
-fn in_mode(plan: Plan, mode: Option<Mode>) -> Plan {
+fn in_mode(plan: Plan, mode: Option<Mode>) -> Result<Plan> {
     match mode {
-        Some(mode) if mode != plan.mode() => plan.in_mode(mode),
-        _ => plan,
+        Some(mode) if mode == plan.mode() => Ok(plan),
+        Some(mode) => Ok(plan.in_mode(mode)),
+        None => plan.for_this_machine(),
     }
 }

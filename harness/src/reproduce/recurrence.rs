@@ -93,6 +93,8 @@ impl Conclusion {
 
 pub(crate) enum Caveat {
     RateUnknown,
+    /// The replays were in real time and the failure was stepped, or the reverse. Its rate may differ greatly.
+    OtherMode,
     /// The user has chosen fewer runs than the measured rate calls for.
     TooFewRuns {
         rate: Rate,
@@ -147,7 +149,8 @@ impl RecurrenceTest<'_> {
     fn passes_needed(&self) -> u32 {
         let Some(failure) = self.failure else { return 0 };
         let measured = failure.reproduction.rate.and_then(|rate| rate.passes_needed(CHANCE));
-        measured.unwrap_or(REPLAYS).max(PASSES_MIN).max(neighbours(&self.plans.targeted))
+        let fewest = if self.plans.has_other_mode { REPLAYS } else { PASSES_MIN };
+        measured.unwrap_or(REPLAYS).max(fewest).max(neighbours(&self.plans.targeted))
     }
 
     /// How many of those are missing. If the user has chosen the number of runs, no more are required.
@@ -175,7 +178,6 @@ impl RecurrenceTest<'_> {
             may_end_early && (replays.has_recurred() || replays.are_mostly_inconclusive())
         };
         let ending = if may_end_early { ", unless the failure recurs before" } else { "" };
-        print_progress(&self.plans.recorded.summary());
         print_labelled("replay", &format!("{}{ending}", count(sample.planned as usize, "run")));
         let mut task = Task::begin("replay", Some(sample.planned.into()), self.time_left());
 
@@ -267,7 +269,11 @@ impl RecurrenceTest<'_> {
     }
 
     fn caveat(&self, replays: &Replays) -> Option<Caveat> {
-        let Some(rate) = self.failure?.reproduction.rate else { return Some(Caveat::RateUnknown) };
+        let failure = self.failure?;
+        if self.plans.has_other_mode {
+            return Some(Caveat::OtherMode);
+        }
+        let Some(rate) = failure.reproduction.rate else { return Some(Caveat::RateUnknown) };
         let passes = replays.rate().runs;
         let needed = self.passes_needed();
         let points = neighbours(&self.plans.targeted);

@@ -16,7 +16,7 @@ use super::local::was_given;
 use crate::failures::{FaultNames, Reproduction};
 use crate::plan::consent::Admitted;
 use crate::plan::{FaultSource, Plan, Planner};
-use crate::spec::{RunSpec, SYSTEM, scenario};
+use crate::spec::{Mode, RunSpec, SYSTEM, scenario};
 
 /// The name of the file in an example, and in the directory of `shrink`.
 pub(crate) const FILE: &str = crate::results::locate::SCENARIO;
@@ -144,22 +144,30 @@ pub(crate) fn programs_of(plan: &Plan) -> RunSpec {
     spec
 }
 
-/// Plans a scenario with the programs of another plan.
+/// Whether a scenario asks for a stepped run.
+pub(crate) fn is_stepped(reproduction: &Reproduction) -> bool {
+    let scenarios = scenario::read(FILE, &reproduction.scenario).unwrap_or_default();
+    scenarios.iter().any(|scenario| scenario.prefers.mode == Some(Mode::Stepped))
+}
+
+/// Plans a scenario with the programs of another plan. A stepped one falls back to real time where it must.
 ///
 /// # Errors
 ///
 /// Fails if the scenario has a mistake, or if these programs or this machine cannot run it with all its
-/// options.
+/// other options.
 pub(crate) fn plan(reproduction: &Reproduction, programs: &Admitted<Plan>) -> Result<Admitted<Plan>> {
     let source = FaultSource::Named(scenario::read(FILE, &reproduction.scenario)?);
-    let given = RunSpec { other_version: None, ..programs_of(programs) };
-    let planner = Planner::with_programs(programs, &given, source)?;
+    let mode = is_stepped(reproduction).then_some(Mode::Stepped);
+    let given = RunSpec { other_version: None, mode, ..programs_of(programs) };
+    // The planner would leave out what the machine lacks. Instead, the complete plan is checked below.
+    let planner = Planner::of(programs, &given, source, |_, _| Ok(()))?;
     // An ordinary scenario only prefers its options. Without one of them, this run would pass for the wrong
     // reason.
     if let Some(option) = planner.base.left_out.lines().first() {
         return Err(Error::usage(format!("the scenario cannot have its option {option}")));
     }
-    let mut plan = planner.plan(reproduction.seed)?;
+    let mut plan = planner.plan(reproduction.seed)?.for_this_machine()?;
     if reproduction.excuses_disruption {
         plan.expect_service(true);
     }

@@ -9,9 +9,10 @@ use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
 
 use evidence::history::{Stepping, Time};
-use sandbox::machine::mount_at;
+use sandbox::machine::{mount_at, mount_with_ancestors};
 use sandbox::net::Sandbox;
 use sandbox::time::stepper;
+use systems::checkout;
 use systems::error::Error;
 use systems::program::{sha256, sha256_of};
 
@@ -37,10 +38,10 @@ pub(super) enum TimeMode {
 }
 
 impl TimeMode {
-    /// For a stepped plan, mounts the run directory at its fixed path.
+    /// For a stepped plan, mounts the run directory and the checkout at their fixed paths.
     pub(super) fn prepare(plan: &Plan, run: &RunDir, sandbox: &Sandbox) -> Self {
         if plan.stepped {
-            Self::Stepped { fixed: at_fixed_path(run, sandbox, plan.seed), date: plan.date }
+            Self::Stepped { fixed: at_fixed_paths(plan, run, sandbox), date: plan.date }
         } else {
             Self::Real
         }
@@ -90,7 +91,7 @@ impl TimeMode {
     pub(super) fn with_outer_paths(&self, mut error: Error, run: &RunDir) -> Error {
         let [inner, outer] = [self.seen_by_nodes(run), run].map(|run| run.path().to_string_lossy());
         for text in error.help.iter_mut().chain([&mut error.message]) {
-            *text = text.replace(&*inner, &outer);
+            *text = checkout::with_real_paths(&text.replace(&*inner, &outer));
         }
         error
     }
@@ -135,18 +136,23 @@ pub(crate) fn on_seeded_thread<T: Send>(work: impl FnOnce() -> T + Send) -> T {
     })
 }
 
-/// Returns the directory of a stepped run at the path at which its nodes see it, or why it has no such path.
-/// The mere length of a path can change when a program collects its garbage, so the path depends only on the
-/// plan.
-fn at_fixed_path(run: &RunDir, sandbox: &Sandbox, seed: u64) -> Result<RunDir, String> {
+/// Mounts the run directory and the checkout where the nodes see them, and returns the former, or why that has
+/// failed. The mere length of a path can change when a program collects its garbage, or which random numbers
+/// it draws, so these paths depend only on the plan.
+fn at_fixed_paths(plan: &Plan, run: &RunDir, sandbox: &Sandbox) -> Result<RunDir, String> {
     if !sandbox.kind().has_namespaces() {
         return Err("the machine refuses namespaces".to_owned());
     }
-    let fixed = RunDir::at(Path::new(&format!("/run/harness-{seed}")));
-    match mount_at(run.path(), fixed.path()) {
-        Ok(()) => Ok(fixed),
-        Err(error) => Err(format!("failed to mount {}: {error}", fixed.path().display())),
+    let failed = |path: &Path, error| format!("failed to mount {}: {error}", path.display());
+    let root = Path::new("/run");
+    let fixed = RunDir::at(&root.join(format!("harness-{}", plan.seed)));
+    mount_at(run.path(), fixed.path()).map_err(|error| failed(fixed.path(), error))?;
+    if let Some(real) = plan.described.as_ref().and_then(systems::DescriptionFile::checkout) {
+        let path = Path::new(checkout::FIXED_PATH);
+        mount_with_ancestors(&real, path, root).map_err(|error| failed(path, error))?;
+        checkout::note_mounted(real);
     }
+    Ok(fixed)
 }
 
 /// Ends the fixed order of the threads, and returns what the history must say about the run. `inexact` is a

@@ -114,6 +114,7 @@ impl<'a> Series<'a> {
             harness: self.harness.clone(),
             programs: cases.iter().map(PreparedCase::digest).collect(),
             entries: self.entries.clone(),
+            last_change: last_change(&cases, &self.options.results),
             inapplicable: cases.iter().filter_map(PreparedCase::inapplicable).collect(),
             saved: self.suite.saved.clone(),
         };
@@ -293,4 +294,11 @@ fn queues(
         )));
     }
     Ok(queues)
+}
+
+/// The latest change to the code of any of these systems. Many cases have the same one.
+fn last_change(cases: &[PreparedCase], results: &std::path::Path) -> Option<systems::checkout::LastChange> {
+    let mut plans = Vec::from_iter(cases.iter().filter_map(PreparedCase::config));
+    plans.dedup_by(|one, other| (&one.described, &one.program) == (&other.described, &other.program));
+    plans.iter().filter_map(|plan| plan.last_change(results)).max()
 }

@@ -88,6 +88,10 @@ pub(super) struct SeriesHeader {
     /// The digests of what each case tests, by name; `None` if this machine cannot run the case.
     pub programs: Vec<Option<BTreeMap<String, String>>>,
     pub entries: Vec<SuiteEntry>,
+    /// For code that `programs` does not cover, such as the modules of a script. It means nothing on another
+    /// machine, so shards do not compare it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub last_change: Option<systems::checkout::LastChange>,
     /// The cases that do not apply to their system, by name, each with the reason. They get no runs.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub inapplicable: BTreeMap<String, String>,
@@ -178,7 +182,9 @@ impl SeriesJournal {
         }
         // Whether the present budget exceeds the one that has ended the earlier attempt.
         let has_more = |ended_by: Duration| budget.is_none_or(|budget| budget > ended_by);
-        let reason = match read(directory) {
+        let earlier = read(directory);
+        let has_same_code = earlier.as_ref().is_ok_and(|(earlier, ..)| earlier.has_code_of(&journal.header));
+        let reason = match earlier {
             Err(error) => error.message,
             Ok((earlier, ..)) if earlier != journal.header => {
                 format!("{} changed", earlier.difference(&journal.header))
@@ -198,7 +204,16 @@ impl SeriesJournal {
         ));
         // The directory is gone now, so this call creates an empty journal and does not recurse further.
         let (mut journal, done) = Self::open(directory, journal.header.clone(), budget)?;
-        journal.take_over(&place)?;
+        // A rare bug may not occur again, so its failure must not get lost. But it says nothing about other
+        // code. Only a night takes over every failure, because these stay open until a commit closes them.
+        if journal.header.is_night() || (has_same_code && !is_reported(&place)) {
+            journal.take_over(&place)?;
+        } else if !is_reported(&place) {
+            print_progress(&format!(
+                "that attempt has no report; `harness report {}` writes one",
+                place.display()
+            ));
+        }
         Ok((journal, done))
     }
 
@@ -255,15 +270,8 @@ impl SeriesJournal {
         killed
     }
 
-    /// Copies the occurrences of a replaced journal and their examples into this one, unless a report has
-    /// shown them already.
-    ///
-    /// A rare bug may not occur again, and a new build is no evidence that it is fixed. A night keeps even
-    /// those, because its machine may not keep the nightly state.
+    /// Copies the occurrences of a replaced journal and their examples into this one.
     fn take_over(&mut self, replaced: &Path) -> Result<()> {
-        if !self.header.is_night() && is_reported(replaced) {
-            return Ok(());
-        }
         // The journal may be damaged or come from another build of the harness, so use whichever lines can be
         // parsed.
         let bytes = untrusted::read(replaced, &replaced.join(FILE)).unwrap_or_default();
@@ -409,8 +417,12 @@ impl SeriesHeader {
         self.night().is_some()
     }
 
+    fn has_code_of(&self, other: &Self) -> bool {
+        (&self.programs, &self.last_change) == (&other.programs, &other.last_change)
+    }
+
     /// Names what differs, if the headers differ.
-    pub(super) fn difference(&self, other: &Self) -> &str {
+    pub(super) fn difference(&self, other: &Self) -> String {
         let both = self
             .programs
             .iter()
@@ -418,7 +430,7 @@ impl SeriesHeader {
             .filter_map(|(one, other)| one.as_ref().zip(other.as_ref()));
         let mut changed = both
             .flat_map(|(one, other)| one.iter().filter(|(name, digest)| other.get(*name) != Some(digest)));
-        if self.label != other.label {
+        let difference = if self.label != other.label {
             "the night or the entries"
         } else if self.suite != other.suite || self.entries != other.entries || self.saved != other.saved {
             "the entries"
@@ -426,9 +438,16 @@ impl SeriesHeader {
             "the number of shards"
         } else if self.harness != other.harness {
             "the build of the harness"
+        } else if let Some((name, _)) = changed.next() {
+            name
+        } else if let Some(last) = &other.last_change
+            && self.last_change != other.last_change
+        {
+            &format!("the file {}", crate::os::short_path(&last.file))
         } else {
-            changed.next().map_or("a program, description or scenario", |(name, _)| name)
-        }
+            "a program, description or scenario"
+        };
+        difference.to_owned()
     }
 }
 

@@ -543,10 +543,11 @@ fn check_same_series(directory: &Path, header: &SeriesHeader, other: &SeriesHead
         .zip(&other.programs)
         .any(|(one, other)| one.is_some() && other.is_some() && one != other);
     let shard = Shard { number: other.shard.number, ..header.shard };
+    let header_there = SeriesHeader { last_change: other.last_change.clone(), ..header.clone() };
     let reason = if has_other_programs
-        || (SeriesHeader { shard, programs: other.programs.clone(), ..header.clone() }) != *other
+        || (SeriesHeader { shard, programs: other.programs.clone(), ..header_there.clone() }) != *other
     {
-        format!("this shard differs from the others in {}", header.difference(other))
+        format!("this shard differs from the others in {}", header_there.difference(other))
     } else if header.shard == other.shard {
         format!("shard {} is named twice", header.shard)
     } else {

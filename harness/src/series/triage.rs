@@ -199,6 +199,9 @@ impl<'a> Triage<'a> {
         }
         match self.plan(&signature, reproduction) {
             Ok((case, plan)) => {
+                if scenario::is_stepped(reproduction) && !plan.stepped {
+                    self.worker.journal.observe(Observation::InRealTime(name.clone()))?;
+                }
                 let sought = Sought { regression, ..Sought::in_scenario(signature.symptoms, &plan) };
                 self.subjects.push(Subject { name, title, case, plan, sought });
                 Ok(())
@@ -298,7 +301,6 @@ impl<'a> Triage<'a> {
         while let Some(occurrence) = self.next_to_compare() {
             let text =
                 self.compare(&occurrence).unwrap_or_else(|error| format!("no replay: {}", error.message));
-            let text = format!("seed {}: {text}", occurrence.seed);
             self.worker.journal.observe(Observation::Compared { id: occurrence.id, text })?;
         }
         Ok(())

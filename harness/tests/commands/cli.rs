@@ -100,9 +100,18 @@ fn an_unwritable_results_directory_is_an_error() {
 #[apply(case)]
 fn the_lists_have_all_kinds_the_scenarios_of_all_files_and_every_counter() {
     let checkout = Checkout::new();
-    let all = checkout.run(0, "list");
-    for name in ["kill", "partition-ring", "leader", "linearizable", "raft-kv", "register", "forget-vote"] {
-        assert_contains(&all, &[&format!("  {name} ")]);
+    let subjects = checkout.run(0, "list");
+    assert!(subjects.lines().count() < 24, "{subjects}");
+    for (subject, name) in [
+        ("faults", "partition-ring"),
+        ("targets", "leader"),
+        ("checkers", "linearizable"),
+        ("systems", "raft-kv"),
+        ("workloads", "register"),
+        ("bugs", "forget-vote"),
+    ] {
+        assert_contains(&subjects, &[&format!("  {subject} ")]);
+        assert_contains(&checkout.run(0, &format!("list {subject}")), &[&format!("  {name} ")]);
     }
     let scenarios = ["old leaders:\n  returning-leader ", "lease-outlives-pause", "leader-hands-over"];
     assert_contains(&checkout.run(0, "list scenarios"), &scenarios);
@@ -164,6 +173,7 @@ fn the_help_stays_short() {
     assert!((30..=40).contains(&options), "{options}");
     let short = checkout.run(0, "test -h");
     assert!(short.lines().count() <= 24 && short.lines().all(|line| line.len() <= 80), "{short}");
+    assert_contains(&short, &["--budget"]);
 }
 
 #[apply(case)]

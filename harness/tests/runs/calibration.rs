@@ -62,7 +62,7 @@ fn a_crash_in_a_trial_is_reported_and_not_stored() {
 #[apply(case)]
 #[ignore = "many runs"]
 fn a_search_skips_a_size_that_a_system_refuses_but_not_one_at_which_it_crashes() {
-    let fields = r"leader = { log = 'stdout', term = 'term (\d+)', leader = 'leads', follower = 'follows' }";
+    let fields = r"leader = { term = 'term (\d+)', leader = 'leads', follower = 'follows' }";
     let script = "if nodes == 1: sys.exit('give at least one peer')\nprint('follows' if node > 1 else 'leads', 'term 1', flush=True)";
     let checkout = with_toy(fields, script);
     checkout.write("alone.toml", "[alone]\nnodes = [1, 3]\nsteps = 'wait 1'");

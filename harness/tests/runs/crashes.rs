@@ -72,7 +72,8 @@ fn a_race_and_a_signal_below_a_script_count_although_the_node_keeps_running() {
     );
     let text = checkout.run(1, "test --system mine.toml --nodes 1 --faults none --time-limit 1 --rate 50");
     assert!(
-        text.contains("DATA RACE at main.apply and main.step") && text.contains("Segmentation fault"),
+        text.contains("DATA RACE at main.apply (kv.go:9) and main.step")
+            && text.contains("Segmentation fault"),
         "{text}"
     );
     assert!(checkout.events("unexpected-exit").is_empty());

@@ -103,7 +103,7 @@ fn each_part_of_a_record_is_compared() {
     checkout.run(1, &format!("{QUICK} --bug forget-vote"));
     for (file, from, to, words) in [
         ("steps", r#""cause":"start""#, r#""cause":"crash""#, "step 1: n1 ends"),
-        ("history", r#""key":""#, r#""key":"other-"#, "on other-"),
+        ("history", r#""key":""#, r#""key":"other-"#, "on key other-"),
         ("history", r#""fault":"kill","action""#, r#""fault":"stop","action""#, "stop is injected at n1"),
         ("history", r#""event":"term","term":1"#, r#""event":"term","term":77"#, "n1 enters term 77"),
         ("history", r#""nodes":["n1"],"period""#, r#""period""#, "violation: "),

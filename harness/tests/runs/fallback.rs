@@ -70,7 +70,7 @@ fn a_refusal_names_one_remedy_which_for_root_is_not_sudo() {
     let mut plan = checkout.read_json("run/plan.json");
     plan["stepped"] = true.into();
     checkout.write("run/plan.json", &plan.to_string());
-    assert_contains(&checkout.run(255, "replay run"), &["replay with `--mode real-time`"]);
+    assert_contains(&checkout.run(255, "replay run --mode stepped"), &["replay with `--mode real-time`"]);
     refuse(&[libc::SYS_pidfd_open]);
     assert_contains(&checkout.run(255, "test"), &["failed to call pidfd_open"]);
 }

@@ -41,7 +41,8 @@ fn partitions_treat_gateways_as_clients() {
     require(Needs::Steps);
     let checkout = Checkout::with_python();
     checkout.edit("gateways.toml", "[groups.gateway]", "[groups.main]\nserves = false\n[groups.gateway]");
-    let faults = ["partition n1", "partition-clients n1", "partition-halves all", "partition n1<->clients"];
+    let faults =
+        ["partition n1", "partition-clients n1", "partition-no-majority all", "partition n1<->clients"];
     checkout.write("cuts.toml", &format!("[cuts]\nsteps = '''{}'''", faults.join("\nheal\n")));
     let text = checkout.run(2, &format!("{TEST} --scenario ./cuts.toml --verbose"));
     assert!(text.contains("no client uses these nodes"), "{text}");

@@ -174,7 +174,7 @@ fn a_lone_history_is_valid_if_and_only_if_its_run_is() {
         "--faults all --system black-box",
         "--faults partition-bridge,partition-deaf,kill --pre-vote off --check-quorum off",
         "--faults remove-member,transfer-leadership,kill --workload set",
-        "--faults partition-halves,kill --bug half-quorum",
+        "--faults partition-no-majority,kill --bug half-quorum",
         "--faults kill,power-loss --bug forget-vote",
     ] {
         let simulator =

@@ -38,6 +38,7 @@ mod timers;
 mod crashes;
 mod endings;
 mod evidence;
+mod languages;
 mod liveness;
 mod logs;
 mod shortages;
@@ -61,6 +62,7 @@ mod own_workloads;
 mod quorum;
 
 // The record of a run.
+mod elsewhere;
 mod exact;
 mod histories;
 mod pages;

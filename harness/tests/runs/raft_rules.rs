@@ -118,3 +118,24 @@ fn a_correct_store_passes(case: &str) {
     add_switches(&checkout);
     checkout.run(0, &format!("{SUITE} --pre-vote {pre_vote}"));
 }
+
+/// The old leader drops its entries and answers their clients in one step.
+#[apply(case)]
+fn a_story_has_the_cause_before_the_effect_and_names_pre_vote_if_it_was_off() {
+    require_exactness();
+    let checkout = with_ordinary("ack-by-index");
+    add_switches(&checkout);
+    let truncation =
+        "if index < len(self.log): print(f'truncating at {index}', flush=True)\n        self.log[index:] =";
+    checkout.edit("kv.py", "self.log[index:] =", truncation);
+    checkout.append("kv.toml", r"truncation = 'truncating at (\d+)'");
+    let series = "test --system kv.toml --scenario leader-cut-off --nodes 3 --mode stepped --seed 1 --rate 40 \
+        --operation-timeout 8s --election-timeout 500ms --pre-vote off --runs 1";
+    assert_contains(&checkout.run(1, series), &["with PreVote off", "pre-vote=off"]);
+    let text = checkout.run(1, "explain");
+    assert_contains(&text, &["pre-vote=off"]);
+    let story = text.split_once("What happened").expect("a story").1;
+    let dropped = story.find("dropped its log entries").expect("a truncation");
+    let (_, old_leader) = story[..dropped].trim_end().rsplit_once(' ').expect("a node");
+    assert!(story.find(&format!("proof: {old_leader} acknowledged")) > Some(dropped), "{text}");
+}

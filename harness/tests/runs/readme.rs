@@ -30,7 +30,7 @@ const WITHOUT_PRE_VOTE: [&str; 4] = ["campaigned in vain", "was reconnected", "d
 const WITH_PRE_VOTE: [&str; 3] = ["asked for PreVotes", "was reconnected in term 1", "was still the leader"];
 
 const TWO_LEADERS: &str =
-    "--bug half-quorum --nodes 3 --faults partition-halves --time-limit 4 --recovery-limit 3s";
+    "--bug half-quorum --nodes 3 --faults partition-no-majority --time-limit 4 --recovery-limit 3s";
 
 #[apply(case)]
 #[ignore = "a whole tour of five nodes"]

@@ -99,11 +99,11 @@ fn a_replay_runs_this_checkout_and_names_the_differences() {
     drop(ci);
     fs::rename(laptop.path("store.toml"), laptop.path("renamed.toml")).expect("our own file");
     assert!(laptop.run(254, "replay lost --allow-programs").contains("--system FILE.toml"));
-    // Without a network, these commands end after they have named their programs.
+    // Without a network, these commands end after they have compared their programs.
     for command in ["shrink lost", "test --plan lost/plan.json"] {
         let mut command = laptop.command(&format!("{command} --system ./renamed.toml"));
         let text = printed(&command.env("HARNESS_TUN", "missing").output().expect("the harness starts"));
-        assert!(text.contains("renamed.toml") && text.contains("store.py has changed"), "{text}");
+        assert!(text.contains("store.py has changed"), "{text}");
     }
 }
 

@@ -126,6 +126,27 @@ pub fn mount_at(directory: &Path, path: &Path) -> io::Result<()> {
     Ok(bind(directory, path)?)
 }
 
+/// Makes `directory` visible at `path` too, so that a path which leaves it by `..` still finds its files.
+/// The ancestors of `path` below `root` get symbolic links to the entries of the real ancestors. `root` must be
+/// a directory that [`mount_at`] has made private.
+///
+/// # Errors
+///
+/// The process has no mount namespace of its own.
+pub fn mount_with_ancestors(directory: &Path, path: &Path, root: &Path) -> io::Result<()> {
+    fs::create_dir_all(path)?;
+    let ancestors = path.ancestors().take_while(|ancestor| *ancestor != root).zip(directory.ancestors());
+    for (ancestor, real) in ancestors.skip(1) {
+        for entry in fs::read_dir(real).into_iter().flatten().flatten() {
+            let link = ancestor.join(entry.file_name());
+            if !path.starts_with(&link) {
+                std::os::unix::fs::symlink(entry.path(), link)?;
+            }
+        }
+    }
+    Ok(bind(directory, path)?)
+}
+
 fn replace(PrivateDirectory { path, kept }: &PrivateDirectory) -> io::Result<()> {
     // Only this thread changes its working directory, through which it reaches the files below the new mount.
     let before = File::open(".");

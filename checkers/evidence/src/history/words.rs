@@ -28,7 +28,7 @@ impl Operation {
 impl Op {
     /// Names the key for the end of a phrase: ` on x`. Empty for an operation without a key.
     pub fn on_key(&self) -> String {
-        self.key().filter(|key| !key.is_empty()).map(|key| format!(" on {key}")).unwrap_or_default()
+        self.key().filter(|key| !key.is_empty()).map(|key| format!(" on key {key}")).unwrap_or_default()
     }
 }
 

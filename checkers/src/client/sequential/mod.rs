@@ -181,7 +181,7 @@ fn no_order(history: &History, core: &[&Operation]) -> Violation {
 
 impl blocks::BlockReason {
     fn to_violation(&self, history: &History, key: &str, operations: &[&Operation]) -> Violation {
-        let mut text = vec![format!("{} on {key}", self.headline(|id| history.phrase(operations[id])))];
+        let mut text = vec![format!("{} on key {key}", self.headline(|id| history.phrase(operations[id])))];
         let mut shown = self.operations();
         shown.sort_by_key(|&id| (operations[id].process, operations[id].invoke_event));
         shown.dedup();

@@ -157,7 +157,7 @@ fn judge_updates(
         }
         ObjectJudgement::NotLinearizable(core) => {
             let mut text =
-                vec![format!("no valid order exists for these {} on {key}", count(core.len(), "update"))];
+                vec![format!("no valid order exists for these {} on key {key}", count(core.len(), "update"))];
             text.extend(core.iter().take(LISTED_MAX).map(|call| history.row(operations[call.id])));
             let events = core.iter().map(|call| history.locate(operations[call.id].invoke_event)).collect();
             Ok(Some(Violation::new(ViolationKind::UpdatesNotLinearizable, text, events)))
@@ -286,7 +286,7 @@ fn view(operation: &Operation) -> RegisterView {
 fn too_old(history: &History, key: &str, read: &Operation, age: Time, overwriter: &Operation) -> Violation {
     let RegisterView::Read(held) = view(read) else { unreachable!("only reads have an age") };
     let text = vec![
-        format!("{} on {key} is {} old", history.phrase(read), seconds(age)),
+        format!("{} on key {key} is {} old", history.phrase(read), seconds(age)),
         history.row(overwriter),
         history.row(read),
         format!(
@@ -301,6 +301,6 @@ fn too_old(history: &History, key: &str, read: &Operation, age: Time, overwriter
 }
 
 fn impossible(history: &History, key: &str, read: &Operation, why: &str) -> Violation {
-    let text = vec![format!("{} on {key}: {why}", history.phrase(read)), history.row(read)];
+    let text = vec![format!("{} on key {key}: {why}", history.phrase(read)), history.row(read)];
     Violation::new(ViolationKind::ImpossibleRead, text, history.places(&[read]))
 }

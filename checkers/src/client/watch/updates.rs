@@ -57,7 +57,7 @@ pub(super) fn check(history: &History, watched: &Watched<'_>, violations: &mut V
         };
         if !watched.log.range(low..high).any(|(_, (event, _))| event.key == key && event.value == value) {
             let text = format!(
-                "the {} on {key} by {} was acknowledged between revisions {low} and {high}, but no watch received its event",
+                "the {} on key {key} by {} was acknowledged between revisions {low} and {high}, but no watch received its event",
                 update.op,
                 client(update),
             );

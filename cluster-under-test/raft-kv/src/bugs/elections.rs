@@ -67,7 +67,7 @@ pub(super) const BUGS: &[Bug] = &[
         about: "half of the voters, rounded down, count as a majority, so both sides of a partition can elect a leader (Raft §5.2)",
         source: "Raft §5.2",
         breaks: &["elections", "durable-commit"],
-        exposed_by: "--faults partition-halves --nodes 4",
+        exposed_by: "--faults partition-no-majority --nodes 4",
         rules: Rules { is_quorum: |votes, voters| votes >= (voters / 2).max(1), ..BASE },
     },
     // A voter compares only the lengths of the logs, not their last terms. An old leader with a long

@@ -33,6 +33,7 @@ pub(crate) mod actions;
 pub(crate) mod bundled;
 mod calculation;
 mod calls;
+pub mod checkout;
 mod command_spec;
 pub(crate) mod digests;
 pub(crate) mod expected_errors;

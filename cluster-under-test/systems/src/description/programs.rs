@@ -8,6 +8,7 @@ use std::process::Command;
 
 use evidence::text::log_lines::printable;
 
+use super::checkout::seen_by_nodes;
 use super::pattern::{Pattern, Subject};
 use super::text::names;
 use super::validate::Template;
@@ -55,13 +56,14 @@ impl DescriptionFile {
             }
         }
         // A shell is not the program under test, but the program that replaces it is.
-        let hash = match executed {
-            Some(path) if description.program.is_none() => {
-                program.others.get(&path).unwrap_or(&program.sha256)
-            }
-            _ => &program.sha256,
+        let (tested, hash) = match executed.and_then(|path| program.others.get_key_value(&path)) {
+            Some(executed) if description.program.is_none() => executed,
+            _ => (&program.path, &program.sha256),
         };
-        let digits = hash[..8].to_owned();
+        // The hash of an interpreter or of one script says nothing about the rest of the code.
+        let is_identified =
+            program.image.is_some() || self.is_self_contained(tested) || self.is_replaced_by(&program.path);
+        let digits = if is_identified { hash[..8].to_owned() } else { String::new() };
         program.version = self.version_of(&program)?.or(description.version.clone()).unwrap_or(digits);
         Ok(program)
     }
@@ -160,24 +162,34 @@ impl DescriptionFile {
     /// Returns the files beside the description that it names, such as the scripts of nodes and clients, and
     /// those that the command of a node names by an absolute path.
     pub fn own_files(&self) -> Vec<PathBuf> {
+        self.named_paths().into_iter().filter(|path| path.is_file()).collect()
+    }
+
+    /// Like [`own_files`](Self::own_files), but also the directories, such as those of a class path.
+    pub(super) fn named_paths(&self) -> Vec<PathBuf> {
         let text = serde_json::to_string(&self.description).expect("a description has only string keys");
         let Ok(directory) = self.directory() else { return Vec::new() };
         let parts = text.split(|c: char| c.is_whitespace() || "\"'\\=;:".contains(c));
-        let names = parts.filter_map(|word| word.strip_prefix("{here}/").or(word.strip_prefix("./")));
+        let names = parts.filter_map(|word| match word {
+            "{here}" => Some(""),
+            _ if word.starts_with("../") => Some(word),
+            _ => word.strip_prefix("{here}/").or(word.strip_prefix("./")),
+        });
         let arguments = words(&self.description.node.command).flat_map(|text| text.split([' ', '=', ':']));
         let is_on_host = self.description.node.image.is_none();
         let names = names.chain(
             arguments.filter(|word| is_on_host && word.starts_with('/') && !word.starts_with("/proc/")),
         );
-        names.map(|name| directory.join(name)).filter(|path| path.is_file()).collect()
+        names.map(|name| directory.join(name.trim_end_matches('*'))).filter(|path| path.exists()).collect()
     }
 
     /// Returns the value of a placeholder that is the same for all nodes with this program.
     pub(crate) fn value(&self, name: &str, program: Option<&Program>) -> Option<String> {
+        let seen = |path: &Path| Some(seen_by_nodes(path).display().to_string());
         match name {
-            "here" => Some(self.directory().ok()?.display().to_string()),
-            "program" => Some(program?.path.display().to_string()),
-            "root" => Some(self.root(program?).or(program?.path.parent())?.display().to_string()),
+            "here" => seen(&self.directory().ok()?),
+            "program" => seen(&program?.path),
+            "root" => seen(self.root(program?).or(program?.path.parent())?),
             "version" => Some(program?.version.clone()),
             _ => None,
         }
@@ -362,11 +374,14 @@ impl Placeholders<'_> {
     /// Like [`command`](Self::command), for a program of this machine.
     pub(super) fn host_command(&self, field: &str, arguments: &[CommandArgument]) -> io::Result<Command> {
         let path = self.program(field, arguments).map_err(|error| io::Error::other(error.message))?;
-        let mut command = self.with_environment(path.clone());
+        let mut command = self.with_environment(seen_by_nodes(&path));
         // etcd logs its arguments, so the length of the cache's path would move its garbage collections. The
         // directory of a download comes first in `PATH`, so its program can be started by name, as by a shell.
-        let is_downloaded =
-            self.node.program.as_ref().is_some_and(|own| own.package.is_some() && own.path == path);
+        let is_downloaded = self
+            .node
+            .program
+            .as_ref()
+            .is_some_and(|own| own.package.is_some() && seen_by_nodes(&own.path) == seen_by_nodes(&path));
         if is_downloaded
             && sandbox::time::stepper::is_on()
             && let Some(name) = path.file_name()

@@ -55,9 +55,11 @@ impl DescriptionFile {
         let Some((_, main)) = tables.first() else { return Observe::Trace(node.trace.clone()) };
         let logs = match main.log {
             _ if main.status.is_some() => vec![status_log(node)],
-            Some(OutputStream::Stderr) | None => vec![node.stderr()],
+            Some(OutputStream::Stderr) => vec![node.stderr()],
+            // The lines of these files count as standard error, and a logger often repeats them on the console.
+            None if self.description.node.logs.is_some() => vec![node.stderr()],
             Some(OutputStream::Stdout) => vec![node.stdout()],
-            Some(OutputStream::Both) => vec![node.stderr(), node.stdout()],
+            Some(OutputStream::Both) | None => vec![node.stderr(), node.stdout()],
         };
         // The leaders of nodes that are not members are those of an extra election.
         tables[0].0 =

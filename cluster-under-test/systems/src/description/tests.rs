@@ -142,12 +142,19 @@ fn every_example_is_valid() {
 }
 
 #[test]
-fn a_shell_is_not_the_program_under_test() {
+fn neither_a_shell_nor_an_interpreter_gives_a_store_its_version() {
+    let scratch = tempfile::tempdir().expect("a temporary directory");
+    let server = scratch.path().join("server");
+    std::fs::write(&server, b"\x7fELF").expect("a temporary file");
     let version = |command: &str| {
-        let file = read(&GOOD.replace(r#""sh", "--id""#, command)).expect("it is valid");
-        file.program(None).expect("the programs exist").version
+        let path = scratch.path().join("kv.toml");
+        std::fs::write(&path, GOOD.replace(r#""sh", "--id""#, command)).expect("a temporary file");
+        DescriptionFile::read(&path).and_then(|file| file.program(None)).expect("the programs exist").version
     };
-    assert_eq!(version(r#""sh", "-c", "umask 077; exec sleep 1""#), version(r#""sleep""#));
+    assert_eq!(version(r#""./server""#).len(), 8);
+    assert_eq!(version(r#""sh", "-c", "umask 077; exec ./server""#), version(r#""./server""#));
+    assert_eq!(version(r#""sh", "-c", "exec sleep 1""#), "");
+    assert_eq!(version(r#""sleep""#), "");
 }
 
 /// Three nodes of one run, at these addresses.

@@ -21,8 +21,8 @@ const TIMESTAMP_RESOLUTION: Duration = Duration::from_secs(2);
 /// The program that the nodes run, as the plan of the run specifies it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Program {
-    /// The version of the program. If the version is unknown, this field contains the first digits of the
-    /// program's SHA-256.
+    /// The version of the program. If it is unknown, the first digits of the program's SHA-256, or nothing
+    /// for a program that may be an interpreter.
     pub version: String,
     /// The path of the executable. The program is not copied from this path, because it needs other files of
     /// its package, such as libraries.

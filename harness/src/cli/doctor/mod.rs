@@ -22,6 +22,9 @@ pub(super) struct DoctorArgs {
     /// Boot this system, kill its leader once, and show what the harness can observe and test
     #[arg(long, value_name = "FILE|NAME", conflicts_with = "fetch")]
     system: Option<String>,
+    /// With --system, also list each checker, fault and phase that is not available, and what it needs
+    #[arg(long, short, requires = "system")]
+    verbose: bool,
     #[command(flatten)]
     locations: Locations,
 }
@@ -31,7 +34,7 @@ pub(super) fn run(args: &DoctorArgs) -> Result<ExitCode> {
         return args.fetch.iter().try_for_each(|system| fetch(system)).map(|()| ExitCode::SUCCESS);
     }
     if let Some(system) = &args.system {
-        return system::examine(system, &args.locations);
+        return system::examine(system, &args.locations, args.verbose);
     }
     let machine = crate::spec::faults::machine()?;
     let mut lines = Vec::new();

@@ -36,7 +36,10 @@ const OPERATIONS: [(&str, OpKind); 5] = [
 ];
 const EXAMPLE_CHARS: usize = 72;
 
-pub(super) fn examine(name: &str, locations: &Locations) -> Result<ExitCode> {
+/// Names, each with what it lacks, if anything.
+type Lacks = Vec<(String, Option<String>)>;
+
+pub(super) fn examine(name: &str, locations: &Locations, verbose: bool) -> Result<ExitCode> {
     let cluster = ClusterSpec { system: Some(name.to_owned()), nodes: Some(3), ..ClusterSpec::default() };
     let spec = RunSpec { cluster, faults: Some("none".to_owned()), rate: Some(50), ..RunSpec::default() };
     let mut config = Plan::clone(&Planner::faultless(&Admitted::spec(spec.clone(), true)?)?.base);
@@ -74,12 +77,11 @@ pub(super) fn examine(name: &str, locations: &Locations) -> Result<ExitCode> {
         stepped_runs(runs, &exactness)?;
     }
 
+    let checkers = CHECKERS.iter().map(|checker| (checker.name.to_owned(), checker_needs(checker, &plan)));
     availability(
-        "checkers",
-        CHECKERS.iter().map(|checker| (checker.name.to_owned(), checker_needs(checker, &plan))),
+        [("checkers", checkers.collect()), ("faults", faults(system)), ("phases", phases(&plan)?)],
+        verbose,
     )?;
-    faults(system)?;
-    phases(&plan)?;
 
     for finding in &ran.found.findings {
         if finding.verdict() != Verdict::Valid {
@@ -171,14 +173,14 @@ fn checker_needs(checker: &Checker, plan: &Plan) -> Option<String> {
     None
 }
 
-/// Prints which faults this system and this machine support.
-fn faults(system: &System) -> Result<()> {
+/// Says for each fault why this system or this machine does not support it.
+fn faults(system: &System) -> Lacks {
     let mut items = Vec::new();
     for fault in FAULTS {
         let refusal = check_support(fault, system).and(check_machine(fault)).err();
         items.push((fault.name.to_owned(), refusal.map(|error| error.help.unwrap_or(error.message))));
     }
-    availability("faults", items.into_iter())
+    items
 }
 
 /// Returns the missing part of a description that would add most. `library` is one that the log shows, but
@@ -351,20 +353,32 @@ fn patterns(system: &System, plan: &Plan, ran: &RunResult) -> Result<()> {
     }
 }
 
-/// Counts the items that are available, and shows the others by what they lack.
-fn availability(label: &str, items: impl Iterator<Item = (String, Option<String>)>) -> Result<()> {
-    let mut groups = BTreeMap::<_, Vec<_>>::new();
-    items.for_each(|(name, lacks)| groups.entry(lacks).or_default().push(name));
-    let all = groups.values().map(Vec::len).sum::<usize>();
-    let available = groups.remove(&None).unwrap_or_default();
-    line(label, &format!("{} of {all}", available.len()))?;
-    groups.into_iter().try_for_each(|(lacks, names)| {
-        line("", &format!("NO {}: {}", names.join(", "), lacks.unwrap_or_default()))
-    })
+/// Counts the items of each kind that are available. With `verbose`, shows the others by what they lack.
+fn availability(kinds: [(&str, Lacks); 3], verbose: bool) -> Result<()> {
+    let share = |items: &Lacks| {
+        format!("{} of {}", items.iter().filter(|(_, lacks)| lacks.is_none()).count(), items.len())
+    };
+    if !verbose {
+        let shares = kinds.map(|(label, items)| format!("{} {label}", share(&items)));
+        return line("usable", &format!("{}; --verbose says what the others need", shares.join(", ")));
+    }
+    for (label, items) in kinds {
+        line(label, &share(&items))?;
+        let mut groups = BTreeMap::<_, Vec<_>>::new();
+        for (name, lacks) in items {
+            if let Some(lacks) = lacks {
+                groups.entry(lacks).or_default().push(name);
+            }
+        }
+        for (lacks, names) in groups {
+            line("", &format!("NO {}: {lacks}", names.join(", ")))?;
+        }
+    }
+    Ok(())
 }
 
-/// Shows the phases and scenarios that a search can run and prove, and what the others need.
-fn phases(plan: &Admitted<Plan>) -> Result<()> {
+/// Says what a search needs in order to run and prove each phase and scenario.
+fn phases(plan: &Admitted<Plan>) -> Result<Lacks> {
     let planner = Planner::with_programs(plan, &RunSpec::default(), FaultSource::Supplied)?;
     let search = Search::new(planner)?;
     let grid = search.grid();
@@ -376,5 +390,5 @@ fn phases(plan: &Admitted<Plan>) -> Result<()> {
         .left_out()
         .of_kind(Omitted::Scenario)
         .map(|(name, reason)| (name.to_owned(), Some(reason.to_owned())));
-    availability("phases", rows.chain(left_out))
+    Ok(rows.chain(left_out).collect())
 }

@@ -287,6 +287,7 @@ impl<'a> RunPage<'a> {
             || "part of harness".to_owned(),
             |program| match &program.image {
                 Some(id) => format!("{} (image {id})", program.version),
+                None if program.version.is_empty() => "not known".to_owned(),
                 None => format!("{} (SHA-256 {})", program.version, program.sha256),
             },
         );

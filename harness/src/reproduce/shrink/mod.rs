@@ -89,15 +89,31 @@ impl ShrinkResult {
         occurrence.reproduction = self.reproduction.clone();
         occurrence.faults.clone_from(&self.faults);
         occurrence.shrunk = Some(self.shrunk.clone());
-        // Take the description from the smallest run, in which irrelevant faults no longer distract.
+        // From now on, the smallest run stands for the failure. Irrelevant faults no longer distract in it.
         let symptom = &self.shrunk.symptom;
-        if let Ok(Some(smallest)) = RunDir::open(&self.run).and_then(|run| RunOccurrence::find(&run, symptom))
-            && let Some(own) = occurrence.violations.iter_mut().find(|own| own.symptom == *symptom)
-        {
-            let SavedViolation { summary, story, circumstances, nodes, .. } =
-                smallest.occurrence.lead().clone();
-            *own = SavedViolation { summary, story, circumstances, nodes, ..own.clone() };
-        }
+        let Ok(Some(smallest)) = RunDir::open(&self.run).and_then(|run| RunOccurrence::find(&run, symptom))
+        else {
+            return;
+        };
+        let Some(position) = occurrence.violations.iter().position(|own| own.symptom == *symptom) else {
+            return;
+        };
+        occurrence.seed = smallest.occurrence.seed;
+        let SavedViolation { symptom, title, summary, story, circumstances, nodes, .. } =
+            smallest.occurrence.lead().clone();
+        let described = SavedViolation {
+            symptom,
+            title,
+            summary,
+            story,
+            circumstances,
+            nodes,
+            ..occurrence.violations[position].clone()
+        };
+        // That run may show the same damage as another symptom, such as a stale read for a lost write.
+        occurrence.shrunk = Some(Shrunk { symptom: described.symptom.clone(), ..self.shrunk.clone() });
+        occurrence.violations.retain(|own| own.symptom != described.symptom);
+        occurrence.violations.insert(position.min(occurrence.violations.len()), described);
     }
 }
 

@@ -18,7 +18,7 @@ pub(crate) enum Change {
     ReplayIsInexact(String),
     /// The contents of a program or of a script beside it.
     Program,
-    /// Where the program or the description is.
+    /// Where a program outside the checkout is, such as an interpreter.
     Path,
     Description,
     Settings,
@@ -64,9 +64,11 @@ fn hashes(plan: &Plan) -> Vec<&String> {
     hashes
 }
 
+/// Whatever moves with the description has a fixed path in a stepped run, and is left out.
 fn paths(plan: &Plan) -> Vec<&PathBuf> {
+    let here = plan.described.as_ref().and_then(|file| file.path.parent());
     let programs = plan.program.iter().chain(&plan.other_program).map(|program| &program.path);
-    programs.chain(plan.described.iter().map(|file| &file.path)).collect()
+    programs.filter(|path| !here.is_some_and(|here| path.starts_with(here))).collect()
 }
 
 impl fmt::Display for Change {
@@ -75,7 +77,7 @@ impl fmt::Display for Change {
             Self::RecordIsInexact(reason) => write!(f, "the record is not exact: {}", printable(reason, 200)),
             Self::ReplayIsInexact(reason) => write!(f, "the replay is not exact: {reason}"),
             Self::Program => f.write_str("the program has changed"),
-            Self::Path => f.write_str("the program or its description has another path"),
+            Self::Path => f.write_str("the program has another path"),
             Self::Description => f.write_str("the description has changed"),
             Self::Settings => f.write_str("the settings have changed"),
             Self::Harness => f.write_str("the harness is another build"),

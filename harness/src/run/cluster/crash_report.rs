@@ -7,7 +7,7 @@
 use std::sync::{LazyLock, OnceLock};
 
 use evidence::text::log_lines::{is_error, printable};
-use regex::{Regex, RegexSet};
+use regex::{Captures, Regex, RegexSet};
 
 /// The limit of a message. It is so high that only dumps reach it: where a message is truncated depends on
 /// the widths of the numbers in it, so truncation would give one crash several identities.
@@ -27,7 +27,7 @@ pub(super) enum Severity {
     Signal,
     /// A crash if the node then ends. Programs also log such lines for errors that they handle.
     Fatal,
-    /// A Python traceback. Like `Fatal`, but only if no further message follows it.
+    /// An uncaught exception of Python or Node.js. Like `Fatal`, but only if no further message follows it.
     Traceback,
 }
 
@@ -37,7 +37,7 @@ struct ReportForm {
     /// Matches the first line.
     start: &'static str,
     message: &'static str,
-    /// Matches each frame. Empty if the message contains the place.
+    /// Matches each frame. Empty if the message contains the place. The group `line` is shown after the others.
     frame: &'static str,
     stack: StackKind,
 }
@@ -49,6 +49,8 @@ enum StackKind {
     First,
     /// The innermost frame comes last.
     Python,
+    /// Like `First`, but only the last line shows that this is a report. So it consists of the earlier lines.
+    Node,
     /// There are two stacks, in the order in which the accesses happened to occur.
     Race,
     /// The last cause of an exception is the original one.
@@ -58,13 +60,13 @@ enum StackKind {
     Rust,
 }
 
-const GO_FRAME: &str = r"^\s*(\S+)\(.*\)\n\s+\S+\.(?:go|s):\d+";
+const GO_FRAME: &str = r"^\s*(\S+)\(.*\)\n\s+\S*?(?<line>[^/\s]+\.(?:go|s):\d+)";
 /// A function of C++ may have a return type before its name, and spaces in its arguments.
 const SANITIZER_FRAME: &str = r"^\s+#\d+ (?:0x\w+ +)?(?:in )?(?:\(anonymous namespace\)::|void |bool |int |auto )*(operator \w+|\S[^\s(]*)";
 const SANITIZER_MESSAGE: &str = r"(\w+Sanitizer: .+?)(?: on | \(|$)";
 const PYTHON_MESSAGE: &str = r"^  .*\n(\S.*)";
 
-const PYTHON_FRAME: &str = r#"^  File "(.*)", line \d+, (in .*)"#;
+const PYTHON_FRAME: &str = r#"^  File "(.*)", (?<line>line \d+), (in .*)"#;
 
 /// The first form that matches a line applies.
 const FORMS: &[ReportForm] = &[
@@ -125,7 +127,7 @@ const FORMS: &[ReportForm] = &[
         severity: Severity::Panic,
         start: r#"^Exception in thread ""#,
         message: r#"^Exception in thread ".*?" (.+)"#,
-        frame: r"^\s+at (\S+)\(",
+        frame: r"^\s+at (\S+)\((?<line>\S+:\d+)?",
         stack: StackKind::Java,
     },
     ReportForm {
@@ -149,6 +151,14 @@ const FORMS: &[ReportForm] = &[
         message: PYTHON_MESSAGE,
         frame: PYTHON_FRAME,
         stack: StackKind::Python,
+    },
+    // Node.js 17 and later. It prints the place, that line of the source, a caret, the exception and its stack.
+    ReportForm {
+        severity: Severity::Traceback,
+        start: r"^Node\.js v\d+\.\d+\.\d+$",
+        message: r"^(?: *\^+ *\n+|\n)([^\s^].*)",
+        frame: r"^(?:\s+at (?:.*\(|async )?)?(?:file://)?(/[^()\n]+?:\d+)(?::\d+.*)?$",
+        stack: StackKind::Node,
     },
     // C with glibc or musl, and C++.
     ReportForm {
@@ -247,12 +257,10 @@ fn pattern(text: &str) -> Regex {
     Regex::new(&format!("(?m){text}")).expect("a test compiles all patterns")
 }
 
-/// Returns the groups of each match, joined by spaces.
-fn groups(text: &str, pattern: &Regex) -> Vec<String> {
-    let joined = |found: regex::Captures<'_>| {
-        Vec::from_iter(found.iter().skip(1).flatten().map(|group| group.as_str())).join(" ")
-    };
-    pattern.captures_iter(text).map(joined).filter(|groups| !groups.is_empty()).collect()
+/// Returns the groups of a match, except `line`, joined by spaces.
+fn groups(found: &Captures<'_>) -> String {
+    let groups = found.iter().skip(1).flatten().filter(|group| Some(*group) != found.name("line"));
+    Vec::from_iter(groups.map(|group| group.as_str())).join(" ")
 }
 
 /// The lines of a report, as far as they have been read.
@@ -270,6 +278,17 @@ impl CrashReport {
         });
         let form = STARTS.matches(line).into_iter().next()?;
         Some(Self { form, lines: format!("{line}\n") })
+    }
+
+    /// Gives a report the lines of the log up to its own first one, if it needs them.
+    pub(super) fn after<'a>(mut self, earlier: impl Iterator<Item = &'a str>) -> Self {
+        static PLACE: LazyLock<Regex> = LazyLock::new(|| pattern(r"^(/.*|\S+):\d+$"));
+        if matches!(FORMS[self.form].stack, StackKind::Node) {
+            let lines = Vec::from_iter(earlier);
+            let place = lines.iter().rposition(|line| PLACE.is_match(line));
+            self.lines = place.map_or(self.lines, |place| lines[place..].join("\n"));
+        }
+        self
     }
 
     pub(super) fn severity(&self) -> Severity {
@@ -313,7 +332,7 @@ impl CrashReport {
             return (message_of(first_line), true);
         }
         let [message, frame] = parts(form);
-        let Some(message) = groups(&self.lines, message).into_iter().next() else {
+        let Some(message) = message.captures(&self.lines).map(|found| groups(&found)) else {
             return (message_of(first_line), false);
         };
         let shown = printable(&message, MESSAGE_CHARS);
@@ -323,7 +342,7 @@ impl CrashReport {
         let (place, is_complete) = self.place(FORMS[form].stack, &message, frame);
         match place {
             Some(place) => (format!("{shown} at {}", printable(&place, MESSAGE_CHARS)), is_complete),
-            None => (shown, false),
+            None => (shown, matches!(FORMS[form].stack, StackKind::Node)),
         }
     }
 
@@ -375,7 +394,7 @@ impl CrashReport {
                     None => (first(&self.lines), self.lines.contains("\nnote: ")),
                 }
             }
-            StackKind::First | StackKind::Rust => (first(&self.lines), true),
+            StackKind::First | StackKind::Node | StackKind::Rust => (first(&self.lines), true),
         }
     }
 }
@@ -385,8 +404,14 @@ fn own_frames(stack: &str, frame: &Regex) -> Vec<String> {
     static FOREIGN: LazyLock<Regex> = LazyLock::new(|| pattern(FOREIGN_FRAME));
     // Rust and C name one file and line, and the file may be called like a package of a runtime.
     static FILE: LazyLock<Regex> = LazyLock::new(|| pattern(r"\w:\d"));
-    let mut frames = groups(stack, frame);
-    frames.retain(|frame| FILE.is_match(frame) || !FOREIGN.is_match(frame));
+    let mut frames = Vec::new();
+    for found in frame.captures_iter(stack) {
+        let name = groups(&found);
+        if FILE.is_match(&name) || !FOREIGN.is_match(&name) {
+            let line = found.name("line").map(|line| format!(" ({})", line.as_str()));
+            frames.push(name + &line.unwrap_or_default());
+        }
+    }
     frames
 }
 
@@ -448,7 +473,8 @@ mod tests {
         for example in include_str!("crash_reports.txt").split("=> ").skip(1) {
             let mut lines = example.lines();
             let expected = lines.next().expect("a description");
-            let mut report = lines.find_map(CrashReport::beginning_with).expect(expected);
+            let report = lines.find_map(CrashReport::beginning_with).expect(expected);
+            let mut report = report.after(example.lines());
             while !report.describe().1 {
                 report.add(lines.next().expect(expected));
             }

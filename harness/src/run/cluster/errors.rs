@@ -137,7 +137,7 @@ impl Errors {
             self.disk_error_at = Some(Instant::now());
         }
         for (stream, added) in added.iter().enumerate() {
-            let added = String::from_utf8_lossy(added);
+            let added = systems::checkout::with_real_paths(&String::from_utf8_lossy(added));
             self.refusals.extend(refusals_in(&added).map(|resource| (resource, Instant::now())));
             for line in added.lines() {
                 self.read_line(stream, line);
@@ -162,7 +162,8 @@ impl Errors {
         });
 
         // A shell reports a signal on the standard error. Elsewhere, `Aborted` is only a word.
-        let new = CrashReport::beginning_with(line).filter(|new| {
+        let earlier = self.streams[stream].recent.iter().map(|(_, line)| line.as_str());
+        let new = CrashReport::beginning_with(line).map(|new| new.after(earlier)).filter(|new| {
             new.severity() != Severity::Signal || stream == STANDARD_ERROR || line != "Aborted"
         });
         // The message of a panic may contain `FATAL`, and a traceback follows the exception of a thread.

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use evidence::history::NodeId;
 use nemesis::cluster::{Answer, ClusterError, Compacted, Maintenance, VersionChange};
+use systems::program::Program;
 use systems::{Action, ActionError, DescriptionFile, NodeSpec};
 
 use super::next_start::NextStarts;
@@ -52,7 +53,11 @@ impl Maintenance for MaintenanceRequests {
             to.package.is_some() && from.package.is_some() && !from.path.starts_with(path)
         });
         let location = own.last().unwrap_or(&to.path).to_owned();
-        Ok(VersionChange { from: from.version.clone(), to: to.version.clone(), location })
+        let name = |program: &Program| match &*program.version {
+            "" => program.path.display().to_string(),
+            version => version.to_owned(),
+        };
+        Ok(VersionChange { from: name(from), to: name(to), location })
     }
 }
 

@@ -343,7 +343,7 @@ fn half_of_the_runs_of_a_search_omit_a_fault_of_each_rule() {
     let mut queue = search.queue(&Default::default(), 0, 1, 1);
     for (seed, omitted) in (0..8).zip(omissions) {
         assert!(
-            omitted.contains(&"partition-halves")
+            omitted.contains(&"partition-no-majority")
                 && omitted.contains(&"pause") != omitted.contains(&"power-loss")
         );
         let search = search.omitting(omitted.clone());

@@ -43,6 +43,7 @@ pub(super) fn open(
     entry: SuiteEntry,
 ) -> SeriesJournal {
     let header = SeriesHeader {
+        last_change: None,
         format: crate::series::journal::FORMAT,
         suite: "nightly".to_owned(),
         label: date.to_owned(),

@@ -77,17 +77,16 @@ impl SeriesSummary {
         };
         let cause = if example.is_shrunk() || lead.is_doubt || !example.needed().is_empty() {
             example.cause()
+        } else if example.shrunk.is_some() {
+            "partly shrunk".to_owned()
         } else {
             "not shrunk".to_owned()
         };
-        let mut others = example.harms();
-        others.retain(|title| *title != lead.symptom.title());
-        let also = match &others[..] {
+        let settings = match &example.notable_settings()[..] {
             [] => String::new(),
-            [only] => format!(", and {only}"),
-            [worst, rest @ ..] => format!(", {worst}, and {}", count(rest.len(), "more violation")),
+            settings => format!(" · with {}", settings.join(", ")),
         };
-        let title = format!("{}{on}{also} · {cause} · {seen}", lead.symptom.title());
+        let title = format!("{}{settings} · {cause} · {seen}", example.headline(&on));
         if self.systems() == example.system { title } else { format!("{}: {title}", example.system) }
     }
 
@@ -99,9 +98,6 @@ impl SeriesSummary {
             lines.push(format!("also: {}", violation.title));
         }
         lines.push(format!("symptom: {}", lead.symptom));
-        if !example.fixed.is_empty() {
-            lines.push(format!("settings: {}", joined(&Vec::from_iter(&example.fixed), ", ")));
-        }
         lines.push(format!("seed {} of {}", example.seed, example.case));
         if let Some(calibration) = failure.new.iter().find(|own| own.source == RunPurpose::Calibration) {
             lines.push(format!("it has occurred in a calibration run of {}", calibration.case));
@@ -167,16 +163,16 @@ impl SeriesSummary {
     /// In a night, the second command is the likely way to make the next night pass.
     fn commands(&self, failure: &Failure, directory: &Path, reader: Reader<'_>) -> Vec<Labelled> {
         // The names of a shard are not final.
-        let is_night = self.header.is_night() && self.header.shard == Shard::WHOLE;
+        let is_whole = self.header.shard == Shard::WHOLE;
         let example = match reader {
-            Reader::Here(results) if !is_night || results != Path::new("results") => {
+            Reader::Here(results) if !is_whole || results != Path::new("results") => {
                 quoted(directory.join(examples::path(&failure.name)))
             }
             Reader::Here(_) | Reader::Anywhere => failure.name.clone(),
         };
         let plain = |command| (command, format!("harness {command} {example}"));
         let mut commands = vec![plain("replay")];
-        if is_night {
+        if is_whole && self.header.is_night() {
             let [accept, close] = ["accept", "close"].map(|command| self.settle(command, failure, reader));
             commands.extend(match failure.state {
                 State::Open if failure.new.is_empty() => vec![close, accept],

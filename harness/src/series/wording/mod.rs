@@ -123,9 +123,9 @@ impl SeriesSummary {
         let answer = if self.header.entries.len() == 1 { self.answer(0) } else { None };
         let has_allowed = |case: &&CaseResult| case.tally.allowed.iter().any(SymptomTally::is_violation);
         let found = match (&self.with_state(State::Open)[..], self.with_state(State::Accepted).len()) {
-            ([only], _) => only.example.harms().swap_remove(0),
+            ([only], _) => only.example.headline(""),
             ([first, others @ ..], _) => {
-                format!("{}, and {}", first.example.harms()[0], count(others.len(), "more failure"))
+                format!("{}; and {}", first.example.headline(""), count(others.len(), "more failure"))
             }
             ([], 0) if self.subjects().iter().any(has_allowed) => format!("no unexpected failure in {runs}"),
             ([], 0) => format!("no failure in {runs}"),
@@ -138,9 +138,17 @@ impl SeriesSummary {
                 format!("{found}, but too little evidence to pass")
             }
             SeriesVerdict::Valid => answer.or(self.reproduced()).unwrap_or(found),
+            SeriesVerdict::Invalid if self.fails_only_without_pre_vote() => {
+                format!("with PreVote off, {}", self.first_broken_rule().unwrap_or(found))
+            }
             SeriesVerdict::Invalid => self.first_broken_rule().unwrap_or(found),
             _ => found,
         }
+    }
+
+    fn fails_only_without_pre_vote(&self) -> bool {
+        let mut occurrences = self.with_state(State::Open).into_iter().flat_map(Failure::occurrences);
+        occurrences.all(|occurrence| occurrence.settings.contains("pre-vote=off"))
     }
 
     /// A rule says more than the kind of its violation, which is often just that a counter is out of bounds.
@@ -328,6 +336,15 @@ impl SeriesSummary {
             lines.extend(
                 unproven.iter().map(|promise| format!("an entry had no evidence to check “{promise}”")),
             );
+        }
+        if !self.observations.in_real_time.is_empty() {
+            let names = &self.observations.in_real_time;
+            let runs = names.iter().map(|name| self.observations.replays_of(name).0.len()).sum();
+            lines.push(format!(
+                "{} had {} in real time, because stepping is not possible here; a failure may be rarer in real time",
+                count(names.len(), "stepped scenario"),
+                count(runs, "run"),
+            ));
         }
         if !self.lost_faults.is_empty() {
             let faults = joined(&Vec::from_iter(&self.lost_faults), ", ");

@@ -1,6 +1,6 @@
 <?xml version="1.0" encoding="UTF-8"?>
 <testsuites name="harness"><testsuite name="nightly" tests="1" failures="1" errors="0" skipped="0">
-<testcase name="guided" classname="nightly" time="59.177"><failure message="failure: node crashed on n4 · not shrunk · seen in 2 of 2 runs · open since 2027-01-01">failure: node crashed on n4 · not shrunk · seen in 2 of 2 runs · open since 2027-01-01
+<testcase name="guided" classname="nightly" time="59.177"><failure message="failure: node crashed on n4 · partly shrunk · seen in 2 of 2 runs · open since 2027-01-01">failure: node crashed on n4 · partly shrunk · seen in 2 of 2 runs · open since 2027-01-01
 node crashed: n4 died at 9.659 s with exit status 2: panic: failed to find local ID in cluster members at go.etcd.io/etcd/server/v3/etcdserver/api/membership.(*RaftCluster).IsLocalMemberLearner
 harness replay node-crashed-0ce889
 harness accept node-crashed-0ce889 REASON

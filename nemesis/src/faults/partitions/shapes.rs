@@ -262,9 +262,9 @@ pub(super) fn star(nodes: &[NodeId], targets: &[NodeId], rng: &mut Rng) -> BTree
 /// If the number of nodes is odd, the remaining node is isolated: five nodes are split into 2 + 2 + 1. Until
 /// the heal, no leader can be elected and no entry can be committed. If a node acknowledges a new write
 /// before the heal, the system has a bug.
-pub(crate) const PARTITION_HALVES: Fault = Fault {
-    name: "partition-halves",
-    noun: "split into halves",
+pub(crate) const PARTITION_NO_MAJORITY: Fault = Fault {
+    name: "partition-no-majority",
+    noun: "split without a majority",
     about: "split the cluster into two halves without a majority; if the number of nodes is odd, one node is isolated",
     simpler: Some(&PARTITION),
     targets: &[Target::All],
