@@ -161,7 +161,7 @@ fn sum(mut all: Finding, mut further: Finding) -> Finding {
     // A node that does not serve fails every workload, but that is one violation.
     let stalled = |violation: &Violation| violation.stall.map(|stall| (violation.kind, stall.node));
     let known = Vec::from_iter(all.violations.iter().filter_map(stalled));
-    let is_known = |violation: &mut Violation| stalled(violation).is_some_and(|own| known.contains(&own));
+    let is_known = |violation: &mut Violation| stalled(violation).is_some_and(|stall| known.contains(&stall));
     all.total += further.total.saturating_sub(further.violations.extract_if(.., is_known).count());
     all.violations.extend(further.violations);
 

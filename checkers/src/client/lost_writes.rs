@@ -62,7 +62,9 @@ pub fn final_reads_lack_writes(history: &History) -> bool {
         writes(operations).into_iter().any(|write| reads.iter().any(|(_, shown)| shown.lacks(write)))
     };
     let of_workloads = history.by_workload();
-    of_workloads.iter().any(|own| has_final_state(own) && by_key(own.operations()).values().any(lacks_writes))
+    of_workloads
+        .iter()
+        .any(|workload| has_final_state(workload) && by_key(workload.operations()).values().any(lacks_writes))
 }
 
 /// Returns the acknowledged writes of a key, each with its value.

@@ -48,7 +48,8 @@ fn has_read_after_write(history: &History) -> bool {
                 // An operation that both reads and writes needs another write.
                 let own = written_keys(operation);
                 let has_other = |key: &str| {
-                    writes.get(key).copied().unwrap_or(0) > own.iter().filter(|own| **own == key).count()
+                    writes.get(key).copied().unwrap_or(0)
+                        > own.iter().filter(|written| **written == key).count()
                 };
                 let is_watch = matches!(operation.reply(), Some(Reply::Events { .. }));
                 if read_keys(operation).into_iter().any(has_other) || (is_watch && !writes.is_empty()) {

@@ -200,7 +200,7 @@ fn one_receiver(evidence: &Evidence, violations: &mut Violations<'_>) -> usize {
     for ((term, candidate), campaign) in received_votes(evidence) {
         // A candidate may log its own vote, and crash before the vote is durable.
         for (voter, (_, place)) in
-            campaign.votes.into_iter().filter(|(_, (own, _))| !own || campaign.won.is_some())
+            campaign.votes.into_iter().filter(|(_, (is_own, _))| !is_own || campaign.won.is_some())
         {
             let other: Place<'_> = *first.entry((term, voter)).or_insert(place);
             if other.node() != candidate {

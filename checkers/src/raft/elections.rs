@@ -271,7 +271,7 @@ fn received_majorities(evidence: &Evidence, violations: &mut Violations<'_>) -> 
             continue;
         };
         leaders += 1;
-        votes.retain(|_, (own, _)| !*own);
+        votes.retain(|_, (is_own, _)| !*is_own);
         // A name that belongs to no known node may be that of any voter.
         let counted = |voters: &BTreeSet<NodeId>| {
             let others =

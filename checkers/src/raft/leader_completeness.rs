@@ -149,7 +149,7 @@ fn wrong_votes<'a>(
         for (place, event) in trace.events().take_while(|(place, _)| place.at_ns() <= elected.at_ns()) {
             log.follow(event);
             let is_vote = matches!(event, TraceEvent::Vote { term: of, candidate } if *of == term && *candidate == elected.node());
-            if let Some(own) = end(&log).filter(|own| is_vote && *own > of_leader) {
+            if let Some(own) = end(&log).filter(|of_voter| is_vote && *of_voter > of_leader) {
                 wrong.push((place, format!("entry {} of term {}", own.1, own.0)));
             }
         }

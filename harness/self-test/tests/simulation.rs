@@ -243,7 +243,10 @@ fn check_story(evidence: &Evidence, findings: &[Finding]) {
     for piece in narrative::story(evidence, nemesis::faults::wording, &failures, shown)
         .split(|line| matches!(line, StoryLine::Note(_)))
     {
-        assert!(piece.is_empty() || whole.windows(piece.len()).any(|own| own == piece), "{piece:?}\n{text}");
+        assert!(
+            piece.is_empty() || whole.windows(piece.len()).any(|window| window == piece),
+            "{piece:?}\n{text}"
+        );
     }
     assert!(all.is_sorted_by_key(|line| line.at), "{text}");
 
@@ -267,7 +270,7 @@ fn check_story(evidence: &Evidence, findings: &[Finding]) {
             }
             Topic::Heal(_) if line.text.starts_with("all nodes were restarted") => down.clear(),
             Topic::Heal(_) if line.text.contains("restarted") => {
-                down.retain(|own| nodes().all(|node| node != *own));
+                down.retain(|stopped| nodes().all(|node| node != *stopped));
             }
             Topic::Election | Topic::Detail => {
                 assert!(!down.contains(nodes().next().expect("a subject")), "{line}\n{text}");

@@ -204,7 +204,7 @@ fn next_steps(judgement: &Judgement, record: &Path, plan: &Plan) -> NextSteps {
 /// Names a run for the next command: by the link `latest` if that leads to it, which is also the default.
 fn shortest_argument(record: &Path) -> String {
     let is_link_to_it = |link: &PathBuf| {
-        link.canonicalize().is_ok_and(|real| record.canonicalize().is_ok_and(|own| own == real))
+        link.canonicalize().is_ok_and(|real| record.canonicalize().is_ok_and(|target| target == real))
     };
     if is_link_to_it(&crate::results::argument::LATEST.into()) {
         return String::new();

@@ -98,7 +98,8 @@ pub(super) fn accept(args: &AcceptArgs) -> Result<ExitCode> {
     }
     let (file, rules) = failures::accept(&saved, &occurrences, &args.common.reason, args.whole_kind)?;
     let mut text = labelled("rule", 9, &Vec::from_iter(rules.lines().map(str::to_owned)));
-    let names_faults = example.violations.iter().any(|own| !own.is_named_by_message && !own.is_doubt);
+    let names_faults =
+        example.violations.iter().any(|violation| !violation.is_named_by_message && !violation.is_doubt);
     if names_faults && !example.is_shrunk() {
         let warning = [
             "shrinking has not finished, so the same bug may occur without some of these faults;",
@@ -139,7 +140,11 @@ pub(super) fn close(args: &SettleArgs) -> Result<ExitCode> {
         );
     }
     for (file, rule) in Saved::read(&saved)?.rules {
-        if example.violations.iter().any(|own| rule.mismatches(example, own, &example.night).is_empty()) {
+        if example
+            .violations
+            .iter()
+            .any(|violation| rule.mismatches(example, violation, &example.night).is_empty())
+        {
             warnings.push(format!("a rule in {file} still accepts this failure outside its scenario"));
         }
     }

@@ -97,7 +97,10 @@ pub(crate) fn remove_rules(
         let (file, rule) = saved.rules.remove(position);
         let needs_rule = |other: &&Occurrence| {
             let is_open = |saved: &Saved, violation| saved.state(other, violation, tonight) == State::Open;
-            other.violations.iter().any(|own| is_open(&saved, own) && !is_open(&with_rule, own))
+            other
+                .violations
+                .iter()
+                .any(|violation| is_open(&saved, violation) && !is_open(&with_rule, violation))
         };
         let heir = others.iter().find(needs_rule).map(Occurrence::name);
         let kept = heir.as_ref().map(|_| Acceptance { failure: heir.clone(), ..rule.clone() });

@@ -205,8 +205,8 @@ impl Failure {
 
     /// The return of a closed failure must not hide among the violations of another.
     fn would_hide_regression(&self, violation: &SavedViolation) -> bool {
-        let mut known = self.occurrences().flat_map(|own| &own.violations);
-        violation.regression.is_some() && known.all(|own| own.regression != violation.regression)
+        let mut known = self.occurrences().flat_map(|occurrence| &occurrence.violations);
+        violation.regression.is_some() && known.all(|earlier| earlier.regression != violation.regression)
     }
 
     fn takes_lead(&self, occurrence: &Occurrence) -> bool {
@@ -237,7 +237,7 @@ impl Failure {
     fn add(&mut self, occurrence: &Occurrence, is_new: bool) -> Occurrence {
         let (lead, others) = occurrence.violations.split_at(1);
         let (consequences, rest): (Vec<_>, _) =
-            others.iter().cloned().partition(|own| self.takes_consequence(occurrence, own));
+            others.iter().cloned().partition(|other| self.takes_consequence(occurrence, other));
         let taken = [lead, &consequences].concat();
         let part = occurrence.with(taken);
         self.example.add_violations(&part);
@@ -247,7 +247,8 @@ impl Failure {
     }
 
     fn has_given_its_name(&self) -> bool {
-        self.occurrences()
-            .any(|own| own.violations.iter().any(|violation| own.name_for(violation, 0) == self.name))
+        self.occurrences().any(|occurrence| {
+            occurrence.violations.iter().any(|violation| occurrence.name_for(violation, 0) == self.name)
+        })
     }
 }

@@ -184,25 +184,25 @@ impl Occurrence {
 
     /// Takes the names under which another copy of this occurrence was listed, and the settings of those.
     pub(crate) fn take_names(&mut self, other: &Self) {
-        if other.violations.iter().any(|its| its.failure.is_some() && !its.is_named_by_message) {
+        if other.violations.iter().any(|listed| listed.failure.is_some() && !listed.is_named_by_message) {
             self.fixed.clone_from(&other.fixed);
         }
-        for own in &mut self.violations {
-            let same = other.violations.iter().find(|its| its.symptom == own.symptom);
-            own.failure = same.and_then(|its| its.failure.clone()).or(own.failure.take());
+        for violation in &mut self.violations {
+            let same = other.violations.iter().find(|listed| listed.symptom == violation.symptom);
+            violation.failure = same.and_then(|listed| listed.failure.clone()).or(violation.failure.take());
         }
     }
 
     /// Whether each file that `accept` or `close` writes for this occurrence also deals with the other, so
     /// that the other need not be stored. This decides nothing about their failures.
     pub(crate) fn makes_redundant(&self, other: &Self) -> bool {
-        let covers = |own: &SavedViolation, its: &SavedViolation| {
-            (&own.symptom, &own.regression) == (&its.symptom, &its.regression)
-                && (own.is_named_by_message || own.faults.is_subset(&its.faults))
+        let covers = |kept: &SavedViolation, dropped: &SavedViolation| {
+            (&kept.symptom, &kept.regression) == (&dropped.symptom, &dropped.regression)
+                && (kept.is_named_by_message || kept.faults.is_subset(&dropped.faults))
         };
         (&self.system, &self.fixed) == (&other.system, &other.fixed)
             && self.despite.is_superset(&other.despite)
-            && other.violations.iter().all(|its| self.violations.iter().any(|own| covers(own, its)))
+            && other.violations.iter().all(|dropped| self.violations.iter().any(|kept| covers(kept, dropped)))
     }
 
     pub(crate) fn is_shrunk(&self) -> bool {

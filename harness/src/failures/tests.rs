@@ -80,7 +80,9 @@ fn stored(failures: &[Failure]) -> Vec<Occurrence> {
 }
 
 fn exit_status(saved: &Saved, earlier: &[Occurrence], new: &[Occurrence]) -> u8 {
-    let new = Vec::from_iter(new.iter().map(|own| Occurrence { despite: saved.closed(), ..own.clone() }));
+    let new = Vec::from_iter(
+        new.iter().map(|occurrence| Occurrence { despite: saved.closed(), ..occurrence.clone() }),
+    );
     let failures = &failures(saved, earlier.iter(), new.iter(), TONIGHT);
     status(&Facts { failures, ..Facts::default() }).1 as u8
 }
@@ -234,7 +236,10 @@ fn a_rule_requires_the_settings_that_its_entry_fixes() {
     let with = |setting: &str| Occurrence { settings: [setting.to_owned()].into(), ..needing("kill") };
     let unsafe_entry = Occurrence { fixed: ["param.sync=no".to_owned()].into(), ..with("param.sync=no") };
     let saved = accepted(&unsafe_entry);
-    assert_eq!(["param.sync=no", "param.sync=yes"].map(|own| exit_status(&saved, &[], &[with(own)])), [0, 1]);
+    assert_eq!(
+        ["param.sync=no", "param.sync=yes"].map(|setting| exit_status(&saved, &[], &[with(setting)])),
+        [0, 1]
+    );
 }
 
 #[test]

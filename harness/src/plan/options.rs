@@ -63,9 +63,9 @@ impl FaultSource {
         let is_such =
             |line: &Line| matches!(line, Line::Inject(injection, _) if injection.fault.needs == needs);
         match self {
-            Self::Tour => TOUR.iter().flat_map(|own| own.lines.iter().flatten()).any(is_such),
+            Self::Tour => TOUR.iter().flat_map(|scenario| scenario.lines.iter().flatten()).any(is_such),
             Self::Named(scenarios) => {
-                scenarios.iter().flat_map(|own| own.lines.iter().flatten()).any(is_such)
+                scenarios.iter().flat_map(|scenario| scenario.lines.iter().flatten()).any(is_such)
             }
             Self::Random(choices) => choices.iter().any(|choice| choice.fault.needs == needs),
             Self::Supplied => true,

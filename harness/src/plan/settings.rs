@@ -48,7 +48,8 @@ impl Plan {
             unavailable_max: chosen.unavailable_max,
             ..RunSpec::default()
         };
-        let mut names = BTreeSet::from_iter(promises.to_settings().iter().map(|own| name_of(own).to_owned()));
+        let mut names =
+            BTreeSet::from_iter(promises.to_settings().iter().map(|setting| name_of(setting).to_owned()));
         if chosen.cluster.system.as_ref().is_some_and(|system| system.contains('@')) {
             names.insert(VERSION.to_owned());
         }
@@ -76,5 +77,6 @@ pub(crate) fn is_setting(text: &str) -> bool {
 pub(crate) fn is_small_limit(setting: &str, system: &System) -> bool {
     let Some((name, value)) = setting.split_once('=') else { return false };
     let parameter = name.strip_prefix("param.").and_then(|name| system.parameters.get(name));
-    name == "snapshot-entries" || parameter.is_some_and(|own| own.tries.iter().any(|tried| tried.0 == value))
+    name == "snapshot-entries"
+        || parameter.is_some_and(|parameter| parameter.tries.iter().any(|tried| tried.0 == value))
 }

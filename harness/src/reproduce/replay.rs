@@ -81,7 +81,7 @@ impl Sought {
     }
 
     pub(crate) fn has(&self, symptom: &SymptomKey) -> bool {
-        self.symptoms.iter().any(|own| own.is_same_damage(symptom))
+        self.symptoms.iter().any(|sought| sought.is_same_damage(symptom))
     }
 
     /// Judges a run of this plan.
@@ -106,7 +106,9 @@ impl Sought {
     /// compare-and-set.
     fn needs(&self, kind: OpKind) -> bool {
         match kind {
-            OpKind::Cas => self.symptoms.iter().any(|own| own.kind.parse() == Ok(ViolationKind::LostUpdate)),
+            OpKind::Cas => {
+                self.symptoms.iter().any(|sought| sought.kind.parse() == Ok(ViolationKind::LostUpdate))
+            }
             kind => kind != OpKind::Delete,
         }
     }
@@ -140,7 +142,7 @@ impl Sought {
             .history
             .operations()
             .iter()
-            .any(|own| own.invoked_at >= final_reads && own.reply().is_some());
+            .any(|operation| operation.invoked_at >= final_reads && operation.reply().is_some());
         let mut doubts = findings.iter().flat_map(|finding| &finding.doubts);
         let is_judged = was_read && doubts.all(|doubt| doubt.reason == UnknownReason::UnexpectedExit);
         Ok(match symptoms.first() {

@@ -65,5 +65,5 @@ fn best_of(mut directories: Vec<PathBuf>) -> Result<Option<(PathBuf, Reproductio
             results.push((directory, named::read(&file)?.reproduction));
         }
     }
-    Ok(results.into_iter().min_by_key(|(_, own)| (own.rate.is_none(), own.scenario.lines().count())))
+    Ok(results.into_iter().min_by_key(|(_, shrunk)| (shrunk.rate.is_none(), shrunk.scenario.lines().count())))
 }

@@ -116,9 +116,10 @@ fn unconfirmed<'h>(history: &'h History, findings: &[Finding]) -> Vec<(Symptom, 
     let mut all = Vec::new();
     for recorded in history.appendix().iter().flat_map(|appendix| &appendix.symptoms) {
         let symptom = symptom_of(recorded);
-        let confirms = |(own, _): &(Symptom, String)| {
-            let are_violations = own.verdict() == Verdict::Invalid && symptom.verdict() == Verdict::Invalid;
-            own.checker == symptom.checker && (are_violations || own.kind == symptom.kind)
+        let confirms = |(judged, _): &(Symptom, String)| {
+            let are_violations =
+                judged.verdict() == Verdict::Invalid && symptom.verdict() == Verdict::Invalid;
+            judged.checker == symptom.checker && (are_violations || judged.kind == symptom.kind)
         };
         if !found.iter().any(confirms) {
             all.push((symptom, recorded));

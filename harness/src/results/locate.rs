@@ -116,14 +116,16 @@ pub(crate) fn find_failure(root: &Path, name: &str) -> Option<PathBuf> {
     let mut level = vec![root.to_owned()];
     for _ in 0..=SEARCH_DEPTH {
         let (series, others): (Vec<_>, Vec<_>) = level.into_iter().partition(|folder| is_series(folder));
-        found.extend(series.into_iter().filter(|own| own.join(EXAMPLES).join(name).join(FAILURE).exists()));
+        found.extend(
+            series.into_iter().filter(|folder| folder.join(EXAMPLES).join(name).join(FAILURE).exists()),
+        );
         level = others.into_iter().filter(|folder| !is_run(folder)).flat_map(folders).collect();
         level.retain(|folder| !folder.file_name().unwrap_or_default().as_encoded_bytes().starts_with(b"."));
     }
     // A report that was repeated or merged has a newer file than those that it replaces.
     let written = |series: &Path| series.join(SUMMARY).metadata().and_then(|file| file.modified()).ok();
     let latest =
-        found.into_iter().max_by_key(|series| (night_of(series).filter(|own| own.1), written(series)))?;
+        found.into_iter().max_by_key(|series| (night_of(series).filter(|night| night.1), written(series)))?;
     Some(latest.strip_prefix(".").unwrap_or(&latest).join(EXAMPLES).join(name))
 }
 

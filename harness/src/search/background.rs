@@ -34,7 +34,7 @@ impl ScheduleContext<'_> {
         for line in lines {
             // The script's own injection of the same fault must keep its settings.
             if let Some(Instruction::Inject(added)) = self.step(line)
-                && script.injections().all(|own| own.fault != added.fault)
+                && script.injections().all(|injection| injection.fault != added.fault)
             {
                 steps.push(Instruction::Inject(added));
             }

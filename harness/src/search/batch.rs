@@ -181,7 +181,7 @@ impl Search {
         let visits = &batch.visits;
         let first = visits.first().ok_or_else(|| Error::usage("no scenario is possible in this shard"))?;
         let scenarios = Vec::from_iter(visits.iter().map(Visit::scenario));
-        if let Some(scenario) = scenarios[0].clone().filter(|own| own.has_assertions()) {
+        if let Some(scenario) = scenarios[0].clone().filter(|scenario| scenario.has_assertions()) {
             // Such a scenario is alone in its batch, and runs as if the user had named it. `--time-limit` and
             // `--other-version` are meant for the other runs of the search, and could make this plan invalid.
             let given = RunSpec { time_limit: None, other_version: None, ..self.planner().given.clone() };
@@ -240,7 +240,8 @@ impl Search {
         // The fault of the combination must take effect. In a phase without a counter, so must all others,
         // since they constitute the phase. A named scenario requires no particular fault, because many of its
         // faults may find nothing to act on.
-        let is_required = |fault| combination.fault().is_some_and(|own| own == fault || counters.is_empty());
+        let is_required =
+            |fault| combination.fault().is_some_and(|combined| combined == fault || counters.is_empty());
         let injections =
             script.injections().enumerate().filter(|(_, injection)| is_required(injection.fault));
         CoverageGoal {

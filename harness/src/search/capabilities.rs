@@ -28,7 +28,8 @@ pub(crate) fn open_trials(planner: &Planner) -> Result<Vec<Trial>> {
     let all = combinations(planner)?;
     let is_open = |trial: &Trial| match trial.nodes() {
         Some(nodes) => {
-            planner.given.cluster.nodes.is_none() && all.iter().any(|own| own.sizes().contains(&nodes))
+            planner.given.cluster.nodes.is_none()
+                && all.iter().any(|combination| combination.sizes().contains(&nodes))
         }
         None => *trial == Trial::Stepping && planner.given.mode.is_none(),
     };
@@ -159,7 +160,7 @@ impl Capabilities {
         scenario: Option<&Scenario>,
         omitted: &[&'static str],
     ) -> Result<Placement<'_>> {
-        let preferred = scenario.map(|own| own.prefers.clone()).unwrap_or_default();
+        let preferred = scenario.map(|scenario| scenario.prefers.clone()).unwrap_or_default();
         let only_mode = self.planner.given.mode.or(preferred.mode);
         // The seed of the visit orders the sizes, and the first that suits the system is used.
         let mut sizes = self.sizes(&visit.combination);
@@ -174,8 +175,9 @@ impl Capabilities {
                 continue;
             }
             for prefers in with_fallback(&preferred) {
-                let is_own =
-                    |own: &&Cluster| own.nodes == nodes.unwrap_or(USUAL_NODES) && own.prefers == prefers;
+                let is_own = |cluster: &&Cluster| {
+                    cluster.nodes == nodes.unwrap_or(USUAL_NODES) && cluster.prefers == prefers
+                };
                 let cluster = self.clusters.iter().find(is_own).expect("every preference has been resolved");
                 match cluster.plans(only_mode, &check) {
                     Ok(plans) => return Ok(Placement { nodes, wanted: &cluster.wanted, plans }),
@@ -218,7 +220,7 @@ impl Capabilities {
     /// check, and a client protocol may have leases or watches that the server lacks.
     pub(super) fn is_promised(&self, option: &RunSpec) -> bool {
         let own = self.planner.base.system().defaults.workload.as_deref();
-        let is_other = |name: &str| own.map_or(options::is_special(name), |own| own != name);
+        let is_other = |name: &str| own.map_or(options::is_special(name), |chosen| chosen != name);
         let needs_promise =
             option.cluster.reads.is_some() || option.workload.as_deref().is_some_and(is_other);
         !needs_promise || self.variations.contains(option)

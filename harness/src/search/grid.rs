@@ -41,9 +41,10 @@ impl Row {
     pub(crate) fn about(&self) -> String {
         let name = &self.name;
         match self.kind {
-            RowKind::Phase => {
-                space::phases().find(|(own, _)| own == name).map_or(&**name, |(_, about)| about).to_owned()
-            }
+            RowKind::Phase => space::phases()
+                .find(|(phase, _)| phase == name)
+                .map_or(&**name, |(_, about)| about)
+                .to_owned(),
 
             RowKind::Scenario => format!("the scenario {name} runs"),
         }
@@ -51,7 +52,7 @@ impl Row {
 
     /// The name of its cell in the column of a fault, if it has one.
     pub(crate) fn combination(&self, fault: &str) -> Option<String> {
-        self.faults.iter().any(|own| own == fault).then(|| format!("{}+{fault}", self.name))
+        self.faults.iter().any(|known| known == fault).then(|| format!("{}+{fault}", self.name))
     }
 
     /// The names of its cells, such as `installing+power-loss`.
@@ -76,7 +77,10 @@ impl Grid {
             name: same[0].0.row.clone(),
             kind: same[0].0.kind(),
             lacks: same[0].1.clone(),
-            faults: same.iter().filter_map(|(own, _)| Some(own.fault()?.name.to_owned())).collect(),
+            faults: same
+                .iter()
+                .filter_map(|(combination, _)| Some(combination.fault()?.name.to_owned()))
+                .collect(),
         };
         Self { rows: possible.chunk_by(|one, other| one.0.row == other.0.row).map(row).collect() }
     }

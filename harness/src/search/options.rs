@@ -42,7 +42,9 @@ pub(crate) fn workloads() -> impl Iterator<Item = &'static Workload> {
 
 /// Whether a workload needs more of a server than updates of keys, so that its description must list it.
 pub(crate) fn is_special(name: &str) -> bool {
-    WORKLOADS.iter().any(|own| own.name == name && (!own.is_plain() || own.object == Object::Queue))
+    WORKLOADS
+        .iter()
+        .any(|workload| workload.name == name && (!workload.is_plain() || workload.object == Object::Queue))
 }
 
 /// Draws the size of the cluster and PreVote, as one specification each.

@@ -29,7 +29,7 @@ pub(crate) fn source(given: &RunSpec, kind: &RunKind) -> Result<FaultSource> {
         RunKind::Faults(list) => FaultSource::Random(selection::parse(list).map_err(Error::usage)?),
         RunKind::Scenarios(list) => {
             let scenarios: Option<_> =
-                select(list, system)?.iter().map(|own| own.scenario(None, 0)).collect();
+                select(list, system)?.iter().map(|combination| combination.scenario(None, 0)).collect();
             FaultSource::Named(scenarios.ok_or_else(|| {
                 Error::usage("--scenario: only a search has the row `overlapping`").help("use --faults all")
             })?)

@@ -30,14 +30,14 @@ const OVERLAPPING_TURNS: f64 = 12.0;
 /// A named scenario gets one visit per round of the queue for each of its repetitions, but at most this many.
 const SCENARIO_TURNS_MAX: u64 = 3;
 
-static SPACE: LazyLock<Space> = LazyLock::new(|| {
+static SPACE: LazyLock<SearchFile> = LazyLock::new(|| {
     toml::from_str(include_str!("../../suites/scenarios/search.toml")).expect("a test generates every script")
 });
 
 /// The content of `search.toml`, whose comments explain the fields.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Space {
+struct SearchFile {
     basics: Vec<String>,
     scenarios: Vec<String>,
     load_levels: Vec<LoadLevel>,
@@ -159,7 +159,9 @@ pub(crate) fn select(list: &str, system: &System) -> Result<Vec<Combination>> {
     for name in list.split(',').map(str::trim) {
         if name == "all" {
             let own = system.defaults.scenarios.iter().map(|text| scenario::read("defaults.scenarios", text));
-            selected.extend(own.collect::<Result<Vec<_>>>()?.concat().into_iter().map(|own| named(own, 0.0)));
+            selected.extend(
+                own.collect::<Result<Vec<_>>>()?.concat().into_iter().map(|scenario| named(scenario, 0.0)),
+            );
             selected.extend(all(system.further_groups().next().is_some()));
         } else if name == OVERLAPPING || (name.contains('+') && !name.contains(['.', '/'])) {
             let all = all(true);
@@ -297,7 +299,7 @@ impl Combination {
     /// boot on (a *late founder*).
     pub(crate) fn is_first(&self) -> bool {
         self.phase().is_some_and(|phase| phase.is_first)
-            || self.named().is_some_and(|own| own.has_late_founder())
+            || self.named().is_some_and(|scenario| scenario.has_late_founder())
     }
 
     /// Whether all its victims are named by their Raft role, such as `leader`. The system must then report
@@ -352,7 +354,7 @@ impl Combination {
     /// Returns every set of options that the scenario of a visit may prefer.
     pub(super) fn preferences(&self) -> Vec<RunSpec> {
         let Some(phase) = self.phase() else {
-            return vec![self.named().map(|own| own.prefers.clone()).unwrap_or_default()];
+            return vec![self.named().map(|scenario| scenario.prefers.clone()).unwrap_or_default()];
         };
         let mut all = Vec::new();
         for nth in 0..phase.prefers.len().max(1) {
@@ -364,7 +366,7 @@ impl Combination {
 
     /// Adds the options of a load level to a preference of its phase, if that takes a load.
     fn with_load(&self, preference: Option<&Preference>, level: &LoadLevel) -> RunSpec {
-        let prefers = preference.map_or_else(RunSpec::default, |own| own.0.clone());
+        let prefers = preference.map_or_else(RunSpec::default, |preference| preference.0.clone());
         if self.load_counter().is_some() && level.prefers != RunSpec::default() {
             return level.prefers.over(&prefers);
         }
@@ -434,7 +436,7 @@ mod tests {
     fn each_family_that_a_phase_lists_yields_a_combination() {
         for phase in &SPACE.phases {
             for name in phase.families.iter().flatten() {
-                let is_of_family = |own: &Combination| own.share().0 == (&phase.name, name);
+                let is_of_family = |combination: &Combination| combination.share().0 == (&phase.name, name);
                 assert!(row(phase, 0.0).iter().any(is_of_family), "{}: {name}", phase.name);
             }
         }

@@ -26,7 +26,7 @@ impl Search {
     fn new(earlier: &Coverage, shard: usize, shards: usize) -> Self {
         let queue = Queue::new(
             &all(),
-            &Vec::from_iter(all().into_iter().map(|own| (own, true))),
+            &Vec::from_iter(all().into_iter().map(|combination| (combination, true))),
             earlier,
             shard,
             shards,
@@ -68,12 +68,12 @@ fn every_fault_is_in_the_space_and_every_script_can_be_generated() {
     }
     for fault in FAULTS {
         assert!(
-            all.iter().any(|own| own.fault() == Some(fault)),
+            all.iter().any(|combination| combination.fault() == Some(fault)),
             "add {} to a family in search.toml",
             fault.name
         );
     }
-    assert_eq!(BTreeSet::from_iter(all.iter().map(|own| &own.name)).len(), all.len());
+    assert_eq!(BTreeSet::from_iter(all.iter().map(|combination| &combination.name)).len(), all.len());
 }
 
 #[test]
@@ -108,8 +108,9 @@ fn three_short_nights_visit_what_one_long_night_visits() {
         nights.extend(night.run(BASIC_RUNS + 10));
         earlier.add(&night.coverage);
     }
-    let is_compared =
-        |(name, _): &(String, u64)| all().iter().any(|own| own.name == *name && own.basic_rank().is_none());
+    let is_compared = |(name, _): &(String, u64)| {
+        all().iter().any(|combination| combination.name == *name && combination.basic_rank().is_none())
+    };
     let long = Search::new(&Coverage::default(), 0, 1).run(BASIC_RUNS + 28);
     let missed = Vec::from_iter(long.into_iter().filter(|visit| !nights.contains(visit)).filter(is_compared));
     assert_eq!(missed, []);

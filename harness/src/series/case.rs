@@ -266,7 +266,8 @@ impl PreparedCase {
             FaultSource::Named(all) => scenarios.extend(all.iter().map(|scenario| scenario.digest.clone())),
             FaultSource::Supplied => {
                 let all = search::combinations(planner).ok()?;
-                scenarios.extend(all.iter().filter_map(|own| Some(own.named()?.digest.clone())));
+                scenarios
+                    .extend(all.iter().filter_map(|combination| Some(combination.named()?.digest.clone())));
             }
             FaultSource::Tour | FaultSource::Random(_) => {}
         }

@@ -193,7 +193,7 @@ pub(super) fn one_pair(labels: [&str; 2], samples: [&Sample; 2]) -> Option<Strin
         let mut events = Vec::new();
         for name in ["lost_writes", "term_rise"].into_iter().chain(changes) {
             events.extend(
-                sample.values.get(name).filter(|value| **value > 0.0).and_then(|&own| amount(name, own)),
+                sample.values.get(name).filter(|value| **value > 0.0).and_then(|&value| amount(name, value)),
             );
         }
         events.extend(sample.has_deposal.then(|| "leader deposed".to_owned()));

@@ -105,7 +105,7 @@ impl Expect {
         check_kinds(unrelated)?;
         for kind in unrelated {
             let overlaps = |expected: &&String| {
-                [kind, *expected].iter().any(|own| *own == "any")
+                [kind, *expected].iter().any(|name| *name == "any")
                     || kind.split(": ").zip(expected.split(": ")).all(|(one, other)| one == other)
             };
             if let Some(expected) = self.violations.iter().find(overlaps) {

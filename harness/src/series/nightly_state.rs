@@ -192,7 +192,7 @@ impl NightlyState {
     /// its name that way, and opens when its rule goes.
     pub(super) fn worth_storing<'f>(&self, failure: &'f Failure) -> Vec<&'f String> {
         let (stored, others): (Vec<_>, Vec<_>) =
-            failure.occurrences().partition(|own| self.occurrences.contains_key(&own.id));
+            failure.occurrences().partition(|occurrence| self.occurrences.contains_key(&occurrence.id));
         let mut chosen = stored;
         match failure.state {
             State::Open => {

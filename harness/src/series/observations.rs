@@ -93,7 +93,9 @@ impl Observations {
 
     /// The replays of an open failure. Shrinking may have given it another example since.
     pub(super) fn replays_of_failure(&self, failure: &Failure) -> Replays {
-        Replays(failure.earlier.iter().flat_map(|own| self.replays_of(&own.own_name()).0).collect())
+        Replays(
+            failure.earlier.iter().flat_map(|occurrence| self.replays_of(&occurrence.own_name()).0).collect(),
+        )
     }
 
     pub(super) fn replays_of(&self, name: &str) -> Replays {

@@ -155,7 +155,7 @@ impl Suite {
         let SuiteFile { about, saved, defaults, entries } =
             toml::from_str(text).map_err(|error| Error::usage(error).help(help))?;
         let entries =
-            entries.into_iter().map(|own| entry(defaults.clone(), own)).collect::<Result<Vec<_>>>()?;
+            entries.into_iter().map(|table| entry(defaults.clone(), table)).collect::<Result<Vec<_>>>()?;
         cases(&entries)?;
         Ok(Self { name: name.to_owned(), about, saved, entries, ..Self::default() })
     }

@@ -430,10 +430,11 @@ impl SeriesSummary {
     fn add_committed(&mut self) {
         let Observations { saved, new, earlier, retired, .. } = &self.observations;
         for (file, rule) in &saved.rules {
-            let is_matched = |own: &&Occurrence| {
-                own.violations
+            let is_matched = |occurrence: &&Occurrence| {
+                occurrence
+                    .violations
                     .iter()
-                    .any(|violation| rule.mismatches(own, violation, &self.night.night).is_empty())
+                    .any(|violation| rule.mismatches(occurrence, violation, &self.night.night).is_empty())
             };
             let matches = count_runs(new.values().filter(is_matched));
             self.acceptances.push(AcceptanceResult { file: file.clone(), rule: rule.clone(), matches });
@@ -454,9 +455,12 @@ impl SeriesSummary {
         }
         self.overlooked.extend(saved.ignored.iter().map(|file| (file.clone(), Overlooked::File)));
         // The nightly state may have kinds and faults from another version of the harness.
-        let violations = Vec::from_iter(earlier.values().flat_map(|own| &own.violations));
+        let violations = Vec::from_iter(earlier.values().flat_map(|occurrence| &occurrence.violations));
         for (file, name) in saved.unknown_names() {
-            if !violations.iter().any(|own| own.symptom.kind == *name || own.faults.contains(name)) {
+            if !violations
+                .iter()
+                .any(|violation| violation.symptom.kind == *name || violation.faults.contains(name))
+            {
                 self.overlooked.push((file.clone(), Overlooked::Name(name.clone())));
             }
         }
@@ -487,8 +491,10 @@ impl SeriesSummary {
         }
         if self.header.is_night() && self.header.shard == Shard::WHOLE {
             let tallies = self.cases.iter().map(|case| &case.tally);
-            self.noise =
-                Some((tallies.clone().map(|own| own.inconclusive).sum(), tallies.map(|own| own.runs).sum()));
+            self.noise = Some((
+                tallies.clone().map(|tally| tally.inconclusive).sum(),
+                tallies.map(|tally| tally.runs).sum(),
+            ));
         }
         (self.verdict, self.status) = failures::status(&Facts {
             failures: &self.failures,

@@ -315,11 +315,12 @@ impl<'a> Triage<'a> {
         }
         let observed = self.worker.journal.observations();
         for failure in observed.failures(&header.label) {
-            let is_compared = failure.new.iter().any(|own| observed.comparisons.contains_key(&own.id));
+            let is_compared =
+                failure.new.iter().any(|occurrence| observed.comparisons.contains_key(&occurrence.id));
             if failure.state == State::Open
                 && failure.earlier.is_empty()
                 && !is_compared
-                && let Some(best) = failure.new.into_iter().find(|own| own.run.is_some())
+                && let Some(best) = failure.new.into_iter().find(|occurrence| occurrence.run.is_some())
             {
                 return Some(best);
             }
@@ -365,14 +366,16 @@ impl<'a> Triage<'a> {
         for failure in failures {
             if failure.state != State::Open
                 || failure.example.is_shrunk()
-                || failure.new.iter().any(|own| tried.contains(&own.id))
+                || failure.new.iter().any(|occurrence| tried.contains(&occurrence.id))
             {
                 continue;
             }
             // For a partly shrunk failure, this is its replay. So shrinking continues where an earlier night
             // has stopped.
-            let with_run = failure.new.into_iter().filter(|own| own.run.is_some());
-            if let Some(smallest) = with_run.min_by_key(|own| (own.fixed.len(), own.lead().faults.len())) {
+            let with_run = failure.new.into_iter().filter(|occurrence| occurrence.run.is_some());
+            if let Some(smallest) =
+                with_run.min_by_key(|occurrence| (occurrence.fixed.len(), occurrence.lead().faults.len()))
+            {
                 tried.insert(smallest.id.clone());
                 return Some(smallest);
             }

@@ -209,7 +209,7 @@ impl<'a> Worker<'a> {
         let fixed = plan.map(|plan| plan.fixed_settings(&prepared.case.spec)).unwrap_or_default();
         for mut found in occurrences {
             found.fixed.extend(fixed.clone());
-            for violation in found.violations.iter_mut().filter(|own| sought.has(&own.symptom)) {
+            for violation in found.violations.iter_mut().filter(|violation| sought.has(&violation.symptom)) {
                 violation.regression.clone_from(&sought.regression);
             }
             let mut place = run.and_then(|run| self.relative(run.path()));
@@ -276,8 +276,8 @@ impl<'a> Worker<'a> {
     pub(super) fn failure_of_killed(&self, plan: &Plan) -> Option<child::RunResult> {
         let is_own = |path: &PathBuf| {
             let recorded = RunDir::open(path).and_then(|run| run.read_plan());
-            recorded.is_ok_and(|own| {
-                (own.seed, &own.spec, &own.schedule) == (plan.seed, &plan.spec, &plan.schedule)
+            recorded.is_ok_and(|recorded| {
+                (recorded.seed, &recorded.spec, &recorded.schedule) == (plan.seed, &plan.spec, &plan.schedule)
             })
         };
         // The names begin with the time, and an earlier attempt may have left a run of the same plan.
@@ -440,11 +440,11 @@ impl<'a> Worker<'a> {
         // similar options. The system matters most, then the planted bug, then the other options. In doubt,
         // the case that allows least judges.
         let similarity = |case: &usize| {
-            self.cases[*case].config().map(|own| {
+            self.cases[*case].config().map(|config| {
                 (
-                    own.system == plan.system,
-                    own.settings.bug == plan.settings.bug,
-                    own.spec == plan.spec,
+                    config.system == plan.system,
+                    config.settings.bug == plan.settings.bug,
+                    config.spec == plan.spec,
                     Reverse(self.cases[*case].case.expect.leniency()),
                 )
             })
@@ -453,7 +453,9 @@ impl<'a> Worker<'a> {
         if read_findings(path).is_err() {
             // The run was killed before its verdict, and so perhaps before the user's checker has seen its
             // history.
-            if let Some(admitted) = self.cases[case].config().and_then(|own| own.admit(plan.clone()).ok()) {
+            if let Some(admitted) =
+                self.cases[case].config().and_then(|config| config.admit(plan.clone()).ok())
+            {
                 warn(own_checker::check(&admitted, Some(&run), &history).map(drop));
             }
             judge_run(&run).ok()?;

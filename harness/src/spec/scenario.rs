@@ -319,7 +319,7 @@ fn without_labels<'a>(
 ) -> Result<(Option<&'a str>, String), (usize, &'a str)> {
     let is_label = |word: &str| {
         word.starts_with(|first: char| first.is_ascii_alphabetic())
-            && word.chars().all(|own| own.is_ascii_alphanumeric() || own == '-')
+            && word.chars().all(|character| character.is_ascii_alphanumeric() || character == '-')
     };
     let label = line.split_once(" = ").map(|(label, _)| label).filter(|label| is_label(label));
     let start = label.map_or(0, |label| label.len() + " = ".len());

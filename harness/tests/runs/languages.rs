@@ -65,7 +65,7 @@ const PROGRAMS: [Crashing; 6] = [
 /// The node serves for a second, and then replaces itself by the program.
 fn assert_is_a_crash(tool: &str) {
     let Crashing { file, source, build, expected, .. } =
-        PROGRAMS.iter().find(|own| own.tool == tool).expect(tool);
+        PROGRAMS.iter().find(|program| program.tool == tool).expect(tool);
     require(Needs::Steps);
     require_program(tool);
     let command = if build.is_empty() {

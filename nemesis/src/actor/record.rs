@@ -122,9 +122,9 @@ pub(crate) fn delayed_by(receipt: &Receipt, delay: Duration) -> Observation {
     // Evidence that an earlier call of this function has added is skipped, because it describes only an
     // earlier delay.
     let own = receipt.evidence.iter().rfind(|evidence| evidence.source != Source::Retry);
-    let reason = own.map_or(String::new(), |own| match own.node {
-        Some(node) => format!("{node} {}", own.seen),
-        None => own.seen.clone(),
+    let reason = own.map_or(String::new(), |seen| match seen.node {
+        Some(node) => format!("{node} {}", seen.seen),
+        None => seen.seen.clone(),
     });
     Source::Retry.saw(format!("retried for {delay_ms} ms: {reason}"))
 }

@@ -486,7 +486,7 @@ pub fn nearest<'a>(wanted: &str, names: &[&'a str], synonyms: &[(&str, &[&str])]
     let wanted = wanted.to_lowercase();
     let names = names.iter().copied();
     let is_synonym =
-        |name: &&str| synonyms.iter().any(|(own, others)| own == name && others.contains(&&*wanted));
+        |name: &&str| synonyms.iter().any(|(ours, others)| ours == name && others.contains(&&*wanted));
     if let Some(name) = names.clone().find(is_synonym) {
         return Some(name);
     }

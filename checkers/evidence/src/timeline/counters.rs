@@ -402,8 +402,10 @@ fn is_timeout(state: &ClusterState, node: NodeId, event: &TraceEvent) -> bool {
         TraceEvent::Vote { term, candidate } if candidate == node => term,
         _ => return false,
     };
-    let has_role =
-        state.nodes.get(&node).is_some_and(|own| own.role == Some(Role::Candidate) && own.term == term);
+    let has_role = state
+        .nodes
+        .get(&node)
+        .is_some_and(|latest| latest.role == Some(Role::Candidate) && latest.term == term);
     let has_voted = state.candidates.get(&term).is_some_and(|nodes| nodes.contains(&node));
     !has_role && !has_voted
 }

@@ -112,8 +112,9 @@ pub fn boundary(evidence: &Evidence, findings: &[Finding], budget: Budget) -> Op
         .iter()
         .find(|finding| finding.checker == CHECKER.name && finding.verdict() == Verdict::Invalid)?;
     let workloads = evidence.by_workload();
-    let is_violated = |own: &&Evidence| {
-        workloads.len() == 1 || ((CHECKER.applies)(own) && check(own, budget).verdict() == Verdict::Invalid)
+    let is_violated = |workload: &&Evidence| {
+        workloads.len() == 1
+            || ((CHECKER.applies)(workload) && check(workload, budget).verdict() == Verdict::Invalid)
     };
     let violated = workloads.iter().find(is_violated)?;
     Some(Boundary::of(&Transactions::of(&violated.history).ok()?, level(evidence), budget))

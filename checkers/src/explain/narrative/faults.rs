@@ -229,7 +229,7 @@ pub(in crate::explain) fn settings(evidence: &Evidence, fault: &Disturbance) -> 
 
 fn incident(evidence: &Evidence, index: EventIndex) -> Option<&Event> {
     let incidents = evidence.history.incidents();
-    let position = incidents.binary_search_by_key(&index, |(own, _)| *own).ok()?;
+    let position = incidents.binary_search_by_key(&index, |(position, _)| *position).ok()?;
     Some(&incidents[position].1)
 }
 

@@ -233,7 +233,7 @@ impl<'a> Nodes<'a> {
         let rounds = self.pre_vote_rounds(node, from, until);
         let &at = rounds.last()?;
         let own_fault =
-            self.faults.iter().find(|own| own.is_in_force(from) && own.fault.nodes.contains(&node));
+            self.faults.iter().find(|timed| timed.is_in_force(from) && timed.fault.nodes.contains(&node));
         let ends_failover = |leader: &LeadershipInterval| {
             (at.saturating_sub(LOG_DELAY)..=until).contains(&leader.from)
                 && (leader.node == node || own_fault.is_none())
@@ -242,7 +242,7 @@ impl<'a> Nodes<'a> {
             return None;
         }
         let has_asked_before =
-            own_fault.is_some_and(|own| self.pre_vote_rounds(node, own.from, until).len() > rounds.len());
+            own_fault.is_some_and(|timed| self.pre_vote_rounds(node, timed.from, until).len() > rounds.len());
         let mut text = match (rounds.len(), has_asked_before) {
             (1, false) => format!("{node} asked for PreVotes"),
             (1, true) => format!("{node} asked for PreVotes again"),

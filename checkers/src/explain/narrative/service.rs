@@ -59,8 +59,11 @@ pub(super) fn outages(evidence: &Evidence, start: Time, end: Time) -> Vec<Line> 
 
 /// Counts the operations that began in a stretch of time, and those of them that succeeded in it.
 pub(super) fn operations(history: &History, stretch: &Range<Time>) -> Option<Line> {
-    let sent = Vec::from_iter(history.operations().iter().filter(|own| stretch.contains(&own.invoked_at)));
-    let succeeded = sent.iter().filter_map(|own| own.returned()).filter(|at| stretch.contains(at)).count();
+    let sent = Vec::from_iter(
+        history.operations().iter().filter(|operation| stretch.contains(&operation.invoked_at)),
+    );
+    let succeeded =
+        sent.iter().filter_map(|operation| operation.returned()).filter(|at| stretch.contains(at)).count();
     let operations = count(sent.len(), "operation");
     let text = format!("{succeeded} of {operations} since {} had succeeded", tenths(stretch.start));
     (!sent.is_empty()).then(|| Line::new(stretch.end, Topic::Result, text))

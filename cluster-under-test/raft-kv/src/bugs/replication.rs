@@ -101,7 +101,7 @@ pub(super) const BUGS: &[Bug] = &[
         source: "Raft Figure 2",
         breaks: &["log-matching"],
         exposed_by: "--scenario long-tail-campaigns --concurrency 60",
-        rules: Rules { prev_log_matches: |own, _| own.is_some(), ..BASE },
+        rules: Rules { prev_log_matches: |stored, _| stored.is_some(), ..BASE },
     },
     // A follower keeps the first conflicting entry and removes only the entries after it. The follower then
     // applies an entry that was never committed.

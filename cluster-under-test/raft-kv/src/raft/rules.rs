@@ -354,7 +354,7 @@ pub const PAPER: Rules = Rules {
     answers_old_leader: true,
     times_out_after_pre_vote: true,
     rejects_old_leader: true,
-    prev_log_matches: |own, prev| own == Some(prev),
+    prev_log_matches: |stored, prev| stored == Some(prev),
     truncates_only_at_conflict: true,
     match_index: |checked, _| checked,
     syncs_before_ack: true,
@@ -454,7 +454,7 @@ mod tests {
         for members in 1..=5_u32 {
             for code in 0..4_u64.pow(members) {
                 let matched: Vec<Index> = (0..members).map(|i| code / 4_u64.pow(i) % 4).collect();
-                let has = |index| matched.iter().filter(|&&own| own >= index).count();
+                let has = |index| matched.iter().filter(|&&last| last >= index).count();
                 let counted = (0..4).rev().find(|&index| (PAPER.is_quorum)(has(index), matched.len()));
                 assert_eq!(Some(quorum_index(&PAPER, &matched)), counted, "{matched:?}");
             }

@@ -100,7 +100,7 @@ impl Download<'_> {
         // Compiled packages fit one version of Python, so they can be pinned only if the download brings its
         // own.
         let python =
-            Some(self.root.join("bin/python3")).filter(|own| own.exists()).unwrap_or("python3".into());
+            Some(self.root.join("bin/python3")).filter(|python| python.exists()).unwrap_or("python3".into());
         let release = Regex::new(r"^(.+?)-(\d[^-]*)(?:-.*\.whl|\.tar\.gz)$").expect("the pattern is valid");
         let pinned = self.pins.keys().filter_map(|file| release.captures(file));
         let constraints = self.state.join("constraints.txt");

@@ -127,7 +127,7 @@ fn library(plan: &Plan, ran: &RunResult) -> Result<Option<&'static str>> {
         (Some(stated), None) if !near_misses.is_empty() => format!(
             "the description names {stated}, but its preset finds no leader in the log; replace these patterns under [leader]"
         ),
-        (Some(stated), None) if plan.system().leader.as_ref().is_none_or(|own| own.leader.is_none()) => {
+        (Some(stated), None) if plan.system().leader.as_ref().is_none_or(|table| table.leader.is_none()) => {
             format!(
                 "the description names {stated}, but its preset finds no leader in the log; raise the log level"
             )

@@ -48,16 +48,16 @@ pub(crate) struct Chart {
     /// The moments of the failure, and the deposals. They are drawn across all tracks.
     marks: Vec<Mark>,
     /// The symptoms of all failures.
-    pub(super) findings: Vec<Span>,
+    pub(super) findings: Vec<Placed>,
     pub(super) faults: Vec<ShownFault>,
     leaders: Vec<Mark>,
-    terms: Vec<Span>,
-    elections: Vec<Span>,
-    pre_votes: Vec<Span>,
+    terms: Vec<Placed>,
+    elections: Vec<Placed>,
+    pre_votes: Vec<Placed>,
     /// Notable events of the cluster, such as the installation of a snapshot.
-    events: Vec<Span>,
-    traces: Vec<Span>,
-    pub(super) logs: Vec<Span>,
+    events: Vec<Placed>,
+    traces: Vec<Placed>,
+    pub(super) logs: Vec<Placed>,
     commits: BTreeMap<String, Vec<(f64, u64)>>,
     operations: Vec<ShownOperation>,
     /// The lines of the operations of the counterexample, and of the one that completes the violation.
@@ -71,7 +71,7 @@ pub(crate) struct Chart {
 
 /// Something with a place in time.
 #[derive(Serialize)]
-pub(super) struct Span {
+pub(super) struct Placed {
     pub title: String,
     pub nodes: Vec<NodeId>,
     pub from: f64,
@@ -85,7 +85,7 @@ pub(super) struct Span {
 #[derive(Serialize)]
 struct Mark {
     #[serde(flatten)]
-    span: Span,
+    span: Placed,
     tint: &'static str,
 }
 
@@ -94,7 +94,7 @@ struct Mark {
 #[derive(Serialize)]
 pub(super) struct ShownFault {
     #[serde(flatten)]
-    pub span: Span,
+    pub span: Placed,
     pub outcome: &'static str,
     /// Whether the node went down by itself, which the nemesis did not cause.
     is_exit: bool,
@@ -107,7 +107,7 @@ pub(super) struct ShownFault {
 /// Its line, its client, the position of its node, its start and end, its [`outcome`], its key, and its text.
 type ShownOperation = (usize, u64, usize, f64, Option<f64>, usize, String, String);
 
-impl Span {
+impl Placed {
     pub(super) fn at(time: Time, nodes: impl IntoIterator<Item = NodeId>, title: &str) -> Self {
         Self {
             title: short(title),
@@ -140,9 +140,9 @@ impl Chart {
             Some((shown, period)) => focus(period, &shown.nodes, &disturbances, last),
             None => (history.stage_start(RunStage::Drive).unwrap_or(0), last),
         };
-        let events = Timeline::of(evidence).marks.into_iter().map(|(time, counter)| Span {
+        let events = Timeline::of(evidence).marks.into_iter().map(|(time, counter)| Placed {
             text: short(counter.about),
-            ..Span::at(time, [], counter.phrase.unwrap_or(counter.name))
+            ..Placed::at(time, [], counter.phrase.unwrap_or(counter.name))
         });
         let traces = || evidence.traces.iter();
         let mut chart = Self {
@@ -183,12 +183,13 @@ impl Chart {
     ) {
         let is_violation = shown.violation().kind.is_violation();
         let tint = if is_violation { "violation" } else { "unknown" };
-        self.marks.extend(election.map(|(at, title)| Mark { span: Span::at(at, [], &title), tint: "lead" }));
+        self.marks
+            .extend(election.map(|(at, title)| Mark { span: Placed::at(at, [], &title), tint: "lead" }));
         for (at, node, title) in
             onset.into_iter().chain(last.map(|(at, node)| (at, node, shown.title.clone())))
         {
             self.onset = self.onset.min(ms(at));
-            self.marks.push(Mark { span: Span::at(at, node, &title), tint });
+            self.marks.push(Mark { span: Placed::at(at, node, &title), tint });
         }
         let core = Counterexample::of(evidence, shown.violation());
         self.proof = core.operations.iter().map(|operation| operation.lines[0]).collect();
@@ -292,15 +293,15 @@ fn node_names(evidence: &Evidence) -> Vec<String> {
     if nodes.is_empty() { vec!["all".to_owned()] } else { nodes.iter().map(NodeId::to_string).collect() }
 }
 
-fn finding(symptom: &Diagnosis) -> Span {
+fn finding(symptom: &Diagnosis) -> Placed {
     let violation = symptom.violation();
     let story = symptom.circumstances.iter().filter(|line| !violation.text.contains(line));
     let lines = violation.text.iter().chain(story).chain(&symptom.faults);
     let onset = violation.extent.as_ref().map_or(0, |extent| extent.onset_ns);
-    Span {
+    Placed {
         text: Vec::from_iter(lines.map(|line| short(line))).join("\n"),
         until: violation.proven().map(ms),
-        ..Span::at(onset, symptom.nodes.clone(), &symptom.title)
+        ..Placed::at(onset, symptom.nodes.clone(), &symptom.title)
     }
 }
 
@@ -314,7 +315,7 @@ fn leaders(evidence: &Evidence, failures: &[Vec<Diagnosis>], last: Time) -> Vec<
         let is_rival = has_rivals && all.iter().any(|other| other.term == led.term && other.node != led.node);
         // A narrow bar shows only the first words.
         let title = if led.has_term { format!("term {} leader", led.term) } else { "leader".to_owned() };
-        let span = Span::at(led.from, [led.node], &title).until(led.until.min(last));
+        let span = Placed::at(led.from, [led.node], &title).until(led.until.min(last));
         marks.push(Mark { span, tint: if is_rival { "violation" } else { "lead" } });
     }
     marks
@@ -324,14 +325,14 @@ fn deposals(evidence: &Evidence) -> Vec<Mark> {
     let mut marks = Vec::new();
     for line in narrative::all(evidence, nemesis::faults::wording, &[], None) {
         if let Topic::Deposal(leader) = line.topic {
-            marks.push(Mark { span: Span::at(line.at, [leader], &line.text), tint: "unknown" });
+            marks.push(Mark { span: Placed::at(line.at, [leader], &line.text), tint: "unknown" });
         }
     }
     marks
 }
 
 /// The terms of a node. Each lasts until the next, or until the process ends.
-fn terms(evidence: &Evidence, trace: &Trace, last: Time) -> Vec<Span> {
+fn terms(evidence: &Evidence, trace: &Trace, last: Time) -> Vec<Placed> {
     if !evidence.shows(Observable::Term) {
         return Vec::new();
     }
@@ -345,13 +346,13 @@ fn terms(evidence: &Evidence, trace: &Trace, last: Time) -> Vec<Span> {
     changes.dedup_by_key(|(_, term)| *term);
     changes.push((last, None));
     let span = |pair: &[(Time, Option<u64>)]| {
-        Some(Span::at(pair[0].0, [trace.node()], &format!("term {}", pair[0].1?)).until(pair[1].0))
+        Some(Placed::at(pair[0].0, [trace.node()], &format!("term {}", pair[0].1?)).until(pair[1].0))
     };
     changes.windows(2).filter_map(span).collect()
 }
 
 /// A candidate that campaigns again keeps its role, so its vote for itself counts too.
-fn elections(evidence: &Evidence) -> Vec<Span> {
+fn elections(evidence: &Evidence) -> Vec<Placed> {
     let mut campaigns = Vec::new();
     for (place, event) in evidence.events() {
         match *event {
@@ -367,15 +368,15 @@ fn elections(evidence: &Evidence) -> Vec<Span> {
     }
     campaigns
         .iter()
-        .map(|&(place, _)| Span::at(evidence.time(place), [place.node()], "started an election"))
+        .map(|&(place, _)| Placed::at(evidence.time(place), [place.node()], "started an election"))
         .collect()
 }
 
-fn pre_votes(evidence: &Evidence) -> Vec<Span> {
+fn pre_votes(evidence: &Evidence) -> Vec<Placed> {
     let mut rounds = Vec::new();
     for (place, event) in evidence.events() {
         if matches!(event, TraceEvent::PreVote { .. }) {
-            rounds.push(Span::at(evidence.time(place), [place.node()], "asked for PreVotes"));
+            rounds.push(Placed::at(evidence.time(place), [place.node()], "asked for PreVotes"));
         }
     }
     rounds
@@ -402,7 +403,7 @@ fn commits(evidence: &Evidence, trace: &Trace) -> Vec<(f64, u64)> {
 
 /// Returns the trace events near the violation. At all other times, returns only events about elections,
 /// restarts and log truncations.
-fn trace_events(evidence: &Evidence, trace: &Trace, (from, until): (Time, Time)) -> Vec<Span> {
+fn trace_events(evidence: &Evidence, trace: &Trace, (from, until): (Time, Time)) -> Vec<Placed> {
     let mut events = Vec::new();
     for (at, event) in evidence.timed(trace) {
         let is_near = at + CONTEXT_NS >= from && at <= until + CONTEXT_NS;
@@ -422,7 +423,7 @@ fn trace_events(evidence: &Evidence, trace: &Trace, (from, until): (Time, Time))
     events.sort_by_key(|(_, _, at, _)| *at);
     events
         .into_iter()
-        .map(|(_, _, at, event)| Span::at(at, [trace.node()], &describe(evidence, event)))
+        .map(|(_, _, at, event)| Placed::at(at, [trace.node()], &describe(evidence, event)))
         .collect()
 }
 
@@ -468,9 +469,9 @@ fn faults(evidence: &Evidence, active: &[Disturbance], last: Time, focus: (Time,
             is_exit: receipt.is_none(),
             labels: label.map(|label| labels(&(label + &settings), &nodes, disturbance)).unwrap_or_default(),
             clock,
-            span: Span {
+            span: Placed {
                 text: [text, healed].concat().join("\n"),
-                ..Span::at(began, nodes, &name).until(until)
+                ..Placed::at(began, nodes, &name).until(until)
             },
         });
     }
@@ -506,7 +507,7 @@ fn fault_settings(receipt: &Receipt) -> String {
 
 /// Keeps the evidence of only the [`EVIDENCE_MAX`] faults that are nearest to `focus`.
 fn drop_distant_evidence(faults: &mut [ShownFault], focus: (Time, Time)) {
-    let distance = |Span { from, until, .. }: &Span| {
+    let distance = |Placed { from, until, .. }: &Placed| {
         focus.0.saturating_sub(ns(until.unwrap_or(*from))).max(ns(*from).saturating_sub(focus.1))
     };
     let mut by_distance = Vec::from_iter(faults.iter_mut().map(|fault| &mut fault.span));

@@ -22,7 +22,7 @@ use nemesis::target::Target;
 use serde_json::Value as Json;
 use systems::shell::quoted;
 
-use self::chart::{Chart, ShownFault, Span};
+use self::chart::{Chart, Placed, ShownFault};
 use self::frame::table_head;
 use self::nodes::NodeSections;
 use crate::os::short_path;
@@ -142,8 +142,12 @@ impl<'a> RunPage<'a> {
         about.extend(plan.map(|plan| format!("harness {}", plan.harness)));
         let about = about.into_iter().filter(|part| !part.is_empty()).collect::<Vec<_>>().join(" · ");
         let not_checked = checkers::finding::not_checked(self.findings);
-        let others =
-            self.failures.iter().flatten().enumerate().filter(|(_, own)| Some(*own) != self.diagnosis);
+        let others = self
+            .failures
+            .iter()
+            .flatten()
+            .enumerate()
+            .filter(|(_, symptom)| Some(*symptom) != self.diagnosis);
         html! {
             header #summary class=(verdict) {
                 p.run { (one_line(&about)) }
@@ -315,7 +319,7 @@ fn proof(shown: &Diagnosis, picture: Option<&str>) -> Markup {
 }
 
 /// `place` is the number of a symptom, and what the timeline has of it.
-fn finding_row(finding: &Finding, place: Option<(usize, &Span)>) -> Markup {
+fn finding_row(finding: &Finding, place: Option<(usize, &Placed)>) -> Markup {
     html! {
         tr class=(finding.verdict()) {
             td { span.verdict { (finding.verdict()) } }

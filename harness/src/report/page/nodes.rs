@@ -13,7 +13,7 @@ use evidence::text::{count, identity, seconds};
 use maud::{Markup, html};
 
 use super::RunPage;
-use super::chart::{Chart, Span, ns};
+use super::chart::{Chart, Placed, ns};
 use super::stacks::{self, Code, StackGroup};
 use crate::os::untrusted;
 use crate::plan::Plan;
@@ -72,13 +72,13 @@ impl<'a> NodeSections<'a> {
     }
 
     /// The lines that the script links with the timeline.
-    pub(super) fn timeline_lines(&self) -> Vec<Span> {
+    pub(super) fn timeline_lines(&self) -> Vec<Placed> {
         let mut spans = Vec::new();
         for node in &self.nodes {
             spans.extend(
                 node.around(self.onset, TIMELINE_LINES)
                     .iter()
-                    .map(|(at, line)| Span::at(*at, [node.id], &shown(line))),
+                    .map(|(at, line)| Placed::at(*at, [node.id], &shown(line))),
             );
         }
         spans

@@ -120,10 +120,11 @@ impl SearchGrid<'_> {
 
     fn cell(&self, name: &str) -> Markup {
         let visits = self.covered.visits(name);
-        let found = Vec::from_iter(self.found.iter().filter(|own| own.combinations.contains(name)));
+        let found =
+            Vec::from_iter(self.found.iter().filter(|occurrence| occurrence.combinations.contains(name)));
         // A violation may end its run before the combination counts as covered.
         let (class, state) = match visits {
-            _ if found.iter().any(|own| own.combinations.len() == 1) => FAILED,
+            _ if found.iter().any(|occurrence| occurrence.combinations.len() == 1) => FAILED,
             _ if !found.is_empty() => SUSPECT,
             _ if visits.covered > 0 => COVERED,
             _ if self.earlier.is_covered(name) => EARLIER,

@@ -84,7 +84,7 @@ impl Item {
     }
 
     fn story_text(&self) -> String {
-        self.story.iter().map(|own| line("", &own.to_string())).collect()
+        self.story.iter().map(|event| line("", &event.to_string())).collect()
     }
 
     fn to_markdown(&self) -> String {

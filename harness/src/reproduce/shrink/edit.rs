@@ -104,7 +104,7 @@ impl EditList<'_> {
         for part in [0..scripts.len() / 2, scripts.len() / 2..scripts.len().saturating_sub(1)] {
             let about =
                 format!("without the scenarios {} to {} of {}", part.start + 1, part.end, scripts.len());
-            self.add(about, None, &|own| drop(own.schedule.0.drain(part.clone())));
+            self.add(about, None, &|edited| drop(edited.schedule.0.drain(part.clone())));
         }
     }
 
@@ -117,8 +117,8 @@ impl EditList<'_> {
         // the shrinker identifies edits by `about` and does not retry a refused one.
         let injections = Vec::from_iter(original.schedule.injections());
         for name in injections.iter().rev().map(|injection| injection.fault.name) {
-            self.add(format!("with only {name}"), None, &|own| {
-                remove_faults(&mut own.schedule, &|other| other != name);
+            self.add(format!("with only {name}"), None, &|edited| {
+                remove_faults(&mut edited.schedule, &|other| other != name);
             });
         }
     }
@@ -130,14 +130,14 @@ impl EditList<'_> {
             let workloads = Vec::from_iter(list.split('+'));
             let with = |names: &[&str]| format!("workload={}", names.join("+"));
             if let [main, _, _, ..] = workloads[..] {
-                self.add(format!("with only the workload {main}"), None, &|own| {
-                    own.options[position] = with(&[main]);
+                self.add(format!("with only the workload {main}"), None, &|edited| {
+                    edited.options[position] = with(&[main]);
                 });
             }
             for name in workloads.iter().skip(1) {
                 let others = Vec::from_iter(workloads.iter().copied().filter(|other| other != name));
-                self.add(format!("without the workload {name}"), None, &|own| {
-                    own.options[position] = with(&others);
+                self.add(format!("without the workload {name}"), None, &|edited| {
+                    edited.options[position] = with(&others);
                 });
             }
         }
@@ -146,14 +146,14 @@ impl EditList<'_> {
     fn simplify_cluster(&mut self, limits: &[&String]) {
         let original = self.original;
         if limits.len() > 1 {
-            self.add("with the default limits".to_owned(), None, &|own| {
-                own.options.retain(|option| !limits.contains(&option));
+            self.add("with the default limits".to_owned(), None, &|edited| {
+                edited.options.retain(|option| !limits.contains(&option));
             });
         }
         // A cluster of 4 nodes tolerates no more crashes than one of 3. Parameters, such as quorums, may be
         // meant for the size.
         if !original.options.iter().any(|option| option.starts_with("param") && !limits.contains(&option)) {
-            self.add("on 3 nodes".to_owned(), None, &|own| own.nodes = own.nodes.min(3));
+            self.add("on 3 nodes".to_owned(), None, &|edited| edited.nodes = edited.nodes.min(3));
         }
     }
 
@@ -161,29 +161,31 @@ impl EditList<'_> {
         let original = self.original;
         for name in &original.faults() {
             if let Some(simpler) = simpler_fault(name) {
-                self.add(format!("with {simpler} in place of {name}"), None, &|own| {
-                    replace_fault(&mut own.schedule, name, simpler);
+                self.add(format!("with {simpler} in place of {name}"), None, &|edited| {
+                    replace_fault(&mut edited.schedule, name, simpler);
                 });
             }
         }
         for name in &original.faults() {
-            self.add(format!("without {name}"), Some(name), &|own| {
-                remove_faults(&mut own.schedule, &|other| other == name);
+            self.add(format!("without {name}"), Some(name), &|edited| {
+                remove_faults(&mut edited.schedule, &|other| other == name);
             });
         }
     }
 
     fn remove_limits(&mut self, limits: &[&String]) {
         for &limit in limits {
-            self.add(format!("without {limit}"), None, &|own| own.options.retain(|option| option != limit));
+            self.add(format!("without {limit}"), None, &|edited| {
+                edited.options.retain(|option| option != limit);
+            });
         }
     }
 
     /// Removes a whole script, then its halves, then single lines.
     fn remove_lines(&mut self, scripts: &[Script]) {
         for script in scripts {
-            self.add(format!("without the scenario {}", script.name), None, &|own| {
-                own.schedule.0.retain(|other| other != script);
+            self.add(format!("without the scenario {}", script.name), None, &|edited| {
+                edited.schedule.0.retain(|other| other != script);
             });
             let has_last_wait = script.steps.last() == Some(&Instruction::Wait(LAST_WAIT_MS));
             let length = script.steps.len() - usize::from(has_last_wait);
@@ -194,7 +196,7 @@ impl EditList<'_> {
                 let nth = script.steps[..part.end].windows(steps.len()).filter(|same| *same == steps).count();
                 let nth = if nth > 1 { format!(" number {nth}") } else { String::new() };
                 let about = format!("without `{}`{nth} of {}", joined(steps, "; "), script.name);
-                self.add(about, None, &|own| own.replace(script, &without(script, part.clone())));
+                self.add(about, None, &|edited| edited.replace(script, &without(script, part.clone())));
             }
         }
     }
@@ -205,8 +207,8 @@ impl EditList<'_> {
                 let Some(simpler) = simpler(step) else { continue };
                 let mut changed = script.clone();
                 changed.steps[position] = simpler;
-                self.add(format!("with `{}`", changed.steps[position]), None, &|own| {
-                    own.replace(script, &changed);
+                self.add(format!("with `{}`", changed.steps[position]), None, &|edited| {
+                    edited.replace(script, &changed);
                 });
             }
         }

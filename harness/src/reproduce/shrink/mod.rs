@@ -40,7 +40,7 @@ use crate::plan::consent::Admitted;
 use crate::report::{Task, print_progress};
 use crate::results::run_dir::RunDir;
 use crate::run::child::{RunResult, is_interrupted};
-use trial::{Goal, Hit, Question, Round, Trial};
+use trial::{Goal, Hit, Question, Round, TestedCandidate};
 
 /// A rate counts as measured once the failure has recurred this many times.
 const HITS_FOR_RATE: u32 = 4;
@@ -95,7 +95,8 @@ impl ShrinkResult {
         else {
             return;
         };
-        let Some(position) = occurrence.violations.iter().position(|own| own.symptom == *symptom) else {
+        let Some(position) = occurrence.violations.iter().position(|violation| violation.symptom == *symptom)
+        else {
             return;
         };
         occurrence.seed = smallest.occurrence.seed;
@@ -112,7 +113,7 @@ impl ShrinkResult {
         };
         // That run may show the same damage as another symptom, such as a stale read for a lost write.
         occurrence.shrunk = Some(Shrunk { symptom: described.symptom.clone(), ..self.shrunk.clone() });
-        occurrence.violations.retain(|own| own.symptom != described.symptom);
+        occurrence.violations.retain(|violation| violation.symptom != described.symptom);
         occurrence.violations.insert(position.min(occurrence.violations.len()), described);
     }
 }
@@ -128,11 +129,11 @@ struct ShrinkState {
     /// A stepped run in which a first candidate has failed, even if that was not chosen.
     stepped_start: Option<Hit>,
     /// The first candidate and each accepted edit, ending with the smallest.
-    accepted: Vec<Trial>,
+    accepted: Vec<TestedCandidate>,
     /// The edits that failed too rarely.
-    refused: Vec<Trial>,
+    refused: Vec<TestedCandidate>,
     /// The trials that the budget or a signal has interrupted. They keep their results.
-    undecided: Vec<Trial>,
+    undecided: Vec<TestedCandidate>,
 }
 
 struct Shrinker<'a> {
@@ -206,7 +207,7 @@ impl Shrinker<'_> {
         )
     }
 
-    fn smallest(&self) -> &Trial {
+    fn smallest(&self) -> &TestedCandidate {
         self.state.accepted.last().expect("a search begins with a candidate")
     }
 
@@ -221,11 +222,11 @@ impl Shrinker<'_> {
     }
 
     /// Runs one round, and prints its results.
-    fn run(&self, question: Question, trials: Vec<Trial>) -> Result<Vec<Trial>> {
+    fn run(&self, question: Question, trials: Vec<TestedCandidate>) -> Result<Vec<TestedCandidate>> {
         // An edit may leave the cluster stuck until all timeouts have expired. It must not use up the budget
         // of the others.
         let is_edit = question == Question::First && self.state.has_begun;
-        let run_time_max = match self.state.accepted.iter().filter_map(Trial::hit_time).max() {
+        let run_time_max = match self.state.accepted.iter().filter_map(TestedCandidate::hit_time).max() {
             Some(longest) if is_edit => (3 * longest).max(self.task.budget / 6),
             _ => Duration::MAX,
         };
@@ -256,10 +257,10 @@ impl Shrinker<'_> {
     }
 
     /// Returns the trial of an edit, with the results that it had before an interruption.
-    fn trial(&self, edit: Edit, goal: Goal) -> Trial {
+    fn trial(&self, edit: Edit, goal: Goal) -> TestedCandidate {
         match self.state.undecided.iter().find(|trial| trial.edit.candidate == edit.candidate) {
-            Some(earlier) => Trial { goal, ..earlier.clone() },
-            None => Trial::new(edit, goal),
+            Some(earlier) => TestedCandidate { goal, ..earlier.clone() },
+            None => TestedCandidate::new(edit, goal),
         }
     }
 
@@ -308,12 +309,13 @@ impl Shrinker<'_> {
         self.save()
     }
 
-    fn keep_best_start(&mut self, trial: &Trial) -> Result<()> {
+    fn keep_best_start(&mut self, trial: &TestedCandidate) -> Result<()> {
         if self.state.stepped_start.is_none() {
             self.state.stepped_start = trial.last_hit.clone().filter(|hit| hit.is_stepped);
         }
-        let is_better =
-            |best: &Trial| trial.rate.hits > best.rate.hits || trial.edit.candidate == best.edit.candidate;
+        let is_better = |best: &TestedCandidate| {
+            trial.rate.hits > best.rate.hits || trial.edit.candidate == best.edit.candidate
+        };
         if self.state.accepted.first().is_none_or(is_better) {
             self.state.accepted = vec![trial.clone()];
         }
@@ -321,7 +323,7 @@ impl Shrinker<'_> {
     }
 
     fn announce_smallest(&self) -> Result<()> {
-        let Trial { edit, last_hit, .. } = self.smallest();
+        let TestedCandidate { edit, last_hit, .. } = self.smallest();
         let hit = last_hit.as_ref().expect("a candidate is accepted for a failed run");
         let reproduction = edit.candidate.reproduction(self.task.plan, &hit.faults);
         (self.task.on_smaller)(Reproduction { seed: hit.seed, ..reproduction })
@@ -336,7 +338,7 @@ impl Shrinker<'_> {
     /// failed.
     fn needed(&self) -> FaultNames {
         let mut needed = FaultNames::new();
-        for Trial { edit, rate, .. } in &self.state.refused {
+        for TestedCandidate { edit, rate, .. } in &self.state.refused {
             if rate.hits == 0 && rate.runs >= self.runs_for_cause() {
                 needed.extend(edit.removes.clone());
             }
@@ -358,7 +360,7 @@ impl Shrinker<'_> {
             }
             let mut trials = self.run(Question::First, trials)?;
             self.state.refused.extend(trials.extract_if(.., |trial| trial.is_refused()));
-            match trials.iter().position(Trial::is_accepted) {
+            match trials.iter().position(TestedCandidate::is_accepted) {
                 // The other edits apply to a candidate that is no longer the smallest.
                 Some(first) => {
                     self.state.accepted.push(trials.swap_remove(first));
@@ -373,11 +375,11 @@ impl Shrinker<'_> {
     }
 
     /// Returns the trials of the next edits of the smallest candidate: as many as can run at the same time.
-    fn next_trials(&self) -> Vec<Trial> {
+    fn next_trials(&self) -> Vec<TestedCandidate> {
         let smallest = self.smallest();
         let faults = smallest.edit.candidate.faults();
         let needed = &self.needed() & &faults;
-        let mut trials = Vec::<Trial>::new();
+        let mut trials = Vec::<TestedCandidate>::new();
         for mut edit in smallest.edit.candidate.edits(self.task.plan.system()) {
             if trials.len() >= self.jobs(smallest.last_hit.as_ref()) as usize {
                 break;
@@ -427,7 +429,7 @@ impl Shrinker<'_> {
 
     /// Builds the shrunk failure from the measured scenario, or else from the smallest candidate that has
     /// failed.
-    fn finish(self, measured: Trial, is_minimal: bool) -> Result<ShrinkResult> {
+    fn finish(self, measured: TestedCandidate, is_minimal: bool) -> Result<ShrinkResult> {
         // An interrupted edit may have failed once. That is too little to build on, but it is the smallest
         // that has failed.
         let interrupted =
@@ -438,7 +440,10 @@ impl Shrinker<'_> {
             // Usually the time has run out. The first hit of the runs that selected a candidate counts as a
             // pass: every selected candidate has one, so it says nothing about the rate.
             let selected = interrupted.unwrap_or(self.smallest()).clone();
-            Trial { rate: Rate { hits: selected.rate.hits.saturating_sub(1), ..selected.rate }, ..selected }
+            TestedCandidate {
+                rate: Rate { hits: selected.rate.hits.saturating_sub(1), ..selected.rate },
+                ..selected
+            }
         };
         let candidate = &result.edit.candidate;
         let rate = result.rate;

@@ -8,7 +8,7 @@ use nemesis::script::{Schedule, Script};
 use systems::error::Result;
 
 use super::edit::Edit;
-use super::trial::{Goal, Hit, Question, Trial};
+use super::trial::{Goal, Hit, Question, TestedCandidate};
 use super::{HITS_FOR_RATE, Shrinker};
 use crate::plan::Plan;
 use crate::reproduce::replay::REPLAYS;
@@ -25,15 +25,15 @@ const REPETITIONS: [usize; 2] = [4, 16];
 impl Shrinker<'_> {
     /// Returns the smallest scenario that is reliable, with the results of its runs. If none is, returns the
     /// one that has failed most often.
-    pub(super) fn most_reliable(&self) -> Result<Trial> {
-        let mut best = None::<Trial>;
+    pub(super) fn most_reliable(&self) -> Result<TestedCandidate> {
+        let mut best = None::<TestedCandidate>;
         for edit in self.fallbacks() {
-            let trial = self.measure(Trial::new(edit, RELIABLE))?;
+            let trial = self.measure(TestedCandidate::new(edit, RELIABLE))?;
             if trial.is_accepted() {
                 return Ok(trial);
             }
             // If none has failed, the one with the fewest edits has the best chance in further runs.
-            let is_better = |best: &Trial| {
+            let is_better = |best: &TestedCandidate| {
                 trial.rate.hits > best.rate.hits || (best.rate.hits == 0 && trial.attempts > 0)
             };
             if best.as_ref().is_none_or(is_better) {
@@ -41,10 +41,10 @@ impl Shrinker<'_> {
             }
         }
         let best = best.expect("the smallest candidate is among the fallbacks");
-        self.measure(Trial { goal: Goal { tries: 2 * REPLAYS, ..RELIABLE }, ..best })
+        self.measure(TestedCandidate { goal: Goal { tries: 2 * REPLAYS, ..RELIABLE }, ..best })
     }
 
-    fn measure(&self, trial: Trial) -> Result<Trial> {
+    fn measure(&self, trial: TestedCandidate) -> Result<TestedCandidate> {
         Ok(self.run(Question::Rate, vec![trial])?.remove(0))
     }
 
@@ -81,13 +81,13 @@ impl Shrinker<'_> {
 
     /// Tests again which faults a scenario needs. Passes without a fault have proven little if the failure
     /// was rare with it too.
-    pub(super) fn test_causes_again(&mut self, result: &Trial) -> Result<()> {
+    pub(super) fn test_causes_again(&mut self, result: &TestedCandidate) -> Result<()> {
         self.state.refused.retain(|trial| trial.edit.removes.is_none());
         for edit in result.edit.candidate.edits(self.task.plan.system()) {
             let is_tested = self.state.refused.iter().any(|trial| trial.edit.removes == edit.removes);
             if edit.removes.is_some() && !is_tested && self.task.plan_of(&edit.candidate).is_ok() {
                 let goal = Goal { hits: 1, tries: self.runs_for_cause(), ..RELIABLE };
-                let trials = self.run(Question::First, vec![Trial::new(edit, goal)])?;
+                let trials = self.run(Question::First, vec![TestedCandidate::new(edit, goal)])?;
                 self.state.refused.extend(trials);
             }
         }
@@ -96,7 +96,7 @@ impl Shrinker<'_> {
 
     /// Returns a stepped run that has the failure, so that it can be repeated exactly. A scenario in real
     /// time is tried in stepped time for that.
-    pub(super) fn stepped_hit(&self, result: &Trial) -> Result<Option<Hit>> {
+    pub(super) fn stepped_hit(&self, result: &TestedCandidate) -> Result<Option<Hit>> {
         let plan = self.task.plan_of(&result.edit.candidate)?;
         if plan.stepped {
             return Ok(result.last_hit.clone());
@@ -106,7 +106,7 @@ impl Shrinker<'_> {
         let mut hit = None;
         if self.task.plan_of(&candidate).is_ok_and(|plan| plan.stepped) {
             let edit = Edit { about: "that scenario, stepped".to_owned(), removes: None, candidate };
-            let trial = Trial::new(edit, Goal { hits: 1, tries: REPLAYS, variation: 0 });
+            let trial = TestedCandidate::new(edit, Goal { hits: 1, tries: REPLAYS, variation: 0 });
             hit = self.run(Question::First, vec![trial])?.remove(0).last_hit;
         }
         Ok(hit.or_else(|| self.state.stepped_start.clone()))

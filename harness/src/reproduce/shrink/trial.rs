@@ -24,7 +24,7 @@ use crate::run::child::{RunResult, Runner, is_interrupted};
 
 /// A candidate, with the results of its runs.
 #[derive(Clone, Serialize, Deserialize)]
-pub(super) struct Trial {
+pub(super) struct TestedCandidate {
     pub edit: Edit,
     pub goal: Goal,
     /// The hits among its conclusive runs.
@@ -81,7 +81,7 @@ pub(super) struct Round<'a> {
     pub run_time_max: Duration,
 }
 
-impl Trial {
+impl TestedCandidate {
     pub(super) fn new(edit: Edit, goal: Goal) -> Self {
         Self { edit, goal, rate: Rate::default(), attempts: 0, shown_ms: None, last_hit: None }
     }
@@ -105,7 +105,7 @@ impl Trial {
 
 impl Round<'_> {
     /// Runs the trials until the question is answered, the deadline has passed, or a signal has arrived.
-    pub(super) fn run(&self, trials: Vec<Trial>) -> Result<Vec<Trial>> {
+    pub(super) fn run(&self, trials: Vec<TestedCandidate>) -> Result<Vec<TestedCandidate>> {
         let mut plans = Vec::new();
         let mut queue = Vec::new();
         for (position, trial) in trials.iter().enumerate() {
@@ -138,19 +138,19 @@ impl Round<'_> {
         Instant::now() >= self.deadline || is_interrupted()
     }
 
-    fn may_start(&self, trials: &[Trial], position: usize) -> bool {
+    fn may_start(&self, trials: &[TestedCandidate], position: usize) -> bool {
         !self.is_over()
             && !trials[position].is_decided()
             && self.may_continue(trials, position, Duration::ZERO)
     }
 
     /// Whether the result of a run that has lasted for `time` can still change the answer.
-    fn may_continue(&self, trials: &[Trial], position: usize, time: Duration) -> bool {
+    fn may_continue(&self, trials: &[TestedCandidate], position: usize, time: Duration) -> bool {
         match self.question {
             Question::First => {
                 time <= self.run_time_max
                     && !trials[position].is_decided()
-                    && !trials[..position].iter().any(Trial::is_accepted)
+                    && !trials[..position].iter().any(TestedCandidate::is_accepted)
             }
             Question::Rate => true,
         }
@@ -172,7 +172,7 @@ impl Round<'_> {
     /// Adds the result of one run to its trial.
     fn add(
         &self,
-        trial: &mut Trial,
+        trial: &mut TestedCandidate,
         ran: Result<Option<RunResult>>,
         variation: u32,
         time: Duration,

@@ -163,7 +163,8 @@ impl Exactness {
     /// Keeps the earliest divergence. Within a millisecond, that is the first one noted: a step is the cause of
     /// the others.
     fn note(&mut self, found: Option<Divergence>) {
-        self.divergence = self.divergence.take().into_iter().chain(found).min_by_key(|own| own.time);
+        self.divergence =
+            self.divergence.take().into_iter().chain(found).min_by_key(|divergence| divergence.time);
     }
 }
 

@@ -24,7 +24,7 @@ impl Driver {
     /// time raced ahead, a correct node would appear stuck.
     pub(super) fn pace_outages(self: &Arc<Self>) -> Result<Periodic> {
         let driver = Arc::clone(self);
-        let mut watch = OutageWatch::default();
+        let mut watch = OutagePacer::default();
         let period = Duration::from_millis(self.plan.settings.election_ms);
         Periodic::start("monitor", period, Box::new(move |is_last| watch.examine(&driver, is_last)))
     }
@@ -56,14 +56,14 @@ impl Driver {
 }
 
 #[derive(Default)]
-struct OutageWatch {
+struct OutagePacer {
     /// One sample for each of the last [`OUTAGE_TIMEOUTS`] election timeouts, the oldest first.
     samples: VecDeque<Vec<Progress>>,
     /// How long the current outage has been paced.
     paced_ms: u64,
 }
 
-impl OutageWatch {
+impl OutagePacer {
     /// Takes a sample, and sets the pace until the next one.
     fn examine(&mut self, driver: &Driver, is_last: bool) {
         let mut running = driver.cluster.specs.ids();

@@ -95,13 +95,16 @@ struct Witnessed {
 }
 
 fn bugs_of(failure: &Listed) -> BTreeSet<Bug> {
-    let bug = |own: &Occurrence| (own.lead().symptom.to_string(), own.faults.iter().cloned().collect());
+    let bug = |occurrence: &Occurrence| {
+        (occurrence.lead().symptom.to_string(), occurrence.faults.iter().cloned().collect())
+    };
     failure.occurrences.iter().map(bug).collect()
 }
 
 impl World {
     fn is_accepted(&self, (symptom, fault): &Bug) -> bool {
-        let matches = |(own, needed): &Bug| own == symptom && (needed == fault || symptom.contains("panic"));
+        let matches =
+            |(planted, needed): &Bug| planted == symptom && (needed == fault || symptom.contains("panic"));
         self.merged.values().any(|commit| matches!(commit, Commit::Accepts(bugs) if bugs.iter().any(matches)))
     }
 
@@ -161,7 +164,9 @@ impl World {
             (0..=3, _) => self.bugs.clear(),
             (4..=9, _) => {
                 let [symptom, fault] = [&SYMPTOMS[..], &FAULTS].map(|all| all.choose(&mut self.rng));
-                self.bugs.extend(symptom.zip(fault).map(|(own, fault)| (own.to_string(), fault.to_string())));
+                self.bugs.extend(
+                    symptom.zip(fault).map(|(symptom, fault)| (symptom.to_string(), fault.to_string())),
+                );
             }
             (10, _) => {
                 self.options.state_directory = Some(self.results.join(date));

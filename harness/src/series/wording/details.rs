@@ -94,8 +94,9 @@ impl SeriesSummary {
         let entry = case.case.entry;
         let sides =
             if self.header.entries[entry].compare.is_empty() { vec![case] } else { self.cases_of(entry) };
-        let is_usable =
-            |seed| sides.iter().all(|side| side.tally.samples.get(seed).is_some_and(|own| own.is_usable));
+        let is_usable = |seed| {
+            sides.iter().all(|side| side.tally.samples.get(seed).is_some_and(|sample| sample.is_usable))
+        };
         let mut samples = Vec::from_iter(sides[0].tally.samples.iter().filter(|(seed, _)| is_usable(*seed)));
         samples.sort_by_key(|(_, sample)| sample.values.get(TIMELINE_COUNTER).map(|&ms| ms as u64));
         let (&seed, _) = *samples.get(samples.len() / 2)?;

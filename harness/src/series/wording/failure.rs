@@ -51,7 +51,7 @@ impl SeriesSummary {
 
     /// Describes what is lost of the history. There is no run to replay, and no rule may accept it.
     fn loss_item(&self, failure: &Failure, reader: Reader<'_>) -> Item {
-        let losses = failure.occurrences().map(|own| own.lead().summary.clone());
+        let losses = failure.occurrences().map(|occurrence| occurrence.lead().summary.clone());
         let advice =
             "a failure may have been forgotten: look for it in the earlier reports, and then close this one";
         Item {
@@ -99,7 +99,9 @@ impl SeriesSummary {
         }
         lines.push(format!("symptom: {}", lead.symptom));
         lines.push(format!("seed {} of {}", example.seed, example.case));
-        if let Some(calibration) = failure.new.iter().find(|own| own.source == RunPurpose::Calibration) {
+        if let Some(calibration) =
+            failure.new.iter().find(|occurrence| occurrence.source == RunPurpose::Calibration)
+        {
             lines.push(format!("it has occurred in a calibration run of {}", calibration.case));
         }
         if let Some(rate) = example.reproduction.rate {
@@ -113,7 +115,8 @@ impl SeriesSummary {
 
     /// Adds since when a failure is open, and why it still is.
     fn add_nights(&self, failure: &Failure, item: &mut Item) {
-        let first = failure.occurrences().map(|own| &own.night).min().unwrap_or(&self.night.night);
+        let first =
+            failure.occurrences().map(|occurrence| &occurrence.night).min().unwrap_or(&self.night.night);
         if *first != self.night.night {
             item.title += &format!(" · open since {first}");
         } else if !self.nightly_state.nights.is_empty() {
@@ -129,19 +132,25 @@ impl SeriesSummary {
             };
             item.lines.push(self.passes(failure).or(replays.last().cloned()).unwrap_or(without_replay));
         }
-        item.lines
-            .extend(failure.new.iter().filter_map(|own| self.observations.comparisons.get(&own.id).cloned()));
+        item.lines.extend(
+            failure
+                .new
+                .iter()
+                .filter_map(|occurrence| self.observations.comparisons.get(&occurrence.id).cloned()),
+        );
         item.more.extend(replays.into_iter().filter(|line| !item.lines.contains(line)));
         item.lines.extend(self.near_misses(failure));
-        let mut nights =
-            BTreeSet::from_iter(self.nightly_state.nights.iter().chain([&self.night]).map(|own| &own.night));
-        nights.extend(failure.occurrences().map(|own| &own.night));
+        let mut nights = BTreeSet::from_iter(
+            self.nightly_state.nights.iter().chain([&self.night]).map(|summary| &summary.night),
+        );
+        nights.extend(failure.occurrences().map(|occurrence| &occurrence.night));
         for &night in nights.iter().skip(nights.len().saturating_sub(NIGHTS_SHOWN)) {
-            let then = || failure.occurrences().filter(|own| own.night == *night);
-            let occurred = match count_runs(then().filter(|own| own.source == RunPurpose::Ordinary)) {
-                0 => then().next().map(|_| "seen".to_owned()),
-                runs => Some(count(runs, "run")),
-            };
+            let then = || failure.occurrences().filter(|occurrence| occurrence.night == *night);
+            let occurred =
+                match count_runs(then().filter(|occurrence| occurrence.source == RunPurpose::Ordinary)) {
+                    0 => then().next().map(|_| "seen".to_owned()),
+                    runs => Some(count(runs, "run")),
+                };
             item.nights.push((night.clone(), occurred));
         }
     }

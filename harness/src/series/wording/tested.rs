@@ -44,7 +44,8 @@ impl SeriesSummary {
                 facts.push(("found", format!("{}: {}", case.case.label(), group.summary)));
                 // A run with several of the expected violations is saved as the example of only one.
                 let mut groups = std::iter::once(group).chain(case.expected_violations());
-                let example = groups.find_map(|own| examples::linked(directory, &own.id.directory_name()));
+                let example =
+                    groups.find_map(|group| examples::linked(directory, &group.id.directory_name()));
                 // The versions of one system share their examples.
                 let example = example.filter(|path| example_paths.insert(path.clone()));
                 facts.extend(example.map(|path| {
@@ -85,7 +86,7 @@ impl SeriesSummary {
         let mut occurrences = self.failures.iter().flat_map(Failure::occurrences);
         self.nightly_state.nights.is_empty()
             && !self.nightly_state.has_losses()
-            && occurrences.all(|own| own.night == self.night.night)
+            && occurrences.all(|occurrence| occurrence.night == self.night.night)
     }
 
     /// The runs of all cases, without those of self-tests.
@@ -202,10 +203,10 @@ impl SeriesSummary {
             let title = format!("Tested{name}: {}", coverage(case).unwrap_or_default());
             let mut found = Vec::from_iter(self.failures.iter().flat_map(|failure| &failure.new));
             // Replays and the shrinker's runs have other scripts than the search gave them.
-            found.retain(|own| {
-                own.case == case.name
-                    && own.source == RunPurpose::Ordinary
-                    && own.verdict() == Verdict::Invalid
+            found.retain(|occurrence| {
+                occurrence.case == case.name
+                    && occurrence.source == RunPurpose::Ordinary
+                    && occurrence.verdict() == Verdict::Invalid
             });
             grids.extend(case.grid.as_ref().map(|(grid, earlier)| SearchGrid {
                 title,
@@ -264,8 +265,9 @@ impl CaseResult {
         };
         let named = |kind| counts(kind, &|name| Some(name.to_owned()));
         let event = |name: &str| Counter::find(name)?.phrase.map(str::to_owned);
-        let exception =
-            |name: &str| Some(Exception::ALL.iter().find(|own| own.to_string() == name)?.phrase().to_owned());
+        let exception = |name: &str| {
+            Some(Exception::ALL.iter().find(|exception| exception.to_string() == name)?.phrase().to_owned())
+        };
         let never = tally.covered.never(Dimension::Counters).into_iter().filter_map(event);
         let checkers = tally.checkers.iter().filter(|(_, checker)| checker.runs > 0);
         let first_error = tally.errors.first().and_then(|error| error.lines().next());

@@ -141,7 +141,8 @@ fn use_sandbox(kind: SandboxKind, tun: &Path) -> Outcome {
     // The capture is written to a private directory. In the shared temporary directory, another user could
     // have created a symbolic link with the same name.
     let own = tempfile::Builder::new().permissions(PermissionsExt::from_mode(0o700)).tempdir();
-    let no_capture = exchange(&sandbox, own.as_ref().ok().map(|own| own.path().join("network.pcap")));
+    let no_capture =
+        exchange(&sandbox, own.as_ref().ok().map(|directory| directory.path().join("network.pcap")));
     let no_capture =
         no_capture?.or(own.err().map(|error| format!("failed to create a temporary directory: {error}")));
     let stepped = NetworkOptions { tcp: Tcp::stepped(), ..NetworkOptions::default() };

@@ -119,7 +119,7 @@ impl SafetyMonitor {
         for (index, entry) in
             self.applied.range(first..).map(|(index, entry)| (*index, entry.clone())).collect::<Vec<_>>()
         {
-            if log.iter().find(|own| own.index == index) != Some(&entry) {
+            if log.iter().find(|stored| stored.index == index) != Some(&entry) {
                 self.violation("leader-completeness", &format!("n{id} leads without {}", name(&entry)));
                 return;
             }

@@ -28,7 +28,7 @@ pub(crate) type TimerId = (Pid, RawFd);
 /// Whether this process may copy descriptors. The default seccomp profile of containers forbids that.
 pub(crate) fn can_be_adjusted() -> bool {
     static IS_ALLOWED: LazyLock<bool> = LazyLock::new(|| {
-        Pidfd::open(Pid::this()).and_then(|own| own.copy_descriptor(own.as_raw_fd())).is_ok()
+        Pidfd::open(Pid::this()).and_then(|pidfd| pidfd.copy_descriptor(pidfd.as_raw_fd())).is_ok()
     });
     *IS_ALLOWED
 }
