@@ -6,7 +6,7 @@
 use std::collections::HashMap;
 
 use evidence::disturbance::disturbances;
-use evidence::history::{Completion, Object, Recorded, Reply};
+use evidence::history::{Completion, MILLISECOND, Object, Recorded, Reply};
 use evidence::text::{count, seconds};
 use evidence::{Evidence, Exception};
 
@@ -40,7 +40,7 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
             }
             Recorded::Complete(operation, Completion::Ok(Reply::Expired)) => {
                 let Some((renewal, from, ttl_ms)) = last.remove(&operation.op.key()) else { continue };
-                if now - from >= ttl_ms.saturating_mul(1_000_000) {
+                if now - from >= ttl_ms.saturating_mul(MILLISECOND) {
                     continue;
                 }
                 if faults.iter().any(|fault| !fault.effect.skewed.is_empty() && fault.touches(from, now)) {

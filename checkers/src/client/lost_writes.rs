@@ -33,7 +33,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::finding::{
     Budget, Checker, Doubt, Finding, Opportunities, Stall, UnknownReason, Violation, ViolationKind, Workloads,
 };
-use evidence::history::{History, NodeId, Object, Op, Operation, Reply, RunStage, Time, Value, by_key};
+use evidence::history::{
+    History, MILLISECOND, NodeId, Object, Op, Operation, Reply, RunStage, Time, Value, by_key,
+};
 use evidence::text::{count, listed, seconds};
 use evidence::{Evidence, Exception, receipts};
 use rustc_hash::FxHashSet;
@@ -100,7 +102,7 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
     let mut lost = Vec::new();
     let mut all = Scope::default();
     let majority = evidence.expectations.topology().servers().len() / 2 + 1;
-    let settling = evidence.expectations.settling_ms().saturating_mul(1_000_000);
+    let settling = evidence.expectations.settling_ms().saturating_mul(MILLISECOND);
     let mut behind = BTreeMap::new();
     let mut is_unsettled = false;
     let mut exposed = 0;

@@ -9,7 +9,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use evidence::disturbance::{Disturbance, until_healed};
 use evidence::history::trace::{Trace, TraceEvent};
-use evidence::history::{Completion, Event, EventRef, FaultAction, NodeId, OpKind, Outcome, Time};
+use evidence::history::{
+    Completion, Event, EventRef, FaultAction, MILLISECOND, NodeId, OpKind, Outcome, Time,
+};
 use evidence::text::plain::one_line;
 use evidence::text::wording::Wordings;
 use evidence::text::{joined, seconds};
@@ -553,7 +555,7 @@ impl<'a> ViolationCase<'a> {
             let successor = seen.iter().find(|next| next.term > term && next.from < until);
             let overlap = successor.map(|next| {
                 let length = until.min(self.evidence.history.last_time()).saturating_sub(next.from);
-                let length = if length < 1_000_000 { "less than 1 ms".to_owned() } else { seconds(length) };
+                let length = if length < MILLISECOND { "less than 1 ms".to_owned() } else { seconds(length) };
                 format!(
                     "; still considered itself leader for {length} after {} had won{}",
                     next.node,

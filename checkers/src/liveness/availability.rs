@@ -20,7 +20,7 @@
 //! and only while the node is connected with every node that could lead. But a healthy cluster must [answer
 //! every request](super::unanswered).
 
-use evidence::history::{Event, History, Source, is_update};
+use evidence::history::{Event, History, MILLISECOND, Source, is_update};
 use evidence::text::{count, seconds};
 use evidence::{Evidence, MajorityService, TimeLimit};
 
@@ -56,7 +56,7 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
     // clients.
     let limit = limit.map(TimeLimit::total);
     if let Some(limit_ms) = expected.unavailable_max_ms {
-        service.judge_nodes(limit_ms.saturating_mul(1_000_000));
+        service.judge_nodes(limit_ms.saturating_mul(MILLISECOND));
     }
     let Service { mut violations, doubt, ignored, extended, .. } = service;
     violations.extend(super::unanswered::requests(evidence));

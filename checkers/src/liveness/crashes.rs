@@ -12,7 +12,7 @@ use std::cell::LazyCell;
 use std::collections::BTreeMap;
 
 use evidence::disturbance::{Disturbance, disturbances};
-use evidence::history::{Event, EventIndex, ExitIntent, NodeId, Time};
+use evidence::history::{Event, EventIndex, ExitIntent, MILLISECOND, NodeId, Time};
 use evidence::text::log_lines::readable;
 use evidence::text::{identity, seconds};
 use evidence::{Evidence, Exception, overload};
@@ -85,7 +85,7 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
                 );
                 // A long computation is a violation only if both its CPU time and its duration reach the
                 // recovery limit.
-                if cpu_ms.min(time.saturating_sub(began) / 1_000_000)
+                if cpu_ms.min(time.saturating_sub(began) / MILLISECOND)
                     < evidence.expectations.recovery_limit_ms
                 {
                     doubts.push(

@@ -17,7 +17,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use evidence::connectivity::StablePeriod;
 use evidence::disturbance::disturbances;
 use evidence::history::trace::{PreVoteAnswer, TraceEvent};
-use evidence::history::{NodeId, Time};
+use evidence::history::{MILLISECOND, NodeId, Time};
 use evidence::timeline::{FaultPeriod, Health, LeadershipInterval, Window, leadership_intervals};
 use evidence::{Evidence, Exception, Expectations, Observable, Quirk};
 
@@ -139,8 +139,9 @@ impl Outage<'_> {
         //    heartbeats to prevent an election, and a node with a fast clock campaigns again and again. Its
         //    messages must have reached the majority. A node whose only fault is a failing or hanging disk
         //    excuses nothing: the cluster must do without it.
-        let hangs =
-            |delay_ms: u64| delay_ms.saturating_mul(1_000_000) >= self.election.saturating_mul(HANG_TIMEOUTS);
+        let hangs = |delay_ms: u64| {
+            delay_ms.saturating_mul(MILLISECOND) >= self.election.saturating_mul(HANG_TIMEOUTS)
+        };
         let cannot_store = |node| period.has_only_faulty_disk(node) && period.disks[&node].is_none_or(hangs);
         let received = |node: NodeId| majority.iter().any(|&other| period.receives_from(other, node));
         let faulty = period.running.intersection(&period.faulty).copied();
@@ -270,7 +271,7 @@ impl Outage<'_> {
         for fault in disturbances(self.evidence) {
             let step_ms = fault.effect.clock_step_ms.unwrap_or(0);
             let Some(at) = (if step_ms < 0 { Some(fault.began) } else { fault.ended }) else { continue };
-            let size = step_ms.unsigned_abs().saturating_mul(1_000_000);
+            let size = step_ms.unsigned_abs().saturating_mul(MILLISECOND);
             if size > 0 && at <= self.until && self.from <= at.saturating_add(size) {
                 nodes.extend(fault.effect.skewed);
             }

@@ -15,7 +15,8 @@ use evidence::connectivity::StablePeriod;
 use evidence::disturbance::disturbances;
 use evidence::history::trace::TraceEvent;
 use evidence::history::{
-    Event, FaultEffect, History, NodeId, Operation, RunStage, Time, is_answer, is_update, is_write,
+    Event, FaultEffect, History, MILLISECOND, NodeId, Operation, RunStage, Time, is_answer, is_update,
+    is_write,
 };
 use evidence::overload::{counted_between, was_severe};
 use evidence::text::log_lines::printable;
@@ -50,7 +51,7 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
     }
     let mut recovery = Recovery {
         evidence,
-        deadline: Deadline::new(history, healed_at, expected.recovery_limit_ms.saturating_mul(1_000_000)),
+        deadline: Deadline::new(history, healed_at, expected.recovery_limit_ms.saturating_mul(MILLISECOND)),
         only_writer: only_writer(evidence, healed_at),
         served: BTreeMap::new(),
         late: Vec::new(),
@@ -229,7 +230,7 @@ impl Recovery<'_> {
             let TraceEvent::Unanswered { action, waited_ms, reason } = event else { continue };
             let node = place.node();
             let until = self.evidence.time(place);
-            let from = until.saturating_sub(waited_ms.saturating_mul(1_000_000));
+            let from = until.saturating_sub(waited_ms.saturating_mul(MILLISECOND));
             let text = vec![
                 format!(
                     "{node} did not answer `{action}` from {} to {}, although other nodes did",
@@ -364,7 +365,7 @@ impl Recovery<'_> {
         }
         for (node, at) in self.served {
             finding = finding
-                .with_checked(&format!("{node} served after ms"), ((at - healed_at) / 1_000_000) as usize);
+                .with_checked(&format!("{node} served after ms"), ((at - healed_at) / MILLISECOND) as usize);
         }
         finding
             .excusing(Exception::Load, extended)

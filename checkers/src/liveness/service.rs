@@ -15,7 +15,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use evidence::connectivity::StablePeriod;
 use evidence::disturbance::{Disturbance, disturbances, until_healed};
 use evidence::history::trace::{SnapshotOrigin, TraceEvent};
-use evidence::history::{NodeId, OpKind, Operation, RunStage, Time, is_update, is_write};
+use evidence::history::{MILLISECOND, NodeId, OpKind, Operation, RunStage, Time, is_update, is_write};
 use evidence::overload::{counted, counted_between, was_severe};
 use evidence::text::{joined, seconds};
 use evidence::timeline::{Health, LeadershipInterval, Window, leadership_intervals};
@@ -24,8 +24,6 @@ use evidence::{Evidence, Exception, MajorityService, Observable, TimeLimit};
 use crate::finding::{Doubt, Stall, UnknownReason, Violation, ViolationKind};
 use crate::liveness::exceptions::{Outage, OutageException};
 use crate::liveness::outage::{ClientTimes, ServiceGap};
-
-const MILLISECOND: Time = 1_000_000;
 
 /// The default timeouts of elections and clients, for plans without time limits.
 const USUAL_TIMES: ClientTimes = ClientTimes { answer: 1000 * MILLISECOND, timeout: 2000 * MILLISECOND };

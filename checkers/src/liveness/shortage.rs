@@ -5,7 +5,7 @@
 //! that time, and any later delay, because a node that has died of it stays down. It never explains a
 //! violation of safety: a correct system stops before it loses a write.
 
-use evidence::history::{Event, History, NodeId, Resource, Time};
+use evidence::history::{Event, History, MILLISECOND, NodeId, Resource, Time};
 use evidence::text::seconds;
 use evidence::timeline::{Health, Window};
 use evidence::{Evidence, Exception, overload};
@@ -42,7 +42,7 @@ pub(super) fn explains_exit(history: &History, node: NodeId, at: Time) -> bool {
 /// Replaces the delays that a shortage can explain by doubts.
 pub(crate) fn discount_delays(evidence: &Evidence, findings: &mut [Finding]) {
     let Some((began, doubt)) = first(&evidence.history) else { return };
-    let recovery_limit = evidence.expectations.recovery_limit_ms.saturating_mul(1_000_000);
+    let recovery_limit = evidence.expectations.recovery_limit_ms.saturating_mul(MILLISECOND);
     // A stall under a fault may have been no violation yet.
     let health = Health::of(evidence);
     let faults = health.in_force(Window { from: 0, until: began });

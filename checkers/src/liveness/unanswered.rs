@@ -17,7 +17,7 @@
 //! overtaken requests, and one of them must have stayed without an answer for much longer; see
 //! [`PATIENT_TIMEOUTS`].
 
-use evidence::history::{OpKind, Operation, Time};
+use evidence::history::{MILLISECOND, OpKind, Operation, Time};
 use evidence::overload;
 use evidence::text::log_lines::printable;
 use evidence::text::{count, seconds};
@@ -26,7 +26,6 @@ use evidence::{Evidence, MajorityService};
 
 use crate::finding::{Stall, Violation, ViolationKind};
 
-const MILLISECOND: Time = 1_000_000;
 /// The number of overtaken requests that a violation needs.
 const OVERTAKEN_MIN: usize = 3;
 /// A later request overtakes a waiting one only if it is answered this many times faster.

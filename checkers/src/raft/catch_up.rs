@@ -6,7 +6,7 @@
 
 use evidence::connectivity::StablePeriod;
 use evidence::history::trace::{LogIndex, Place, Trace, TraceEvent};
-use evidence::history::{NodeId, RunStage, Time};
+use evidence::history::{MILLISECOND, NodeId, RunStage, Time};
 use evidence::overload::counted_between;
 use evidence::text::seconds;
 use evidence::timeline::Health;
@@ -32,7 +32,7 @@ pub(super) fn limit(evidence: &Evidence) -> Time {
     let expected = &evidence.expectations;
     let election_ms = expected.raft.map_or(0, |raft| raft.election_ms);
     let limit_ms = (expected.recovery_limit_ms / 2).max(election_ms.saturating_mul(TIMEOUTS_MIN));
-    limit_ms.saturating_mul(1_000_000)
+    limit_ms.saturating_mul(MILLISECOND)
 }
 
 /// Adds a violation for each member and period in which it did not advance. Returns how many of these pairs

@@ -7,12 +7,12 @@ use std::collections::BTreeSet;
 
 use evidence::connectivity::{Configurations, possible_voters};
 use evidence::history::trace::TraceEvent;
-use evidence::history::{NodeId, RunStage, Time};
+use evidence::history::{MILLISECOND, NodeId, RunStage, Time};
 use evidence::text::{count, names, seconds};
 use evidence::timeline::Window;
 use evidence::{Evidence, Exception, Observable};
 
-use super::conditions::{Conditions, MILLISECOND};
+use super::conditions::Conditions;
 use super::events::{ElectionEvent, NodeEvents, Tenure};
 use super::voters::{NOT_FIXED, fixed_voters};
 use super::{Violations, when, without_settings};

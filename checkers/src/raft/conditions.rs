@@ -8,13 +8,12 @@ use std::cell::OnceCell;
 
 use evidence::disturbance::Disturbance;
 use evidence::history::trace::{Trace, TraceEvent, TraceLine};
-use evidence::history::{Event, FINAL_HEAL, FaultAction, NodeId, Operation, RunStage, Time};
+use evidence::history::{Event, FINAL_HEAL, FaultAction, MILLISECOND, NodeId, Operation, RunStage, Time};
 use evidence::timeline::{FaultPeriod, Health, SETTLING, Window};
 use evidence::{Evidence, Observable, RaftSettings, Tolerance, overload};
 
 use super::events::{ClusterEvents, ElectionEvent, NodeEvent, Tenure};
 
-pub(super) const MILLISECOND: Time = 1_000_000;
 pub(super) const SECOND: Time = 1000 * MILLISECOND;
 
 /// A history that ends before the final heal may lack the fault that explains a later line of a trace. A run

@@ -6,7 +6,7 @@
 //! timeouts. Learners and real processes get the much longer limit of [`catch_up`].
 
 use evidence::history::trace::{LogIndex, TraceEvent, TraceLine};
-use evidence::history::{RunStage, Time};
+use evidence::history::{MILLISECOND, RunStage, Time};
 use evidence::overload::counted_between;
 use evidence::text::{count, names, seconds};
 use evidence::timeline::Window;
@@ -146,7 +146,7 @@ fn last_reports(evidence: &Evidence, mut violations: Violations<'_>) -> Finding 
         );
     };
     let mut undecided = Vec::new();
-    let limit = expected.recovery_limit_ms.saturating_mul(1_000_000);
+    let limit = expected.recovery_limit_ms.saturating_mul(MILLISECOND);
     for &node in &expected.nodes {
         let own = || reports().filter(|(of, _)| *of == node).map(|(_, report)| report);
         let Some((index, last)) = own().last().filter(|(_, place)| evidence.time(*place) >= from) else {

@@ -4,7 +4,7 @@ use std::str::FromStr;
 use std::time::Duration;
 
 use evidence::Evidence;
-use evidence::history::{Event, History, NodeId, Time};
+use evidence::history::{Event, History, MILLISECOND, NodeId, Time};
 use evidence::text::seconds;
 use evidence::trace::TraceEvent;
 use systems::error::{Error, Result};
@@ -14,8 +14,6 @@ use crate::results::argument::Record;
 use crate::run::cluster::{ERROR_PERIOD, SUPERVISION_PERIOD};
 use crate::run::freeze::FreezePoint;
 use crate::spec::Span;
-
-const MS: Time = 1_000_000;
 
 /// The value of `--until`.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -87,7 +85,7 @@ fn check_within(point: FreezePoint, record: &Record) -> Result<()> {
     let last_step = last.number.unwrap_or_default();
     let is_within = match point {
         FreezePoint::Step(number) => number <= last_step,
-        FreezePoint::Millisecond(ms) => ms <= end / MS,
+        FreezePoint::Millisecond(ms) => ms <= end / MILLISECOND,
     };
     if is_within {
         return Ok(());
@@ -97,7 +95,7 @@ fn check_within(point: FreezePoint, record: &Record) -> Result<()> {
 
 /// The last millisecond that certainly precedes the violation that was proven at this time.
 fn millisecond_before(evidence: &Evidence, proven: Time) -> u64 {
-    let before_proof = (proven / MS).saturating_sub(1);
+    let before_proof = (proven / MILLISECOND).saturating_sub(1);
     let Some((node, delay)) = crash_noticed_at(&evidence.history, proven) else { return before_proof };
     // A debugger needs the process alive, and many crashes come right after a restart.
     let mut started = 0;
@@ -105,7 +103,7 @@ fn millisecond_before(evidence: &Evidence, proven: Time) -> u64 {
         for line in trace.lines() {
             let time = evidence.history.time_of(line.at_ns);
             if matches!(line.event, TraceEvent::Boot { .. }) && time < proven {
-                started = time / MS;
+                started = time / MILLISECOND;
             }
         }
     }
@@ -117,7 +115,7 @@ fn millisecond_before(evidence: &Evidence, proven: Time) -> u64 {
 fn crash_noticed_at(history: &History, time: Time) -> Option<(NodeId, Duration)> {
     let mut survived = None;
     for (_, event) in history.incidents() {
-        if event.time() < time || event.time() / MS > time / MS {
+        if event.time() < time || event.time() / MILLISECOND > time / MILLISECOND {
             continue;
         }
         match *event {

@@ -15,8 +15,8 @@ use std::time::Duration;
 
 use checkers::linearizable::LiveCheck;
 use evidence::history::{
-    Completion, Event, FINAL_HEAL, FaultAction, Header, NodeId, Op, Outcome, ProcessId, RunStage, Stepping,
-    Time, write_line,
+    Completion, Event, FINAL_HEAL, FaultAction, Header, MILLISECOND, NodeId, Op, Outcome, ProcessId,
+    RunStage, Stepping, Time, write_line,
 };
 use nemesis::actor::FaultRecord;
 use nix::fcntl::{FallocateFlags, fallocate};
@@ -150,7 +150,7 @@ impl Recorder {
             // and `took` does not include them. Add them, so that the start of the fault is dated at the
             // beginning of its millisecond.
             if stepper::is_on() {
-                record.took += Duration::from_nanos((self.origin_ns + time) % 1_000_000);
+                record.took += Duration::from_nanos((self.origin_ns + time) % MILLISECOND);
             }
             record.into_event(time)
         });

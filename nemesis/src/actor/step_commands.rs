@@ -15,7 +15,7 @@
 
 use std::collections::BTreeSet;
 
-use evidence::history::{NodeId, Source};
+use evidence::history::{MILLISECOND, NodeId, Source};
 use evidence::text::{count, joined, seconds};
 use sandbox::net::Link;
 
@@ -139,7 +139,7 @@ fn describe(command: &StepCommand, operands: &Operands) -> String {
         StepCommand::Write(times, _) => format!("{nodes} got {}", count(times as usize, "write")),
         StepCommand::Read(_) => format!("{nodes} got a read of the key of the last write"),
         StepCommand::Advance(time_ms, _) => {
-            format!("{} passed only on {nodes}", seconds(time_ms * 1_000_000))
+            format!("{} passed only on {nodes}", seconds(time_ms * MILLISECOND))
         }
         StepCommand::Sync(_) => format!("the files of {nodes} were synced"),
     }

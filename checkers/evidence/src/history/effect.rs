@@ -8,6 +8,7 @@ use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 
+use super::MILLISECOND;
 use super::{NodeId, Time};
 
 /// The effects of one injection, from its start to its heal. An instantaneous action, such as a leadership
@@ -99,7 +100,7 @@ pub struct FaultEffect {
 impl FaultEffect {
     /// Returns the delay of packets or syncs, if the fault does nothing else.
     pub fn delay(&self) -> Option<Time> {
-        self.packet_delay_ms.or(self.sync_delay_ms).map(|delay_ms| delay_ms.saturating_mul(1_000_000))
+        self.packet_delay_ms.or(self.sync_delay_ms).map(|delay_ms| delay_ms.saturating_mul(MILLISECOND))
     }
 
     /// Returns whether the fault has no lasting effect.

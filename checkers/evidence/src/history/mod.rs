@@ -50,6 +50,9 @@ pub const FINAL_HEAL: &str = "heal";
 /// no fault changes.
 pub type Time = u64;
 
+/// One millisecond as a [`Time`].
+pub const MILLISECOND: Time = 1_000_000;
+
 /// A logical client that invokes one operation at a time. After an operation with an unknown outcome
 /// (`info`), the logical client invokes no further operation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]

@@ -10,11 +10,10 @@ use super::overload::counted_between;
 use super::{Evidence, MajorityService, Observable};
 use crate::connectivity::StablePeriod;
 use crate::history::trace::TraceEvent;
-use crate::history::{NodeId, Operation, Time, is_write};
+use crate::history::{MILLISECOND, NodeId, Operation, Time, is_write};
 use crate::text::seconds;
 use crate::timeline::{Health, LeadershipInterval, leadership_intervals};
 
-const MILLISECOND: Time = 1_000_000;
 /// The time within which a logger without a buffer passes on a line.
 const WRITTEN_WITHIN: Time = 250 * MILLISECOND;
 /// Raft needs two election timeouts, but some libraries wait for a lease first, or check their timers only

@@ -11,10 +11,8 @@ use serde::{Deserialize, Serialize};
 
 use super::disturbance::Disturbance;
 use crate::connectivity::StablePeriod;
-use crate::history::{NodeId, Time};
+use crate::history::{MILLISECOND, NodeId, Time};
 use crate::text::seconds;
-
-const MILLISECOND: Time = 1_000_000;
 
 /// With a longer timeout, waiting clients send so few requests that two short outages can look like one long
 /// outage.

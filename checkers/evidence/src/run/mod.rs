@@ -21,7 +21,7 @@ use std::str::FromStr;
 use serde::{Deserialize, Serialize};
 
 use crate::history::trace::{Place, Trace, TraceEvent};
-use crate::history::{History, NodeId, OpKind, Time};
+use crate::history::{History, MILLISECOND, NodeId, OpKind, Time};
 use crate::text::ParseError;
 pub use exception::{Exception, Quirk};
 use level::Level;
@@ -356,7 +356,7 @@ pub struct ServiceTimes {
 impl ServiceTimes {
     /// The limit if elections keep failing, in nanoseconds.
     pub fn limit_with_failed_elections(&self) -> Time {
-        self.limit.total().saturating_add(self.failed_elections_ms.saturating_mul(1_000_000))
+        self.limit.total().saturating_add(self.failed_elections_ms.saturating_mul(MILLISECOND))
     }
 }
 

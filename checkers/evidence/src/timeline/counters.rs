@@ -4,12 +4,10 @@
 //! series compare it.
 
 use super::state::ClusterState;
-use crate::history::{NodeId, Time};
+use crate::history::{MILLISECOND, NodeId};
 use crate::trace::{PreVoteAnswer, Role, SnapshotOrigin, TraceEvent, TransferProgress};
 use crate::{Expectations, Observable};
 use Counting::{Answers, Duration, Elsewhere, Events, OnlyLive, Onsets, Value};
-
-const MILLISECOND: Time = 1_000_000;
 
 /// A number about a run.
 #[derive(Debug)]

@@ -22,10 +22,8 @@
 use std::collections::BTreeSet;
 
 use crate::disturbance::{Disturbance, disturbances};
-use crate::history::{FaultEffect, NodeId, Time};
+use crate::history::{FaultEffect, MILLISECOND, NodeId, Time};
 use crate::{Evidence, Expectations, MajorityService, Quirk, Tolerance, overload};
-
-const MILLISECOND: Time = 1_000_000;
 
 /// The time after a heal or a boot within which a node has handled the messages that waited for it.
 pub const SETTLING: Time = 1000 * MILLISECOND;

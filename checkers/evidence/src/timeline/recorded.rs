@@ -8,7 +8,7 @@ use super::leadership::untraced_exits;
 use super::state::TimelineEvent;
 use super::{CounterValues, Timeline};
 use crate::disturbance::start_of_ending;
-use crate::history::{Event, FaultAction, RunStage, Time, is_write};
+use crate::history::{Event, FaultAction, MILLISECOND, RunStage, Time, is_write};
 use crate::trace::TraceEvent;
 use crate::{Evidence, Quirk, gaps};
 
@@ -73,7 +73,7 @@ impl Timeline {
         let counted = self.counts.get(counter.name, None);
         match counter.counting {
             Counting::Events(_) | Counting::Onsets(_) | Counting::Answers => Some(counted),
-            Counting::Duration(_) => Some(counted / 1_000_000),
+            Counting::Duration(_) => Some(counted / MILLISECOND),
             Counting::Value(value) => value(&self.state),
             Counting::OnlyLive | Counting::Elsewhere => None,
         }
@@ -134,7 +134,7 @@ fn events(evidence: &Evidence) -> Vec<(Time, TimelineEvent<'_>)> {
             // An injection or a heal acts before its evidence is complete. Its start may be rounded down to a
             // millisecond, and a heal must follow the event that the script has waited for.
             Event::Fault { began, action: FaultAction::Inject, .. } => *began,
-            Event::Fault { began, time, .. } => began.saturating_add(1_000_000).min(*time),
+            Event::Fault { began, time, .. } => began.saturating_add(MILLISECOND).min(*time),
             _ => event.time(),
         };
         events.push((time, TimelineEvent::Incident(event)));

@@ -4,7 +4,7 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
-use evidence::history::{NodeId, Operation, Time};
+use evidence::history::{MILLISECOND, NodeId, Operation, Time};
 
 /// The number and the maximum age of the reads from each node.
 #[derive(Default)]
@@ -44,7 +44,7 @@ impl ByNode {
         let of_node = |(node, reads): (&NodeId, &NodeReads)| {
             [
                 (format!("{node} stale reads"), reads.stale),
-                (format!("{node} oldest read ms"), (reads.oldest / 1_000_000) as usize),
+                (format!("{node} oldest read ms"), (reads.oldest / MILLISECOND) as usize),
             ]
         };
         self.of.iter().flat_map(of_node).collect()

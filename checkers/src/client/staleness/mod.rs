@@ -21,7 +21,7 @@ mod by_node;
 use std::cmp::max_by_key;
 use std::collections::BTreeMap;
 
-use evidence::history::{History, Object, Operation, Time, by_key};
+use evidence::history::{History, MILLISECOND, Object, Operation, Time, by_key};
 use evidence::text::{count, seconds};
 use evidence::{Consistency, Evidence};
 
@@ -51,7 +51,7 @@ pub const CHECKER: Checker = Checker {
 fn check(evidence: &Evidence, budget: Budget) -> Finding {
     let history = &evidence.history;
     let bound = match evidence.expectations.consistency {
-        Consistency::StaleWithinMs(bound_ms) => Some(bound_ms.saturating_mul(1_000_000)),
+        Consistency::StaleWithinMs(bound_ms) => Some(bound_ms.saturating_mul(MILLISECOND)),
         // Without a limit, the checker reports the ages of the reads, but no read is too old.
         _ => None,
     };
@@ -121,9 +121,9 @@ fn check(evidence: &Evidence, budget: Budget) -> Finding {
     let finding = finding
         .with_checked("reads", ages.len())
         .with_checked("stale reads", stale)
-        .with_checked("oldest read ms", (oldest / 1_000_000) as usize)
-        .with_checked("median age ms", (percentile(&ages, 50) / 1_000_000) as usize)
-        .with_checked("99th percentile age ms", (percentile(&ages, 99) / 1_000_000) as usize);
+        .with_checked("oldest read ms", (oldest / MILLISECOND) as usize)
+        .with_checked("median age ms", (percentile(&ages, 50) / MILLISECOND) as usize)
+        .with_checked("99th percentile age ms", (percentile(&ages, 99) / MILLISECOND) as usize);
     nodes.checked().into_iter().fold(finding, |finding, (what, number)| finding.with_checked(&what, number))
 }
 

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 use evidence::history::trace::{PreVoteAnswer, Role, SnapshotOrigin, Term, TraceEvent, TransferProgress};
-use evidence::history::{Event, NodeId, Time};
+use evidence::history::{Event, MILLISECOND, NodeId, Time};
 use evidence::timeline::{LeadershipInterval, NodeState, leadership_intervals};
 use evidence::{Evidence, Observable, gaps};
 
@@ -362,7 +362,7 @@ impl<'a> Nodes<'a> {
         let Some(raft) = expected.raft else { return Vec::new() };
         let shows_timeouts = self.evidence.shows(Observable::Candidate)
             && (self.evidence.shows(Observable::PreCandidate) || !raft.pre_vote);
-        if !shows_timeouts || (until - from) / 1_000_000 <= 2 * raft.election_ms {
+        if !shows_timeouts || (until - from) / MILLISECOND <= 2 * raft.election_ms {
             return Vec::new();
         }
         let mut idle = expected.nodes.clone();

@@ -3,7 +3,7 @@
 use std::ops::Range;
 
 use evidence::Evidence;
-use evidence::history::{History, Operation, Time, is_update, is_write};
+use evidence::history::{History, MILLISECOND, Operation, Time, is_update, is_write};
 use evidence::text::count;
 use evidence::timeline::Health;
 
@@ -18,7 +18,7 @@ const LONG_OUTAGE: u64 = 4;
 pub(super) fn outages(evidence: &Evidence, start: Time, end: Time) -> Vec<Line> {
     let operations = evidence.history.operations();
     let election_ms = evidence.expectations.raft.map_or(0, |raft| raft.election_ms);
-    let timeout = election_ms.max(1000).saturating_mul(1_000_000);
+    let timeout = election_ms.max(1000).saturating_mul(MILLISECOND);
     let long = timeout.saturating_mul(LONG_OUTAGE);
     let writes = operations.iter().filter(|operation| is_write(operation));
     let mut times =

@@ -2,7 +2,7 @@
 //! it has none.
 
 use evidence::history::trace::{Place, PreVoteAnswer, Role, TraceEvent};
-use evidence::history::{NodeId, Time};
+use evidence::history::{MILLISECOND, NodeId, Time};
 use evidence::overload::counted_between;
 use evidence::text::seconds;
 use evidence::timeline::{FaultPeriod, Window};
@@ -11,7 +11,7 @@ use evidence::{Exception, Quirk};
 use super::{has_all_answers, is_leaderless, voters_log_grants};
 use crate::finding::ViolationKind;
 use crate::raft::Violations;
-use crate::raft::conditions::{Conditions, MILLISECOND};
+use crate::raft::conditions::Conditions;
 use crate::raft::events::{ElectionEvent, NodeEvent, Tenure};
 use crate::raft::repeated::RepeatedViolations;
 

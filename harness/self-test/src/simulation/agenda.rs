@@ -4,10 +4,9 @@ use std::cmp::Reverse;
 use std::collections::BinaryHeap;
 use std::time::Duration;
 
-use evidence::history::Time;
+use evidence::history::{MILLISECOND, Time};
 
 pub(super) const MICROSECOND: Time = 1000;
-pub(super) const MILLISECOND: Time = 1000 * MICROSECOND;
 pub(super) const SECOND: Time = 1000 * MILLISECOND;
 /// The time of an event that is not scheduled.
 pub(super) const NEVER: Time = Time::MAX;

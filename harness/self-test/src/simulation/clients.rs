@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll, Wake, Waker};
 
-use evidence::history::{Completion, Event, NodeId, Op, ProcessId, Time};
+use evidence::history::{Completion, Event, MILLISECOND, NodeId, Op, ProcessId, Time};
 use evidence::timeline::TimelineEvent;
 use harness::plan::Plan;
 use harness::run::{PROBE_PERIOD, RETRY_DELAY};
@@ -20,7 +20,7 @@ use serde_json::Value;
 use systems::{Posted, RequestError, simulated_client};
 use tokio::sync::{mpsc, oneshot};
 
-use super::agenda::{Due, MILLISECOND, NEVER, SECOND, nanos};
+use super::agenda::{Due, NEVER, SECOND, nanos};
 use super::machine::SimMachine;
 use super::world::{SimContext, index};
 

@@ -4,7 +4,7 @@ use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use evidence::history::{FaultEffect, NodeId, Outcome, Receipt, Source, Time};
+use evidence::history::{FaultEffect, MILLISECOND, NodeId, Outcome, Receipt, Source, Time};
 use evidence::timeline::CounterValues;
 use harness::plan::Plan;
 use nemesis::Rng;
@@ -12,7 +12,7 @@ use nemesis::actor::{Changes, Injector, Task, TaskState, TimeSource, WaitEnd};
 use nemesis::cluster::{ReadBack, StepControl};
 use nemesis::faults::{Fault, FaultError, FaultModel, InjectionParams};
 
-use super::agenda::{MILLISECOND, SECOND, nanos};
+use super::agenda::{SECOND, nanos};
 use super::faults::InjectionState;
 use super::world::{World, index};
 

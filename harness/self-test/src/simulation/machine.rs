@@ -9,7 +9,7 @@ use std::collections::VecDeque;
 use std::panic::{self, AssertUnwindSafe};
 use std::sync::{Arc, Once};
 
-use evidence::history::{Event, ExitIntent, Time};
+use evidence::history::{Event, ExitIntent, MILLISECOND, Time};
 use evidence::trace::TraceEvent;
 use raft_kv::api::{ApiRequest, Gateway, Status};
 use raft_kv::failpoint::{ArmedFailpoints, Crashed};
@@ -19,7 +19,7 @@ use raft_kv::storage::{Files, Opened, Storage};
 use rand::RngExt;
 use sandbox::time::{Clock, ClockChange};
 
-use super::agenda::{Due, MICROSECOND, MILLISECOND, NEVER, SECOND};
+use super::agenda::{Due, MICROSECOND, NEVER, SECOND};
 use super::clock::SimClock;
 use super::disk::SimDisk;
 use super::tracer::SimTracer;

@@ -9,7 +9,7 @@
 use std::collections::{BTreeSet, VecDeque};
 use std::time::Duration;
 
-use evidence::history::Time;
+use evidence::history::{MILLISECOND, Time};
 use harness::plan::{Plan, RandomStream};
 use raft_kv::raft::rules::Rules;
 use raft_kv::raft::{Envelope, Message};
@@ -21,7 +21,7 @@ use sandbox::net::link::{self, PacketAction, Transmission};
 use sandbox::net::{Endpoint, Link, Rule};
 
 use super::Environment;
-use super::agenda::{Due, EventQueue, MICROSECOND, MILLISECOND, SECOND, nanos};
+use super::agenda::{Due, EventQueue, MICROSECOND, SECOND, nanos};
 use super::world::index;
 
 /// The id of every simulated cluster.

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use evidence::Evidence;
-use evidence::history::{Event, Header, History, NodeId, ProcessId, RunStage, Time, write_line};
+use evidence::history::{Event, Header, History, MILLISECOND, NodeId, ProcessId, RunStage, Time, write_line};
 use evidence::timeline::{Timeline, TimelineEvent};
 use evidence::trace::{Digest, Members, Progress, ReportedSettings, Role, Trace, TraceEvent};
 use harness::plan::{Plan, RandomStream};
@@ -21,7 +21,7 @@ use rand_pcg::Pcg64Mcg;
 use systems::error::{Error, Result};
 use systems::{NodeSpec, Observe, Reads};
 
-use super::agenda::{Due, EventQueue, MILLISECOND, NEVER, SECOND};
+use super::agenda::{Due, EventQueue, NEVER, SECOND};
 use super::clients::{ClientAccess, Job, Replied, SimClient};
 use super::faults::Active;
 use super::injector::Simulated;

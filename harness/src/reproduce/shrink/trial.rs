@@ -4,6 +4,7 @@
 //! run in real time mostly waits for timeouts, so the time for shrinking depends on the number of rounds, and
 //! hardly on the runs in each.
 
+use evidence::history::MILLISECOND;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
@@ -206,7 +207,7 @@ impl Round<'_> {
         }
         if let Some(same) = RunOccurrence::find(&ran.run, &sought.occurrence.lead().symptom)? {
             trial.rate.count(true);
-            trial.shown_ms = trial.shown_ms.max(same.proven.map(|time| time.div_ceil(1_000_000)));
+            trial.shown_ms = trial.shown_ms.max(same.proven.map(|time| time.div_ceil(MILLISECOND)));
             let run = ran.run.path().to_owned();
             let faults = &same.occurrence.lead().faults & &trial.edit.candidate.faults();
             let seed = same.plan.seed;

@@ -5,8 +5,8 @@
 
 use checkers::finding::ViolationKind;
 use evidence::history::{
-    Appendix, Completion, Event, FINAL_HEAL, FaultAction, History, NodeId, Operation, Recorded, RunStage,
-    Time,
+    Appendix, Completion, Event, FINAL_HEAL, FaultAction, History, MILLISECOND, NodeId, Operation, Recorded,
+    RunStage, Time,
 };
 use evidence::text::{count, names};
 use evidence::trace::{Role, TraceEvent};
@@ -34,7 +34,7 @@ impl CourseEntry {
 
 /// Rounds a time down to the beginning of its millisecond.
 pub(super) fn whole_ms(time: Time) -> Time {
-    time - time % 1_000_000
+    time - time % MILLISECOND
 }
 
 /// The steps, without those that only log.
