@@ -81,7 +81,9 @@ fn violation(
 _ => format!("p{process} was elected with token {token} at {time}"),
 });
     }
-    text.extend((!more.is_empty()).then(|| format!("and {} more", count(more.len(), "leader"))));
+    if !more.is_empty() {
+        text.push(format!("and {} more", count(more.len(), "leader")));
+    }
     let events = listed.iter().filter_map(|(campaign, ..)| campaign.complete_event).chain([end]);
     let events = events.map(|event| history.locate(event)).collect();
     Violation::new(ViolationKind::TwoLeadersAtTheSameTime, text, events)

@@ -299,6 +299,8 @@ fn mentions(text: &str, path: &str) -> usize {
 
 fn list(mut items: Vec<String>) -> Option<String> {
     let more = items.split_off(items.len().min(NAMED_MAX)).len();
-    items.extend((more > 0).then(|| format!("and {more} more")));
+    if more > 0 {
+        items.push(format!("and {more} more"));
+    }
     (!items.is_empty()).then(|| items.join("; "))
 }

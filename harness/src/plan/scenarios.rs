@@ -91,7 +91,9 @@ impl ScheduleContext<'_> {
     pub(crate) fn leave_bare_majority(&mut self, script: &mut Script) {
         let faults = script.injections().count();
         script.steps.extend(self.step("partition healthiest"));
-        script.steps.extend((faults > 0).then(|| Instruction::Heal((1..=faults).collect())));
+        if faults > 0 {
+            script.steps.push(Instruction::Heal((1..=faults).collect()));
+        }
         // The wait is optional because the checker `availability` judges a missing write. Unlike the script,
         // it knows when an unfinished membership change explains one.
         script.steps.push(self.until(Condition::Served).optional());

@@ -54,7 +54,9 @@ impl Plan {
             names.insert(VERSION.to_owned());
         }
         for (name, parameter) in &self.system().parameters {
-            names.extend(parameter.tries.is_empty().then(|| format!("param.{name}")));
+            if parameter.tries.is_empty() {
+                names.insert(format!("param.{name}"));
+            }
         }
         let mut fixed = self.setting_set();
         fixed.retain(|setting| names.contains(name_of(setting)) && !is_small_limit(setting, self.system()));

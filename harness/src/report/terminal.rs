@@ -211,7 +211,9 @@ fn held(text: &mut String, findings: &[Finding]) {
     lacks.sort_by_key(|lack| lack.checker != checkers::COVERAGE.name);
     let mut promises = Vec::from_iter(lacks.iter().map(|lack| format!("\"{}\"", lack.promise)));
     let more = promises.split_off(promises.len().min(NOT_CHECKED_SHOWN)).len();
-    promises.extend((more > 0).then(|| format!("and {more} more")));
+    if more > 0 {
+        promises.push(format!("and {more} more"));
+    }
     if !promises.is_empty() {
         let promises = promises.join(", ");
         lines.push(format!("Not checked: {promises}, which this run could not test; --verbose says why"));
@@ -255,7 +257,9 @@ fn failure(text: &mut String, symptoms: &[Diagnosis], next: &NextSteps) {
     others.sort_by_key(|symptom| symptom.violation().kind.harm());
     let more = others.split_off(others.len().min(SYMPTOMS_SHOWN)).len();
     let mut names = Vec::from_iter(others.iter().map(|symptom| symptom.heading()));
-    names.extend((more > 0).then(|| format!("{more} more, which `explain` lists")));
+    if more > 0 {
+        names.push(format!("{more} more, which `explain` lists"));
+    }
     if !names.is_empty() {
         line(text, "also", &names.join(" · "));
     }

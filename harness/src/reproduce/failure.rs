@@ -237,9 +237,15 @@ pub(crate) fn faults_before(evidence: &Evidence, until: Time) -> FaultNames {
                     continue;
                 }
                 names.push(fault.as_str());
-                names.extend(has_killed.then_some("kill"));
-                names.extend((has_killed && !effect.lost_unsynced.is_empty()).then_some("power-loss"));
-                names.extend((!effect.cut.is_empty()).then_some("partition"));
+                if has_killed {
+                    names.push("kill");
+                }
+                if has_killed && !effect.lost_unsynced.is_empty() {
+                    names.push("power-loss");
+                }
+                if !effect.cut.is_empty() {
+                    names.push("partition");
+                }
             }
             // A disk error ends a process by making it exit.
             Event::UnexpectedExit { time, intent: Some(ExitIntent::DiskError), .. } if *time <= until => {

@@ -280,7 +280,9 @@ impl Search {
         if !first.is_basic {
             drawn.extend(options::draw_cluster(system, rng));
         }
-        drawn.extend(is_stepped.then(|| self.planner().stepping()));
+        if is_stepped {
+            drawn.push(self.planner().stepping());
+        }
         drawn.extend(options::draw_main_workload(rng));
         for option in &self.capabilities.variations {
             // Lease reads would hide the bugs of the default reads, so only phases that prefer them get them.

@@ -235,7 +235,9 @@ impl Capabilities {
     /// nothing is missing.
     pub(super) fn lacks(&self, combination: &Combination) -> Option<String> {
         let mut counters = combination.counters();
-        counters.extend(combination.needs_leader().then(|| "leader_changes".to_owned()));
+        if combination.needs_leader() {
+            counters.push("leader_changes".to_owned());
+        }
         counters.iter().find_map(|name| Counter::find(name)?.lacks(&self.planner.base.expectations))
     }
 }

@@ -53,7 +53,9 @@ impl ScheduleContext<'_> {
         if is_patient || is_restarted || is_undecided {
             script.steps.extend([Instruction::Heal([].into()), Instruction::Wait(self.timeouts(0.3, 1.0))]);
             let recovered = Instruction::Until(Condition::Recovered, self.plan.recovery_limit_ms);
-            script.steps.extend(is_patient.then_some(recovered));
+            if is_patient {
+                script.steps.push(recovered);
+            }
         } else if script.has_hold()
             && matches!(script.steps[..], [.., Instruction::Heal(_), Instruction::Wait(_)])
         {

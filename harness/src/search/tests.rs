@@ -45,7 +45,9 @@ impl Search {
         for _ in 0..runs {
             for Visit { combination, number, is_basic, .. } in self.next() {
                 self.finish(&json!({ "combinations": { &combination.name: { "attempts": 1, "occurred": 1, "covered": 1, "cpu_ms": 0 } } }));
-                visited.extend((!is_basic).then_some((combination.name, number)));
+                if !is_basic {
+                    visited.push((combination.name, number));
+                }
             }
         }
         visited

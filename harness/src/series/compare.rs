@@ -196,7 +196,9 @@ pub(super) fn one_pair(labels: [&str; 2], samples: [&Sample; 2]) -> Option<Strin
                 sample.values.get(name).filter(|value| **value > 0.0).and_then(|&value| amount(name, value)),
             );
         }
-        events.extend(sample.has_deposal.then(|| "leader deposed".to_owned()));
+        if sample.has_deposal {
+            events.push("leader deposed".to_owned());
+        }
         Some(events)
     };
     let sides = [events(samples[0])?, events(samples[1])?];

@@ -69,7 +69,9 @@ pub(super) fn copy(run: &RunDir, sought: &SymptomKey, place: &Path) -> Result<()
     let symptoms = symptoms(&read_findings(run.path())?.findings);
     if let Some((symptom, _)) = symptoms.iter().find(|(symptom, _)| SymptomKey::of(symptom) == *sought) {
         crate::os::write(&place.join(EXAMPLE_OF), &super::encode::json(symptom))?;
-        files.extend(symptom.is_of_system().then(|| run.pcap()));
+        if symptom.is_of_system() {
+            files.push(run.pcap());
+        }
     }
     run.share(files, place)?;
     // This copies the plan, history and traces without compression (`false`), runs the checkers on the copy,

@@ -64,7 +64,9 @@ impl Expect {
     pub(crate) fn to_text(&self) -> String {
         let verb = if self.optional { "may" } else { "must" };
         let mut signs = self.violations.clone();
-        signs.extend(self.higher.then(|| "higher counters than its control".to_owned()));
+        if self.higher {
+            signs.push("higher counters than its control".to_owned());
+        }
         match (signs.is_empty(), self.allowed.is_empty()) {
             (false, _) => format!("{verb} show {}", signs.join(" or ")),
             (true, true) => "must be valid".to_owned(),

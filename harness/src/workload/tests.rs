@@ -287,7 +287,9 @@ fn judge_with_many_timeouts(workload: &Workload, copies: usize) -> Verdict {
             let applied = store.entry(keys(&op).remove(0)).or_default();
             let completion = match written(&op).pop() {
                 Some((_, value)) if rng.random() => {
-                    applied.extend(rng.random_bool(0.5).then_some(value));
+                    if rng.random_bool(0.5) {
+                        applied.push(value);
+                    }
                     Completion::Info { reason: "timeout".into() }
                 }
                 Some((_, value)) => {

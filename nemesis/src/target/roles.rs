@@ -67,7 +67,9 @@ impl Resolver<'_> {
                         let responses = Link::new(node, Endpoint::Harness);
                         let named = if link.to.is_none() { responses } else { responses.reversed() };
                         links.insert(named);
-                        links.extend(link.both_ways.then(|| named.reversed()));
+                        if link.both_ways {
+                            links.insert(named.reversed());
+                        }
                     }
                     continue;
                 }
@@ -85,7 +87,9 @@ impl Resolver<'_> {
                 for &to in destinations.iter().filter(|&&to| to != from) {
                     ends.extend([from, to]);
                     links.insert(Link::new(from, to));
-                    links.extend(link.both_ways.then(|| Link::new(to, from)));
+                    if link.both_ways {
+                        links.insert(Link::new(to, from));
+                    }
                 }
             }
         }

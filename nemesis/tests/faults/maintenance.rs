@@ -34,7 +34,9 @@ impl Maintenance for TestCluster {
     }
 
     fn change_version(&mut self, node: NodeId) -> Result<VersionChange, ClusterError> {
-        self.upgraded.extend((self.flaw != Flaw::MaintenanceIgnored).then_some(node));
+        if self.flaw != Flaw::MaintenanceIgnored {
+            self.upgraded.insert(node);
+        }
         self.unless_refused(
             node,
             VersionChange { from: "1.0".into(), to: "2.0".into(), location: "/store-2.0".into() },

@@ -90,7 +90,9 @@ pub(super) fn apply(
             let owner = (id(header.uid()), id(header.gid()));
             let path = Path::new("/").join(name);
             owners.remove(&path);
-            owners.extend((header.entry_type().is_dir() && owner != (0, 0)).then_some((path, owner)));
+            if header.entry_type().is_dir() && owner != (0, 0) {
+                owners.insert(path, owner);
+            }
             unpack(entry, name, root)
         })
     };

@@ -241,7 +241,9 @@ impl Chart {
             let ended = operation.completed_at.unwrap_or(last).min(last);
             let (counts, latencies) = &mut bins[(ended / step) as usize];
             counts[outcome(operation)] += 1;
-            latencies.extend((outcome(operation) == 0).then(|| ended - operation.invoked_at));
+            if outcome(operation) == 0 {
+                latencies.push(ended - operation.invoked_at);
+            }
         }
         for (counts, mut latencies) in bins {
             latencies.sort_unstable();
@@ -537,7 +539,9 @@ fn labels(name: &str, targets: &[NodeId], fault: Option<&Disturbance>) -> BTreeM
             );
         }
         parts.extend(effect.clock_rate_percent.map(|percent| format!("runs at {percent} % of normal speed")));
-        parts.extend(effect.unreachable.contains(node).then(|| "no client reaches it".to_owned()));
+        if effect.unreachable.contains(node) {
+            parts.push("no client reaches it".to_owned());
+        }
         (node.to_string(), parts.join(" · "))
     };
     targets.iter().chain(senders).map(label).collect()

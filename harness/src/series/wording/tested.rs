@@ -135,7 +135,9 @@ impl SeriesSummary {
     fn amount(&self, sum: &Tally) -> String {
         let faults = Vec::from_iter(sum.covered.items(Dimension::Faults).filter(|(_, times)| *times > 0));
         let mut parts = vec![count(sum.runs as usize, "run")];
-        parts[0].extend((sum.inconclusive > 0).then(|| format!(" ({} inconclusive)", sum.inconclusive)));
+        if sum.inconclusive > 0 {
+            parts[0].push_str(&format!(" ({} inconclusive)", sum.inconclusive));
+        }
         let kinds = match faults.len() {
             1..=KINDS_NAMED => {
                 format!(
@@ -150,9 +152,13 @@ impl SeriesSummary {
             all => format!("{} {kinds}", count(all, "fault")),
         });
         // Without logs, the leaders are unknown.
-        parts.extend((sum.leader_changes > 0).then(|| count(sum.leader_changes as usize, "leader change")));
+        if sum.leader_changes > 0 {
+            parts.push(count(sum.leader_changes as usize, "leader change"));
+        }
         let replayed = self.regressions.values().filter(|replays| replays.is_conclusive()).count();
-        parts.extend((replayed > 0).then(|| count(replayed, "regression scenario")));
+        if replayed > 0 {
+            parts.push(count(replayed, "regression scenario"));
+        }
         parts.join(" · ")
     }
 

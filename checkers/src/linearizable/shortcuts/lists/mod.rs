@@ -404,7 +404,9 @@ mod tests {
                 }
                 None => None,
                 Some((call, None)) if rng.below(100) < info_percent => {
-                    lost.extend((rng.below(2) == 0).then_some(call));
+                    if rng.below(2) == 0 {
+                        lost.push(call);
+                    }
                     None
                 }
                 Some((call, None)) => Some((call, Some(list.invoke(&calls[call].op)))),
