@@ -16,7 +16,7 @@ use serde::{Deserialize, Serialize};
 use systems::names::is_plain_name;
 use systems::program::sha256_of;
 
-use super::regression::Reproduction;
+use super::reproduction::Reproduction;
 use super::symptom::SymptomKey;
 use crate::plan::{SAFEGUARDS_OFF, SettingSet};
 
