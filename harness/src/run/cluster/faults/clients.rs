@@ -1,0 +1,121 @@
+//! What the nemesis asks of the clients: extra requests, and pauses, which simulate a long garbage collection.
+//!
+//! All clients are tasks of the harness process, so a signal cannot stop only the clients of one node.
+//! Instead, the future of a client is not polled while the clients of its node are paused. Responses that
+//! arrive during the pause wait in the kernel's socket buffer.
+
+use std::collections::BTreeSet;
+use std::future::Future;
+
+use evidence::history::NodeId;
+use nemesis::cluster::{Clients, ReadBack};
+use tokio::sync::{Notify, watch};
+
+/// The requests that the nemesis wants the clients to send.
+#[derive(Default)]
+pub(crate) struct WantedRequests {
+    /// Gets a notification just before a fault hits.
+    fault_is_near: Notify,
+    /// Gets a notification when a script waits for a write.
+    write_is_awaited: Notify,
+    /// The state of each read-back that the nemesis has asked for.
+    read_backs: watch::Sender<Vec<ReadBack>>,
+}
+
+impl WantedRequests {
+    pub(crate) fn announce_fault(&self) {
+        self.fault_is_near.notify_one();
+    }
+
+    pub(crate) fn request_write(&self) {
+        self.write_is_awaited.notify_one();
+    }
+
+    pub(crate) fn request_read_back(&self) {
+        self.read_backs.send_modify(|all| all.push(ReadBack::Running));
+    }
+
+    pub(crate) fn last_read_back(&self) -> ReadBack {
+        self.read_backs.borrow().last().copied().unwrap_or(ReadBack::Failed)
+    }
+
+    /// Waits until a fault is about to hit.
+    pub(crate) async fn next_fault(&self) {
+        self.fault_is_near.notified().await;
+    }
+
+    /// Waits until a script wants the leader to get a write.
+    pub(crate) async fn next_write(&self) {
+        self.write_is_awaited.notified().await;
+    }
+
+    /// Waits until the nemesis has asked for the read-back with this number, counted from 0.
+    pub(crate) async fn await_read_back(&self, number: usize) {
+        let mut wanted = self.read_backs.subscribe();
+        wanted.wait_for(|all| all.len() > number).await.expect("`self` owns the sender");
+    }
+
+    /// Passes the result of a read-back to the nemesis.
+    pub(crate) fn finish_read_back(&self, number: usize, result: ReadBack) {
+        self.read_backs.send_modify(|all| all[number] = result);
+    }
+}
+
+/// The nodes whose clients are paused. Clones share this set.
+#[derive(Clone, Default)]
+pub(crate) struct PausedClients(watch::Sender<BTreeSet<NodeId>>);
+
+impl PausedClients {
+    /// Polls `work` only while the clients of this node are not paused.
+    pub(crate) async fn run<T>(&self, node: NodeId, work: impl Future<Output = T>) -> T {
+        let mut paused = self.0.subscribe();
+        let mut work = std::pin::pin!(work);
+        loop {
+            let resumed = paused.wait_for(|paused| !paused.contains(&node)).await.map(drop);
+            resumed.expect("the sender outlives this future");
+            tokio::select! {
+                biased;
+                _ = paused.wait_for(|paused| paused.contains(&node)) => (),
+                done = &mut work => return done,
+            }
+        }
+    }
+}
+
+impl Clients for PausedClients {
+    fn pause(&mut self, node: NodeId) {
+        self.0.send_if_modified(|paused| paused.insert(node));
+    }
+
+    fn resume(&mut self, node: NodeId) {
+        self.0.send_if_modified(|paused| paused.remove(&node));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::cell::Cell;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_paused_client_makes_no_progress() {
+        let paused = PausedClients::default();
+        let done = Cell::new(0);
+        let client = async {
+            for _ in 0..3 {
+                done.set(done.get() + 1);
+                tokio::task::yield_now().await;
+            }
+        };
+        let others = async {
+            assert_eq!(done.get(), 1, "the second step has not run yet");
+            paused.0.send_modify(|paused| *paused = [NodeId(1)].into());
+            paused.run(NodeId(2), tokio::task::yield_now()).await;
+            assert_eq!(done.get(), 1);
+            paused.0.send_modify(BTreeSet::clear);
+        };
+        tokio::join!(biased; paused.run(NodeId(1), client), others);
+        assert_eq!(done.get(), 3);
+    }
+}

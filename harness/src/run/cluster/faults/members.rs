@@ -1,0 +1,192 @@
+//! Implements [`Membership`] for the nemesis: membership changes and leadership transfers. This module
+//! selects the node that receives a request. The description of the system has the request.
+//!
+//! A request may take seconds. So each request runs in its own thread, and the nemesis polls for the
+//! response. Changes are sent one after the other: a request waits until the cluster has answered all earlier
+//! changes, unless its fault is meant to overlap them.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use evidence::history::NodeId;
+use nemesis::cluster::{Answer, ClusterError, Membership, Processes, Suffrage};
+use parking_lot::{Condvar, Mutex};
+use systems::{Action, DescriptionFile};
+
+use super::removals::Removals;
+use crate::run::cluster::health::exits::Exits;
+use crate::run::cluster::nodes::next_start::NextStarts;
+use crate::run::cluster::nodes::processes::Nodes;
+use crate::run::cluster::nodes::specs::NodeSpecs;
+
+#[derive(Clone)]
+pub(crate) struct MemberRequests {
+    specs: Arc<NodeSpecs>,
+    nodes: Nodes,
+    exits: Arc<Exits>,
+    next_starts: Arc<NextStarts>,
+    removals: Arc<Removals>,
+    changes: Arc<MemberChanges>,
+}
+
+/// Determines the order in which changes and reads of the membership are sent.
+#[derive(Default)]
+struct MemberChanges {
+    pending: Mutex<Pending>,
+    answered: Condvar,
+}
+
+#[derive(Default)]
+struct Pending {
+    /// The number of the last request.
+    last: u64,
+    /// The numbers of the membership changes without a response, each with the leader to which the request
+    /// was sent.
+    leaders: BTreeMap<u64, NodeId>,
+}
+
+/// The position of a request in the order of membership changes. A change counts as answered when this value
+/// is dropped.
+struct ChangeOrder {
+    changes: Arc<MemberChanges>,
+    /// The request waits for all changes with a lower number.
+    number: u64,
+}
+
+impl ChangeOrder {
+    /// Queues a change that is sent to this leader, or without a leader, a read of the members. A change also
+    /// removes all pending changes that were sent to an earlier leader, so that no request waits for them.
+    /// They are either in the log of the new leader or lost.
+    fn new(changes: &Arc<MemberChanges>, leader: Option<NodeId>) -> Self {
+        let mut pending = changes.pending.lock();
+        pending.last += 1;
+        let number = pending.last;
+        if let Some(leader) = leader {
+            pending.leaders.retain(|_, other| *other == leader);
+            pending.leaders.insert(number, leader);
+            changes.answered.notify_all();
+        }
+        Self { changes: Arc::clone(changes), number }
+    }
+
+    fn wait(&self) {
+        let has_earlier_change =
+            |pending: &mut Pending| pending.leaders.range(..self.number).next().is_some();
+        self.changes.answered.wait_while(&mut self.changes.pending.lock(), has_earlier_change);
+    }
+}
+
+impl Drop for ChangeOrder {
+    fn drop(&mut self) {
+        self.changes.pending.lock().leaders.remove(&self.number);
+        self.changes.answered.notify_all();
+    }
+}
+
+impl Membership for MemberRequests {
+    fn members(&mut self, asked: NodeId) -> Answer<BTreeMap<NodeId, Suffrage>> {
+        if self.nodes.pid(asked).is_none() {
+            return Answer::known(Err(ClusterError::Down(asked)));
+        }
+        let api = self.api();
+        let spec = self.specs.of(asked).clone();
+        let position = ChangeOrder::new(&self.changes, None);
+        Answer::of(move || {
+            position.wait();
+            let refused =
+                |reason| ClusterError::Refused { action: "list the members of", node: asked, reason };
+            let members = api.members(&spec).map_err(|error| refused(error.to_string()))?;
+            Ok(members.into_iter().map(|(node, (suffrage, _))| (node, suffrage)).collect())
+        })
+    }
+
+    fn add(&mut self, node: NodeId) -> Answer<()> {
+        self.removals.note_addition(node);
+        match self.api().has(Action::Add) {
+            true => self.change(Action::Add, "add", node, false),
+            // A node of such a system joins by itself.
+            false => Answer::known(self.rejoin(node, &self.specs.ids().into_iter().collect())),
+        }
+    }
+
+    /// Starts a removed node as a new member, with an empty disk and with `members` in its configuration.
+    fn rejoin(&mut self, node: NodeId, members: &BTreeSet<NodeId>) -> Result<(), ClusterError> {
+        // The members can change while the node retries its start.
+        if self.exits.awaits_restart(node) {
+            self.next_starts.set_members(node, members);
+        }
+        if !self.removals.must_rejoin(node) {
+            return Ok(());
+        }
+        // The old process of the node may still run, or may have been restarted.
+        match self.nodes.kill(node) {
+            Ok(_) | Err(ClusterError::Down(_)) => (),
+            Err(error) => return Err(error),
+        }
+        self.nodes.wipe(node)?;
+        self.next_starts.set_members(node, members);
+        self.nodes.start(node)?;
+        self.removals.note_rejoin(node);
+        Ok(())
+    }
+
+    fn promote(&mut self, node: NodeId) -> Answer<()> {
+        // Without this action, the system promotes a learner by itself.
+        match self.api().has(Action::Promote) {
+            true => self.change(Action::Promote, "promote", node, false),
+            false => Answer::known(Ok(())),
+        }
+    }
+
+    fn remove(&mut self, node: NodeId, overtakes: bool) -> Answer<()> {
+        let rejoins_empty = self.api().description.node.rejoins_empty || !self.api().has(Action::Add);
+        // Note this before the request is sent, because the node may end before the response arrives.
+        self.removals.note_removal(node, rejoins_empty);
+        self.change(Action::Remove, "remove", node, overtakes)
+    }
+
+    fn transfer(&mut self, to: NodeId) -> Answer<()> {
+        self.change(Action::Transfer, "transfer leadership to", to, false)
+    }
+}
+
+impl MemberRequests {
+    pub(crate) fn new(
+        specs: &Arc<NodeSpecs>,
+        nodes: &Nodes,
+        exits: &Arc<Exits>,
+        next_starts: &Arc<NextStarts>,
+        removals: Arc<Removals>,
+    ) -> Self {
+        Self {
+            specs: Arc::clone(specs),
+            nodes: nodes.clone(),
+            exits: Arc::clone(exits),
+            next_starts: Arc::clone(next_starts),
+            removals,
+            changes: Arc::default(),
+        }
+    }
+
+    fn api(&self) -> &'static DescriptionFile {
+        &self.specs.system().file
+    }
+
+    /// Sends the request to the leader, because every other node would forward it to the leader.
+    fn change(&self, change: Action, action: &'static str, node: NodeId, overtakes: bool) -> Answer<()> {
+        let refused = move |reason| ClusterError::Refused { action, node, reason };
+        let Some(leader) = self.nodes.leader() else {
+            return Answer::known(Err(refused("no leader is known".to_owned())));
+        };
+        let api = self.api();
+        let leader_spec = self.specs.of(leader).clone();
+        let spec = self.specs.of(node).clone();
+        let position = ChangeOrder::new(&self.changes, Some(leader));
+        Answer::of(move || {
+            if !overtakes {
+                position.wait();
+            }
+            api.change(change, &leader_spec, &spec).map_err(|error| refused(error.to_string()))
+        })
+    }
+}

@@ -1,0 +1,182 @@
+//! Lets the nemesis control the steps of a stepped run.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use evidence::Observable;
+use evidence::history::trace::Term;
+use evidence::history::{NodeId, Time};
+use evidence::timeline::NodeState;
+use nemesis::cluster::{Request, StepControl, StepFaults};
+use parking_lot::Mutex;
+use sandbox::net::{Endpoint, Link, Network};
+use sandbox::time::Clock;
+use sandbox::time::stepper::{self, ThreadCommand, ThreadReport};
+use systems::Action;
+
+use super::clocks::NodeClocks;
+use super::disks::NodeDisks;
+use crate::plan::Plan;
+use crate::run::cluster::nodes::specs::NodeSpecs;
+use crate::run::observer::Observer;
+use crate::run::step_controller::StepController;
+
+#[derive(Clone)]
+pub(crate) struct StepCommands {
+    specs: Arc<NodeSpecs>,
+    network: Network,
+    clocks: Arc<NodeClocks>,
+    disks: NodeDisks,
+    observer: Arc<Observer>,
+    controller: Arc<StepController>,
+    relies_on_clocks: bool,
+    /// Whether the traces contain the entries of the Raft log.
+    shows_entries: bool,
+    last_write: Arc<Mutex<Option<ScriptedWrite>>>,
+}
+
+/// A write that a script has sent to a node in this term.
+#[derive(Clone, Copy)]
+struct ScriptedWrite {
+    node: NodeId,
+    term: Term,
+    /// It was invoked after this time.
+    after: Time,
+}
+
+impl StepCommands {
+    pub(crate) fn new(
+        plan: &Plan,
+        specs: &Arc<NodeSpecs>,
+        network: &Network,
+        clocks: &Arc<NodeClocks>,
+        disks: &NodeDisks,
+        observer: &Arc<Observer>,
+        controller: &Arc<StepController>,
+    ) -> Self {
+        Self {
+            specs: Arc::clone(specs),
+            network: network.clone(),
+            clocks: Arc::clone(clocks),
+            disks: disks.clone(),
+            observer: Arc::clone(observer),
+            controller: Arc::clone(controller),
+            last_write: Arc::default(),
+            relies_on_clocks: plan.expectations.relies_on_clocks,
+            shows_entries: plan.expectations.shown.contains(Observable::Entry),
+        }
+    }
+}
+
+impl StepCommands {
+    /// Delivers the responses to clients, which would otherwise wait for the end of the command.
+    fn answer_clients(&self) {
+        for server in self.specs.ids() {
+            let to_clients = Link::new(server, Endpoint::Harness);
+            if self.waiting(to_clients) > 0 {
+                self.controller.deliver(to_clients, true);
+            }
+        }
+    }
+}
+
+impl StepControl for StepCommands {
+    fn label_next_step(&self, line: String) {
+        self.controller.label_next_step(line);
+    }
+
+    fn waiting(&self, link: Link) -> usize {
+        let waiting = self.network.waiting(link);
+        waiting.due.map_or(0, |_| waiting.segments)
+    }
+
+    fn has_data(&self, link: Link) -> bool {
+        let waiting = self.network.waiting(link);
+        waiting.due.is_some() && waiting.bytes > 0
+    }
+
+    fn deliver(&self, link: Link, all: bool) -> bool {
+        let Endpoint::Node(receiver) = link.to else { return false };
+        let runs = stepper::runs(receiver.0.into());
+        self.controller.deliver(link, all);
+        stepper::runs(receiver.0.into()) != runs
+    }
+
+    fn lose(&self, link: Link) {
+        self.controller.lose(link);
+    }
+
+    fn advance(&self, node: NodeId, time: Duration) -> bool {
+        let clock = self.clocks.of(node);
+        // Advancing one node alone is clock drift. A system that relies on clocks need not tolerate that. And
+        // under a clock fault, it would spoil the receipt, which compares the clock with the effect of the
+        // fault alone. So then time passes for all nodes.
+        let is_for_all = self.relies_on_clocks || Clock::ALL.into_iter().any(|kind| clock.is_skewed(kind));
+        if is_for_all {
+            std::thread::sleep(time);
+        } else {
+            self.controller.advance(node, clock, time);
+        }
+        is_for_all
+    }
+
+    fn request(&self, node: NodeId, request: Request) {
+        if matches!(request, Request::Write) {
+            let write = ScriptedWrite {
+                node,
+                term: self.observer.refresh(node).0.term,
+                after: self.observer.counts().now,
+            };
+            *self.last_write.lock() = Some(write);
+        }
+        self.controller.request(node, request);
+    }
+
+    fn state(&self, node: NodeId) -> NodeState {
+        // The next regular status request would come too late for a step command.
+        if self.specs.system_of(node).file.poll_leader(self.specs.of(node)) == Some(false) {
+            return NodeState::default();
+        }
+        self.observer.refresh(node).0
+    }
+
+    fn sync(&self, node: NodeId) -> bool {
+        self.disks.get(node).is_none_or(|disk| disk.sync().is_ok())
+    }
+
+    fn owes_write(&self, node: NodeId) -> bool {
+        let Some(write) = *self.last_write.lock() else { return false };
+        self.answer_clients();
+        (write.node, write.term) == (node, self.state(node).term)
+            && self.observer.counts().last_write_request <= write.after
+    }
+
+    fn committed(&self, node: NodeId) -> Option<u64> {
+        match self.specs.system_of(node).action(Action::Status) {
+            _ if self.shows_entries => Some(self.observer.counts().get("commits", Some(node))),
+            Some(file) => self
+                .observer
+                .ask(node, &|| file.status(self.specs.of(node)).ok())
+                .and_then(|status| status.commit.or(status.applied)),
+            None => {
+                self.answer_clients();
+                Some(self.observer.counts().last_write_request)
+            }
+        }
+    }
+}
+
+impl StepFaults for StepCommands {
+    fn hold(&self, link: Link, is_held: bool) -> usize {
+        self.controller.hold(link, is_held);
+        self.waiting(link)
+    }
+
+    fn stall(&self, link: Link, is_stalled: bool) -> usize {
+        self.network.set_stalled(link, is_stalled)
+    }
+
+    fn command_thread(&self, node: NodeId, command: &ThreadCommand) -> ThreadReport {
+        self.clocks.of(node).command_thread(command)
+    }
+}
