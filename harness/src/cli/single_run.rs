@@ -36,21 +36,24 @@ impl<'a> SingleRun<'a> {
     pub(super) fn perform(&self, options: RunOptions<'_>, keeps_files: bool) -> Result<(Record, Judgement)> {
         let Self { plan, sandbox, directory } = self;
         sandbox.warnings.iter().for_each(event::warn);
+        let span = tracing::info_span!("run", system = plan.system, seed = plan.seed);
         let ended = run::on_seeded_thread(|| {
-            let _span = tracing::info_span!("run", system = plan.system, seed = plan.seed).entered();
+            let _entered = span.enter();
             let runtime = crate::os::runtime()?;
             let stop = StopRequest::on_signals(&runtime)?;
             Ok::<_, Error>((runtime.block_on(run::run(plan, directory, sandbox, options, &stop)), runtime))
         });
         // The runtime handles Ctrl-C, also while the run is judged.
         let (ended, _runtime) = ended?;
-        let judged = ended.and_then(|ended| self.judge(ended, keeps_files));
+        let judged = span.in_scope(|| self.judge(ended?, keeps_files));
         directory.free_space(plan);
         judged.map_err(|error| Error { run: Some(super::short_path(directory.path()).into()), ..error })
     }
 
     fn judge(&self, EndedRun { record, error }: EndedRun, keeps_files: bool) -> Result<(Record, Judgement)> {
         let judgement = files::judge_record(&record, false);
+        let symptom = judgement.diagnosis().map(checkers::Diagnosis::heading);
+        tracing::info!(verdict = %judgement.verdict, symptom, "judged");
         run::warn(appendix::append(&self.directory, &record.evidence, &judgement.findings));
         match (judgement.verdict, error) {
             // The recorded events prove a violation, whatever went wrong afterwards.

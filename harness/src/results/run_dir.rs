@@ -9,7 +9,7 @@
 //!     findings.json    findings of the checkers
 //!     report.html      the report for people (if the run is not valid, or on request)
 //!     traffic.json     number of packets that the nodes sent to each other until the last heal, and their CPU time
-//!     harness.log      log of the harness
+//!     harness.log      the stages, the starts and exits of nodes, the faults and the verdict
 //!     network.pcap     packet capture (kept on failure or on request)
 //!     nodes/n1/        stdout.log  stderr.log  trace.jsonl  data/ (kept on failure, as sparse files)
 //!                      disk.log (requests to the disk, if disk faults were injected; kept on failure)

@@ -2,7 +2,7 @@
 //!
 //! A process has one listener, as it has one subscriber for `tracing`. In a command that a person has
 //! started, the listener is the live display. In a [child process](super::child), it writes each event to the
-//! parent as a line of JSON.
+//! parent as a line of JSON. Either way, the log of the run gets its stages too.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -121,7 +121,32 @@ pub(crate) fn listen(listener: fn(RunEvent)) {
 pub(crate) fn emit(event: RunEvent) {
     let listener = *LISTENER.lock();
     // What the listener prints, and whether it must wait for its reader, must not change a stepped run.
-    sandbox::time::stepper::alone(|| listener(event));
+    sandbox::time::stepper::alone(|| {
+        log(&event);
+        listener(event);
+    });
+}
+
+/// Writes the stages and warnings to `harness.log`. Those that only repeat are left out.
+fn log(event: &RunEvent) {
+    match event {
+        RunEvent::Stage(Stage::Booting { node, obstacle: None }) => {
+            tracing::info!(%node, "waiting until it serves");
+        }
+        RunEvent::Stage(Stage::Booting { node, obstacle: Some(obstacle) }) => {
+            tracing::debug!(%node, obstacle, "not serving yet");
+        }
+        RunEvent::Stage(Stage::Booted { serving, nodes, after, leader }) => {
+            let leader = leader.map(|leader| tracing::field::display(leader.node));
+            tracing::info!(serving, nodes, ?after, leader, "booted; clients and faults begin");
+        }
+        RunEvent::Stage(Stage::Frozen(frozen)) => tracing::info!(step = frozen.step, "frozen"),
+        RunEvent::Stage(Stage::Recovering { had_faults }) => tracing::info!(had_faults, "recovering"),
+        RunEvent::Stage(Stage::Reading) => tracing::info!("reading every key"),
+        RunEvent::Stage(Stage::Checking { violated_key }) => tracing::info!(violated_key, "checking"),
+        RunEvent::Warning(text) => tracing::warn!("{}", evidence::text::plain::one_line(text)),
+        _ => {}
+    }
 }
 
 pub(super) fn enter(stage: Stage) {

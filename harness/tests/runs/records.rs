@@ -185,3 +185,20 @@ fn files_in_an_older_format_are_refused() {
         assert_contains(&checkout.run(254, command), &["an older version of harness"]);
     }
 }
+
+#[apply(case)]
+fn the_log_of_the_harness_tells_the_run() {
+    let log = with_failure("lose-data").read("results/latest/harness.log");
+    let mut rest = &*log;
+    for part in [
+        "run{system=\"store\" seed=1}",
+        "started node=n1",
+        "booted",
+        "killed node=n1",
+        "fault=kill",
+        "verdict=invalid",
+    ] {
+        rest =
+            rest.split_once(part).unwrap_or_else(|| panic!("`{part}` is missing or out of order:\n{log}")).1;
+    }
+}

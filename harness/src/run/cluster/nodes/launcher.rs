@@ -89,6 +89,7 @@ impl Launcher {
             }
             let is_boot = first.is_none() && only.is_none();
             let process = self.spawn(&spec, command, is_boot)?;
+            tracing::info!(%node, process = %name, pid = %process.pid(), "started");
             first.get_or_insert(process.pid());
             machine.add(name, process);
         }

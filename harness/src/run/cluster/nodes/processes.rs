@@ -97,6 +97,7 @@ impl Processes for Nodes {
         // The processes are killed one by one, and a later one may abort because of that.
         self.errors.ignore_signalled(node);
         self.observer.down(node);
+        tracing::info!(%node, status = describe_status(end.status), "killed");
         if end.in_background {
             self.errors.read(node, true).kill();
             return Ok(format!(
@@ -208,6 +209,7 @@ impl Nodes {
             // Ignore errors: the kernel kills all remaining processes when the sandbox ends.
             let _ = machine.end();
             self.observer.down(node);
+            tracing::info!(%node, "killed at the end of the run");
         }
     }
 
@@ -250,6 +252,7 @@ impl Nodes {
     fn has_ended(&self, node: NodeId, machine: &mut RunningNode) -> io::Result<bool> {
         let Some(end) = machine.try_wait()? else { return Ok(false) };
         self.observer.down(node);
+        tracing::info!(%node, status = describe_status(end.status), "exited");
         self.exits.ended_by_itself(node, end);
         Ok(true)
     }
