@@ -105,12 +105,22 @@ fn the_commands_that_open_the_readme_show_their_cases() {
         std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../README.md")).expect("the README");
     let mut commands = readme.lines().filter_map(|line| line.strip_prefix("$ harness "));
     let checkout = Checkout::new();
-    let mut run = |status| checkout.run(status, commands.next().expect("the README has five commands"));
+    let mut run = |status| checkout.run(status, commands.next().expect("the README has four commands"));
     assert_in_order(&run(0), &LEADER_RETURNS);
     assert_in_order(&run(0), &[&WITHOUT_PRE_VOTE[..], &WITH_PRE_VOTE].concat());
     assert_in_order(&run(0), &["VALID", "rules held"]);
-    assert_in_order(&run(1), &["the clock of the leader n", "ran at", "INVALID  stale read"]);
-    assert_in_order(&run(1), &["already led the same term", "INVALID", "two leaders in one term", "origin"]);
+    assert_in_order(&run(1), &["was cut off", "won term", "INVALID  stale read"]);
+}
+
+#[apply(case)]
+#[ignore = "needs enough CPU within a limit in real time"]
+fn a_slow_clock_breaks_a_lease_and_half_a_quorum_elects_two_leaders() {
+    require(Needs::Clocks);
+    let checkout = Checkout::new();
+    let text = checkout.run(1, "test --scenario slow-leader-is-cut-off --reads lease");
+    assert_in_order(&text, &["the clock of the leader n", "ran at", "INVALID  stale read"]);
+    let text = checkout.run(1, &format!("test {TWO_LEADERS} --keep-going"));
+    assert_in_order(&text, &["already led the same term", "INVALID", "two leaders in one term", "origin"]);
 }
 
 #[apply(case)]
