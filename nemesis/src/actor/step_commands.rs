@@ -86,7 +86,7 @@ impl<I: Injector> Nemesis<'_, I> {
         let driver = StepDriver { steps, heartbeat_ms, election_ms: self.execution.election_ms };
         match *command {
             StepCommand::Elect { .. } => driver.elect(nodes[0], voters, members)?,
-            StepCommand::Campaign { .. } => driver.campaign(nodes[0], voters)?,
+            StepCommand::Campaign { .. } => driver.campaign(nodes[0], voters, members)?,
             StepCommand::Deliver { trips, until: Some(DeliveryGoal::Commit), .. } => {
                 driver.deliver_until_commit(nodes, links, trips)?;
             }

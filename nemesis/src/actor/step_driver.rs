@@ -142,13 +142,22 @@ impl StepDriver<'_> {
 
     /// Makes `candidate` begin the term after its own and those of its voters, and stops before its vote
     /// requests arrive. So two campaigns with the same voters are in the same term.
-    pub(super) fn campaign(&self, candidate: NodeId, voters: &[NodeId]) -> Result<(), StepFailure> {
+    pub(super) fn campaign(
+        &self,
+        candidate: NodeId,
+        voters: &[NodeId],
+        members: &[NodeId],
+    ) -> Result<(), StepFailure> {
         let nodes = [&[candidate], voters].concat();
         let term = self.highest_term(&nodes) + 1;
+        // Some logs do not show the term of a follower, which may then be that of the leader.
+        let after_leader =
+            self.leader_among(members).map(|leader| term.max(self.steps.state(leader).term + 1));
         let own_term = || self.steps.state(candidate).term;
         self.end_leadership(candidate, voters);
         let was_answered = self.seek_votes(candidate, voters, &|| own_term() >= term);
-        if own_term() == term && self.highest_term(voters) < term {
+        let is_next = own_term() == term || Some(own_term()) == after_leader;
+        if is_next && self.highest_term(voters) < own_term() {
             return Ok(());
         }
         Err(StepFailure::NoCampaign { candidate, term, was_answered, states: self.states(&nodes) })
