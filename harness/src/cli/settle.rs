@@ -126,7 +126,8 @@ pub(super) fn close(args: &SettleArgs) -> Result<ExitCode> {
         };
     }
     if is_stepped(&example.reproduction) && machine()?.missing(Needs::Steps).is_some() {
-        text += &labelled("mode", 9, &[fallback_notice("its scenario stays stepped; here it is tried")?]);
+        let subject = "its scenario stays stepped; unless that needs root, it is tried here";
+        text += &labelled("mode", 9, &[fallback_notice(subject)?]);
     }
     let mut warnings = Vec::new();
     if example.reproduction.retired {

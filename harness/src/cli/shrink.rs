@@ -113,6 +113,8 @@ pub(super) fn run(args: &ShrinkArgs) -> Result<ExitCode> {
     };
     let exact = if smallest.is_stepped {
         command("replay", &smallest.run)
+    } else if failure.plan.stepped && !plan.stepped {
+        "only a stepped run repeats exactly, and this scenario is for real time".to_owned()
     } else {
         "the failure has not occurred in a stepped run, so it cannot be replayed exactly".to_owned()
     };

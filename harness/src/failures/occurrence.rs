@@ -69,6 +69,9 @@ pub(crate) struct SavedViolation {
     /// The closed failure whose regression scenario was looking for it.
     pub regression: Option<String>,
     pub is_doubt: bool,
+    /// Whether the node has survived it. Its symptom counts that as a crash, but reports call it a panic.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_panic: bool,
     /// Whether the symptom's message says more about the cause than the faults do, as that of a panic.
     pub is_named_by_message: bool,
     /// The faults that had taken effect before the history proved it.
@@ -121,9 +124,10 @@ impl Occurrence {
 
     /// The symptom at which `explain` and the page of its example open, and then the worst other one.
     pub(crate) fn headline(&self, nodes: &str) -> String {
-        let first = self.lead().symptom.title();
+        let lead = self.lead();
+        let first = if lead.is_panic { ViolationKind::NodePanicked.title() } else { lead.symptom.title() };
         let mut others = self.harms();
-        others.retain(|title| *title != first);
+        others.retain(|title| *title != lead.symptom.title());
         match &others[..] {
             [] => format!("{first}{nodes}"),
             [only] => format!("{first}{nodes}, and {only}"),

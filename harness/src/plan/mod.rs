@@ -256,10 +256,11 @@ impl Plan {
     }
 
     /// The latest change to a file from which its system may load code that the plan has no hash of. The files
-    /// that the harness writes into `results` and into its cache do not count.
+    /// that the harness writes into `results`, its cache and its output do not count.
     pub(crate) fn last_change(&self, results: &Path) -> Option<systems::checkout::LastChange> {
         let cache = systems::fetch::cache().unwrap_or_default();
-        self.described.as_ref()?.last_change(self.program.as_ref()?, &[results, &cache])
+        let ignored = [results, &cache, Path::new("/proc/self/fd/1"), Path::new("/proc/self/fd/2")];
+        self.described.as_ref()?.last_change(self.program.as_ref()?, &ignored)
     }
 
     /// The real time for which clients and faults are expected to run.

@@ -46,7 +46,7 @@ pub(crate) fn summary(exactness: &Exactness) -> String {
 
 fn cause(exactness: &Exactness) -> String {
     if exactness.changes.is_empty() {
-        return "perhaps a file has changed that the description does not name, such as a module; or a node has read \
+        return "perhaps a module or a class has changed, which the harness does not compare; or a node has read \
             something that the harness does not control, or waited for the host's disk"
             .to_owned();
     }

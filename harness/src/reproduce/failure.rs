@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::time::SystemTime;
 
 use checkers::explain::narrative::StoryLine;
+use checkers::finding::ViolationKind;
 use checkers::{Finding, LINEARIZABLE, UnknownReason, Verdict};
 use evidence::history::{Event, ExitIntent, FaultAction, NodeId, Outcome, RunStage, Time};
 use evidence::timeline::leadership_intervals;
@@ -198,6 +199,7 @@ fn violations(
             is_doubt: symptom.verdict() == Verdict::Unknown,
             is_named_by_message: is_named_by_message(&symptom, evidence),
             faults,
+            is_panic: symptom.kind == SymptomKind::Violation(ViolationKind::NodePanicked),
             title: symptom.phrase(),
             summary: text,
             story,

@@ -241,7 +241,11 @@ impl SeriesJournal {
             }
         }
         let runs: u64 = done.iter().map(|record| record.tally.runs).sum();
-        print_progress(&format!("continuing after {runs} runs"));
+        let limit = match self.header.last_change {
+            Some(_) => "; no file in the checkout has changed, but code elsewhere is not compared",
+            None => "",
+        };
+        print_progress(&format!("continuing after {}{limit}", evidence::text::count(runs as usize, "run")));
         Ok(done)
     }
 

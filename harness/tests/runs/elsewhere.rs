@@ -39,7 +39,7 @@ fn a_stepped_failure_is_replayed_closed_and_tested_in_real_time() {
     checkout.write("build", "");
     let text = checkout.run(0, &format!("replay {name} --runs 1"));
     assert_contains(&text, &["did not recur in 1 replay", "in this mode, so this may be chance"]);
-    assert_contains(&checkout.run(0, &format!("close {name} fixed")), &["is tried in real time"]);
+    assert_contains(&checkout.run(0, &format!("close {name} fixed")), &["is tried here in real time"]);
     let text = checkout.run(0, &format!("{NIGHT} --night 2027-01-02"));
     assert_contains(&text, &["1 stepped scenario had", "in real time", "1 regression scenario"]);
 }
@@ -102,7 +102,7 @@ fn a_replay_does_not_call_an_edited_module_the_same() {
     assert_contains(&checkout.run(0, test), &["3 nodes of ordinary ·"]);
     checkout.edit("kv.py", "random.uniform(1, 2)", "random.uniform(2, 3)");
     let text = checkout.run(0, "replay --runs 1");
-    assert_contains(&text, &["another run than the record", "such as a module"]);
+    assert_contains(&text, &["another run than the record", "a module or a class has changed"]);
     assert!(!text.contains("same"), "{text}");
 }
 

@@ -88,7 +88,7 @@ impl DescriptionFile {
     ///
     /// Nobody knows which modules a script imports, or which classes are on a class path. So every file
     /// counts that is in the checkout, or beside or below a path that the description names, except in the
-    /// `ignored` directories. Libraries that are installed elsewhere are not covered.
+    /// `ignored` places. Libraries that are installed elsewhere are not covered.
     pub fn last_change(&self, program: &Program, ignored: &[&Path]) -> Option<LastChange> {
         let mut named = self.named_paths();
         named.retain(|path| *path != program.path);

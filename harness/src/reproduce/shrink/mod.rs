@@ -100,10 +100,11 @@ impl ShrinkResult {
             return;
         };
         occurrence.seed = smallest.occurrence.seed;
-        let SavedViolation { symptom, title, summary, story, circumstances, nodes, .. } =
+        let SavedViolation { symptom, is_panic, title, summary, story, circumstances, nodes, .. } =
             smallest.occurrence.lead().clone();
         let described = SavedViolation {
             symptom,
+            is_panic,
             title,
             summary,
             story,

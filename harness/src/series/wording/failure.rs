@@ -98,7 +98,8 @@ impl SeriesSummary {
             lines.push(format!("also: {}", violation.title));
         }
         lines.push(format!("symptom: {}", lead.symptom));
-        lines.push(format!("seed {} of {}", example.seed, example.case));
+        let scenario = if example.shrunk.is_some() { "the shrunk scenario of " } else { "" };
+        lines.push(format!("seed {} of {scenario}{}", example.seed, example.case));
         if let Some(calibration) =
             failure.new.iter().find(|occurrence| occurrence.source == RunPurpose::Calibration)
         {

@@ -295,7 +295,7 @@ impl SeriesSummary {
                     let reason = self.regressions[file].lines().into_iter().next();
                     format!(
                         "the regression scenario {file} has tested nothing ({}); edit it until \
-                         `harness replay` passes it",
+                         `harness replay` passes it, or give the night the privileges that it needs",
                         reason.as_deref().unwrap_or("it has not run")
                     )
                 }
