@@ -67,7 +67,6 @@ fn assert_is_a_crash(tool: &str) {
     let Crashing { file, source, build, expected, .. } =
         PROGRAMS.iter().find(|program| program.tool == tool).expect(tool);
     require(Needs::Steps);
-    require_program(tool);
     let command = if build.is_empty() {
         format!("os.execvp('{tool}', ['{tool}', sys.path[0] + '/{file}'])")
     } else {
@@ -85,6 +84,7 @@ fn assert_is_a_crash(tool: &str) {
 #[apply(case)]
 #[each(["python3", "cc", "rustc"])]
 fn a_crash_has_its_message_and_line(tool: &str) {
+    require_program(tool);
     assert_is_a_crash(tool);
 }
 
