@@ -1,5 +1,4 @@
 //! Formats numbers, times and untrusted text for display. No verdict depends on these texts.
-use crate::history::MILLISECOND;
 
 mod identity;
 pub mod log_lines;
@@ -16,7 +15,7 @@ pub struct ParseError(pub String);
 
 /// Formats nanoseconds as seconds.
 pub fn seconds(time: u64) -> String {
-    format!("{}.{:03} s", time / 1_000_000_000, time / MILLISECOND % 1_000)
+    format!("{}.{:03} s", time / 1_000_000_000, time / 1_000_000 % 1_000)
 }
 
 /// Formats a number with its noun: `1 leader`, `2 leaders`, `3 entries`.
