@@ -25,8 +25,9 @@ def take_lock():
 toy.refuses = take_lock";
     let checkout = with_toy("actions.stacks.command = ['sh', '-c', 'kill -USR1 {pid}']", script);
     let text = checkout.run(1, &format!("test --system mine.toml {ONE_NODE} --recovery-limit 6s --runs 1"));
-    let example =
+    let name =
         text.lines().find_map(|line| line.trim().strip_prefix("replay   harness replay ")).expect(&text);
+    let example = format!("results/latest/examples/{name}");
     let page = checkout.read(&format!("{example}/report.html"));
     for part in [
         "threads in <code>File",
