@@ -131,10 +131,9 @@ pub(super) fn close(args: &SettleArgs) -> Result<ExitCode> {
     }
     let mut warnings = Vec::new();
     if example.reproduction.retired {
-        let has_scenario = !example.reproduction.scenario.is_empty();
-        warnings.extend(
-            has_scenario.then(|| format!("no entry runs {}, so no night replays this", example.system)),
-        );
+        if !example.reproduction.scenario.is_empty() {
+            warnings.push(format!("no entry runs {}, so no night replays this", example.system));
+        }
     } else if example.reproduction.rate.is_none() {
         warnings.push(
             "this scenario may miss a regression, because its failure rate was never measured".to_owned(),

@@ -1,35 +1,36 @@
 //! Arranges violations into the failures that a report lists, and names them.
 //!
-//! One bug fails many runs, and breaks several properties in each. Listing them together is a guess, but it
-//! cannot change tonight's status: each violation gets its state first, and joins only others with the same
-//! state.
+//! One bug fails many runs, and breaks several properties in each. A report should list that bug once, under
+//! the same name every night. Here are two nights:
 //!
-//! Names are stored with the violations, and a name never comes to cover more than it did at first. A later
-//! violation gets the name only if it matches the failure's signature on its own, and failures with different
-//! names are never merged. But a failure can split, if shrinking shows that some of its violations have
-//! another cause. The part with the violation that gave the name then keeps it.
+//! | night | violations of one run | listed as | by rule |
+//! |---|---|---|---|
+//! | Monday | a lost vote, then two leaders | both as `lost-vote-3fa2c1` | 1 |
+//! | Tuesday | two leaders | `lost-vote-3fa2c1` | 2 |
+//! | Tuesday | a lost vote, then a stale read | `lost-vote-3fa2c1` and `stale-read-77b0e4` | 2 and 3 |
+//!
+//! The first violation of a run is its *lead*. A failure's [`Signature`] has its symptoms, and its
+//! *conditions*: the system, the necessary faults and the fixed settings.
+//!
+//! 1. A new failure takes a lead that matches its signature, and with that lead all later violations of the
+//!    run that meet its conditions. They may be consequences, so their symptoms join the signature.
+//! 2. Once a report has named a failure, it takes only violations that match its signature by themselves.
+//! 3. So a name never comes to cover a new symptom, and failures with different names are never merged.
+//! 4. A violation keeps its name, unless shrinking finds a condition that it does not meet. The failure then
+//!    splits, and the name stays with the violation from which it was derived.
+//!
+//! All this is a guess about causes, but it cannot change tonight's status: each violation gets its state
+//! first, and joins only others with the same state.
 
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
 use systems::names::is_plain_name;
 
+use super::failure::Failure;
 use super::occurrence::{Occurrence, SavedViolation};
 use super::saved::{Saved, State};
 use super::signature::Signature;
-
-/// Violations that have the same state, and fit one signature.
-#[derive(Debug)]
-pub(crate) struct Failure {
-    /// Such as `lost-write-3fa2c1`. It is safe as a file name. During grouping, a new failure has an empty one.
-    pub name: String,
-    pub state: State,
-    /// The occurrence whose cause is known best, with the violations of all others and the night of the last.
-    pub example: Occurrence,
-    /// Its occurrences in earlier series and in this one, each with only the violations that belong here.
-    pub earlier: Vec<Occurrence>,
-    pub new: Vec<Occurrence>,
-}
 
 /// Returns the failures among the occurrences of earlier series and of this one, the open ones first.
 pub(crate) fn failures<'a>(
@@ -40,165 +41,163 @@ pub(crate) fn failures<'a>(
 ) -> Vec<Failure> {
     let mut parts = Vec::new();
     for occurrence in earlier {
-        parts.extend(split_by_state(occurrence, false, saved, tonight));
+        parts.extend(split_by_state(occurrence, Origin::Earlier, saved, tonight));
     }
     for occurrence in new {
-        parts.extend(split_by_state(occurrence, true, saved, tonight));
+        parts.extend(split_by_state(occurrence, Origin::New, saved, tonight));
     }
 
-    // First rebuild the failures that earlier reports have listed, so that tonight's violations cannot widen
-    // their signatures. A violation that matches one of those takes its name.
-    let listed = group(parts.iter().filter_map(OccurrencePart::listed).collect());
-    for part in &mut parts {
-        if part.state != State::Closed {
-            part.take_listed_names(&listed);
-        }
+    // Rule 2. Names are stored with the violations, so the named ones alone give the failures as earlier
+    // reports have listed them.
+    let listed = group(parts.iter().filter_map(Part::named_violations).collect());
+    for part in parts.iter_mut().filter(|part| part.state != State::Closed) {
+        part.take_names_from(&listed);
     }
 
-    // Then group all violations. Those that still have no name form the new failures.
-    let mut failures = group(parts);
-    give_names(&mut failures, saved.closed());
-    failures
+    // Rule 1. The violations that still have no name form the new failures.
+    let mut groups = group(parts);
+    assign_names(&mut groups, saved.closed());
+    groups.into_iter().map(Group::into_failure).collect()
 }
 
-fn split_by_state(whole: &Occurrence, is_new: bool, saved: &Saved, tonight: &str) -> Vec<OccurrencePart> {
-    let closed = saved.closed();
+/// The series that an occurrence comes from.
+#[derive(Clone, Copy)]
+enum Origin {
+    Earlier,
+    New,
+}
+
+/// An occurrence with only those of its violations that have one state.
+struct Part {
+    state: State,
+    origin: Origin,
+    occurrence: Occurrence,
+}
+
+/// Divides an occurrence into its open, its accepted and its closed violations.
+fn split_by_state(whole: &Occurrence, origin: Origin, saved: &Saved, tonight: &str) -> Vec<Part> {
+    let closed_names = saved.closed();
     let mut parts = Vec::new();
     for state in [State::Open, State::Accepted, State::Closed] {
         let mut violations = whole.violations.clone();
         violations.retain(|violation| saved.state(whole, violation, tonight) == state);
         if state != State::Closed {
-            // What outlives the closing of its failure is another failure, and needs another name.
+            // A violation that outlives the closing of its failure is another failure, and needs another
+            // name. So does one from a forged file, whose name is not safe in a path.
             for violation in &mut violations {
-                violation.failure.take_if(|name| closed.contains(name) || !is_plain_name(name));
+                violation.failure.take_if(|name| closed_names.contains(name) || !is_plain_name(name));
             }
         }
         if !violations.is_empty() {
-            parts.push(OccurrencePart { state, is_new, occurrence: whole.with(violations) });
+            parts.push(Part { state, origin, occurrence: whole.with(violations) });
         }
     }
     parts
 }
 
-/// The violations of one occurrence that have the same state.
-struct OccurrencePart {
-    state: State,
-    is_new: bool,
-    occurrence: Occurrence,
-}
-
-impl OccurrencePart {
-    /// Returns its violations that have a name, if there are any.
-    fn listed(&self) -> Option<Self> {
+impl Part {
+    /// Returns a copy with only the violations that have a name; `None` if there are none.
+    fn named_violations(&self) -> Option<Self> {
         let mut violations = self.occurrence.violations.clone();
         violations.retain(|violation| violation.failure.is_some());
-        (!violations.is_empty()).then(|| Self { occurrence: self.occurrence.with(violations), ..*self })
+        if violations.is_empty() {
+            return None;
+        }
+        Some(Self { occurrence: self.occurrence.with(violations), ..*self })
     }
 
-    /// Gives each violation without a name that of the first `listed` failure which it matches.
-    fn take_listed_names(&mut self, listed: &[Failure]) {
+    /// Gives each unnamed violation the name of the first `listed` group that it matches.
+    fn take_names_from(&mut self, listed: &[Group]) {
         let Self { state, occurrence, .. } = self;
         for position in 0..occurrence.violations.len() {
             let violation = &occurrence.violations[position];
-            let matches =
-                |failure: &&Failure| failure.state == *state && failure.matches(occurrence, violation);
-            if violation.failure.is_none()
-                && let Some(failure) = listed.iter().find(matches)
-            {
-                // Whichever entry has found it, the failure keeps the settings with which it was listed.
-                if !violation.is_named_by_message {
-                    occurrence.fixed.clone_from(&failure.example.fixed);
-                }
-                occurrence.violations[position].failure = Some(failure.name.clone());
+            if violation.failure.is_some() {
+                continue;
             }
+            let matches = |group: &&Group| group.state == *state && group.matches(occurrence, violation);
+            let Some(group) = listed.iter().find(matches) else { continue };
+            // Whichever entry has found the violation, the failure keeps the settings with which it was listed.
+            if !violation.is_named_by_message {
+                occurrence.fixed.clone_from(&group.example.fixed);
+            }
+            occurrence.violations[position].failure.clone_from(&group.name);
         }
     }
 }
 
-/// Groups violations that have the same name, or none. The first occurrence of a failure becomes its example.
-fn group(mut parts: Vec<OccurrencePart>) -> Vec<Failure> {
+/// Puts each violation into the first group that takes it, or else into a new one.
+fn group(mut parts: Vec<Part>) -> Vec<Group> {
+    // The first occurrence of a group becomes its example, and so defines its conditions.
     parts.sort_by_cached_key(|part| (part.state, rank_as_example(&part.occurrence)));
-    let mut failures = Vec::<Failure>::new();
-    for OccurrencePart { state, is_new, occurrence: mut rest } in parts {
+    let mut groups = Vec::<Group>::new();
+    for Part { state, origin, occurrence: mut unplaced } in parts {
         // Each round places a lead with its consequences. The first violation that is left is the next lead.
-        while !rest.violations.is_empty() {
-            let known =
-                failures.iter_mut().find(|failure| failure.state == state && failure.takes_lead(&rest));
-            if let Some(failure) = known {
-                rest = failure.add(&rest, is_new);
-            } else {
-                let mut failure = Failure::new(state, &rest);
-                rest = failure.add(&rest, is_new);
-                failures.push(failure);
-            }
+        while !unplaced.violations.is_empty() {
+            let taker = groups.iter().position(|group| group.state == state && group.takes_lead(&unplaced));
+            let position = taker.unwrap_or_else(|| {
+                groups.push(Group::new(state, &unplaced));
+                groups.len() - 1
+            });
+            let (taken, left) = groups[position].divide(&unplaced);
+            groups[position].add(taken, origin);
+            unplaced = left;
         }
     }
-    failures
+    groups
 }
 
-/// The least occurrence is the best example.
-fn rank_as_example(own: &Occurrence) -> impl Ord + use<> {
-    let untested = own.shrunk.as_ref().map_or(usize::MAX, |shrunk| shrunk.untested.len());
+/// The occurrence with the lowest rank is the best example.
+fn rank_as_example(occurrence: &Occurrence) -> impl Ord + use<> {
+    let untested = occurrence.shrunk.as_ref().map_or(usize::MAX, |shrunk| shrunk.untested.len());
     (
         // Its cause is known best.
-        (!own.is_shrunk(), untested),
+        (!occurrence.is_shrunk(), untested),
         // Others can join it: it fixes few settings, and shows the return of a closed failure if any does.
-        (own.fixed.len(), own.lead().regression.is_none()),
+        (occurrence.fixed.len(), occurrence.lead().regression.is_none()),
         // It shows the most, with the fewest faults.
-        (own.is_cut_short, Reverse(own.violations.len()), own.faults.len()),
+        (occurrence.is_cut_short, Reverse(occurrence.violations.len()), occurrence.faults.len()),
         // The order must not depend on that of the shards.
-        (own.night.clone(), own.seed),
+        (occurrence.night.clone(), occurrence.seed),
     )
 }
 
-/// Gives each failure that is not closed a name that no other has, and that is not `taken`.
-fn give_names(failures: &mut [Failure], mut taken: BTreeSet<String>) {
-    let mut listed = Vec::from_iter(failures.iter_mut().filter(|failure| failure.state != State::Closed));
-    listed.sort_by_cached_key(|failure| (failure.name.is_empty(), !failure.has_given_its_name()));
-    for Failure { name, example, earlier, new, .. } in listed {
-        let mut attempt = 0;
-        while name.is_empty() || !taken.insert(name.clone()) {
-            *name = example.name_for(example.lead(), attempt);
-            attempt += 1;
-        }
-        for occurrence in earlier.iter_mut().chain(new).chain([example]) {
-            for violation in &mut occurrence.violations {
-                violation.failure = Some(name.clone());
-            }
-        }
+/// Gives each group that is not closed a name that no other has, and that is not `taken`.
+fn assign_names(groups: &mut [Group], mut taken: BTreeSet<String>) {
+    let mut listed = Vec::from_iter(groups.iter_mut().filter(|group| group.state != State::Closed));
+    // Rule 4. After a split, two groups have the same name, and the one that comes first here keeps it.
+    listed.sort_by_cached_key(|group| (group.name.is_none(), !group.has_source_of_name()));
+    for group in listed {
+        let fresh = (0..).map(|attempt| group.example.name_for(group.example.lead(), attempt));
+        let mut candidates = group.name.clone().into_iter().chain(fresh);
+        let name = candidates.find(|name| !taken.contains(name)).expect("the candidates never end");
+        group.set_name(&name);
+        taken.insert(name);
     }
 }
 
-impl Failure {
-    /// A failure without occurrences, whose example is the lead of this one.
+/// A [`Failure`] that is still collecting its violations.
+struct Group {
+    /// `None` if no report has listed it yet.
+    name: Option<String>,
+    state: State,
+    example: Occurrence,
+    earlier: Vec<Occurrence>,
+    new: Vec<Occurrence>,
+}
+
+impl Group {
+    /// Returns an empty group, whose example is the lead of this occurrence.
     fn new(state: State, occurrence: &Occurrence) -> Self {
         let lead = occurrence.lead();
-        let name = lead.failure.clone().unwrap_or_default();
-        Self {
-            name,
-            state,
-            example: occurrence.with(vec![lead.clone()]),
-            earlier: Vec::new(),
-            new: Vec::new(),
-        }
+        let example = occurrence.with(vec![lead.clone()]);
+        Self { name: lead.failure.clone(), state, example, earlier: Vec::new(), new: Vec::new() }
     }
 
-    pub(crate) fn occurrences(&self) -> impl Iterator<Item = &Occurrence> {
+    fn occurrences(&self) -> impl Iterator<Item = &Occurrence> {
         self.new.iter().chain(&self.earlier)
     }
 
-    /// Its occurrences without those that another one [makes redundant](Occurrence::makes_redundant).
-    pub(crate) fn distinct(&self) -> Vec<&Occurrence> {
-        let mut distinct = Vec::<&Occurrence>::new();
-        for occurrence in self.earlier.iter().chain(&self.new) {
-            if !distinct.iter().any(|other| other.makes_redundant(occurrence)) {
-                distinct.push(occurrence);
-            }
-        }
-        distinct
-    }
-
-    /// Whether a violation matches its signature. The name of the violation plays no part.
+    /// Whether a violation has one of the symptoms of this group, and meets its conditions.
     fn matches(&self, occurrence: &Occurrence, violation: &SavedViolation) -> bool {
         Signature::of(&self.example).matches(occurrence, violation) && !self.would_hide_regression(violation)
     }
@@ -209,46 +208,69 @@ impl Failure {
         violation.regression.is_some() && known.all(|earlier| earlier.regression != violation.regression)
     }
 
+    /// Whether a violation has the same name as this group, or both have none, and meets its conditions.
+    fn may_contain(&self, occurrence: &Occurrence, violation: &SavedViolation) -> bool {
+        violation.failure == self.name
+            && Signature::of(&self.example).has_conditions_met(occurrence, violation)
+    }
+
+    /// Whether the lead of an occurrence belongs here. A named one has already been matched.
     fn takes_lead(&self, occurrence: &Occurrence) -> bool {
         let lead = occurrence.lead();
-        match &lead.failure {
-            // It leaves its failure only if shrinking has since found a condition that it does not meet.
-            Some(name) => {
-                *name == self.name && Signature::of(&self.example).has_conditions_met(occurrence, lead)
-            }
-            None => self.name.is_empty() && self.matches(occurrence, lead),
-        }
+        self.may_contain(occurrence, lead) && (self.name.is_some() || self.matches(occurrence, lead))
     }
 
-    /// Whether a violation follows a lead that this failure has taken.
+    /// Whether a later violation follows a lead that belongs here.
     fn takes_consequence(&self, occurrence: &Occurrence, violation: &SavedViolation) -> bool {
-        if !Signature::of(&self.example).has_conditions_met(occurrence, violation) {
-            return false;
+        let is_example = occurrence.id == self.example.id;
+        self.may_contain(occurrence, violation)
+            && (self.name.is_some() || is_example || !self.would_hide_regression(violation))
+    }
+
+    /// Divides an occurrence into its lead with the consequences that follow it here, and the rest.
+    fn divide(&self, occurrence: &Occurrence) -> (Occurrence, Occurrence) {
+        let mut taken = vec![occurrence.lead().clone()];
+        let mut left = Vec::new();
+        for violation in &occurrence.violations[1..] {
+            if self.takes_consequence(occurrence, violation) {
+                taken.push(violation.clone());
+            } else {
+                left.push(violation.clone());
+            }
         }
-        match &violation.failure {
-            Some(name) => *name == self.name,
-            // A failure that has a name gets no new symptom.
-            None if !self.name.is_empty() => false,
-            None => occurrence.id == self.example.id || !self.would_hide_regression(violation),
+        (occurrence.with(taken), occurrence.with(left))
+    }
+
+    fn add(&mut self, occurrence: Occurrence, origin: Origin) {
+        self.example.add_violations(&occurrence);
+        if occurrence.night > self.example.night {
+            self.example.night.clone_from(&occurrence.night);
+        }
+        match origin {
+            Origin::Earlier => self.earlier.push(occurrence),
+            Origin::New => self.new.push(occurrence),
         }
     }
 
-    /// Adds the first violation of an occurrence and its possible consequences. Returns the rest.
-    fn add(&mut self, occurrence: &Occurrence, is_new: bool) -> Occurrence {
-        let (lead, others) = occurrence.violations.split_at(1);
-        let (consequences, rest): (Vec<_>, _) =
-            others.iter().cloned().partition(|other| self.takes_consequence(occurrence, other));
-        let taken = [lead, &consequences].concat();
-        let part = occurrence.with(taken);
-        self.example.add_violations(&part);
-        self.example.night = self.example.night.clone().max(part.night.clone());
-        if is_new { &mut self.new } else { &mut self.earlier }.push(part);
-        occurrence.with(rest)
-    }
-
-    fn has_given_its_name(&self) -> bool {
+    /// Whether it has the violation from which its name was derived.
+    fn has_source_of_name(&self) -> bool {
         self.occurrences().any(|occurrence| {
-            occurrence.violations.iter().any(|violation| occurrence.name_for(violation, 0) == self.name)
+            occurrence.violations.iter().any(|violation| Some(occurrence.name_for(violation, 0)) == self.name)
         })
+    }
+
+    /// Also stores the name with each violation, where the next night finds it.
+    fn set_name(&mut self, name: &str) {
+        self.name = Some(name.to_owned());
+        for occurrence in self.earlier.iter_mut().chain(&mut self.new).chain([&mut self.example]) {
+            for violation in &mut occurrence.violations {
+                violation.failure.clone_from(&self.name);
+            }
+        }
+    }
+
+    fn into_failure(self) -> Failure {
+        let Self { name, state, example, earlier, new } = self;
+        Failure { name: name.unwrap_or_default(), state, example, earlier, new }
     }
 }

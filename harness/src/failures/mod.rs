@@ -28,22 +28,14 @@
 //! The checkers say which violations of one run can be consequences of one another, and
 //! [`RunOccurrence`](crate::reproduce::failure::RunOccurrence) turns each such group into an occurrence.
 //!
-//! # When two violations are one failure
-//!
-//! They must have the same state, and fit one signature. The failure's best-known occurrence gives its
-//! conditions, and all its occurrences give its symptoms. [`failures`] tests each violation against that:
-//!
-//! - A lead violation must [match](Signature::matches) it: have one of its symptoms, and meet its conditions.
-//! - While a failure is new, a consequence follows its lead if it [meets the
-//!   conditions](Signature::has_conditions_met), whatever its symptom. Once a report has named the failure, each
-//!   later violation must match by itself.
-//! - A violation that has been listed keeps its name as long as it meets the conditions.
+//! [`failures`] then puts the occurrences of many runs together. Its module has the rules, and an example.
 //!
 //! The invariant: each violation gets its [`State`] by itself, from [`Saved::state`], before any grouping. Closing
 //! a failure affects no violation that was listed under another name. No state is stored, and nothing here
 //! starts a run.
 
 mod commit;
+mod failure;
 mod group;
 mod occurrence;
 mod rate;
@@ -58,7 +50,8 @@ mod symptom;
 pub(crate) mod tests;
 
 pub(crate) use commit::{accept, close, remove_rules};
-pub(crate) use group::{Failure, failures};
+pub(crate) use failure::Failure;
+pub(crate) use group::failures;
 pub(crate) use occurrence::{FaultNames, Occurrence, RunPurpose, SavedViolation, Shrunk};
 pub(crate) use rate::Rate;
 pub(crate) use regression::Regression;

@@ -41,12 +41,12 @@ impl Signature {
     }
 
     fn has_symptom(&self, symptom: &SymptomKey) -> bool {
-        for own in &self.symptoms {
+        for known in &self.symptoms {
             // "Stale read or lost write" resembles both. Once the failure is known to be one of the two, that must
             // not let the other join it.
             let has_definite_form =
-                self.symptoms.iter().any(|other| other != own && other.forms().contains(own));
-            if !has_definite_form && own.is_same_damage(symptom) {
+                self.symptoms.iter().any(|other| other != known && other.forms().contains(known));
+            if !has_definite_form && known.is_same_damage(symptom) {
                 return true;
             }
         }

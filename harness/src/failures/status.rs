@@ -3,7 +3,7 @@
 use checkers::Verdict;
 use serde::Serialize;
 
-use super::group::Failure;
+use super::failure::Failure;
 use super::saved::State;
 use crate::exit::Exit;
 

@@ -13,6 +13,7 @@ use super::journal::{self, JournalLine, RunEntry, SeriesEnd, SeriesHeader, Serie
 use super::missing_faults::MissingFaults;
 use super::nightly_state::NightlyState;
 use super::options::SeriesOptions;
+use super::policy::Policy;
 use super::report::{self, SeriesOutput};
 use super::runner::SeriesRunner;
 use super::suite::{Suite, SuiteEntry};
@@ -36,6 +37,7 @@ const RESTARTS_MAX: u32 = 3;
 pub(super) struct Series<'a> {
     suite: &'a Suite,
     options: &'a SeriesOptions,
+    policy: &'a Policy,
     /// The entries of the suite, each with its first seed.
     entries: Vec<SuiteEntry>,
     label: String,
@@ -71,13 +73,14 @@ impl<'a> Series<'a> {
     pub(super) fn new(
         suite: &'a Suite,
         options: &'a SeriesOptions,
+        policy: &'a Policy,
         entries: Vec<SuiteEntry>,
         label: String,
     ) -> Result<Self> {
         let began = Instant::now();
         let directory = options.results.join(&suite.name).join(format!("{label}-{}", options.shard));
         let harness = sha256(Path::new("/proc/self/exe"))?;
-        Ok(Self { suite, options, entries, label, directory, harness, began, restarts: 0 })
+        Ok(Self { suite, options, policy, entries, label, directory, harness, began, restarts: 0 })
     }
 
     /// Repeats `attempt` while it returns `None`, which means that a program under test has changed on disk.
@@ -120,7 +123,7 @@ impl<'a> Series<'a> {
         };
         let budget = self.budget();
         ignore_in_git(&self.options.results);
-        let (journal, done) = SeriesJournal::open(&self.directory, header, budget)?;
+        let (journal, done) = SeriesJournal::open(&self.directory, header, budget, self.policy.inheritance)?;
         crate::run::warn(make_latest(&self.options.results, &self.directory));
         if let Some(missing) = MissingFaults::of(machine()?) {
             print_labelled("left out", &missing.to_string());
@@ -150,7 +153,7 @@ impl Attempt<'_, '_> {
         let began = Instant::now();
         let done = std::mem::take(&mut self.done);
         let Self { cases, journal, .. } = &*self;
-        let worker = Worker::new(cases, journal, self.series.options);
+        let worker = Worker::new(cases, journal, self.series.options, self.series.policy);
         let runner = SeriesRunner::new(&worker, queues(cases, journal, earlier)?, done, self.budget, began);
         for (job, ran) in failed_trials {
             runner.finish(&job, &[], worker.record(&job, ran.map(Some))?)?;
@@ -195,8 +198,8 @@ impl Attempt<'_, '_> {
         Ok(failed)
     }
 
-    /// Returns the time limit for shrinking one failure. By default, a series shrinks only if it looks for new
-    /// bugs: if it has a budget, is a night, or has a search without a budget of its own.
+    /// Returns the time limit for shrinking one failure. By default, a series shrinks if it looks for new
+    /// bugs: if it has a budget, or a search without a budget of its own.
     fn shrink_time(&self) -> Duration {
         let searches = |prepared: &PreparedCase| {
             prepared.case.is_search() && self.series.entries[prepared.case.entry].budget.is_none()
@@ -205,10 +208,10 @@ impl Attempt<'_, '_> {
             chosen
         } else if let Some(budget) = self.budget {
             (budget / 2).clamp(Duration::from_mins(1), Duration::from_mins(10))
-        } else if self.journal.header.is_night() || self.cases.iter().any(searches) {
+        } else if self.cases.iter().any(searches) {
             Duration::from_mins(2)
         } else {
-            Duration::ZERO
+            self.series.policy.shrink_time
         }
     }
 }

@@ -127,6 +127,15 @@ pub(super) struct SeriesEnd {
     pub errors: Vec<String>,
 }
 
+/// The failures that a new journal takes over from the one that it replaces.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Inheritance {
+    All,
+    /// Those that no report has shown yet, and only if the code under test is the same. A rare bug may not
+    /// occur again, but its failure says nothing about other code.
+    Unreported,
+}
+
 /// An open journal. A file lock keeps other processes from writing to it.
 pub(super) struct SeriesJournal {
     pub directory: PathBuf,
@@ -148,6 +157,7 @@ impl SeriesJournal {
         directory: &Path,
         header: SeriesHeader,
         budget: Option<Duration>,
+        inheritance: Inheritance,
     ) -> Result<(Self, Vec<RunEntry>)> {
         let path = directory.join(FILE);
         let failed = |error| Error::io("write", &path, &error);
@@ -164,7 +174,7 @@ impl SeriesJournal {
             return Err(Error::usage(format!("{}: another process runs this series", directory.display()))
                 .help("wait for it, or choose another directory with --results"));
         }
-        let mut journal = Self {
+        let journal = Self {
             directory: directory.to_owned(),
             header,
             replaced: Vec::new(),
@@ -173,11 +183,6 @@ impl SeriesJournal {
         };
         if journal.file.metadata().map_err(failed)?.len() == 0 {
             journal.append(&JournalLine::Header(journal.header.clone()))?;
-            // A night that was killed has not stored its failures in the nightly state, so this night
-            // inherits them.
-            for killed in journal.killed_nights() {
-                journal.take_over(&move_away(&killed)?)?;
-            }
             return Ok((journal, Vec::new()));
         }
         // Whether the present budget exceeds the one that has ended the earlier attempt.
@@ -203,10 +208,8 @@ impl SeriesJournal {
             place.display()
         ));
         // The directory is gone now, so this call creates an empty journal and does not recurse further.
-        let (mut journal, done) = Self::open(directory, journal.header.clone(), budget)?;
-        // A rare bug may not occur again, so its failure must not get lost. But it says nothing about other
-        // code. Only a night takes over every failure, because these stay open until a commit closes them.
-        if journal.header.is_night() || (has_same_code && !is_reported(&place)) {
+        let (mut journal, done) = Self::open(directory, journal.header.clone(), budget, inheritance)?;
+        if inheritance == Inheritance::All || (has_same_code && !is_reported(&place)) {
             journal.take_over(&place)?;
         } else if !is_reported(&place) {
             print_progress(&format!(
@@ -249,29 +252,9 @@ impl SeriesJournal {
         Ok(done)
     }
 
-    /// Returns the directories of earlier nights that neither have a report nor are still running. If the
-    /// number of shards has changed, each old one still falls to exactly one new one.
-    fn killed_nights(&self) -> Vec<PathBuf> {
-        let Some(tonight) = self.header.night() else { return Vec::new() };
-        let mut killed = Vec::new();
-        for entry in fs::read_dir(self.directory.with_file_name("")).into_iter().flatten().flatten() {
-            let name = entry.file_name().to_string_lossy().into_owned();
-            let is_earlier = name.rsplit_once('-').is_some_and(|(night, shard)| {
-                let shard = Shard::parse(&shard.replace("of", "/"));
-                first_seed(night).is_ok()
-                    && night < tonight
-                    && shard.is_ok_and(|old| self.header.shard.has(0, old.number - 1))
-            });
-            let is_idle = |file: File| !matches!(file.try_lock(), Err(TryLockError::WouldBlock));
-            if is_earlier
-                && !is_reported(&entry.path())
-                && untrusted::open(&entry.path(), &entry.path().join(FILE)).is_ok()
-                && File::open(entry.path().join(FILE)).is_ok_and(is_idle)
-            {
-                killed.push(entry.path());
-            }
-        }
-        killed
+    /// Moves away the directory of another series that was killed, and takes over its failures.
+    pub(super) fn replace(&mut self, killed: &Path) -> Result<()> {
+        self.take_over(&move_away(killed)?)
     }
 
     /// Copies the occurrences of a replaced journal and their examples into this one.
@@ -343,6 +326,15 @@ pub(super) fn inherited(id: &str) -> PathBuf {
     format!("inherited/{:.16}", super::encode::digest(&id)).into()
 }
 
+/// Whether a directory has a journal without a report, to which no process writes any more.
+pub(super) fn was_killed(directory: &Path) -> bool {
+    let path = directory.join(FILE);
+    let is_idle = |file: File| !matches!(file.try_lock(), Err(TryLockError::WouldBlock));
+    !is_reported(directory)
+        && untrusted::open(directory, &path).is_ok()
+        && File::open(path).is_ok_and(is_idle)
+}
+
 fn is_reported(directory: &Path) -> bool {
     REPORTS.iter().all(|name| directory.join(name).exists())
 }
@@ -412,13 +404,9 @@ fn is_forged(line: &JournalLine, case_count: usize) -> bool {
 }
 
 impl SeriesHeader {
-    /// The date, if the series is a night. `first_seed` serves only to test whether the label is a date.
-    pub(super) fn night(&self) -> Option<&str> {
-        first_seed(&self.label).is_ok().then_some(&self.label)
-    }
-
+    /// Whether the label is a date.
     pub(super) fn is_night(&self) -> bool {
-        self.night().is_some()
+        first_seed(&self.label).is_ok()
     }
 
     fn has_code_of(&self, other: &Self) -> bool {

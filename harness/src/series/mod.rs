@@ -34,7 +34,8 @@
 //!                          └─▶ triage ─┘
 //! ```
 //!
-//! [`run`] and [`night::run`] name the stages in order, and `attempt` has those that they share.
+//! [`run`] and [`night::run`] name the stages in order, and `attempt` has those that they share. Each of
+//! the two passes in a `policy` with what differs.
 //!
 //! 1. `suite` parses the entries and expands them into cases. `case` gives each a calibrated planner.
 //! 2. `runner` decides which run starts next. `work` performs it, compares it with `expect`, and journals its
@@ -62,6 +63,7 @@ pub(crate) mod night;
 mod nightly_state;
 mod observations;
 mod options;
+mod policy;
 mod report;
 mod rules;
 mod runner;
@@ -100,7 +102,7 @@ pub(crate) fn run(suite: &Suite, options: &SeriesOptions) -> Result<SeriesOutput
     let entries = with_first_seed(suite, 1);
     // The same command must find the same directory again, so that it can resume the journal in it.
     let label = digest(&entries)[..8].to_owned();
-    Series::new(suite, options, entries, label)?.with_restarts(|series| {
+    Series::new(suite, options, &policy::SINGLE, entries, label)?.with_restarts(|series| {
         let cases = series.prepare_cases()?;
         let mut attempt = series.begin_attempt(cases)?;
         let Some(end) = attempt.perform(&NightlyState::default())? else { return Ok(None) };

@@ -1,16 +1,18 @@
 //! A night: a series that takes its seeds from the date, and inherits the failures and the coverage of the
 //! nights before it.
 
+use std::fs;
 use std::path::Path;
 
 use nemesis::faults::FAULTS;
 use systems::error::Result;
 
 use super::attempt::{Series, with_first_seed};
-use super::journal::{SeriesJournal, first_seed};
+use super::journal::{SeriesJournal, Shard, first_seed, was_killed};
 use super::nightly_state::NightlyState;
 use super::observations::Observation;
 use super::options::SeriesOptions;
+use super::policy;
 use super::report::SeriesOutput;
 use super::suite::Suite;
 use crate::failures::{self, Saved, State};
@@ -25,13 +27,14 @@ use crate::spec::faults::check_machine;
 pub(crate) fn run(suite: &Suite, options: &SeriesOptions, date: &str) -> Result<SeriesOutput> {
     let entries = with_first_seed(suite, first_seed(date)?);
     let saved = suite.saved.as_deref().unwrap_or(Path::new(failures::DIRECTORY));
-    Series::new(suite, options, entries, date.to_owned())?.with_restarts(|series| {
+    Series::new(suite, options, &policy::NIGHT, entries, date.to_owned())?.with_restarts(|series| {
         let cases = series.prepare_cases()?;
 
         // What people have accepted and closed, and what earlier nights have found and covered.
         let committed = read_committed(saved, options)?;
         let earlier = options.nightly.read_state(&options.results, date)?;
         let mut attempt = series.begin_attempt(cases)?;
+        replace_killed_nights(&mut attempt.journal)?;
         inherit(&attempt.journal, committed, &earlier)?;
 
         // Replays the regression scenarios and the open failures, searches, and shrinks what fails.
@@ -54,6 +57,22 @@ fn read_committed(directory: &Path, options: &SeriesOptions) -> Result<Saved> {
         saved.ignored.extend(files.map(|path| path.display().to_string()));
     }
     Ok(saved)
+}
+
+/// Takes over the failures of earlier nights that were killed, and so have not stored all of them in the
+/// nightly state. If the number of shards has changed, each old one still falls to exactly one new one.
+pub(super) fn replace_killed_nights(journal: &mut SeriesJournal) -> Result<()> {
+    let mut killed = Vec::new();
+    for entry in fs::read_dir(journal.directory.with_file_name("")).into_iter().flatten().flatten() {
+        let name = entry.file_name().to_string_lossy().into_owned();
+        let Some((date, shard)) = name.rsplit_once('-') else { continue };
+        let Ok(shard) = Shard::parse(&shard.replace("of", "/")) else { continue };
+        let is_earlier = first_seed(date).is_ok() && *date < *journal.header.label;
+        if is_earlier && journal.header.shard.has(0, shard.number - 1) && was_killed(&entry.path()) {
+            killed.push(entry.path());
+        }
+    }
+    killed.iter().try_for_each(|directory| journal.replace(directory))
 }
 
 /// Journals what a night begins with. The machine that merges the shards needs neither the committed files

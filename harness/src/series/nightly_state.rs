@@ -142,6 +142,9 @@ impl NightlyState {
         let mut losses = Vec::new();
         for (path, text) in &self.losses {
             let id = format!("lost {}", path.file_name().unwrap_or_default().display());
+            if self.occurrences.contains_key(&id) {
+                continue;
+            }
             let violation = SavedViolation {
                 symptom: SymptomKey::lost_history(),
                 is_doubt: true,
@@ -150,14 +153,14 @@ impl NightlyState {
                 summary: text.clone(),
                 ..SavedViolation::default()
             };
-            losses.extend((!self.occurrences.contains_key(&id)).then(|| Occurrence {
+            losses.push(Occurrence {
                 id,
                 system: "the history".to_owned(),
                 night: tonight.to_owned(),
                 violations: vec![violation],
                 reproduction: Reproduction { retired: true, ..Reproduction::default() },
                 ..Occurrence::default()
-            }));
+            });
         }
         losses
     }

@@ -29,6 +29,7 @@ use super::journal::{self, JournalLine, SeriesHeader, Shard};
 use super::missing_faults::MissingFaults;
 use super::nightly_state::{Night, NightlyState};
 use super::observations::{Observation, Observations, regression_name};
+use super::policy::Policy;
 use super::rules::{self, RuleResult, RuleState, Uncheckable};
 use super::suite::{SuiteCase, cases};
 use super::tally::Tally;
@@ -280,11 +281,14 @@ impl SeriesSummary {
         let cases = cases(&header.entries)?;
         let mut tallies: Vec<_> =
             (0..cases.len()).map(|case| tallies.remove(&case).unwrap_or_default()).collect();
-        let has_history = nightly.state_directory.is_some() && !header.is_night();
-        crate::spec::refuse_unused("for a series that is not a night", &[("--history", has_history)])?;
-        let mut nightly_state = NightlyState::default();
-        if let Some(night) = header.night() {
-            nightly_state = nightly.read_state(results, night)?;
+        let nightly_state = if header.is_night() {
+            nightly.read_state(results, &header.label)?
+        } else {
+            let has_history = nightly.state_directory.is_some();
+            crate::spec::refuse_unused("for a series that is not a night", &[("--history", has_history)])?;
+            NightlyState::default()
+        };
+        if Policy::of(&header).tolerates_noise {
             // Among hundreds of runs, some are noise. A night limits only their share.
             for Tally { failures, allowed, .. } in &mut tallies {
                 allowed.extend(failures.extract_if(.., |group| group.id.symptom.is_noise()));
@@ -367,9 +371,8 @@ impl SeriesSummary {
             if is_unchecked && outcome == CaseOutcome::AsExpected && self.header.shard == Shard::WHOLE {
                 outcome = CaseOutcome::Untested;
             }
-            // In a night, the error of a run is a failure or noise. Elsewhere it is an error of the series,
-            // unless a planted bug explains it.
-            if !self.header.is_night() && (!case.expects_planted_bug() || tally.runs == 0) {
+            let has_planted_cause = case.expects_planted_bug() && tally.runs > 0;
+            if !Policy::of(&self.header).errors_are_failures && !has_planted_cause {
                 self.errors.extend(tally.errors.iter().map(|error| format!("{}: {error}", case.name)));
             }
             self.night.runs.insert(case.name.clone(), tally.runs.saturating_sub(tally.inconclusive));
@@ -448,8 +451,9 @@ impl SeriesSummary {
             if replays.0.is_empty() && retired.contains(system) {
                 self.overlooked.push((file.clone(), Overlooked::System(system.clone())));
             } else if self.header.shard == Shard::WHOLE || !replays.0.is_empty() {
-                self.overlooked
-                    .extend((!replays.is_conclusive()).then(|| (file.clone(), Overlooked::Scenario)));
+                if !replays.is_conclusive() {
+                    self.overlooked.push((file.clone(), Overlooked::Scenario));
+                }
                 self.regressions.insert(file.clone(), replays);
             }
         }
@@ -489,7 +493,7 @@ impl SeriesSummary {
                 }
             }
         }
-        if self.header.is_night() && self.header.shard == Shard::WHOLE {
+        if Policy::of(&self.header).tolerates_noise && self.header.shard == Shard::WHOLE {
             let tallies = self.cases.iter().map(|case| &case.tally);
             self.noise = Some((
                 tallies.clone().map(|tally| tally.inconclusive).sum(),
@@ -588,7 +592,7 @@ fn outcome(
     let is_enough = match pairs {
         Some(pairs) => pairs.are_enough(),
         // A night limits the share of its inconclusive runs as a whole, when all shards are merged.
-        None if header.is_night() => tally.inconclusive < tally.runs || !is_whole,
+        None if Policy::of(header).tolerates_noise => tally.inconclusive < tally.runs || !is_whole,
         None if case.may_be_unexercised && !case.is_search() => tally.inconclusive < tally.runs,
         None => 2 * tally.inconclusive < tally.runs,
     };

@@ -102,8 +102,7 @@ impl<'a> Triage<'a> {
         let regressions = observed.saved.regressions.clone();
         let spent = observed.spent;
         drop(observed);
-        // A search that a user has started by hand has no next night, in which shrinking could continue.
-        let total = budget.unwrap_or(UNLIMITED) / if header.is_night() { 4 } else { 2 };
+        let total = budget.unwrap_or(UNLIMITED).mul_f64(worker.policy.triage_share);
         let mut triage = Self {
             worker,
             subjects: Vec::new(),
@@ -310,7 +309,7 @@ impl<'a> Triage<'a> {
     /// yet.
     fn next_to_compare(&self) -> Option<Occurrence> {
         let header = &self.worker.journal.header;
-        if !header.is_night() || is_interrupted() {
+        if !self.worker.policy.checks_exactness || is_interrupted() {
             return None;
         }
         let observed = self.worker.journal.observations();

@@ -27,12 +27,12 @@ use systems::error::{Error, ErrorOrigin, Result};
 
 use super::covered::{CoverageCounts, Dimension};
 use super::journal::{self, JournalLine, RunEntry};
-use super::nightly_state::NightlyState;
 use super::observations::Observation;
+use super::policy::Policy;
 use super::suite::PACKETS;
 use super::tally::{Sample, SymptomTally, Tally};
-use super::{PreparedCase, examples, log_sample};
-use crate::failures::{Occurrence, RunPurpose, Saved, State};
+use super::{PreparedCase, examples};
+use crate::failures::{Occurrence, RunPurpose, Saved};
 use crate::plan::consent::Admitted;
 use crate::plan::{Plan, RandomStream};
 use crate::report::files::judge_run;
@@ -69,6 +69,7 @@ pub(super) struct Worker<'a> {
     pub cases: &'a [PreparedCase],
     pub journal: &'a SeriesJournal,
     pub options: &'a SeriesOptions,
+    pub policy: &'a Policy,
     /// The symptoms for which some thread has begun to save an example.
     examples: Mutex<BTreeSet<SystemSymptom>>,
     /// The directories of the interrupted runs that have been checked already.
@@ -90,8 +91,9 @@ impl<'a> Worker<'a> {
         cases: &'a [PreparedCase],
         journal: &'a SeriesJournal,
         options: &'a SeriesOptions,
+        policy: &'a Policy,
     ) -> Self {
-        Self { cases, journal, options, examples: Mutex::default(), collected: Mutex::default() }
+        Self { cases, journal, options, policy, examples: Mutex::default(), collected: Mutex::default() }
     }
 
     /// The suite entry of a case.
@@ -180,13 +182,14 @@ impl<'a> Worker<'a> {
         // does.
         let is_explained =
             prepared.case.expects_planted_bug() || child::is_interrupted() || prepared.has_changed();
-        if is_explained || error.origin == ErrorOrigin::Exhausted || !self.journal.header.is_night() {
+        if is_explained || error.origin == ErrorOrigin::Exhausted || !self.policy.errors_are_failures {
             return Ok(());
         }
         let run = error.run.as_ref().and_then(|path| RunDir::open(path).ok());
         self.write(case, of_error(error, plan), run.as_ref(), source, sought)
     }
 
+    /// Adds to the occurrences of a run what only the series knows, and journals them.
     fn write(
         &self,
         case: usize,
@@ -195,18 +198,11 @@ impl<'a> Worker<'a> {
         source: RunPurpose,
         sought: &Sought,
     ) -> Result<()> {
-        let mut log = Vec::new();
-        if let Some(run) = run
-            && !occurrences.is_empty()
-            && self.journal.header.is_night()
-        {
-            let saved = self.journal.observations().saved.clone();
-            log = log_sample::of_run(run, &saved);
-        }
         let prepared = &self.cases[case];
         // Replays and the runs of the shrinker are planned from a scenario, which does not know the entry.
         let plan = run.and_then(|run| run.read_plan().ok());
         let fixed = plan.map(|plan| plan.fixed_settings(&prepared.case.spec)).unwrap_or_default();
+        let mut complete = Vec::new();
         for mut found in occurrences {
             found.fixed.extend(fixed.clone());
             for violation in found.violations.iter_mut().filter(|violation| sought.has(&violation.symptom)) {
@@ -218,26 +214,9 @@ impl<'a> Worker<'a> {
                 let copy = self.journal.directory.join(place.insert(journal::inherited(&found.id)));
                 warn(examples::copy(run, &found.lead().symptom, &copy));
             }
-            let night = self.journal.header.night().map_or(found.night, str::to_owned);
-            let case = prepared.case.name.clone();
-            let occurrence = Occurrence { night, case, source, run: place, log: log.clone(), ..found };
-            let id = occurrence.id.clone();
-            self.journal.observe(Observation::Occurred(occurrence.into()))?;
-            self.store_early(&id);
+            complete.push(Occurrence { case: prepared.case.name.clone(), source, run: place, ..found });
         }
-        Ok(())
-    }
-
-    /// Stores a new kind of open occurrence in the nightly state at once. A night may be killed before its
-    /// report, and that state may be all that the next one gets.
-    fn store_early(&self, id: &str) {
-        let Some(tonight) = self.journal.header.night() else { return };
-        let observed = self.journal.observations();
-        let own = &observed.new[id];
-        let is_open = own.violations.iter().any(|it| observed.saved.state(own, it, tonight) == State::Open);
-        if is_open && observed.new.values().all(|other| other.id == id || !other.makes_redundant(own)) {
-            warn(NightlyState::at(&self.options.nightly.directory(&self.options.results)).write(own));
-        }
+        (self.policy.record)(self.journal, self.options, complete, run)
     }
 
     /// The path of a run within the directory of the series.
@@ -310,7 +289,7 @@ impl<'a> Worker<'a> {
                     source,
                     &Sought::default(),
                 )?;
-                if self.journal.header.is_night() {
+                if self.policy.errors_are_failures {
                     record.tally.add(Tally { runs: 1, unknown: 1, inconclusive: 1, ..Tally::default() });
                 }
             }
@@ -367,7 +346,7 @@ impl<'a> Worker<'a> {
         tally.cpu_s = cpu_s;
         tally.nodes_cpu_s = run.read_traffic("nodes_cpu_s").unwrap_or(0.0);
         let is_kept = has_failure
-            || (found.verdict != Verdict::Valid && self.journal.header.is_night())
+            || (found.verdict != Verdict::Valid && self.policy.keeps_unknown_runs)
             || !tally.failures.is_empty()
             || self.options.keeps_runs
             || !self.entry(record.case).counters.is_empty();

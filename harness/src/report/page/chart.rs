@@ -534,9 +534,9 @@ fn labels(name: &str, targets: &[NodeId], fault: Option<&Disturbance>) -> BTreeM
             ("cannot send to", &unreached - &unheard),
             ("cannot hear", &unheard - &unreached),
         ] {
-            parts.extend(
-                (!peers.is_empty()).then(|| format!("{words} {}", joined(&Vec::from_iter(peers), ", "))),
-            );
+            if !peers.is_empty() {
+                parts.push(format!("{words} {}", joined(&Vec::from_iter(peers), ", ")));
+            }
         }
         parts.extend(effect.clock_rate_percent.map(|percent| format!("runs at {percent} % of normal speed")));
         if effect.unreachable.contains(node) {

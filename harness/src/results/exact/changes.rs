@@ -35,7 +35,11 @@ pub(super) fn between(recorded: &Record, replayed: &Record, stepping: Option<&St
     let inexact = |stepping: Option<&Stepping>| stepping?.inexact.clone();
     changes.extend(inexact(recorded.stepping()).map(Change::RecordIsInexact));
     changes.extend(inexact(stepping).map(Change::ReplayIsInexact));
-    let mut add = |change, has_changed: bool| changes.extend(has_changed.then_some(change));
+    let mut add = |change, has_changed: bool| {
+        if has_changed {
+            changes.push(change);
+        }
+    };
 
     if let (Some(one), Some(other)) = (&recorded.plan, &replayed.plan) {
         let [old, new] = [one, other].map(|plan| plan.described.as_ref().map(|file| &file.description));

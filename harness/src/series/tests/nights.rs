@@ -21,7 +21,9 @@ use crate::reproduce::listing::{Listed, Listing};
 use crate::reproduce::named::Named;
 use crate::reproduce::replay::{Replay, ReplayOutcome};
 use crate::series::journal::{JournalLine, RunEntry, SeriesEnd, SeriesHeader, SeriesJournal, Shard};
+use crate::series::night::replace_killed_nights;
 use crate::series::observations::{Observation, regression_name};
+use crate::series::policy::NIGHT;
 use crate::series::suite::SuiteEntry;
 use crate::series::tally::Tally;
 use crate::series::{NightlyOptions, write_report};
@@ -55,7 +57,9 @@ pub(super) fn open(
         saved: None,
     };
     let directory = results.join(format!("nightly/{date}-{shard}"));
-    let (journal, _) = SeriesJournal::open(&directory, header, None).expect("a journal");
+    let (mut journal, _) =
+        SeriesJournal::open(&directory, header, None, NIGHT.inheritance).expect("a journal");
+    replace_killed_nights(&mut journal).expect("our own journals");
     let saved = Saved::read(&results.join("saved")).expect("our own files");
     // The shard runs on a machine without the history, which only its report or the merge has.
     journal.observe(Observation::Start { saved, faults: [].into() }).expect("a line");

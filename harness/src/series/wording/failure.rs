@@ -190,9 +190,9 @@ impl SeriesSummary {
                 State::Accepted | State::Closed => vec![close],
             });
         }
-        commands.extend(
-            (!failure.example.is_shrunk() && !failure.example.lead().is_doubt).then(|| plain("shrink")),
-        );
+        if !failure.example.is_shrunk() && !failure.example.lead().is_doubt {
+            commands.push(plain("shrink"));
+        }
         commands.extend(examples::linked(directory, &failure.name).map(|_| plain("explain")));
         commands
     }

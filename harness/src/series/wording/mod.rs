@@ -44,7 +44,7 @@ impl SeriesSummary {
     pub(super) fn to_report(&self, directory: &Path, reader: Reader<'_>) -> SeriesReport<'_> {
         let header = &self.header;
         let shard = (header.shard != Shard::WHOLE).then(|| format!("shard {}", header.shard));
-        let night = header.night().map(|_| header.label.clone());
+        let night = header.is_night().then(|| header.label.clone());
         let scenario = match &header.entries[..] {
             [only] => only.run.scenario.as_ref().map(|name| format!("scenario {name}")),
             _ => None,

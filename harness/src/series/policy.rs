@@ -1,0 +1,118 @@
+//! What a night does differently from a single series.
+//!
+//! A person starts a single series, waits for it, and reads all of its output. A night has hundreds of runs
+//! and no one watching, so it must keep more evidence and tolerate some noise, and it can leave work to the
+//! next night. Each passes its [`Policy`] to the stages that they share.
+
+use std::time::Duration;
+
+use systems::error::Result;
+
+use super::journal::{Inheritance, SeriesHeader, SeriesJournal};
+use super::log_sample;
+use super::nightly_state::NightlyState;
+use super::observations::Observation;
+use super::options::SeriesOptions;
+use crate::failures::{Occurrence, State};
+use crate::results::run_dir::RunDir;
+use crate::run::warn;
+
+/// The choices that depend on the kind of a series.
+pub(super) struct Policy {
+    /// The failures that a new journal takes over from the one that it replaces.
+    pub inheritance: Inheritance,
+    /// Writes the occurrences of one run to the journal.
+    pub record: fn(&SeriesJournal, &SeriesOptions, Vec<Occurrence>, Option<&RunDir>) -> Result<()>,
+    /// Whether a run that ends with an error is a failure, which a person can accept. Otherwise it is an
+    /// error of the whole series.
+    pub errors_are_failures: bool,
+    /// Whether the directory of a run with an unknown verdict is kept.
+    pub keeps_unknown_runs: bool,
+    /// Whether inconclusive runs are only limited to a share of all runs. Otherwise each case must have
+    /// enough results of its own.
+    pub tolerates_noise: bool,
+    /// The share of the budget that replays and shrinking may use.
+    pub triage_share: f64,
+    /// The time limit for shrinking one failure, if there is neither a budget nor a search.
+    pub shrink_time: Duration,
+    /// Whether each new failure is replayed once, to see whether it repeats exactly.
+    pub checks_exactness: bool,
+}
+
+/// The policy of `harness suite`, `compare` and `test --runs`.
+pub(super) const SINGLE: Policy = Policy {
+    inheritance: Inheritance::Unreported,
+    record,
+    errors_are_failures: false,
+    keeps_unknown_runs: false,
+    tolerates_noise: false,
+    // There is no next night, in which shrinking could continue.
+    triage_share: 0.5,
+    shrink_time: Duration::ZERO,
+    checks_exactness: false,
+};
+
+/// The policy of `harness nightly`.
+pub(super) const NIGHT: Policy = Policy {
+    // A failure stays open until a commit closes it.
+    inheritance: Inheritance::All,
+    record: record_for_later_nights,
+    errors_are_failures: true,
+    keeps_unknown_runs: true,
+    tolerates_noise: true,
+    triage_share: 0.25,
+    shrink_time: Duration::from_mins(2),
+    checks_exactness: true,
+};
+
+impl Policy {
+    /// Returns the policy under which a journal was written.
+    pub(super) fn of(header: &SeriesHeader) -> &'static Self {
+        if header.is_night() { &NIGHT } else { &SINGLE }
+    }
+}
+
+fn record(
+    journal: &SeriesJournal,
+    _: &SeriesOptions,
+    occurrences: Vec<Occurrence>,
+    _: Option<&RunDir>,
+) -> Result<()> {
+    for occurrence in occurrences {
+        journal.observe(Observation::Occurred(occurrence.into()))?;
+    }
+    Ok(())
+}
+
+/// Also gives each occurrence the date and a sample of the logs, because it will outlive its run.
+fn record_for_later_nights(
+    journal: &SeriesJournal,
+    options: &SeriesOptions,
+    occurrences: Vec<Occurrence>,
+    run: Option<&RunDir>,
+) -> Result<()> {
+    if occurrences.is_empty() {
+        return Ok(());
+    }
+    let saved = journal.observations().saved.clone();
+    let log = run.map(|run| log_sample::of_run(run, &saved)).unwrap_or_default();
+    for occurrence in occurrences {
+        let id = occurrence.id.clone();
+        let dated = Occurrence { night: journal.header.label.clone(), log: log.clone(), ..occurrence };
+        journal.observe(Observation::Occurred(dated.into()))?;
+        store_early(journal, options, &id);
+    }
+    Ok(())
+}
+
+/// Stores a new kind of open occurrence in the nightly state at once. A night may be killed before its
+/// report, and that state may be all that the next one gets.
+fn store_early(journal: &SeriesJournal, options: &SeriesOptions, id: &str) {
+    let observed = journal.observations();
+    let occurrence = &observed.new[id];
+    let is_open = |violation| observed.saved.state(occurrence, violation, &occurrence.night) == State::Open;
+    let is_redundant = observed.new.values().any(|other| other.id != id && other.makes_redundant(occurrence));
+    if occurrence.violations.iter().any(is_open) && !is_redundant {
+        warn(NightlyState::at(&options.nightly.directory(&options.results)).write(occurrence));
+    }
+}
