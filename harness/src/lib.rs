@@ -13,7 +13,7 @@
 //! 5. [`report`] formats the outcome.
 //!
 //! [`reproduce`] repeats and shrinks a failed run, `series` performs many runs, and [`search`] chooses their
-//! scripts. `failures` decides which of their violations make a night red.
+//! scripts. `failures` decides which of their violations make a night red, and `check` judges a record again.
 //!
 //! This example draws the plan of a run in which all nodes are killed and restarted:
 //!
@@ -25,6 +25,7 @@
 //! # Ok::<(), systems::error::Error>(())
 //! ```
 
+mod check;
 pub mod cli;
 pub mod exit;
 mod failures;

@@ -33,7 +33,6 @@ mod doctor;
 mod explain;
 mod generate;
 mod hints;
-mod limits;
 mod list;
 mod locations;
 mod replay;
