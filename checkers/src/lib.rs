@@ -108,6 +108,7 @@ pub use {
     client::sequential::CHECKER as SEQUENTIAL,
     client::staleness::CHECKER as STALENESS,
     client::transactions::{self, CHECKER as TRANSACTIONS},
+    client::workload::CHECKER as WORKLOAD,
     coverage::CHECKER as COVERAGE,
     explain::counterexample::Counterexample,
     explain::diagnosis::{Diagnosis, completed_at, diagnose, headline},
@@ -115,7 +116,11 @@ pub use {
     finding::Checker,
     linearizable::CHECKER as LINEARIZABLE,
     liveness::STOP_LIMIT,
-    liveness::bounds::counters,
+    liveness::availability::CHECKER as AVAILABILITY,
+    liveness::bounds::{CHECKER as BOUNDS, counters},
+    liveness::crashes::CHECKER as CRASHES,
+    liveness::recovery::CHECKER as RECOVERY,
+    raft::same_states::CHECKER as SAME_STATES,
 };
 
 /// The number of random cases of a unit test: all of them in the second tier, which sets `THOROUGH`, and

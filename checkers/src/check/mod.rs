@@ -132,12 +132,14 @@ pub fn check_without_plan(evidence: &Evidence, budget: Budget) -> Vec<Finding> {
     let checkers = Vec::from_iter(CHECKERS.iter().copied().filter(|checker| !checker.needs_plan));
     let mut findings = check(&checkers, evidence, budget);
     // The history of another program need not record crashes.
-    findings.retain(|finding| finding.checker != "crashes" || finding.verdict() != Verdict::Valid);
+    findings.retain(|finding| {
+        finding.checker != liveness::crashes::CHECKER.name || finding.verdict() != Verdict::Valid
+    });
     if evidence.history.stage_start(RunStage::Drive).is_some()
         && let Some(last) = findings.last_mut()
     {
         last.not_checked.push(NotChecked {
-            checker: "coverage".to_owned(),
+            checker: coverage::CHECKER.name.to_owned(),
             promise: "the rules of Raft, recovery and availability".to_owned(),
             missing: format!("{NO_LOGS}, and without its plan"),
         });

@@ -23,7 +23,8 @@ use crate::finding::{
     Budget, Checker, Doubt, Finding, Opportunities, UnknownReason, Violation, ViolationKind,
 };
 
-pub(crate) const CHECKER: Checker = Checker {
+/// Reports what the user's own checker has found.
+pub const CHECKER: Checker = Checker {
     name: "workload",
     about: "the program `workload.check` of the description finds no violation",
     applies: |evidence| evidence.history.object() == Object::Custom,

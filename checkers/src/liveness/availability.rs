@@ -27,7 +27,8 @@ use evidence::{Evidence, MajorityService, TimeLimit};
 use crate::finding::{Budget, Checker, Finding, Opportunities, UnknownReason, ViolationForm};
 use crate::liveness::service::Service;
 
-pub(crate) const CHECKER: Checker = Checker {
+/// Checks that the cluster serves while faults leave it a connected majority.
+pub const CHECKER: Checker = Checker {
     name: "availability",
     about: "a connected majority serves clients within a few election timeouts, whatever happens to the other nodes",
     promise: Some("a connected majority serves clients"),

@@ -11,7 +11,7 @@
 //! have shown a broken PreVote either.
 
 use evidence::history::{Event, EventRef, FaultAction, Outcome, RunStage};
-use evidence::timeline::{Counter, Timeline};
+use evidence::timeline::{ANSWERS, Counter, Timeline};
 use evidence::{Bound, Evidence, Exception, NO_LOGS, overload};
 use std::collections::BTreeMap;
 
@@ -20,7 +20,8 @@ use crate::finding::{
     Budget, Checker, Doubt, Finding, Opportunities, UnknownReason, Violation, ViolationForm, ViolationKind,
 };
 
-pub(crate) const CHECKER: Checker = Checker {
+/// Checks the assertions of a scenario.
+pub const CHECKER: Checker = Checker {
     name: "bounds",
     about: "the run stays within the limits of its scenario, such as the rise of the term or the number of leader changes",
     applies: |evidence| !evidence.expectations.bounds.is_empty(),
@@ -88,7 +89,7 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
         let is_late = if bound.is_upper {
             name.ends_with("_ms") && value as f64 * counted_share <= bound.value as f64
         } else {
-            name == "answers" && value as f64 >= bound.value as f64 * counted_share
+            name == ANSWERS && value as f64 >= bound.value as f64 * counted_share
         };
         if is_late && from < until {
             let text =

@@ -29,7 +29,8 @@ pub const STOP_LIMIT: Time = 5_000_000_000;
 /// How often a node may exit because it cannot join the cluster yet, between two injections or heals.
 const RETRIES_MAX: usize = 10;
 
-pub(crate) const CHECKER: Checker = Checker {
+/// Checks that no node exits or panics without a fault that explains it.
+pub const CHECKER: Checker = Checker {
     name: "crashes",
     about: "no node panics, crashes, spins or exits on its own",
     violation_form: ViolationForm::Crash,

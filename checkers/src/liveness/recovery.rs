@@ -29,7 +29,8 @@ use crate::finding::{
     ViolationKind, Workloads,
 };
 
-pub(crate) const CHECKER: Checker = Checker {
+/// Checks that every node serves again after the faults.
+pub const CHECKER: Checker = Checker {
     name: "recovery",
     about: "within a time limit after the heal, every node acknowledges a write and serves every kind of request that it served before",
     violation_form: ViolationForm::NoRecovery,

@@ -14,7 +14,8 @@ use evidence::{Evidence, Exception};
 use crate::finding::{Budget, Checker, Doubt, Finding, Violation, ViolationForm, ViolationKind};
 use crate::finding::{Opportunities, UnknownReason};
 
-pub(crate) const CHECKER: Checker = Checker {
+/// Checks that the nodes end in the same state.
+pub const CHECKER: Checker = Checker {
     name: "same-states",
     about: "nodes report the same digest of their state at the same index",
     promise: Some("nodes end in the same state"),

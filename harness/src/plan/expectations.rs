@@ -8,7 +8,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use evidence::timeline::Counter;
+use evidence::timeline::{ANSWERS, Counter};
 use evidence::{Bound, ExpectedFault, MajorityService, Part, Quirk, ServiceTimes, TimeLimit};
 use nemesis::faults::BASIC_FAULTS;
 use nemesis::script::{ConditionSetting, Expectation, Instruction, Line, Schedule, Script, StepCommand};
@@ -32,7 +32,11 @@ impl Plan {
                 // Every kill, pause and partition must take effect, and so must every change of version,
                 // since each builds on the earlier ones. For other faults, once is enough.
                 self.expect_scripts(|name, times| {
-                    if BASIC_FAULTS.contains(&name) || name == "change-version" { times } else { 1 }
+                    if BASIC_FAULTS.contains(&name) || name == nemesis::faults::CHANGE_VERSION.name {
+                        times
+                    } else {
+                        1
+                    }
                 });
 
                 if scenarios
@@ -48,8 +52,7 @@ impl Plan {
                 }
                 // A scenario with its own `expect answers` replaces the default minimum of successful
                 // operations.
-                if self.expectations.bounds.iter().any(|bound| bound.counter == "answers" && !bound.is_upper)
-                {
+                if self.expectations.bounds.iter().any(|bound| bound.counter == ANSWERS && !bound.is_upper) {
                     self.expectations.ok_operations_min = 1;
                 }
             }

@@ -48,7 +48,7 @@ pub(crate) use calibration::Trial;
 pub(crate) use changes::Kept;
 pub use context::FaultSupport;
 pub(crate) use context::{ChosenBy, OMITTED, ScheduleContext};
-use evidence::history::{NodeId, Object, OpKind};
+use evidence::history::{MILLISECOND, NodeId, Object, OpKind};
 use evidence::text::count;
 use evidence::timeline::SETTLING;
 use evidence::{Consistency, Expectations, MajorityService, RaftSettings, Tolerance, Topology};
@@ -292,8 +292,8 @@ impl Plan {
     /// limit of the checker `check-quorum`, which begins to count when earlier faults have settled.
     fn step_down_wait_ms(&self) -> Option<u64> {
         let raft = self.expectations.raft.filter(|raft| raft.check_quorum)?;
-        let slack = self.expectations.slack(raft.election_ms * 1_000_000);
-        Some(raft.step_down_limit_ms() + raft.election_ms + (slack + SETTLING) / 1_000_000)
+        let slack = self.expectations.slack(raft.election_ms * MILLISECOND);
+        Some(raft.step_down_limit_ms() + raft.election_ms + (slack + SETTLING) / MILLISECOND)
     }
 
     /// How long the nemesis keeps a fault on the leader in force while it waits for a new leader to serve;

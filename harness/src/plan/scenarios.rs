@@ -233,7 +233,7 @@ impl ScheduleContext<'_> {
         // These faults need more preparation or more time than such a script gives them.
         let is_slow =
             matches!(fault.needs, Needs::Membership | Needs::Versions | Needs::Steps | Needs::Threads)
-                || fault.name == "new-address";
+                || fault.name == nemesis::faults::NEW_ADDRESS.name;
         !is_slow && self.allows(fault, &Params::default(), ChosenBy::Seed).is_ok()
     }
 

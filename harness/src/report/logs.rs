@@ -37,7 +37,7 @@ pub(crate) fn before_violation(run: &RunDir, evidence: &Evidence, symptom: &Diag
     let mut lines = of_node(run, evidence, node);
     lines.retain(|(at, _)| *at <= until);
     // The explanation of a crash already quotes the end of the log.
-    if lines.is_empty() || symptom.checker == "crashes" {
+    if lines.is_empty() || symptom.checker == checkers::CRASHES.name {
         return None;
     }
     let mut text = format!("\nLast lines that {node} logged before the violation\n");

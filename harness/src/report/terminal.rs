@@ -193,7 +193,7 @@ pub(super) fn promises_held(findings: &[Finding]) -> Vec<String> {
         [only] => vec![only.summary.clone()],
         _ => MAIN_PROMISES.into_iter().filter_map(with_evidence).collect(),
     };
-    if let Some(own) = checked.iter().find(|finding| finding.checker == "workload") {
+    if let Some(own) = checked.iter().find(|finding| finding.checker == checkers::WORKLOAD.name) {
         lines.insert(0, format!("your own checker ({})", own.summary));
     }
     if checked.len() > lines.len() {

@@ -218,7 +218,9 @@ fn is_named_by_message(symptom: &Symptom, evidence: &Evidence) -> bool {
     let is_silent = evidence.history.incidents().iter().any(|(_, event)| {
         matches!(event, Event::UnexpectedExit { status: end, .. } | Event::ChildCrash { text: end, .. } if *end == symptom.identity)
     });
-    (symptom.checker == "crashes" || kind.is_lack_of_progress()) && !symptom.identity.is_empty() && !is_silent
+    (symptom.checker == checkers::CRASHES.name || kind.is_lack_of_progress())
+        && !symptom.identity.is_empty()
+        && !is_silent
 }
 
 /// Returns the faults whose receipts prove that they took effect by this time.

@@ -158,6 +158,6 @@ fn truncated_history(evidence: &Evidence, findings: &[Finding], warnings: &[Warn
             UnknownReason::Incomplete,
             "the end of the history is missing, so it was not judged",
         )
-        .by("coverage"),
+        .by(checkers::COVERAGE.name),
     )
 }

@@ -224,7 +224,9 @@ impl Symptom {
         );
         match reason {
             // A node that is stuck stays behind the others.
-            UnknownReason::ContraryEvidence if other.checker == "same-states" => leaves_node_down,
+            UnknownReason::ContraryEvidence if other.checker == checkers::SAME_STATES.name => {
+                leaves_node_down
+            }
             // A suspected loss of a term adds nothing to a run that has proven one.
             UnknownReason::ContraryEvidence => matches!(
                 self.kind,
@@ -255,7 +257,7 @@ impl Symptom {
 
     /// Whether it violates an `assert` of a scenario, as opposed to a promise that holds in every run.
     pub(crate) fn is_assertion(&self) -> bool {
-        self.checker == "bounds"
+        self.checker == checkers::BOUNDS.name
     }
 
     fn title(&self) -> String {

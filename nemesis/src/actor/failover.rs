@@ -12,7 +12,7 @@
 use std::time::Duration;
 
 use evidence::connectivity::StablePeriod;
-use evidence::history::{FaultEffect, Source, Time};
+use evidence::history::{FaultEffect, MILLISECOND, Source, Time};
 
 use super::injector::Injector;
 use super::{Awaited, Nemesis, ScheduleAbort};
@@ -162,7 +162,8 @@ impl<I: Injector> Nemesis<'_, I> {
             if self.connectivity().could_lead().any(|node| Some(node) == leader) {
                 self.faults.injector.write_to_leader();
             }
-            let limit_ms = (left.as_nanos().div_ceil(1_000_000) as u64).min(self.execution.election_ms);
+            let limit_ms =
+                (left.as_nanos().div_ceil(MILLISECOND.into()) as u64).min(self.execution.election_ms);
             self.wait_for(limit_ms, &|_| Awaited::write_after(last_request))?;
         }
         Ok(true)
@@ -177,7 +178,7 @@ impl<I: Injector> Nemesis<'_, I> {
         StablePeriod::under(
             &self.faults.injector.topology(),
             &effects,
-            self.execution.election_ms * 1_000_000,
+            self.execution.election_ms * MILLISECOND,
         )
     }
 }

@@ -42,7 +42,7 @@ pub use time_source::{CounterCondition, NemesisWaker, RealTime, TimeSource, Wait
 
 use crate::cluster::Cluster;
 use crate::faults::FaultError;
-use crate::script::{Condition, Instruction, Schedule, Script};
+use crate::script::{Instruction, Schedule, Script};
 use crate::target::{Target, TargetError};
 use failover::FailoverWatch;
 use injections::Injections;
@@ -306,7 +306,7 @@ impl<'a, I: Injector> Nemesis<'a, I> {
                 Instruction::StepCommand(command) => self.run_step_command(command, if_expired)?,
                 Instruction::Optional(_) => unreachable!("`optional` cannot be nested"),
                 Instruction::Until(condition, limit_ms) => {
-                    if let Condition::Counted { counter: "successors" | "successor_writes", .. } = condition {
+                    if condition.counter().is_some_and(|counter| counter.needs_failover) {
                         before = before_earlier_faults.unwrap_or(before);
                     }
                     self.until(condition, *limit_ms, &before, if_expired)?;

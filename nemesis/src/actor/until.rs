@@ -36,11 +36,10 @@ impl<'a, I: Injector> Nemesis<'a, I> {
         if !has_occurred && matches!(condition, Condition::Recovered | Condition::Rejoined) {
             return Err(ScheduleAbort::NotReady);
         }
-        if has_occurred && let Condition::Counted { counter: "successors" | "deposed_reads", .. } = condition
-        {
+        if has_occurred && condition.counter().is_some_and(|counter| counter.asks_old_leader) {
             self.failover_watch.asked_at = Some(self.time_source.now());
         }
-        if let Condition::Counted { counter: "successors" | "successor_writes", .. } = condition {
+        if condition.counter().is_some_and(|counter| counter.needs_failover) {
             // The script expects a failover. Even if its own wait has expired, keep the faults until the
             // checker can decide.
             self.await_failover(true)?;

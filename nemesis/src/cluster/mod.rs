@@ -52,7 +52,8 @@ pub trait Processes {
         Ok(Box::new(move || Ok(pids.clone())))
     }
     /// Sends SIGKILL to all processes of the node, and waits until they have ended. Returns how the main
-    /// process ended, as reported by `waitid`: for instance `signal 9 (SIGKILL)`.
+    /// process ended, as reported by `waitid`: for instance `signal 9 (SIGKILL)`. If the node has ended by
+    /// itself, even just before the signal, the error is [`ClusterError::Down`].
     fn kill(&mut self, node: NodeId) -> Result<String, ClusterError>;
     /// Sends SIGTERM to all processes of the node. Their end is then no unexpected exit, unless they crash.
     fn terminate(&mut self, node: NodeId) -> Result<(), ClusterError> {

@@ -73,7 +73,7 @@ pub(super) const BACKUP: Fault = Fault {
 /// does not undo this change, so later faults act on a cluster of mixed versions. If the system does not
 /// support a change, the node keeps running. The evidence is that `/proc` shows the new program in a process
 /// of the node.
-pub(super) const CHANGE_VERSION: Fault = Fault {
+pub const CHANGE_VERSION: Fault = Fault {
     name: "change-version",
     noun: "version change",
     about: "kill the target nodes, then restart them as the other version (`--other-version`)",

@@ -41,6 +41,7 @@ use context::FaultContext;
 use disk::power::PowerCut;
 pub use error::FaultError;
 use error::FaultResult;
+pub use maintenance::CHANGE_VERSION;
 pub use model::FaultModel;
 pub(crate) use params::check_range;
 pub use params::{Param, ParamError, Params, Range};
@@ -48,6 +49,7 @@ use partitions::{Cuts, ExpectedService, nodes_outside_core};
 pub use process::crash_at::failpoint;
 pub use process::kill::BEFORE;
 pub use process::named::NAMED_PROCESS;
+pub use process::new_address::NEW_ADDRESS;
 pub use process::pause::PAUSE;
 
 /// All faults, in the order in which `harness list` shows them.
@@ -238,10 +240,11 @@ impl Fault {
     /// The text is not a target, or this fault does not accept it.
     pub fn parse_target(&self, text: &str) -> Result<Target, TargetError> {
         let target = text.parse()?;
+        // The clients can lose any nodes, and the targets of a hub are its centre.
+        let takes_any = [partitions::shapes::PARTITION_CLIENTS.name, partitions::shapes::PARTITION_HUB.name];
         match target {
             Target::Links(_) if !self.takes_links => Err(TargetError::Links(target)),
-            // The clients can lose any nodes, and the targets of a hub are its centre.
-            _ if matches!(self.name, "partition-clients" | "partition-hub") => Ok(target),
+            _ if takes_any.contains(&self.name) => Ok(target),
             // Other partitions cut the links between the targets and the other nodes.
             Target::All if self.group == "partitions" && !self.targets.contains(&target) => {
                 Err(TargetError::NoOtherNode)

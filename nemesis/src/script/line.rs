@@ -258,6 +258,14 @@ pub enum ConditionSetting {
     CheckQuorum,
 }
 
+impl Condition {
+    /// The counter that it waits for, if any.
+    pub(crate) fn counter(&self) -> Option<&'static Counter> {
+        let Self::Counted { counter, .. } = self else { return None };
+        Counter::find(counter)
+    }
+}
+
 /// A number or a range, such as `2`, `0.5..1.5t` or `200ms`.
 #[derive(Clone, Copy, Debug)]
 pub struct Amount {

@@ -21,6 +21,10 @@ pub struct Counter {
     pub phrase: Option<&'static str>,
     /// The events that the evidence must show.
     pub needs: &'static [Observable],
+    /// Whether its event is part of a failover that a fault has forced.
+    pub needs_failover: bool,
+    /// Whether its event is a request to the old leader.
+    pub asks_old_leader: bool,
     /// Whether it counts attempts to get elected. With PreVote, most of them end before the node becomes a
     /// candidate, so the evidence must show pre-candidates too.
     counts_attempts: bool,
@@ -46,11 +50,14 @@ pub(super) enum Counting {
     Elsewhere,
 }
 
+/// The name of the counter of successful operations.
+pub const ANSWERS: &str = "answers";
+
 /// All counters, in the order in which tables show them.
 pub const COUNTERS: &[Counter] = &[
     // Clients.
     Counter {
-        name: "answers",
+        name: ANSWERS,
         about: "successful operations, by the node that the client asked first",
         needs: &[],
         ..counter(Answers)
@@ -99,6 +106,7 @@ pub const COUNTERS: &[Counter] = &[
     Counter {
         name: "successor_writes",
         about: "faults on a leader during which a new leader acknowledged a write",
+        needs_failover: true,
         ..counter(Onsets(|state| {
             state.forced_failover().is_some_and(|failover| !failover.written.is_empty())
         }))
@@ -107,11 +115,14 @@ pub const COUNTERS: &[Counter] = &[
         name: "successors",
         about: "failovers in which the new leader acknowledged a write, and a client then asked the old leader for the same key",
         phrase: Some("failover with a request to the old leader"),
+        needs_failover: true,
+        asks_old_leader: true,
         ..counter(Onsets(|state| state.forced_failover().is_some_and(|failover| failover.is_asked)))
     },
     Counter {
         name: "deposed_reads",
         about: "old leaders that still led when they got a read of a key that their successor had written (Raft thesis, 6.4)",
+        asks_old_leader: true,
         ..counter(Onsets(|state| state.failover.as_ref().is_some_and(|failover| failover.is_read_as_leader)))
     },
     Counter {
@@ -314,6 +325,8 @@ const fn counter(counting: Counting) -> Counter {
         about: "",
         phrase: None,
         needs: &[Observable::Leader],
+        needs_failover: false,
+        asks_old_leader: false,
         counts_attempts: false,
         counting,
     }

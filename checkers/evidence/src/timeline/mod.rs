@@ -24,7 +24,7 @@ mod state;
 
 use std::collections::BTreeMap;
 
-pub use counters::{COUNTERS, Counter};
+pub use counters::{ANSWERS, COUNTERS, Counter};
 pub use health::{FaultPeriod, Health, Impact, SETTLING, Window};
 pub use leadership::{LeadershipInterval, leadership_intervals};
 pub use state::{ClusterState, NodeState, TimelineEvent};
@@ -138,7 +138,7 @@ impl Timeline {
                     self.counts.reached.remove(&node);
                 }
             }
-            TimelineEvent::Answer { first_node: node, .. } => self.counts.add("answers", node, 1),
+            TimelineEvent::Answer { first_node: node, .. } => self.counts.add(ANSWERS, node, 1),
             TimelineEvent::Request(..) | TimelineEvent::Incident(_) => {}
         }
         // Counters of conditions see the state after the event. Most events cannot change a condition, and

@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use evidence::Evidence;
 use evidence::disturbance::Disturbance;
 use evidence::history::trace::TraceEvent;
-use evidence::history::{Event, EventIndex, FaultAction, NodeId, Source, Time};
+use evidence::history::{Event, EventIndex, FaultAction, MILLISECOND, NodeId, Source, Time};
 use evidence::text::wording::{Phrases, Remark, Wording};
 use evidence::timeline::LeadershipInterval;
 
@@ -17,7 +17,7 @@ use super::{Line, TimedFault, Topic, listed, tenths};
 /// More links than this are only counted.
 const LINKS_MAX: usize = 6;
 /// The history may date the start of an injection or a heal this much too early.
-const ROUNDING: Time = 1_000_000;
+const ROUNDING: Time = MILLISECOND;
 
 /// Finds the times of a fault's lines.
 pub(super) fn timed(

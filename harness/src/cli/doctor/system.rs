@@ -167,7 +167,7 @@ fn checker_needs(checker: &Checker, plan: &Plan) -> Option<String> {
     if OPERATIONS.iter().any(|(name, kind)| *name == checker.name && !system.supports(*kind)) {
         return Some("needs clients with extra operations; see [client.lines]".to_owned());
     }
-    if checker.name == "availability" && system.failover_ms(1).is_none() {
+    if checker.name == checkers::AVAILABILITY.name && system.failover_ms(1).is_none() {
         return Some("needs `settings.election_ms`, with `settings.failover_timeouts` above 0".to_owned());
     }
     None

@@ -328,7 +328,8 @@ impl SeriesSummary {
         }
         // Of all gaps in the evidence, this one lets a night pass over a node that is broken for good.
         let mut unproven = BTreeSet::new();
-        for recovery in self.cases.iter().filter_map(|case| case.tally.checkers.get("recovery")) {
+        for recovery in self.cases.iter().filter_map(|case| case.tally.checkers.get(checkers::RECOVERY.name))
+        {
             let never = recovery.lacking.iter().filter(|(_, runs)| **runs > 0 && **runs == recovery.runs);
             unproven.extend(never.map(|(promise, _)| promise));
         }

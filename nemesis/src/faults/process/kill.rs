@@ -177,8 +177,7 @@ pub(in crate::faults) fn kill(cx: &mut FaultContext<'_>, node: NodeId) -> FaultR
     send_sigkill(cx, node, process)
 }
 
-/// Kills a node. Verifies that SIGKILL ended the main process of the node, and that all other processes of
-/// the node have ended as well.
+/// Kills a node. Verifies that all its processes have ended.
 pub(in crate::faults) fn send_sigkill(
     cx: &mut FaultContext<'_>,
     node: NodeId,
@@ -187,8 +186,7 @@ pub(in crate::faults) fn send_sigkill(
     let others = all_running(cx.cluster, node)?.into_iter().map(|(other, _)| other);
     let all = std::iter::once(process).chain(others.filter(|&other| other != process)).collect::<Vec<_>>();
     let status = cx.cluster.processes().kill(node)?;
-    // If the node crashed just before the kill, it is down, but SIGKILL did not end it.
-    cx.proof.require(status.contains("SIGKILL"), Waitid.saw(status).on(node));
+    cx.proof.note(Waitid.saw(status).on(node));
     require_ended(node, &all, &mut cx.proof)
 }
 

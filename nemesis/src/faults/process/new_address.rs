@@ -21,7 +21,8 @@ use crate::faults::error::FaultResult;
 use crate::faults::partitions::{CONTROL_ARRIVAL, all_links, client_links};
 use crate::faults::{Fault, InjectionParams, Mechanism, Needs, Param};
 
-pub(crate) const NEW_ADDRESS: Fault = Fault {
+/// Restarts a node at another address.
+pub const NEW_ADDRESS: Fault = Fault {
     name: "new-address",
     noun: "new address",
     about: "kill the target nodes, then restart them with their names and data at new IP addresses",

@@ -221,10 +221,10 @@ impl Processes for TestCluster {
         loop {
             self.disks[&node].abandon();
             if let Some(status) = child.try_wait().expect("it is our child") {
-                return Ok(status.signal().map_or("exited".to_owned(), |number| {
-                    assert_eq!(number, 9);
-                    "signal 9 (SIGKILL)".to_owned()
-                }));
+                if status.signal() != Some(9) {
+                    return Err(ClusterError::Down(node));
+                }
+                return Ok("signal 9 (SIGKILL)".to_owned());
             }
             std::thread::sleep(Duration::from_millis(1));
         }
