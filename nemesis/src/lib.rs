@@ -1,4 +1,5 @@
-//! Injects faults into clusters: the faults, their targets, the scripts that combine them, and their executor.
+//! Injects faults into clusters: the faults, their targets, the scripts that combine them, and their
+//! executor.
 //!
 //! This crate is internal to the program `harness`, and its interface may change in any release.
 //!

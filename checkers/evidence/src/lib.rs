@@ -10,7 +10,7 @@
 //! ```
 //! use evidence::{Evidence, history::History, timeline::Timeline};
 //!
-//! let text = r#"{"format":2,"kind":"history","origin_ns":0,"system":"example","workload":"register","seed":1}
+//! let text = r#"{"format":2,"kind":"history","origin_ns":0,"system":"mykv","workload":"register","seed":1}
 //! {"time":1,"type":"invoke","process":0,"node":"n1","f":"write","key":"x","value":7}
 //! {"time":2,"type":"ok","process":0,"reply":"write"}
 //! "#;

@@ -1,7 +1,7 @@
 //! Which checkers can report each kind of violation, and whether one of them could have done so in a run.
 //!
-//! A valid run says nothing about a bug whose checker has not run. That can happen silently: a setting such as
-//! `--pre-vote off` switches a checker off, and a description can lose the log pattern that it needs.
+//! A valid run says nothing about a bug whose checker has not run. That can happen silently: a setting such
+//! as `--pre-vote off` switches a checker off, and a description can lose the log pattern that it needs.
 
 use evidence::{Evidence, MajorityService, Observable, Tolerance};
 

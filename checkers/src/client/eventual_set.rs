@@ -6,7 +6,7 @@
 //!
 //! ```text
 //! add 1  |---|
-//! reads          |- {} -|  |- {1} -|  |- {1} -|      stale: 1 appeared late, and the summary contains the delay
+//! reads          |- {} -|  |- {1} -|  |- {1} -|      stale: 1 appeared late, and the summary has the delay
 //! reads          |- {1} -|  |- {} -|  |- {} -|       lost
 //! ```
 //!

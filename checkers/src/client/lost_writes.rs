@@ -11,7 +11,7 @@
 //!
 //! ```text
 //! write 1  |---|
-//! write 2         |---|                    ← lost: it was invoked after write 1 had returned, but the value is 1
+//! write 2         |---|                    ← lost: it began after write 1 had returned, but the value is 1
 //! last read                  |- 1 -|
 //! ```
 //!

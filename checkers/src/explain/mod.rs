@@ -135,8 +135,8 @@ fn result_without_failure(findings: &[Finding]) -> Vec<String> {
     lines
 }
 
-/// The patterns that derived a violation's events from log lines. One that matches too much looks like a bug of
-/// the system.
+/// The patterns that derived a violation's events from log lines. One that matches too much looks like a bug
+/// of the system.
 fn patterns(evidence: &Evidence, violation: &Violation) -> Vec<String> {
     let events = Vec::from_iter(&violation.events);
     let mut patterns = BTreeSet::new();

@@ -5,8 +5,8 @@
 //! its consequences.
 //!
 //! The grouping only arranges reports, and decides no verdict. A symptom is listed separately, unless it was
-//! proven after the leading symptom began and the table in [`ViolationGroup::can_cause`] connects the two. Only
-//! findings are needed, not the evidence.
+//! proven after the leading symptom began and the table in [`ViolationGroup::can_cause`] connects the two.
+//! Only findings are needed, not the evidence.
 
 use evidence::history::{NodeId, Time};
 use serde::{Deserialize, Serialize};

@@ -6,7 +6,7 @@
 //!
 //! | checker | property |
 //! |---|---|
-//! | [`availability`] | during the faults, a connected majority serves clients, and a healthy cluster answers every request |
+//! | [`availability`] | a connected majority serves during faults, and a healthy cluster always answers |
 //! | [`recovery`] | after a heal, every node serves clients again |
 //! | [`crashes`] | no node panics, exits by itself or spins |
 //! | [`bounds`] | the counters of the run satisfy the `expect` and `assert` lines of its scenario |

@@ -39,7 +39,8 @@ pub(crate) struct Service<'a> {
     late: Vec<&'a Operation>,
     /// The outages that are violations.
     pub(crate) violations: Vec<Violation>,
-    /// An outage above the limit that need not be a violation, for example because the machine was overloaded.
+    /// An outage above the limit that need not be a violation, for example because the machine was
+    /// overloaded.
     pub(crate) doubt: Option<Doubt>,
     /// The lengths of the outages above the limit, for each exception that applied.
     pub(crate) ignored: BTreeMap<OutageException, Vec<Time>>,

@@ -2,16 +2,19 @@
 //!
 //! ```text
 //! # What the story shows and why it matters.
-//! check linearizable            (for a counter: count two_leaders; for the failures that several checkers find: check crashes recovery;
+//! check linearizable            (for a counter: count two_leaders;
+//!                               for the failures that several checkers find: check crashes recovery;
 //!                               for the sentences about a run: check narrative)
-//! expect nodes n1 n2            (also: kinds read write | ok 10 | fault kill 1 | recovery 5000 | unavailable 2000 | majority-serves 5000 | complete | successor)
-//! expect group main member votes serves spare 1 n1 n2   (all words between the name and the nodes are optional)
+//! expect nodes n1 n2            (also: kinds read write | ok 10 | fault kill 1 | recovery 5000 |
+//!                               unavailable 2000 | majority-serves 5000 | complete | successor)
+//! expect group main member votes serves spare 1 n1 n2   (only the name and the nodes are required)
 //! expect exception faulty-disk the reason
 //! expect bound votes at-most 2  (or: at-least 2, or: at-least 2 required)
-//! expect shows raft-log truncation   (the observables, where `raft-log` and `trace` stand for several; default: trace exact-timers)
+//! expect shows raft-log truncation   (the observables, where `raft-log` and `trace` stand for several;
+//!                               default: trace exact-timers)
 //! expect tolerance backoff      (default: load)
 //! expect consistency sequential (or: exclusive, at-least-once, or stale-ms=500)
-//! expect raft 100 1000 pre-vote check-quorum   (heartbeat and election timeout in milliseconds, and what is on)
+//! expect raft 100 1000 pre-vote check-quorum   (heartbeat and election timeout in ms, and what is on)
 //! expect client-timeout 1000    (in milliseconds; default: 2000)
 //! expect failed-elections 4000  (what they may add to `majority-serves`, in milliseconds; default: 0)
 //! expect ending 2               (the number of its first injection)
@@ -29,15 +32,15 @@
 //! 5 ok     events 3 x 1, 4 x nil  (revision, key, value; or: compacted 7; invoked as: watch 3)
 //! 2 info   timeout              (or: fail invalid-response 200 -17, or: fail undeclared 500 oops)
 //! stage recovery
-//! fault kill inject installed since 2.9 n1   (`since`: the time in seconds when the effect began; default: the time of the line)
+//! fault kill inject installed since 2.9 n1   (when the effect began, in seconds; default: at this line)
 //! fault kill#2 inject installed n1    (`#2`: number of the injection, repeated by its heal)
 //! fault kill inject installed n1      (a partition separates these nodes from all other nodes of the story)
-//! fault partition-chain inject installed n1 n2 cut n1 n3 n3 n1   (or cuts these links, given as pairs: from, to)
+//! fault partition-chain inject installed n1 n2 cut n1 n3 n3 n1   (or cuts these links, as pairs: from, to)
 //! fault slow-fsync inject installed delay 800 n1   (in milliseconds; for `clock-step`, the size of the step)
 //! fault delay inject installed delay 10 n1 cut n1 n2   (delays these links)
 //! fault power-loss inject installed damages n1 data/log n1
-//! fault kill heal installed seen rejoined n1 n1   (the receipt has an observation from this source, about this node)
-//! fault demote inject installed n3    (makes it a learner; `remove-stale` leaves a request at a former leader)
+//! fault kill heal installed seen rejoined n1 n1   (an observation from this source, about this node)
+//! fault demote inject installed n3    (to a learner; `remove-stale` leaves a request at a former leader)
 //! panic n1 assertion failed           (or: error n1 …, a line of its log)
 //! unexpected-exit n1 crash signal 6 (SIGABRT)   (or: unexpected-exit n1 machine …)
 //! spin n1 2.5 20000                   (since this time in seconds, with these milliseconds of a CPU)
@@ -47,9 +50,10 @@
 //! n1: term 2 | role leader 2 | vote 2 n1 | truncate 3 | durable 3@1 | commit 3@1 in 2
 //! n1: apply 3@1 a state f request c | snapshot 3@1 taken members n1 n2 learners n3
 //! n1: append 3@1 a 4@2 b after 1 in 2 | apply 3@1 a state f | snapshot 3@1 taken data f | restore 3 state f
-//! n1: members 5 n1 n2 | answer leader-alive n3 2 | read 5@1 lease 40 | transfer sent n2 1 | exit | reset | group-leader g2 1
+//! n1: members 5 n1 n2 | answer leader-alive n3 2 | read 5@1 lease 40 | transfer sent n2 1
+//! n1: exit | reset | group-leader g2 1 | voters 3 | shown 2 n1 | received n2 2 | shared-terms
 //! n1: pre-vote 2 | vote-stored 2 | lost 2 | messages n2 100 | snapshot-sent 5 n2 | chunk 5 64 | matched 2 n2
-//! n1: voters 3 | shown 2 n1 | received n2 2 | compared 5@1 3@1 | status 9 8 | shared-terms   (own log first; last and commit index)
+//! n1: compared 5@1 3@1 | status 9 8   (own log first; last and commit index)
 //! n1: still-leads | pre-vote-received n2 | logged 5 add x 1 | responses write x 1 fail conflict ok write x
 //! n1: older-term 1 | incomparable TEXT | unanswered actions.digest 5000 TEXT
 //! n1: configuration version=3.5 n1 n2 learners n3

@@ -112,8 +112,8 @@ pub(crate) fn remove_rules(
     Ok(changes)
 }
 
-/// Passes a rule on to the failure `heir`, or else removes it. The comments of its file stay. Deletes the file
-/// with its last rule.
+/// Passes a rule on to the failure `heir`, or else removes it. The comments of its file stay. Deletes the
+/// file with its last rule.
 fn edit_rule(path: &Path, rule: &Acceptance, heir: Option<&str>) -> Result<()> {
     let file = SavedFile::read(path)?;
     if heir.is_none() && file.accept == [rule.clone()] {

@@ -116,7 +116,8 @@ impl Part {
             }
             let matches = |group: &&Group| group.state == *state && group.matches(occurrence, violation);
             let Some(group) = listed.iter().find(matches) else { continue };
-            // Whichever entry has found the violation, the failure keeps the settings with which it was listed.
+            // Whichever entry has found the violation, the failure keeps the settings with which it was
+            // listed.
             if !violation.is_named_by_message {
                 occurrence.fixed.clone_from(&group.example.fixed);
             }

@@ -16,10 +16,10 @@
 //! | type | what it is | example |
 //! |---|---|---|
 //! | [`SymptomKey`] | what went wrong, without times, nodes and values | `lost-write` |
-//! | [`SavedViolation`] | a symptom in one run, with the faults before it | a lost write on n2, after a kill |
-//! | [`Occurrence`] | a run's *lead* violation, and its possible consequences | seed 7: a lost vote, then a lost write |
+//! | [`SavedViolation`] | a symptom in one run, with the faults before it | a lost write after a kill |
+//! | [`Occurrence`] | a run's *lead* violation, and possible consequences | a lost vote, then a lost write |
 //! | [`Failure`] | the occurrences that a report lists under one name | `lost-write-3fa2c1`, in 4 runs |
-//! | [`Signature`] | a failure's symptoms and its *conditions* | `lost-write`, on mykv, needs `kill`, with `sync=off` |
+//! | [`Signature`] | a failure's symptoms and its *conditions* | `lost-write` on mykv, needs `kill` |
 //! | [`Acceptance`] | a committed rule | accept `lost-write` after `power-loss` |
 //! | [`Regression`] | a committed scenario, which closes one failure | `closed-lost-write-3fa2c1.toml` |
 //! | [`Saved`] | all committed rules and scenarios | `results/saved` |
@@ -30,9 +30,9 @@
 //!
 //! [`failures`] then puts the occurrences of many runs together. Its module has the rules, and an example.
 //!
-//! The invariant: each violation gets its [`State`] by itself, from [`Saved::state`], before any grouping. Closing
-//! a failure affects no violation that was listed under another name. No state is stored, and nothing here
-//! starts a run.
+//! The invariant: each violation gets its [`State`] by itself, from [`Saved::state`], before any grouping.
+//! Closing a failure affects no violation that was listed under another name. No state is stored, and nothing
+//! here starts a run.
 
 mod commit;
 mod failure;

@@ -42,8 +42,8 @@ impl Signature {
 
     fn has_symptom(&self, symptom: &SymptomKey) -> bool {
         for known in &self.symptoms {
-            // "Stale read or lost write" resembles both. Once the failure is known to be one of the two, that must
-            // not let the other join it.
+            // "Stale read or lost write" resembles both. Once the failure is known to be one of the two, that
+            // must not let the other join it.
             let has_definite_form =
                 self.symptoms.iter().any(|other| other != known && other.forms().contains(known));
             if !has_definite_form && known.is_same_damage(symptom) {
@@ -53,9 +53,9 @@ impl Signature {
         false
     }
 
-    /// Whether a violation has come with this system, these faults and these settings, whatever its symptom. A
-    /// lost write without a necessary fault is another bug. A panic needs only the system, because it is known
-    /// by its message.
+    /// Whether a violation has come with this system, these faults and these settings, whatever its symptom.
+    /// A lost write without a necessary fault is another bug. A panic needs only the system, because it is
+    /// known by its message.
     pub(super) fn has_conditions_met(&self, occurrence: &Occurrence, violation: &SavedViolation) -> bool {
         let has_conditions =
             self.faults.is_subset(&violation.faults) && self.settings.is_subset(&occurrence.settings);

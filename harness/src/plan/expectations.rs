@@ -222,10 +222,10 @@ impl Plan {
         }
         let failover_ms = system.failover_ms(settings.election_ms);
         let planned = failover_ms.map(|ms| TimeLimit::planned(ms, write_timeout_ms));
-        // Without PreVote, a candidate that cannot win may delay the one that can. That delay has no bound where
-        // each higher term resets the election timer, as in etcd. If only one of three nodes can win, about 70 %
-        // of the rounds fail. The usual limit holds ten rounds, which would all fail in 3 % of such elections.
-        // With thirty rounds, it is one in 40,000.
+        // Without PreVote, a candidate that cannot win may delay the one that can. That delay has no bound
+        // where each higher term resets the election timer, as in etcd. If only one of three nodes can win,
+        // about 70 % of the rounds fail. The usual limit holds ten rounds, which would all fail in 3 % of
+        // such elections. With thirty rounds, it is one in 40,000.
         let mut failed_elections_ms = 0;
         if settings.pre_vote == Some(false) && expected.unavailable_max_ms.is_none() {
             failed_elections_ms = failover_ms.unwrap_or(0).saturating_mul(2);
@@ -253,7 +253,8 @@ impl Plan {
     }
 }
 
-/// Returns the parts of a schedule, in which the repetitions of a scenario are one. A single part needs no name.
+/// Returns the parts of a schedule, in which the repetitions of a scenario are one. A single part needs no
+/// name.
 fn parts(schedule: &Schedule) -> Vec<Part> {
     let mut parts = Vec::new();
     let mut first_injection = 0;

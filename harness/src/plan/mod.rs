@@ -255,8 +255,8 @@ impl Plan {
         }
     }
 
-    /// The latest change to a file from which its system may load code that the plan has no hash of. The files
-    /// that the harness writes into `results`, its cache and its output do not count.
+    /// The latest change to a file from which its system may load code that the plan has no hash of. The
+    /// files that the harness writes into `results`, its cache and its output do not count.
     pub(crate) fn last_change(&self, results: &Path) -> Option<systems::checkout::LastChange> {
         let cache = systems::fetch::cache().unwrap_or_default();
         let ignored = [results, &cache, Path::new("/proc/self/fd/1"), Path::new("/proc/self/fd/2")];

@@ -30,8 +30,8 @@ pub(super) fn of_node(run: &RunDir, evidence: &Evidence, node: NodeId) -> Vec<Ti
     lines
 }
 
-/// A section with the last lines of the node that completed a violation. They often show state that no pattern
-/// reads, such as the commit index of a new leader.
+/// A section with the last lines of the node that completed a violation. They often show state that no
+/// pattern reads, such as the commit index of a new leader.
 pub(crate) fn before_violation(run: &RunDir, evidence: &Evidence, symptom: &Diagnosis) -> Option<String> {
     let (until, Some(node)) = symptom.moments(evidence).last? else { return None };
     let mut lines = of_node(run, evidence, node);

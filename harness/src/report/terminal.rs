@@ -34,8 +34,8 @@ const SYMPTOMS_SHOWN: usize = 1;
 pub(crate) struct NextSteps {
     /// The program as the user started it, such as `harness` or `target/release/harness`.
     pub program: String,
-    /// The run directory or the history as an argument for this program; empty if it is the default. `None` for
-    /// a history without a plan.
+    /// The run directory or the history as an argument for this program; empty if it is the default. `None`
+    /// for a history without a plan.
     pub run: Option<String>,
     /// The path of the HTML report.
     pub report: Option<String>,

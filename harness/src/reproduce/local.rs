@@ -382,8 +382,8 @@ fn digests(plan: &Plan) -> BTreeMap<PathBuf, String> {
 }
 
 impl LocalSystem {
-    /// The lines for the terminal, if anything is known to differ. Other files may differ too, so no line says
-    /// that the program is the same.
+    /// The lines for the terminal, if anything is known to differ. Other files may differ too, so no line
+    /// says that the program is the same.
     pub(crate) fn to_text(&self) -> String {
         let mut lines = Vec::new();
         let current = std::env::current_dir().unwrap_or_default();

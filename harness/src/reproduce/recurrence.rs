@@ -1,8 +1,8 @@
 //! Tests whether a failure recurs: decides how many replays that takes, runs them, and draws the conclusion.
 //!
-//! The number is known in advance, so that a person sees the end. It grows only if a replay is inconclusive and
-//! must be replaced. One recurrence is a proof, but passes count only together: a test that is stopped before
-//! its last run shows nothing.
+//! The number is known in advance, so that a person sees the end. It grows only if a replay is inconclusive
+//! and must be replaced. One recurrence is a proof, but passes count only together: a test that is stopped
+//! before its last run shows nothing.
 
 use std::ops::Range;
 use std::time::{Duration, Instant};
@@ -93,7 +93,8 @@ impl Conclusion {
 
 pub(crate) enum Caveat {
     RateUnknown,
-    /// The replays were in real time and the failure was stepped, or the reverse. Its rate may differ greatly.
+    /// The replays were in real time and the failure was stepped, or the reverse. Its rate may differ
+    /// greatly.
     OtherMode,
     /// The user has chosen fewer runs than the measured rate calls for.
     TooFewRuns {
@@ -205,8 +206,8 @@ impl RecurrenceTest<'_> {
         Ok(sample)
     }
 
-    /// Replays the recorded settings as often as the changed ones have passed, or until they are shown to fail
-    /// more often.
+    /// Replays the recorded settings as often as the changed ones have passed, or until they are shown to
+    /// fail more often.
     fn replay_unchanged(&self, plans: &Plans, passes: u32) -> Result<ReplaySample> {
         let mut sample = ReplaySample::new(1 + passes);
         let runs = count(sample.planned as usize, "run");
@@ -316,8 +317,8 @@ impl ReplaySample {
     }
 }
 
-/// Compares the recorded settings with changed ones that have passed this number of runs. The recorded seed is
-/// known to fail, whereas any change of a setting gives another run. So only new randomness counts.
+/// Compares the recorded settings with changed ones that have passed this number of runs. The recorded seed
+/// is known to fail, whereas any change of a setting gives another run. So only new randomness counts.
 fn conclude_from_control(control: &ReplaySample, passes: u32) -> Conclusion {
     if is_more_frequent(control.replays.rate(), passes) {
         Conclusion::DependsOnSettings

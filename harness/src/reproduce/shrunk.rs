@@ -30,8 +30,8 @@ pub(crate) fn directory(results: &Path, failure: &Occurrence, inputs: &str) -> P
     results.join(DIRECTORY).join(format!("{}-{inputs:.6}", failure.name()))
 }
 
-/// Gives the failure at `path` the best scenario that `shrink` has confirmed. Nothing else changes, so `close`
-/// still settles all violations that a night has listed under its name.
+/// Gives the failure at `path` the best scenario that `shrink` has confirmed. Nothing else changes, so
+/// `close` still settles all violations that a night has listed under its name.
 pub(crate) fn adopt(named: &mut Named, path: &Path, results: &Path) -> Result<Choice> {
     let is_example = path.parent().is_some_and(|parent| parent.ends_with(EXAMPLES));
     if named.record.is_none() && !is_example {

@@ -48,7 +48,8 @@ impl FromStr for Until {
 }
 
 impl Until {
-    /// Returns where the replay stops. `record` is the stepped run that it repeats, and `failure` its first one.
+    /// Returns where the replay stops. `record` is the stepped run that it repeats, and `failure` its first
+    /// one.
     ///
     /// # Errors
     ///

@@ -3,7 +3,7 @@
 //! | argument | plan | logs and traces |
 //! |---|---|---|
 //! | a run directory, or a path that [stands for one](super::locate) | `plan.json` | yes |
-//! | a history of the harness anywhere else | from its header, if that has one | only the elections, from its [appendix] |
+//! | a history of the harness elsewhere | in its header, if any | only the elections, from its [appendix] |
 //! | a history of another tool | no | no |
 //!
 //! Each becomes a [`Record`]. A command asks the record for the part that it needs, and never checks which

@@ -5,7 +5,7 @@
 //! | a file that the harness has written into the directory of a run | that run |
 //! | a series, or one of its reports | the example of its first failure |
 //! | a results directory | its link `latest`, which leads to the last test or series |
-//! | the name of a failure, such as `lost-write-3fa2c1` | its example in the latest report below this directory |
+//! | a failure's name, such as `lost-write-3fa2c1` | its example in the latest report below here |
 //! | anything else | itself |
 
 use std::fs;

@@ -8,7 +8,7 @@
 //!     steps.jsonl      the steps of a stepped run
 //!     findings.json    findings of the checkers
 //!     report.html      the report for people (if the run is not valid, or on request)
-//!     traffic.json     number of packets that the nodes sent to each other until the last heal, and their CPU time
+//!     traffic.json     the packets that the nodes exchanged until the last heal, and their CPU time
 //!     harness.log      the stages, the starts and exits of nodes, the faults and the verdict
 //!     network.pcap     packet capture (kept on failure or on request)
 //!     nodes/n1/        stdout.log  stderr.log  trace.jsonl  data/ (kept on failure, as sparse files)

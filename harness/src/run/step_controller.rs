@@ -81,7 +81,8 @@ pub(super) enum Trigger {
     After(Instant),
 }
 
-/// The freeze has a lock of its own, because waiting for that of a step would change the order of the threads.
+/// The freeze has a lock of its own, because waiting for that of a step would change the order of the
+/// threads.
 type PendingFreeze = Arc<Mutex<Option<Freeze>>>;
 
 /// The state of the steps. The thread that holds its lock takes the next step.

@@ -105,8 +105,9 @@ impl TimeMode {
     }
 }
 
-/// Reads the programs into the page cache. A thread that waits for a page of its code lets others overtake it,
-/// so the first replay after a break would be another run. Libraries and the files of images are not covered.
+/// Reads the programs into the page cache. A thread that waits for a page of its code lets others overtake
+/// it, so the first replay after a break would be another run. Libraries and the files of images are not
+/// covered.
 pub(crate) fn preload_programs(plan: &Plan) {
     if plan.system().file.description.node.image.is_some() {
         return;
@@ -136,9 +137,9 @@ pub(crate) fn on_seeded_thread<T: Send>(work: impl FnOnce() -> T + Send) -> T {
     })
 }
 
-/// Mounts the run directory and the checkout where the nodes see them, and returns the former, or why that has
-/// failed. The mere length of a path can change when a program collects its garbage, or which random numbers
-/// it draws, so these paths depend only on the plan.
+/// Mounts the run directory and the checkout where the nodes see them, and returns the former, or why that
+/// has failed. The mere length of a path can change when a program collects its garbage, or which random
+/// numbers it draws, so these paths depend only on the plan.
 fn at_fixed_paths(plan: &Plan, run: &RunDir, sandbox: &Sandbox) -> Result<RunDir, String> {
     if !sandbox.kind().has_namespaces() {
         return Err("the machine refuses namespaces".to_owned());

@@ -14,7 +14,8 @@
 //! due first runs next:
 //!
 //! ```text
-//! due = (earlier visits × faults in the family + index in the family + position of the row and family) / turns
+//! due = (earlier visits × faults in the family + index in the family + position of the row and family)
+//!       / turns
 //! ```
 //!
 //! For example, a family of four faults with two turns visits each of them every second round. The position,

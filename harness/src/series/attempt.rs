@@ -142,8 +142,8 @@ impl<'a> Series<'a> {
 }
 
 impl Attempt<'_, '_> {
-    /// Calibrates the cases, performs their runs, and shrinks the failures. A search continues from the coverage
-    /// in `earlier`. Returns `None` if a program under test has changed.
+    /// Calibrates the cases, performs their runs, and shrinks the failures. A search continues from the
+    /// coverage in `earlier`. Returns `None` if a program under test has changed.
     pub(super) fn perform(&mut self, earlier: &NightlyState) -> Result<Option<SeriesEnd>> {
         if self.series.restarts == 0 {
             cancel_on_signals()?;
@@ -158,7 +158,8 @@ impl Attempt<'_, '_> {
         for (job, ran) in failed_trials {
             runner.finish(&job, &[], worker.record(&job, ran.map(Some))?)?;
         }
-        // An earlier attempt may have been killed in the middle of runs that had already recorded a violation.
+        // An earlier attempt may have been killed in the middle of runs that had already recorded a
+        // violation.
         worker.collect_interrupted(true)?;
 
         print_progress(&format!(
@@ -169,7 +170,8 @@ impl Attempt<'_, '_> {
         let triage = Triage::new(&worker, self.budget, runner.left(), self.shrink_time())?;
         let Some(mut end) = runner.run(&triage)? else { return Ok(None) };
 
-        // The end of the budget stops runs early, and so does shrinking. Those may have recorded failures too.
+        // The end of the budget stops runs early, and so does shrinking. Those may have recorded failures
+        // too.
         worker.collect_interrupted(is_interrupted())?;
         triage.shrink_open()?;
         worker.collect_interrupted(is_interrupted())?;

@@ -11,8 +11,8 @@
 //! ```text
 //! suite                 a TOML file, or the options of one command
 //! └─ suite entry        one test: options of `harness test`, and the expected result
-//!    └─ case            the entry with one variation, such as `pre-vote=off`; a control is a case that must be valid
-//!       └─ run          one cluster that executes the plan of one seed; all cases of an entry get the same seeds
+//!    └─ case            the entry with one variation, such as `pre-vote=off`; a control must be valid
+//!       └─ run          one cluster that executes the plan of one seed; an entry's cases get the same seeds
 //! ```
 //!
 //! - A **shard** is one machine's part of a series: with n shards, every nth run of each case.

@@ -40,8 +40,9 @@ pub(crate) fn run(suite: &Suite, options: &SeriesOptions, date: &str) -> Result<
         // Replays the regression scenarios and the open failures, searches, and shrinks what fails.
         let Some(end) = attempt.perform(&earlier)? else { return Ok(None) };
 
-        // The report passes the journal's occurrences to `failures::failures`, which groups them, and stores the
-        // result for the next night. The directory of the committed files may be missing unless the suite names it.
+        // The report passes the journal's occurrences to `failures::failures`, which groups them, and stores
+        // the result for the next night. The directory of the committed files may be missing unless the suite
+        // names it.
         let has_saved = suite.saved.is_some() || saved.exists();
         attempt.report(end, has_saved.then_some(saved)).map(Some)
     })

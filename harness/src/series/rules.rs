@@ -9,9 +9,9 @@
 //! names it, it gets a row of its own.
 //!
 //! Some rules are *uncheckable*: it is known before the runs that the description lacks a log pattern for
-//! them, or that their scenario cannot run. They cannot hold, but a scenario that can run does, because it may
-//! still break them. A suite can pass without an optional rule that is uncheckable, or that [`ATTEMPTS`] runs
-//! have failed to stage. But some rule must hold.
+//! them, or that their scenario cannot run. They cannot hold, but a scenario that can run does, because it
+//! may still break them. A suite can pass without an optional rule that is uncheckable, or that [`ATTEMPTS`]
+//! runs have failed to stage. But some rule must hold.
 
 use std::collections::BTreeMap;
 

@@ -339,8 +339,8 @@ impl<'a> Triage<'a> {
         let runner = self.worker.runner();
         let ran = runner.like(&record).unwrap_or(runner).run(&plan)?;
         let exactness = Exactness::of(&record, &Record::of_run(&ran.run)?)?;
-        // The same run does not count as another occurrence. But if the record was cut short, its replay is the
-        // better example.
+        // The same run does not count as another occurrence. But if the record was cut short, its replay is
+        // the better example.
         if exactness.divergence.is_none() && exactness.until.is_none() {
             ran.run.remove()?;
         } else {

@@ -120,6 +120,47 @@ fn no_code_reads_a_message() {
     assert!(found.is_empty(), "give these cases a typed kind: {found:#?}");
 }
 
+/// The compiler does not notice if a checker is renamed, and a comparison with its old name stays behind.
+#[apply(case)]
+fn no_code_compares_a_checker_with_a_literal() {
+    let compares = Regex::new(r#"\bchecker(\.name)? [=!]= ".*"#).expect("a pattern");
+    for (path, code) in CRATES.into_iter().flat_map(|member| code(&source(member))) {
+        if let Some(found) = compares.find(&code) {
+            panic!("{}: use the constant of the checker in {}", path.display(), found.as_str());
+        }
+    }
+}
+
+/// rustfmt keeps code within `max_width`, but leaves comments alone.
+#[apply(case)]
+fn comments_fit_the_width_of_the_code() {
+    let settings = fs::read_to_string(repository().join("rustfmt.toml")).expect("a committed file");
+    let width = toml::from_str::<Json>(&settings).expect("TOML")["max_width"].as_u64().expect("a number");
+    let mut too_wide = Vec::new();
+    for folder in ["checkers", "cluster-under-test", "harness", "nemesis"] {
+        for path in rust_files(&repository().join(folder)) {
+            for (index, line) in fs::read_to_string(&path).expect("a source file").lines().enumerate() {
+                if line.trim_start().starts_with("//") && line.chars().count() as u64 > width {
+                    too_wide.push(format!("{}:{}", path.display(), index + 1));
+                }
+            }
+        }
+    }
+    assert!(too_wide.is_empty(), "wrap these comments at {width} columns: {too_wide:#?}");
+}
+
+/// Returns the Rust files below a path, except for those that a build has generated.
+fn rust_files(path: &Path) -> Vec<PathBuf> {
+    if path.extension().is_some_and(|extension| extension == "rs") {
+        return vec![path.to_owned()];
+    }
+    if !path.is_dir() || path.ends_with("target") {
+        return Vec::new();
+    }
+    let entries = fs::read_dir(path).expect("a folder");
+    entries.flat_map(|entry| rust_files(&entry.expect("an entry").path())).collect()
+}
+
 #[apply(case)]
 fn no_test_of_this_program_has_the_attribute_of_libtest_which_would_never_run() {
     for (path, code) in code(&source("harness").join("../tests")) {

@@ -45,7 +45,8 @@ fn with_scenario(steps: &str) -> Checkout {
     checkout
 }
 
-/// Runs `steps.toml` on raft-kv, and requires this exit status. The run is stepped if the machine allows that.
+/// Runs `steps.toml` on raft-kv, and requires this exit status. The run is stepped if the machine allows
+/// that.
 #[track_caller]
 fn run_scenario(checkout: &Checkout, status: i32, options: &str) -> RecordedRun {
     let in_real_time =

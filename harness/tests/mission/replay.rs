@@ -51,7 +51,8 @@ fn with_bug_report() -> Checkout {
     maintainer
 }
 
-/// Requires that the run has killed the leader, that it returned without its vote, and that this was reported.
+/// Requires that the run has killed the leader, that it returned without its vote, and that this was
+/// reported.
 fn assert_vote_was_forgotten(checkout: &Checkout, run: &str) {
     let record = RecordedRun::read(&checkout.path(run));
     let [kill] = &record.injections()[..] else { panic!("{run} has not exactly one fault") };

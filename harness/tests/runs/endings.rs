@@ -1,5 +1,5 @@
-//! The two questions at the end of a scenario: whether each node has rejoined, and whether the replicas agree.
-//! Both are hard to answer on the ordinary store, whose followers refuse clients.
+//! The two questions at the end of a scenario: whether each node has rejoined, and whether the replicas
+//! agree. Both are hard to answer on the ordinary store, whose followers refuse clients.
 
 use std::collections::BTreeSet;
 

@@ -77,7 +77,8 @@ fn two_candidates_meet_in_one_term_with_any_transport_and_any_clock(variant: &st
     assert_eq!(summary["cases"][0]["rules"][0]["state"], "held");
 }
 
-/// A voter that refuses for another reason, or whose answer is dropped, would hide that it has forgotten its vote.
+/// A voter that refuses for another reason, or whose answer is dropped, would hide that it has forgotten its
+/// vote.
 #[apply(case)]
 #[ignore = "a sweep over stores"]
 #[each(["wary-at-start", "channel", "calls"])]

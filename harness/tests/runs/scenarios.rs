@@ -137,8 +137,8 @@ fn every_scenario_fails_on_its_bug_with_half_of_the_seeds_and_never_without_it()
     assert!(problems.is_empty(), "{problems:#?}");
 }
 
-/// Without CheckQuorum, the old leader leads until it hears of its successor. So the bug goes unnoticed only if
-/// the read is not sent, or the script overtakes it.
+/// Without CheckQuorum, the old leader leads until it hears of its successor. So the bug goes unnoticed only
+/// if the read is not sent, or the script overtakes it.
 #[apply(case)]
 #[each(["heal", "kill", "transaction", "pause"])]
 fn the_old_leader_gets_to_answer_a_read(case: &str) {

@@ -1,5 +1,5 @@
-//! A test that was not carried out must not pass: a wait without its event, a replay without its checker, or a
-//! suite without a rule that held.
+//! A test that was not carried out must not pass: a wait without its event, a replay without its checker, or
+//! a suite without a rule that held.
 
 use nemesis::faults::Needs;
 use test_runner::require;

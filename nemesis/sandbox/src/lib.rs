@@ -6,12 +6,14 @@
 //! sandbox stands between a node and the kernel, and changes only what that node sees. The host's network,
 //! mounts and clocks stay as they are.
 //!
-//! | module | what a node gets | start with | change it with | observe it with |
-//! |---|---|---|---|---|
-//! | [`net`] | an address behind a switch | [`net::Network`] | a [`net::Rule`] for a link | [`net::LinkCounters`] |
-//! | [`disk`] | a file system that knows what was synced | [`disk::Disk`] | [`disk::FaultyDisk`] | [`disk::ProbeResults`] |
-//! | [`time`] | clocks that can jump or drift | [`time::NodeClock`] | a [`time::ClockChange`] | [`time::probe`] |
-//! | [`os`] | processes that are signalled as one | [`os::NodeProcesses`] | signals, an [`os::Throttle`] | [`os::proc`] |
+//! - [`net`] gives a node an address behind a switch. Start with a [`net::Network`], set a [`net::Rule`] for
+//!   a link, and observe its [`net::LinkCounters`].
+//! - [`disk`] gives it a file system that knows what was synced. Start with a [`disk::Disk`], change it
+//!   through [`disk::FaultyDisk`], and observe its [`disk::ProbeResults`].
+//! - [`time`] gives it clocks that can jump or drift. Start with a [`time::NodeClock`], make a
+//!   [`time::ClockChange`], and observe it with [`time::probe`].
+//! - [`os`] lets its processes be signalled as one. Start with [`os::NodeProcesses`], send signals or add an
+//!   [`os::Throttle`], and observe them with [`os::proc`].
 //!
 //! A [`machine::Machine`] adds a host name and temporary directories, and starts the node's processes. The
 //! [`time::stepper`] goes further than a skew: it runs all programs in virtual time and in a fixed order, so
@@ -43,8 +45,8 @@
 //!
 //! # Rules for callers
 //!
-//! - Call [`net::enter`] once, before the process starts any thread. The kernel gives a user namespace only to
-//!   a process with a single thread. A stepped run also calls [`time::stepper::enter`] at that time.
+//! - Call [`net::enter`] once, before the process starts any thread. The kernel gives a user namespace only
+//!   to a process with a single thread. A stepped run also calls [`time::stepper::enter`] at that time.
 //! - A machine may refuse any of these mechanisms. [`net::doctor::probe`], [`disk::self_test()`] and
 //!   [`time::test`] try them out, and an [`os::MissingCapability`] says what the user can do.
 //!

@@ -127,8 +127,8 @@ pub fn mount_at(directory: &Path, path: &Path) -> io::Result<()> {
 }
 
 /// Makes `directory` visible at `path` too, so that a path which leaves it by `..` still finds its files.
-/// The ancestors of `path` below `root` get symbolic links to the entries of the real ancestors. `root` must be
-/// a directory that [`mount_at`] has made private.
+/// The ancestors of `path` below `root` get symbolic links to the entries of the real ancestors. `root` must
+/// be a directory that [`mount_at`] has made private.
 ///
 /// # Errors
 ///

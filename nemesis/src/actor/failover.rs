@@ -137,7 +137,8 @@ impl<I: Injector> Nemesis<'_, I> {
         }
         if result == Some(false) {
             self.failover_watch.expired += 1;
-            // If no fault is active, no heal can end this outage, and another fault could destroy its evidence.
+            // If no fault is active, no heal can end this outage, and another fault could destroy its
+            // evidence.
             if self.faults.effects().all(|effect| effect.is_empty()) {
                 return Err(ScheduleAbort::NotReady);
             }

@@ -6,8 +6,8 @@
 //!
 //! Some bugs need an exact order of elections and deliveries, such as that of Figure 8 in the Raft paper,
 //! which random faults rarely produce. In a stepped run under the fault `hold`, messages wait in the switch,
-//! and these commands choose which of them arrive and whose clock advances. This module resolves their targets
-//! and records what they did; [`StepDriver`] takes the steps.
+//! and these commands choose which of them arrive and whose clock advances. This module resolves their
+//! targets and records what they did; [`StepDriver`] takes the steps.
 //!
 //! A command does only what a network and drifting clocks could do, so it cannot make a correct system
 //! violate safety. For the same reason it can fail: a candidate with an outdated log does not win (§5.4.1).

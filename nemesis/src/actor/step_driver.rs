@@ -26,7 +26,8 @@ const TIMEOUTS_MAX: u64 = 4;
 /// The election timeouts of a candidate in one attempt. Its first campaign may only open a connection, or
 /// teach it a voter's higher term.
 const ATTEMPT_TIMEOUTS: u64 = 5;
-/// The steps into which the election timeout of a candidate is divided. A shorter deadline of a call can expire.
+/// The steps into which the election timeout of a candidate is divided. A shorter deadline of a call can
+/// expire.
 const CANDIDATE_STEPS: u64 = 10;
 /// The same for a node whose requests are not needed.
 const VOTER_STEPS: u64 = 4;
@@ -397,9 +398,9 @@ impl StepDriver<'_> {
 
     /// Delivers until nothing waits, the goal is reached, or the trips are used up.
     ///
-    /// A leader may retry a lagging follower only at its next heartbeat. So `leader` has a number of heartbeat
-    /// intervals, of which one passes whenever nothing waits. It also passes for the nodes that have heard
-    /// from the leader, which may have to reconnect before they can answer.
+    /// A leader may retry a lagging follower only at its next heartbeat. So `leader` has a number of
+    /// heartbeat intervals, of which one passes whenever nothing waits. It also passes for the nodes that
+    /// have heard from the leader, which may have to reconnect before they can answer.
     fn round_trips(
         &self,
         links: &[Link],

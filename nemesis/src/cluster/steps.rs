@@ -57,8 +57,8 @@ pub trait StepControl {
     /// later one has been acknowledged.
     fn owes_write(&self, node: NodeId) -> bool;
 
-    /// A number that rises when the node commits; `None` if it does not answer. Without a status or a trace, only
-    /// an acknowledged write shows a commit.
+    /// A number that rises when the node commits; `None` if it does not answer. Without a status or a trace,
+    /// only an acknowledged write shows a commit.
     fn committed(&self, node: NodeId) -> Option<u64>;
 }
 

@@ -124,8 +124,8 @@ pub struct Fault {
     /// How the story of a run describes the fault.
     pub wording: Wording,
     /// The simpler fault that this one includes, as a power loss includes a kill. Shrinking tries that
-    /// instead, and a search that leaves out the simpler fault leaves out this one too. Both only choose which
-    /// runs to try, so no verdict depends on it.
+    /// instead, and a search that leaves out the simpler fault leaves out this one too. Both only choose
+    /// which runs to try, so no verdict depends on it.
     pub simpler: Option<&'static Fault>,
     /// The part of the cluster that this fault changes. If the cluster does not provide this part, the
     /// harness refuses the fault before the run.

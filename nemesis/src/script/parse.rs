@@ -3,7 +3,8 @@
 //! ```text
 //! line   = FAULT {":" NAME "=" VALUE} TARGET | "any" [TARGET] | "-" | "heal" {NUMBER} | "wait" amount
 //!        | "until" (CONDITION | [amount] COUNTER ["by" TARGET]) ["within" amount]
-//!        | ("expect" | "assert") COUNTER [(">=" | "<=") NUMBER] ["if" SETTING {"," SETTING}] ["because" TEXT]
+//!        | ("expect" | "assert") COUNTER [(">=" | "<=") NUMBER] ["if" SETTING {"," SETTING}]
+//!          ["because" TEXT]
 //!        | ("elect" | "campaign") TARGET ["by" TARGET] | "lose" TARGET
 //!        | "deliver" [amount] TARGET ["until" ("commit" | "leader")]
 //!        | ("write" | "advance") amount "at" TARGET | ("read" | "sync") "at" TARGET

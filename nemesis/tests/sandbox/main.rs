@@ -3,7 +3,7 @@
 //!
 //! ```text
 //! cargo test --workspace --test sandbox                    runs all tests
-//! cargo test --workspace --test sandbox clock::hooked      runs the tests whose names contain `clock::hooked`
+//! cargo test --workspace --test sandbox clock::hooked      runs the tests whose names contain that
 //! ```
 //! Some tests start this program again: as a node, as a program that uses a mounted disk, or as a harness
 //! process that the test kills. [`run_role`] lists these roles.

@@ -23,13 +23,15 @@
 //! |---|---|---|
 //! | read uncommitted | `ww ∪ order` has no cycle (no G0) | Adya, PL-1 |
 //! | read committed | no G1a, no G1b; `ww ∪ wr ∪ order` has no cycle (no G1c) | Adya, PL-2 |
-//! | monotonic atomic view | read committed; after a read from T, no later read of the same transaction misses a write of T | Bailis et al., HAT; Biswas and Enea, RC |
+//! | monotonic atomic view | read committed, and monotonic (see below) | Bailis et al.; Biswas and Enea |
 //! | read atomic | read committed; no cycle `(wr ∪ order); rw` | Cerone et al. 2015; Biswas and Enea, RA |
 //! | causal | read committed with `so`; no cycle `(wr ∪ so)+; rw` | Biswas and Enea, CC |
-//! | parallel snapshot isolation | no cycle with fewer than two `rw` | Adya, PL-2+; Cerone and Gotsman 2016, PSI |
+//! | parallel snapshot isolation | no cycle with fewer than two `rw` | Adya, PL-2+; Cerone and Gotsman, PSI |
 //! | prefix | `((wr ∪ order); rw?) ∪ ww` has no cycle | Cerone and Gotsman, PC |
 //! | snapshot isolation | no cycle without two adjacent `rw` | Cerone and Gotsman 2016, SI |
 //! | serializable | `ww ∪ wr ∪ rw ∪ order` has no cycle | Adya, PL-3 |
+//!
+//! A transaction is monotonic if, after a read from T, none of its later reads misses a write of T.
 //!
 //! The histories contain no predicate reads. Without them, Adya's repeatable read (PL-2.99) and
 //! serializability are the same condition, so `repeatable-read` is another name of `serializable`.
@@ -43,7 +45,7 @@
 //! | read your writes | the earlier transactions of its process |
 //! | monotonic reads | what the earlier transactions of its process saw |
 //! | monotonic writes | for each transaction that it sees, the earlier writes of the same process |
-//! | writes follow reads | for each transaction that it sees, what this one and the earlier ones of the same process saw |
+//! | writes follow reads | for each transaction that it sees, what that process had seen by its end |
 //! | PRAM | the first three together |
 //!
 //! With monotonic writes, the writes of a process are committed in their order. With writes follow reads, a

@@ -344,7 +344,8 @@ pub struct ServiceTimes {
     /// The maximum time for a connected majority to serve clients after each change of nodes, links or
     /// members.
     pub limit: TimeLimit,
-    /// The most time that elections without a winner may add to the limit, in milliseconds. It is zero with PreVote.
+    /// The most time that elections without a winner may add to the limit, in milliseconds. It is zero with
+    /// PreVote.
     #[serde(default)]
     pub failed_elections_ms: u64,
     /// The time within which a request must be answered to count as served promptly, in milliseconds.

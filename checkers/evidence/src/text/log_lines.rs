@@ -32,8 +32,10 @@ pub fn is_error(line: &str) -> bool {
 /// ```
 /// use evidence::text::log_lines::is_logged_error;
 ///
-/// assert!(is_logged_error("[ERROR] no info about n2") && is_logged_error("failed to load the cluster info"));
-/// for line in ["12:00 [INFO] failover done", r#"{"msg":"no error","level":"info"}"#, "I1228 failover", "12:00 I | raft: failed"] {
+/// assert!(is_logged_error("[ERROR] no info about n2"));
+/// assert!(is_logged_error("failed to load the cluster info"));
+/// let json = r#"{"msg":"no error","level":"info"}"#;
+/// for line in ["12:00 [INFO] failover done", json, "I1228 failover", "12:00 I | raft: failed"] {
 ///     assert!(!is_logged_error(line), "{line}");
 /// }
 /// ```

@@ -15,7 +15,8 @@ const STRETCH_LINES: usize = 24;
 /// At least this many of them precede the onset, because the cause of a failure does.
 const LEAD_LINES: usize = 10;
 
-/// Returns the lines around the `onset` of a violation, as far as possible up to the time when it was `proven`.
+/// Returns the lines around the `onset` of a violation, as far as possible up to the time when it was
+/// `proven`.
 pub(super) fn around(lines: &[Line], faults: &[TimedFault], onset: Time, proven: Time) -> Vec<StoryLine> {
     let stretch = stretch(lines, onset, proven);
     let earlier = &lines[..stretch.start];

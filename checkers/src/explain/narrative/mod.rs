@@ -173,8 +173,8 @@ pub fn all(
     lines
 }
 
-/// Returns [`all`] lines of a short run. Of a long one, returns those around the `shown` symptom, or without a
-/// violation only their number.
+/// Returns [`all`] lines of a short run. Of a long one, returns those around the `shown` symptom, or without
+/// a violation only their number.
 pub fn story(
     evidence: &Evidence,
     wordings: Wordings,

@@ -208,7 +208,8 @@ impl<'a> Nodes<'a> {
         last_transfer == Some(TransferProgress::Sent) || self.faults.iter().any(is_asked)
     }
 
-    /// Counts the campaigns that a node lost, at the time of the last. Even one matters, as it raises the term.
+    /// Counts the campaigns that a node lost, at the time of the last. Even one matters, as it raises the
+    /// term.
     fn lost_campaigns(&self, node: NodeId, from: Time, until: Time) -> Vec<Line> {
         let has_won = |term| self.leaders.iter().any(|leader| leader.node == node && leader.term == term);
         let mut lost = self.campaigns(node, from, until);

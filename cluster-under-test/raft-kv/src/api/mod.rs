@@ -3,12 +3,12 @@
 //!
 //! | path | reply |
 //! |---|---|
-//! | `POST /v3/kv/range` | keys and values; linearizable. With `serializable`: this node's state, which may be old |
+//! | `POST /v3/kv/range` | keys and values; linearizable. With `serializable`: this node's own state |
 //! | `POST /v3/kv/put`, `/v3/kv/deleterange`, `/v3/kv/txn` | sent after this node has applied the entry |
 //! | `POST /v3/maintenance/status` | leader, term, indexes, members, and what etcd reports as `hashkv` |
-//! | `POST /v3/cluster/member/{add,promote,remove}` | sent after this node has applied the new configuration |
+//! | `POST /v3/cluster/member/{add,promote,remove}` | sent after this node has applied the change |
 //! | `POST /v3/cluster/member/list` | the configuration that this node uses |
-//! | `POST /v3/maintenance/transfer-leadership` | sent when `targetID` is the leader; followers reject the request |
+//! | `POST /v3/maintenance/transfer-leadership` | sent when `targetID` leads; followers reject the request |
 //! | `GET /health` | 200 if the node knows a leader, otherwise 503 |
 //!
 //! Each error reply has a field `effect`. The value `"none"` means that the request had no effect and never

@@ -2,7 +2,7 @@
 //! with the highest number is the leader.
 //!
 //! ```text
-//! a node receives no reply from its coordinator ─▶ is a node with a higher number running? ── yes ─▶ wait for it
+//! a node receives no reply from its coordinator ─▶ is a node with a higher number running? ── yes ─▶ wait
 //!                                                                  │ no
 //!                                                                  ▼
 //!                              halt all nodes with a lower number; those that reply form the new group

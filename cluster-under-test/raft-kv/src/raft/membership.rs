@@ -9,7 +9,7 @@
 //!
 //! ```text
 //!   add (learner)          promote                     remove
-//!   ─────────────▶ learner ───────▶ voter ──────────▶ removed: a leader steps down when its removal is committed
+//!   ─────────────▶ learner ───────▶ voter ──────────▶ removed: a leader steps down when this is committed
 //!                  receives         has caught up
 //!                  entries, has     before (§4.2.1)
 //!                  no vote

@@ -8,7 +8,7 @@
 //!
 //! ```text
 //! DIR/LOCK                                   locked while a node uses this directory
-//! DIR/wal-<sequence>.log                     segments with consecutive sequence numbers (16 hexadecimal digits)
+//! DIR/wal-<sequence>.log                     segments with consecutive numbers (16 hexadecimal digits)
 //! DIR/snap-<index>-<term>.snap               the latest snapshot (16 digits each)
 //! DIR/snap-<index>-<term>.tmp                an incomplete snapshot after a crash; removed at the next start
 //! ```

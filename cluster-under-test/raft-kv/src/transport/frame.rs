@@ -5,7 +5,9 @@
 //! [`Envelope`]s.
 //!
 //! ```text
-//! frame   0  u32 length of the body, little-endian      4  u32 CRC-32 of the body      8  u32 CRC-32 of bytes 0 to 7
+//! frame   0  u32 length of the body, little-endian
+//!         4  u32 CRC-32 of the body
+//!         8  u32 CRC-32 of bytes 0 to 7
 //!        12  the body: postcard of a Hello (the first) or an Envelope
 //! ```
 //!

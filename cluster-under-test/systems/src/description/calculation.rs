@@ -4,7 +4,8 @@
 //! ```text
 //! condition = all {"or" all}             sum     = product {("+" | "-") product}
 //! all       = test {"and" test}          product = operand {("*" | "/" | "%") operand}
-//! test      = ["not"] sum [COMPARE sum]  operand = "(" sum ")" | "-" operand | NAME | NUMBER | VERSION | 'TEXT'
+//! test      = ["not"] sum [COMPARE sum]  operand = "(" sum ")" | "-" operand
+//!                                                | NAME | NUMBER | VERSION | 'TEXT'
 //! ```
 //!
 //! A text is evaluated while it is parsed. General expression languages do not fit: they read `3.10` as less

@@ -70,8 +70,8 @@ impl DescriptionFile {
         work_tree(&directory).or(directory.ancestors().nth(levels)).map(Path::to_owned)
     }
 
-    /// Whether a program is all the code that it runs, as far as the harness can tell: it is compiled, and it is
-    /// in the checkout. One elsewhere may be an interpreter.
+    /// Whether a program is all the code that it runs, as far as the harness can tell: it is compiled, and it
+    /// is in the checkout. One elsewhere may be an interpreter.
     pub(super) fn is_self_contained(&self, program: &Path) -> bool {
         let checkout = self.checkout().and_then(|checkout| checkout.canonicalize().ok());
         let real = program.canonicalize().ok();

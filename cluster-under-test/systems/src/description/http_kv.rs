@@ -5,7 +5,7 @@
 //! | operation | response | completion |
 //! |---|---|---|
 //! | any | matches `not_leader` at every node | `fail` |
-//! | read | a success that matches `absent`, but has a `value` above 0 | `fail`: it is ambiguous, so the run is unknown |
+//! | read | a success with both `absent` and a `value` above 0 | `fail`: ambiguous, so the run is unknown |
 //! | read | matches `absent` | `ok`: the key does not exist |
 //! | read | matches `value` | `ok`: the first group is the value |
 //! | read | anything else, or none | `fail`: a read has no effect |

@@ -29,7 +29,8 @@ macro_rules! table {
         #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
         #[serde(default, deny_unknown_fields, expecting = "the table [leader]")]
         pub struct LeaderTable {
-            /// The output stream with the log. By default both, unless `node.logs` names files and there is no library.
+            /// The output stream with the log. By default both, unless `node.logs` names files and there is
+            /// no library.
             pub(crate) log: Option<OutputStream>,
             /// The command or request whose output the patterns are applied to, instead of a log; see
             /// [`Observable::StepDown`].

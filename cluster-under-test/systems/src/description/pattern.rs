@@ -3,7 +3,7 @@
 //! ```toml
 //! value = '^200 (\d+)'                                  # a regular expression
 //! value = "/data/value"                                 # a JSON pointer (RFC 6901)
-//! leader = { "/msg" = "^won", "/term" = '(?<term>\d+)' }  # regular expressions for fields, which must all match
+//! leader = { "/msg" = "^won", "/term" = '(?<term>\d+)' }  # patterns for fields, which must all match
 //! absent = ["^404 ", { "/value" = "^null$" }]           # alternatives
 //! ```
 

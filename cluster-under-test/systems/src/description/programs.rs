@@ -376,7 +376,8 @@ impl Placeholders<'_> {
         let path = self.program(field, arguments).map_err(|error| io::Error::other(error.message))?;
         let mut command = self.with_environment(seen_by_nodes(&path));
         // etcd logs its arguments, so the length of the cache's path would move its garbage collections. The
-        // directory of a download comes first in `PATH`, so its program can be started by name, as by a shell.
+        // directory of a download comes first in `PATH`, so its program can be started by name, as by a
+        // shell.
         let is_downloaded = self.node.program.as_ref().is_some_and(|program| {
             program.package.is_some() && seen_by_nodes(&program.path) == seen_by_nodes(&path)
         });

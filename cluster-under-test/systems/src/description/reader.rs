@@ -56,7 +56,8 @@ impl DescriptionFile {
         let logs = match main.log {
             _ if main.status.is_some() => vec![status_log(node)],
             Some(OutputStream::Stderr) => vec![node.stderr()],
-            // The lines of these files count as standard error, and a logger often repeats them on the console.
+            // The lines of these files count as standard error, and a logger often repeats them on the
+            // console.
             None if self.description.node.logs.is_some() => vec![node.stderr()],
             Some(OutputStream::Stdout) => vec![node.stdout()],
             Some(OutputStream::Both) | None => vec![node.stderr(), node.stdout()],

@@ -82,8 +82,8 @@ impl Download<'_> {
         create_directory(&module)?;
         self.run(go().args(["mod", "init", "harness"]))?;
         self.run(go().args(["get", package]))?;
-        // Without `-trimpath`, the program would contain the home directory, and not repeat the stepped runs of
-        // another user.
+        // Without `-trimpath`, the program would contain the home directory, and not repeat the stepped runs
+        // of another user.
         self.run(
             go().args(["build", "-v", "-buildvcs=false", "-trimpath", "-o"])
                 .arg(&program)

@@ -6,7 +6,7 @@
 //! process to inject its faults. So only the file system is left to do:
 //!
 //! ```text
-//! archive or layout ──manifest, layers──▶ cache ──Container::mount──▶ an overlay per node ──enter──▶ the program
+//! archive or layout ──manifest, layers──▶ cache ──Container::mount──▶ an overlay per node ──enter──▶ program
 //!                      once per image             once per run                              for each command
 //! ```
 //!

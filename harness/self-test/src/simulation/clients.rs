@@ -1,7 +1,7 @@
 //! The clients of a simulation. They use the client code of real runs and the API code of the node, and they
 //! keep the pace of the clients in [`harness::run`]. Requests and responses are JSON values, without
-//! HTTP. The extra requests that a real run sends at each election are left out, so the simulation misses more
-//! stale reads.
+//! HTTP. The extra requests that a real run sends at each election are left out, so the simulation misses
+//! more stale reads.
 
 use std::pin::Pin;
 use std::sync::Arc;

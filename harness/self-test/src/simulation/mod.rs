@@ -1,8 +1,8 @@
 //! Runs a plan on a simulated raft-kv cluster, in virtual time. The same plan always gives the same run.
 //!
 //! ```text
-//! the code of real runs   nemesis schedule ─ workload ─ client ─ API ─ node ─ protocol ─ storage ─ framing ─ checkers
-//! simulated               faults             time       HTTP           main loop, clocks  disk      TCP
+//! real code   nemesis schedule ─ workload ─ client ─ API ─ node ─ protocol ─ storage ─ framing ─ checkers
+//! simulated   faults             time       HTTP           main loop, clocks  disk      TCP
 //! ```
 //!
 //! A run has the stages of a real run, and takes milliseconds. It uses one thread.

@@ -155,7 +155,8 @@ impl SimNetwork {
         Some(index(from) * self.nodes + index(to))
     }
 
-    /// Leaves the deliveries on these links to step commands. Returns the messages that have waited on others.
+    /// Leaves the deliveries on these links to step commands. Returns the messages that have waited on
+    /// others.
     pub(super) fn set_scripted(&mut self, links: &BTreeSet<Link>) -> Vec<Envelope> {
         let scripted = Vec::from_iter(links.iter().filter_map(|&link| self.number(link)));
         let mut released = Vec::new();
@@ -240,7 +241,8 @@ impl SimNetwork {
         self.transmit(number, agenda);
     }
 
-    /// Passes the messages in a frame that has arrived to `receive`, unless they must wait for a step command.
+    /// Passes the messages in a frame that has arrived to `receive`, unless they must wait for a step
+    /// command.
     pub(super) fn deliver(&mut self, number: u32, now: Time, mut receive: impl FnMut(Envelope)) {
         let frame = &self.frames[number as usize];
         let link = &mut self.links[frame.link];

@@ -1,5 +1,5 @@
-//! Lets the step commands of a script, such as `elect`, control a simulated cluster. A message takes the place
-//! of a TCP segment.
+//! Lets the step commands of a script, such as `elect`, control a simulated cluster. A message takes the
+//! place of a TCP segment.
 
 use std::time::Duration;
 

@@ -235,8 +235,8 @@ impl<'a> RunPage<'a> {
         }
     }
 
-    /// A page may be read on another machine. The name of a failure works there too; a path is relative to the
-    /// checkout, and the script corrects it if the page has moved.
+    /// A page may be read on another machine. The name of a failure works there too; a path is relative to
+    /// the checkout, and the script corrects it if the page has moved.
     fn commands(&self, verdict: Verdict) -> Markup {
         let commands: &[_] = match verdict {
             Verdict::Invalid if self.record.plan.is_none() => &["explain"],

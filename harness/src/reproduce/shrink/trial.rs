@@ -181,7 +181,8 @@ impl Round<'_> {
         let sought = self.task.failure;
         let ran = match ran {
             Ok(Some(ran)) if !ran.is_cut_short => ran,
-            // A run that was cut short is never a hit, because a hit must be a record that a replay can repeat.
+            // A run that was cut short is never a hit, because a hit must be a record that a replay can
+            // repeat.
             Ok(cut_short) => {
                 if time > self.run_time_max {
                     trial.attempts = trial.goal.tries;

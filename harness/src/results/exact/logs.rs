@@ -1,7 +1,7 @@
 //! Compares what the nodes of two stepped runs have written to standard output and standard error.
 //!
-//! The hashes in the steps decide, because they have times, and a valid run deletes its long logs. The log files
-//! only provide the line to quote.
+//! The hashes in the steps decide, because they have times, and a valid run deletes its long logs. The log
+//! files only provide the line to quote.
 
 use std::io::{BufRead, BufReader};
 use std::path::{Path, PathBuf};

@@ -160,8 +160,8 @@ impl Exactness {
         Ok(exactness)
     }
 
-    /// Keeps the earliest divergence. Within a millisecond, that is the first one noted: a step is the cause of
-    /// the others.
+    /// Keeps the earliest divergence. Within a millisecond, that is the first one noted: a step is the cause
+    /// of the others.
     fn note(&mut self, found: Option<Divergence>) {
         self.divergence =
             self.divergence.take().into_iter().chain(found).min_by_key(|divergence| divergence.time);
@@ -169,8 +169,9 @@ impl Exactness {
 }
 
 impl Ends {
-    /// Takes the times at which the runs were stopped. The earlier one counts to its last event, which is often
-    /// the violation. Nanoseconds cannot be compared between runs, so the other counts to the millisecond before.
+    /// Takes the times at which the runs were stopped. The earlier one counts to its last event, which is
+    /// often the violation. Nanoseconds cannot be compared between runs, so the other counts to the
+    /// millisecond before.
     fn new(recorded: Option<Time>, replayed: Option<Time>) -> Self {
         let recorded = recorded.unwrap_or(Time::MAX);
         let replayed = replayed.unwrap_or(Time::MAX);

@@ -6,7 +6,7 @@
 //!
 //! | part | owns |
 //! |---|---|
-//! | `NodeDisks`, `NodeLinks`, `NodeClocks` | the faulty disks, the host names, the clocks and their tracers |
+//! | `NodeDisks`, `NodeLinks`, `NodeClocks` | faulty disks, host names, clocks and their tracers |
 //! | `NodeSpecs` | what never changes: the IDs, jobs and files of the nodes |
 //! | `NextStarts`, `Removals` | which nodes were wiped, have changed their version, or were removed |
 //! | `Hosts`, `Launcher` | the host of each node, and how a process starts on it |
@@ -25,8 +25,8 @@
 //! Locks are taken in this order: the process table of `Nodes`, and then either `Hosts` or one node of
 //! `ErrorLogs`. The parts hold their other locks only to read or change a value.
 //!
-//! The harness kills and reaps the nodes on every exit path. If the harness itself is killed, the sandbox ends
-//! them.
+//! The harness kills and reaps the nodes on every exit path. If the harness itself is killed, the sandbox
+//! ends them.
 
 use std::net::{SocketAddr, TcpListener};
 use std::sync::Arc;

@@ -259,7 +259,8 @@ impl ClientProcess {
             let completion = self.client.invoke(op).await;
             let other = self.client.last_node().filter(|&node| node != self.node);
             let node = other.unwrap_or(self.node);
-            // A line gets its time when it is read. What the node has logged in this step has led to its reply.
+            // A line gets its time when it is read. What the node has logged in this step has led to its
+            // reply.
             if sandbox::time::stepper::is_on() {
                 cluster.observer.refresh(node);
             }

@@ -18,8 +18,8 @@ use crate::plan::RandomStream;
 use crate::run::step_controller::StepController;
 use crate::workload::{ClientSlot, has_written};
 
-/// The number of clients that share the keys of a read-back. A slow store answers each read only with its next
-/// heartbeat.
+/// The number of clients that share the keys of a read-back. A slow store answers each read only with its
+/// next heartbeat.
 const READERS: usize = 16;
 /// The same if each client is a program that must be started.
 const PROGRAM_READERS: usize = 2;

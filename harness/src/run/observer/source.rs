@@ -244,7 +244,8 @@ mod tests {
         let mut translation = Translation::new(NodeId(2), Box::new(LeaderTerms), trace).expect("a trace");
         let before_ns = monotonic_ns();
         let wall = SystemTime::now().duration_since(UNIX_EPOCH).expect("past 1970");
-        // The conversion reads two clocks, and is late by any delay between them. So this interval has no end.
+        // The conversion reads two clocks, and is late by any delay between them. So this interval has no
+        // end.
         let at_ns = translation.stamp(u64::try_from(wall.as_nanos()).ok(), u64::MAX);
         assert!((before_ns..=monotonic_ns()).contains(&at_ns), "{at_ns} after {before_ns}");
     }

@@ -8,7 +8,7 @@
 //!                                        and names as of the last sync of anything (ext4)
 //!
 //! write, resize, create, rename, unlink       change the volatile version
-//! sync of a file                              its dirty pages and size become durable, and in ext4 mode all names
+//! sync of a file                              its pages and size become durable, and in ext4 mode all names
 //! sync of a directory                         its names become durable
 //! power loss                                  the durable version replaces the volatile one
 //! ```

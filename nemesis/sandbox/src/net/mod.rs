@@ -5,7 +5,7 @@
 //! └─ pid 1           reaps processes; when it ends, the kernel kills all processes below
 //!    └─ harness      the process in which [`enter`] returns; address 10.77.0.254
 //!       ├─ n1        own network namespace, tun0 10.77.0.1 ─┐
-//!       └─ n2        own network namespace, tun0 10.77.0.2 ─┴─ the switch: one thread, a rule for each direction
+//!       └─ n2        own network namespace, tun0 10.77.0.2 ─┴─ the switch: one thread, a rule per direction
 //! ```
 //! Nodes are unmodified programs that use the TCP implementation of the kernel. The network does not require
 //! `ip`, `tc` or a firewall. When the process that created the network ends, the kernel removes the whole

@@ -16,7 +16,7 @@
 //!
 //! ```text
 //! NodeClock ──writes──▶ control page ◀──reads── hook in each process: the time that it reads
-//!                            ▲─────────reads── tracer thread of harness: the end of its waits (only with Level::Waits)
+//!                            ▲─────────reads── tracer thread: the end of its waits (only with Level::Waits)
 //! ```
 //! **Reads.** Programs read the time through functions of the vDSO, a small library that the kernel maps into
 //! every process. When the harness starts a program, ptrace stops the program before its first instruction.
@@ -57,7 +57,7 @@
 //! | to understand | read |
 //! |---|---|
 //! | what a fault does to a clock | `skew/mod.rs`, then `skew/page.rs` and `mapping.rs` |
-//! | how a process gets the hook | `skew/launch.rs`, then `inject.rs` (with `vdso.rs`, `tracee.rs`) and `hook.rs` |
+//! | how a process gets the hook | `skew/launch.rs`, then `inject.rs`, `vdso.rs`, `tracee.rs`, `hook.rs` |
 //! | how timeouts are adjusted | `skew/tracer.rs`, then `filter.rs` and `waits.rs` |
 //! | how a stepped run controls all clocks | `stepper/mod.rs`, then `event_loop.rs` |
 //! | how it is verified | `probe.rs`; for real programs `nemesis/tests/sandbox/clock/` |

@@ -11,7 +11,7 @@
 //! ```text
 //! ping                 → done
 //! realtime, monotonic  → NS      the reading of that clock
-//! wait NS              → done    after this time: half of it in a sleep, half in a futex wait with a deadline
+//! wait NS              → done    after this time: half in a sleep, half in a futex wait with a deadline
 //! ```
 
 use std::io::{self, BufRead, BufReader, Write};

@@ -80,7 +80,7 @@ pub(crate) const PARTITION_DEAF: Fault = Fault {
 /// window contains ⌊n/2⌋ + 1 adjacent nodes, including the node itself:
 ///
 /// ```text
-/// n = 5, window 3: the node and one neighbor on each side.       n = 3, window 2: the node and its predecessor.
+/// n = 5, window 3: the node and one neighbor on each side.       n = 3, window 2: it and its predecessor.
 ///
 ///       a ── b                                                        a ──▶ b
 ///      ╱      ╲        a and c, b and d, … are cut                    ▲     │

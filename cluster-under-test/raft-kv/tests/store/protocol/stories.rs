@@ -5,18 +5,19 @@
 //! commands without a node affect all nodes):
 //!
 //! ```text
-//! cluster nodes=3 [spares=N] [lease=on] [pre-vote=on] [check-quorum=on] [bug=NAME] [append-max=N] [pipeline=N] [chunk=N] [kept=N]
+//! cluster nodes=3 [spares=N] [lease=on] [pre-vote=on] [check-quorum=on] [bug=NAME]
+//!         [append-max=N] [pipeline=N] [chunk=N] [kept=N]
 //! campaign n1           time passes on n1 until it starts a campaign
-//! tick [n1 …] [N]       N ticks pass; a heartbeat is sent every 2 ticks, an election timeout is 10 to 19 ticks
+//! tick [n1 …] [N]       N ticks pass; a heartbeat takes 2 ticks, an election timeout is 10 to 19 ticks
 //! deliver [to=n1] [from=n2] [kind=Vote]   delivers these messages in flight; replies stay in flight
-//! lose | repeat         loses these messages, or delivers them both now and at `late` (arguments as for `deliver`)
+//! lose | repeat         loses these messages, or delivers them both now and at `late` (see `deliver`)
 //! late                  delivers the repeated messages for the second time
 //! settle                delivers all messages and their replies until none is in flight
 //! elect n1              runs `campaign n1` and `settle`, and lets n1 send one heartbeat
-//! isolate n1 … | cut n1 n2 | heal         cuts all links of n1, cuts the link from n1 to n2, restores all links
+//! isolate n1 … | cut n1 n2 | heal         cuts all links of n1, cuts that from n1 to n2, restores all links
 //! slow-disk n1 | persist n1 [N]           writes of n1 wait; makes N of them (or all) durable
 //! propose n1 x … | read n1 r              a client of n1 proposes commands or reads the state
-//! change n1 add|add-learner|promote|remove n4 | transfer n1 n2    membership changes and leadership transfers
+//! change n1 add|add-learner|promote|remove n4 | transfer n1 n2    changes the members, or the leader
 //! snapshot n1 | crash n1 | restart n1 | state | compare
 //! ```
 

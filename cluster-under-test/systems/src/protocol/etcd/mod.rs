@@ -9,7 +9,7 @@
 //! | no connection, or the request was not written | `fail`: nothing was sent |
 //! | 200 | `ok` |
 //! | 200, but the condition of a transaction was false | `fail`: nothing was written |
-//! | 400, 404, 405, 413, an error with `"effect":"none"`, or an error from a learner | `fail`: nothing was executed |
+//! | 400, 404, 405, 413, `"effect":"none"`, or an error from a learner | `fail`: nothing was executed |
 //! | any other result of a read | `fail`: a read has no effect |
 //! | any other result of an update | `info` |
 //!
@@ -17,11 +17,11 @@
 //!
 //! | object | key and value | update |
 //! |---|---|---|
-//! | register | a decimal number | put; a compare-and-set is a transaction that also returns the current value |
-//! | list, queue | decimal numbers, separated by commas | read, then a transaction if the revision has not changed |
+//! | register | a decimal number | put; a compare-and-set is a transaction that also returns the value |
+//! | list, queue | numbers, separated by commas | read, then a transaction if the revision is the same |
 //! | counter | a decimal number | as for lists |
 //! | set | one key per element, under the key of the set | put |
-//! | lock | the token of its owner, while it is held | a transaction: acquiring requires that the key does not exist, and releasing that it contains the token |
+//! | lock | its owner's token | a transaction; acquiring requires no such key, and releasing the token |
 //!
 //! For locks with leases, see [`lease`]. For lists and counters whose updates have no condition, see
 //! [`unguarded`]. For watches, see [`watch`].

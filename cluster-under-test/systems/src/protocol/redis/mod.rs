@@ -8,12 +8,12 @@
 //!
 //! | result | completion |
 //! |---|---|
-//! | the master is unknown or unreachable, or the command was not written completely | `fail`: nothing was executed |
+//! | no master is known or reachable, or the command was sent in part | `fail`: nothing was executed |
 //! | a reply | `ok` |
-//! | an error with which a server rejects a command without executing it (`READONLY`, `LOADING`, …) | `fail` |
+//! | an error that rejects a command without executing it (`READONLY`, `LOADING`, …) | `fail` |
 //! | any other result of a read | `fail`: a read has no effect |
 //! | any other result of an update | `info` |
-//! | with `wait_replicas`, fewer replicas than requested acknowledge the update in time | `info`: the master has applied it |
+//! | fewer than `wait_replicas` replicas acknowledge the update in time | `info`: the master has applied it |
 //!
 //! The client reads and updates the objects of a workload with these commands:
 //!

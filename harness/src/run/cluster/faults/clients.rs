@@ -1,4 +1,5 @@
-//! What the nemesis asks of the clients: extra requests, and pauses, which simulate a long garbage collection.
+//! What the nemesis asks of the clients: extra requests, and pauses, which simulate a long garbage
+//! collection.
 //!
 //! All clients are tasks of the harness process, so a signal cannot stop only the clients of one node.
 //! Instead, the future of a client is not polled while the clients of its node are paused. Responses that

@@ -20,7 +20,8 @@ struct Requested {
 }
 
 impl Removals {
-    /// Notes the request to remove a node. Unless it `rejoins_empty`, it keeps running, and needs no new start.
+    /// Notes the request to remove a node. Unless it `rejoins_empty`, it keeps running, and needs no new
+    /// start.
     pub(crate) fn note_removal(&self, node: NodeId, rejoins_empty: bool) {
         let mut requested = self.0.lock();
         requested.added.remove(&node);

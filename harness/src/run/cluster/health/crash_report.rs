@@ -37,7 +37,8 @@ struct ReportForm {
     /// Matches the first line.
     start: &'static str,
     message: &'static str,
-    /// Matches each frame. Empty if the message contains the place. The group `line` is shown after the others.
+    /// Matches each frame. Empty if the message contains the place. The group `line` is shown after the
+    /// others.
     frame: &'static str,
     stack: StackKind,
 }
@@ -152,7 +153,8 @@ const FORMS: &[ReportForm] = &[
         frame: PYTHON_FRAME,
         stack: StackKind::Python,
     },
-    // Node.js 17 and later. It prints the place, that line of the source, a caret, the exception and its stack.
+    // Node.js 17 and later. It prints the place, that line of the source, a caret, the exception and its
+    // stack.
     ReportForm {
         severity: Severity::Traceback,
         start: r"^Node\.js v\d+\.\d+\.\d+$",

@@ -7,7 +7,7 @@
 //! still up:
 //!
 //! ```text
-//! status 0, and other processes still run    the node runs in the background and is up until its last process ends
+//! status 0, and other processes still run    the node is up, in the background, until its last process ends
 //! otherwise                                  the node is down, and its remaining processes are killed
 //! ```
 //!

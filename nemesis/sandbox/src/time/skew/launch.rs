@@ -2,8 +2,9 @@
 //! continued.
 //!
 //! ```text
-//! fork ─ inherit the page's descriptor ─ PTRACE_TRACEME ─ [filter] ─ exec ⏸ hook ┬─ detach                       Reads
-//!                                                                                └─ detach stopped, seize, trace Waits
+//! fork ─ inherit the page's descriptor ─ PTRACE_TRACEME ─ [filter] ─ exec ⏸ hook, and then
+//!     for Reads: detach
+//!     for Waits: detach stopped, seize, trace
 //! ```
 //! With PTRACE_TRACEME, the thread that started the process becomes the tracer of the process. So a single
 //! thread starts, hooks and continues the process. The new process must not stop itself before exec. Until

@@ -5,11 +5,11 @@
 //!    0  seq: u64     sequence lock; odd during a write
 //!    8  mask: u32    one bit per clock id: whether the clock is skewed
 //!   16  last_stamp: i64   in a stepped run, the next timestamp for histories and traces
-//!   24  steps: u64   in a stepped run, the ticks so far (upper half), and the readings since the last one (lower half)
+//!   24  steps: u64   in a stepped run, the ticks (upper half), and the readings since the last (lower half)
 //!   32  busy: u64    in a stepped run, the CPU time of the node since it was last idle
 //!   40  alarm: i64   in a stepped run, the tick at which the step controller wants to wake
 //!   48  runs: u64    in a stepped run, a number that rises whenever the node has run
-//!   64  16 entries of 32 bytes, one per clock id: base_real, base_fake, rate (32.32), origin of the stepped time
+//!   64  16 entries of 32 bytes, one per clock id: base_real, base_fake, rate (32.32), origin of stepped time
 //! ```
 //! The hook reads the real time *between* its two checks of the sequence number. A writer reads the real time
 //! after it has made the sequence number odd. So the hook never converts a real time after a change with the

@@ -10,8 +10,8 @@
 //! spawn ─ exec ─ hook ─ detach stopped ─ seize ─ continue ─┬─ start of a wait → replace its timeout
 //!                                                          ├─ end of a wait   → restore its arguments
 //!                                                          ├─ exec            → hook again
-//!                                                          ├─ SIGSTOP         → keep the process stopped until SIGCONT
-//!                                                          └─ clock change    → interrupt and restart all waits
+//!                                                          ├─ SIGSTOP         → stay stopped until SIGCONT
+//!                                                          └─ clock change    → restart all waits
 //! ```
 //! A traced process reacts normally to SIGSTOP and SIGCONT only if it is traced with PTRACE_SEIZE. If the
 //! tracer thread ends, the kernel kills the traced processes.

@@ -1,8 +1,8 @@
-//! Handles the stops whose results must follow from the seed: random bytes, timestamps, the cycle counter, ports
-//! and the times of files. It also has the breakpoints of `pause-thread`.
+//! Handles the stops whose results must follow from the seed: random bytes, timestamps, the cycle counter,
+//! ports and the times of files. It also has the breakpoints of `pause-thread`.
 //!
-//! Waits, timers and signals are handled as under a clock fault, by the [`Tracer`] of the thread's machine. See
-//! "Stopped states" in ptrace(2) for the kinds of stops.
+//! Waits, timers and signals are handled as under a clock fault, by the [`Tracer`] of the thread's machine.
+//! See "Stopped states" in ptrace(2) for the kinds of stops.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -160,8 +160,8 @@ impl SystemCalls {
                 Some(request) => return Ok(FollowUp::Serve(request)),
                 None => None,
             },
-            // Programs normally read clocks through the vDSO. A direct call for MONOTONIC is how a node gets an
-            // unskewed timestamp for its trace, so it gets the clock of the history.
+            // Programs normally read clocks through the vDSO. A direct call for MONOTONIC is how a node gets
+            // an unskewed timestamp for its trace, so it gets the clock of the history.
             (libc::SYS_clock_gettime, [_clock, address, ..]) => {
                 let now_ns = tracers[HARNESS].page.stamp_ns();
                 tracee.write(address, &timespec(now_ns)).ok().and(Some(0))
@@ -240,8 +240,9 @@ impl SystemCalls {
         process.is_program = true;
         process.has_executed = true;
         self.handlers.forget(stop.process);
-        // The kernel gives each program 16 random bytes, which must come from the seed too: see getauxval(3). If
-        // the stack cannot be accessed, the installation of the clock hook fails as well, and reports that.
+        // The kernel gives each program 16 random bytes, which must come from the seed too: see getauxval(3).
+        // If the stack cannot be accessed, the installation of the clock hook fails as well, and reports
+        // that.
         let tracee = Tracee(stop.thread);
         if let Ok((_, address)) = find_auxiliary(tracee, libc::AT_RANDOM) {
             let _ = write_random(&mut self.machines[stop.machine].rng, tracee, address, 16);

@@ -22,8 +22,8 @@
 //! CPU time. So the stepper counts readings and yields instead, and ends the fixed order before it lets CPU
 //! time force a tick.
 //!
-//! This file has the loop, the requests of the run, and the user's signals. Three parts make the decisions, and
-//! each owns its state:
+//! This file has the loop, the requests of the run, and the user's signals. Three parts make the decisions,
+//! and each owns its state:
 //!
 //! | part | decides |
 //! |---|---|

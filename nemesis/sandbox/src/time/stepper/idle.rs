@@ -5,8 +5,8 @@
 //! costs only real time. A wrong "blocked" lets stepped time pass while a node still has work.
 //!
 //! In the [fixed order](super::order), the stepper gets the CPU only after every runnable thread has had it.
-//! So the suspects are the few threads that [have run](super::context_switches). One of them may be waiting for the
-//! host's disk, which needs no stepped time.
+//! So the suspects are the few threads that [have run](super::context_switches). One of them may be waiting
+//! for the host's disk, which needs no stepped time.
 //!
 //! Otherwise a runnable thread may not have run yet, and the stepper must [scan](ThreadTable::scan) them all.
 //! A scan is not atomic: a thread that was seen blocked could be woken by one that is examined later, and

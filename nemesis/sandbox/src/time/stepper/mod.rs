@@ -6,7 +6,7 @@
 //! Stepping gives unmodified programs a virtual time from the outside:
 //!
 //! ```text
-//! stepper ──traces──▶ the harness: clients, nemesis, switch, disks ──starts──▶ nodes, client programs, commands
+//! stepper ──traces──▶ the harness: clients, nemesis, switch, disks ──starts──▶ nodes and other programs
 //!    └── waits until all their threads are blocked, and then ends the one wait that is due first
 //! ```
 //!
@@ -29,7 +29,7 @@
 //! | source of differences | remedy |
 //! |---|---|
 //! | clocks and timeouts | `timers.rs` |
-//! | the order of threads | `order.rs` fixes it, and `scheduler.rs` draws among those that wait for the stepper |
+//! | the order of threads | `order.rs` fixes it; `scheduler.rs` draws among those that the stepper holds |
 //! | random bytes | `calls.rs` answers getrandom(2), and each node has its own `/dev/urandom` |
 //! | the CPU's cycle counter | `cycles.rs` |
 //! | the times of files | `file_times.rs` |
@@ -39,8 +39,8 @@
 //! Where the machine refuses one of these, the run is still stepped correctly, and [`end_fixed_order`] says
 //! why it is not exact.
 //!
-//! This file is the interface for the harness, `request.rs` carries its calls to `event_loop.rs`, and `idle.rs`
-//! detects idleness. With `RUST_LOG=debug`, the stepper prints its rare decisions to stderr; with
+//! This file is the interface for the harness, `request.rs` carries its calls to `event_loop.rs`, and
+//! `idle.rs` detects idleness. With `RUST_LOG=debug`, the stepper prints its rare decisions to stderr; with
 //! `RUST_LOG=trace`, also each timer and each jump.
 
 mod breakpoints;

@@ -8,7 +8,7 @@
 //! ```text
 //! priority 3   the watchdog   ends the fixed order if the run does not give up the CPU
 //!          2   the run        nodes, clients, nemesis and disks
-//!          1   the network    its switch wakes when TCP retransmits in real time, so it must overtake no thread
+//!          1   the network    its switch wakes when TCP retransmits in real time, so it must not overtake
 //!   ordinary   the stepper    continues one stopped thread whenever all others are blocked
 //! ```
 //!

@@ -1,12 +1,12 @@
 //! Decides which stopped thread continues next, and how long the run waits for a busy machine.
 //!
-//! A traced thread *stops* at each system call that the stepper must see, and at each signal. Between two stops,
-//! the kernel runs it, in the [fixed order](super::order). When all threads are blocked or stopped, the stepper
-//! continues exactly one:
+//! A traced thread *stops* at each system call that the stepper must see, and at each signal. Between two
+//! stops, the kernel runs it, in the [fixed order](super::order). When all threads are blocked or stopped,
+//! the stepper continues exactly one:
 //!
 //! 1. If a thread runs [alone](super::alone), only that one.
-//! 2. Otherwise the oldest stop chooses the machine. Stops that arrive together are ordered by the age of their
-//!    threads.
+//! 2. Otherwise the oldest stop chooses the machine. Stops that arrive together are ordered by the age of
+//!    their threads.
 //! 3. In the harness, that thread continues. In a node, the seed draws one of its stopped threads.
 //!
 //! Without the fixed order, the stepper does not wait for the other threads before it continues one.

@@ -1,7 +1,7 @@
 //! Keeps the stepped time, and decides which timer fires next.
 //!
-//! The [`Tracer`] of each machine has recorded the deadlines of its waits and timerfds. The earliest of all fires
-//! first, and [`PendingTimer`] says how ties are broken.
+//! The [`Tracer`] of each machine has recorded the deadlines of its waits and timerfds. The earliest of all
+//! fires first, and [`PendingTimer`] says how ties are broken.
 //!
 //! Three kinds of time occur here: *real* time, the *stepped* time that all machines share, and the *fake*
 //! time that a node reads, which is the stepped time after the skew of clock faults.
@@ -157,7 +157,8 @@ impl SteppedTimers {
 
 /// The timers.
 impl SteppedTimers {
-    /// Draws the rank of a thread that may be about to wait. Those of the harness keep the order of their starts.
+    /// Draws the rank of a thread that may be about to wait. Those of the harness keep the order of their
+    /// starts.
     pub(super) fn draw_rank(&self, thread: Pid, table: &mut ThreadTable) {
         if table.machine_of(thread) != HARNESS
             && let Some(known) = table.threads.get_mut(&thread)
