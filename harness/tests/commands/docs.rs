@@ -2,7 +2,7 @@
 //! `released/etcd.rs` runs the tutorial.
 
 use std::fs;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use checkers::CHECKERS;
 use evidence::level::Level;
@@ -17,9 +17,13 @@ use regex::Regex;
 
 use crate::support::repository;
 
+/// The width at which the prose of all pages is wrapped.
+const PROSE_COLUMNS: usize = 120;
+
 /// Formats a section with a table in Markdown. The first row is the table header.
 fn table(title: &str, intro: &str, rows: impl IntoIterator<Item = Vec<String>>) -> String {
-    let mut text = format!("\n## {title}\n\n{intro}\n\n");
+    let options = textwrap::Options::new(PROSE_COLUMNS).word_splitter(textwrap::WordSplitter::NoHyphenation);
+    let mut text = format!("\n## {title}\n\n{}\n\n", textwrap::fill(intro, options));
     for (number, row) in rows.into_iter().enumerate() {
         let cells = row.iter().map(|cell| cell.replace('|', "\\|")).collect::<Vec<_>>();
         text.push_str(&format!("| {} |\n", cells.join(" | ")));
@@ -224,27 +228,47 @@ fn anchor(heading: &str) -> String {
     words.chars().filter(|&character| character.is_alphanumeric() || "-_".contains(character)).collect()
 }
 
+/// Returns the book, and the pages beside the code.
+fn pages() -> Vec<PathBuf> {
+    let mut pages = Vec::new();
+    for name in ["", "docs", "docs/finds", "results", "checkers", "harness/suites"] {
+        let files = fs::read_dir(repository().join(name)).expect(name);
+        let paths = files.map(|entry| entry.expect("an entry").path());
+        pages.extend(paths.filter(|path| path.extension() == Some("md".as_ref())));
+    }
+    pages
+}
+
 #[apply(case)]
 fn every_relative_link_leads_to_a_file_and_a_heading() {
     // Links with a colon lead to other sites.
     let link = Regex::new(r"\]\(([^):#\s]*)(?:#([^)\s]+))?\)").expect("a pattern");
     let mut broken = Vec::new();
-    for name in ["", "docs", "docs/finds", "results", "checkers", "harness/suites"] {
-        let directory = repository().join(name);
-        let files = fs::read_dir(&directory).expect(name).map(|entry| entry.expect("an entry").path());
-        for page in files.filter(|path| path.extension() == Some("md".as_ref())) {
-            for found in link.captures_iter(&prose(&page)) {
-                let target = if found[1].is_empty() { page.clone() } else { directory.join(&found[1]) };
-                let has_heading = |wanted: regex::Match<'_>| {
-                    prose(&target)
-                        .lines()
-                        .any(|line| line.starts_with('#') && anchor(line) == wanted.as_str())
-                };
-                if !(target.exists() && found.get(2).is_none_or(has_heading)) {
-                    broken.push(format!("{}: {}", page.display(), &found[0]));
-                }
+    for page in pages() {
+        for found in link.captures_iter(&prose(&page)) {
+            let target = if found[1].is_empty() { page.clone() } else { page.with_file_name(&found[1]) };
+            let has_heading = |wanted: regex::Match<'_>| {
+                prose(&target).lines().any(|line| line.starts_with('#') && anchor(line) == wanted.as_str())
+            };
+            if !(target.exists() && found.get(2).is_none_or(has_heading)) {
+                broken.push(format!("{}: {}", page.display(), &found[0]));
             }
         }
     }
     assert!(broken.is_empty(), "{broken:#?}");
+}
+
+#[apply(case)]
+fn prose_is_wrapped_at_one_width() {
+    // Markdown cannot break a row of a table, and a single link or command should stay whole.
+    let unbreakable = Regex::new(r"^\s*(\|.*|(- )?\S*(\[.*\]\(\S*\)|`[^`]*`)\S*)$").expect("a pattern");
+    let mut too_wide = Vec::new();
+    for page in pages() {
+        for line in prose(&page).lines() {
+            if line.chars().count() > PROSE_COLUMNS && !unbreakable.is_match(line) {
+                too_wide.push(format!("{}: {line}", page.display()));
+            }
+        }
+    }
+    assert!(too_wide.is_empty(), "wrap these lines at {PROSE_COLUMNS} columns: {too_wide:#?}");
 }
