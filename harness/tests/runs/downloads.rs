@@ -36,7 +36,7 @@ fn expect(command: &mut Command, succeeds: bool, part: &str) {
 /// The directories of the versions in the cache.
 fn versions(checkout: &Checkout) -> Vec<PathBuf> {
     let entries = fs::read_dir(checkout.path("cache")).into_iter().flatten().flatten();
-    entries.map(|entry| entry.path()).filter(|path| path.is_dir()).collect()
+    entries.map(|entry| entry.path()).filter(|path| path.is_dir() && !path.ends_with("hashes")).collect()
 }
 
 #[apply(case)]

@@ -46,6 +46,7 @@ const STUCK: [&str; 3] =
     ["gives-up-after-silence three-patterns", "gives-up-after-refusal three-patterns", "uncounted full"];
 
 #[apply(case)]
+#[ignore = "a sweep over bugs"]
 #[each(STUCK)]
 fn a_later_election_does_not_hide_a_node_that_is_stuck(case: &str) {
     require_exactness();
@@ -80,6 +81,7 @@ fn at_a_low_rate_the_test_for_a_rejoin_causes_no_election() {
 }
 
 #[apply(case)]
+#[ignore = "long runs"]
 fn the_tour_reads_a_damaged_replica_and_a_healthy_one_after_it() {
     require_exactness();
     let checkout = with_ordinary("applies-tail");
@@ -117,6 +119,7 @@ fn a_scripted_write_has_a_key_of_its_own() {
 }
 
 #[apply(case)]
+#[ignore = "long runs"]
 fn a_takeover_is_unknown_unless_the_log_shows_transfers() {
     require_exactness();
     let options = format!("{TEST} --scenario returning-leader");

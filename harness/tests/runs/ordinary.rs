@@ -17,8 +17,11 @@ const RETURNS: &str = "--scenario returning-leader";
 
 /// Each bug, with the options that provoke it, and a checker that must report it.
 const BUGS: [(&str, &str, &str); 19] = [
-    ("applies-tail", RETURNS, "linearizable"),
     ("ack-by-index", RETURNS, "lost-writes"),
+    ("early-ack", TOUR, "linearizable"),
+    ("local-read", TOUR, "linearizable"),
+    ("leader-grants", "--scenario leader-is-asked-for-a-pre-vote", "bounds"),
+    ("applies-tail", RETURNS, "linearizable"),
     ("ack-on-step-down", RETURNS, "lost-writes"),
     ("keeps-own-entries", RETURNS, "lost-writes"),
     ("read-after-step-down", RETURNS, "linearizable"),
@@ -29,22 +32,32 @@ const BUGS: [(&str, &str, &str); 19] = [
         "--scenario returning-leader --unavailable-max 3s --recovery-limit 3s",
         "availability",
     ),
-    ("early-ack", TOUR, "linearizable"),
-    ("local-read", TOUR, "linearizable"),
     ("early-read", TOUR, "linearizable"),
     ("forgets-term", TOUR, "monotone"),
     ("skips-pre-vote", TOUR, "returning-node"),
     ("pre-vote-raises-term", TOUR, "returning-node"),
     ("grants-despite-leader", "--scenario isolated-follower-returns", "bounds"),
-    ("leader-grants", "--scenario leader-is-asked-for-a-pre-vote", "bounds"),
     ("never-rejoins", "--scenario candidate-returns-to-older-leader --rate 10 --recovery-limit 3s", "bounds"),
     ("stalls", "--scenario leader-cut-off --rate 4 --unavailable-max 3s", "availability"),
     ("stuck-candidate", "--scenario candidates-split-the-vote --rate 5 --recovery-limit 2s", "availability"),
 ];
+/// The gate tries this many of them.
+const IN_THE_GATE: usize = 4;
 
 #[apply(case)]
-#[each(BUGS.map(|(bug, ..)| bug))]
+#[each(BUGS[..IN_THE_GATE].iter().map(|(bug, ..)| *bug))]
 fn the_harm_of_a_bug_is_reported(bug: &str) {
+    assert_harm_is_reported(bug);
+}
+
+#[apply(case)]
+#[ignore = "a sweep over bugs"]
+#[each(BUGS[IN_THE_GATE..].iter().map(|(bug, ..)| *bug))]
+fn the_harm_of_a_further_bug_is_reported(bug: &str) {
+    assert_harm_is_reported(bug);
+}
+
+fn assert_harm_is_reported(bug: &str) {
     require_exactness();
     let (_, options, checker) = BUGS.iter().find(|(known, ..)| *known == bug).expect(bug);
     let checkout = with_ordinary(bug);

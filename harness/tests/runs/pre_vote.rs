@@ -89,6 +89,7 @@ fn with_leader_table(table: &str) -> Checkout {
 const ON_MINE: &str = "--system mine.toml --mode stepped --jobs 1 --shrink-budget 0";
 
 #[apply(case)]
+#[ignore = "many runs"]
 fn a_status_shows_outcomes_and_a_rule_about_messages_is_left_out_before_the_runs() {
     require(Needs::Steps);
     let checkout = with_leader_table(STATUS);
@@ -125,6 +126,7 @@ fn an_optional_rule_is_given_up_after_three_runs_that_miss_their_aim() {
 }
 
 #[apply(case)]
+#[ignore = "many runs"]
 fn the_suite_does_not_pass_without_the_rules_on_outcomes() {
     require(Needs::Steps);
     let checkout = with_leader_table(THREE_PATTERNS);

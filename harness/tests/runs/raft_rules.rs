@@ -33,7 +33,7 @@ const MUTATIONS: [(&str, &str, &str); 14] = [
     ),
 ];
 /// The gate tries this many of them.
-const IN_THE_GATE: usize = 4;
+const IN_THE_GATE: usize = 2;
 
 fn assert_variant_breaks_its_rule(variant: &str, entry: &str) {
     require_exactness();
@@ -70,6 +70,7 @@ fn a_broken_rule_comes_with_its_steps_and_says_if_it_needs_the_strict_disk() {
 }
 
 #[apply(case)]
+#[ignore = "a sweep over stores"]
 #[each(["calls", "handshake", "time-of-day"])]
 fn two_candidates_meet_in_one_term_with_any_transport_and_any_clock(variant: &str) {
     require_exactness();

@@ -39,6 +39,7 @@ fn an_entry_without_faults_gets_the_guided_search() {
 }
 
 #[apply(case)]
+#[ignore = "many runs"]
 fn a_combination_is_covered_only_if_its_phase_and_its_fault_have_occurred() {
     require(Needs::Disks);
     let checkout = with_ordinary("other-disk");

@@ -90,6 +90,7 @@ fn a_replay_without_the_checker_of_its_failure_is_inconclusive() {
 }
 
 #[apply(case)]
+#[ignore = "many runs"]
 fn a_regression_scenario_without_its_checker_keeps_the_night_from_passing() {
     let checkout = with_pre_vote_bug();
     checkout.write_suite(
@@ -116,6 +117,7 @@ fn an_entry_that_cannot_confirm_its_rule_can_still_break_it() {
 }
 
 #[apply(case)]
+#[ignore = "many runs"]
 fn a_suite_in_which_no_rule_has_held_is_unknown() {
     require_exactness();
     assert_contains(&with_ordinary("correct").run(2, SPLIT_VOTE), &["2 rules not checkable"]);

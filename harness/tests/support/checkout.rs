@@ -2,7 +2,7 @@
 
 use std::ffi::OsString;
 use std::fs;
-use std::os::unix::fs::PermissionsExt;
+use std::os::unix::fs::{PermissionsExt, symlink};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 
@@ -30,16 +30,27 @@ impl Drop for Checkout {
     }
 }
 
+/// Lets all tests share one part of the cache: the hashes of programs, which cannot change a result.
+/// Otherwise each test would hash the harness again, which takes over a second on some CPUs.
+fn share_hashes(cache: &Path, shared: &Path) {
+    if fs::create_dir_all(shared).is_ok() {
+        fs::create_dir(cache)
+            .and_then(|()| symlink(shared, cache.join("hashes")))
+            .expect("our own directory");
+    }
+}
+
 /// The directory and its files.
 impl Checkout {
     pub(crate) fn new() -> Self {
         let directory = TempDir::with_prefix("harness-test-").expect("a temporary directory");
         copy(&repository().join("harness/tests/fixtures"), directory.path());
         let harness = harness_path();
-        let programs = Path::new(&harness).parent().expect("a directory").display();
-        let path = format!("{programs}:{}", std::env::var("PATH").unwrap_or_default());
+        let programs = Path::new(&harness).parent().expect("a directory");
+        let path = format!("{}:{}", programs.display(), std::env::var("PATH").unwrap_or_default());
         // With the user's cache, a test would depend on the consent and the calibrations of earlier ones.
         let cache = directory.path().join("cache");
+        share_hashes(&cache, &programs.join("test-hashes"));
         Self { directory, environment: vec![("PATH", path.into()), ("HARNESS_CACHE", cache.into())] }
     }
 
