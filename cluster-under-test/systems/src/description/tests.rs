@@ -59,6 +59,14 @@ fn the_tutorial_contains_its_description() {
 }
 
 #[test]
+fn the_description_in_the_readme_is_complete() {
+    let readme = include_str!("../../../../README.md");
+    let example = readme.split("```").find_map(|block| block.strip_prefix("toml")).expect("a description");
+    let description: Description = toml::from_str(example).expect("the example can be parsed");
+    description.check().expect("the example is valid");
+}
+
+#[test]
 fn errors_name_the_file_and_the_field() {
     let check = |from: &str, to: &str, expected: &[&str]| {
         assert!(GOOD.contains(from), "{from}");
