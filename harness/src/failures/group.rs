@@ -7,20 +7,22 @@
 //! |---|---|---|---|
 //! | Monday | a lost vote, then two leaders | both as `lost-vote-3fa2c1` | 1 |
 //! | Tuesday | two leaders | `lost-vote-3fa2c1` | 2 |
-//! | Tuesday | a lost vote, then a stale read | `lost-vote-3fa2c1` and `stale-read-77b0e4` | 2 and 3 |
+//! | Tuesday | a lost vote, then a stale read | `lost-vote-3fa2c1` and `stale-read-77b0e4` | 2 |
 //!
 //! The first violation of a run is its *lead*. A failure's [`Signature`] has its symptoms, and its
-//! *conditions*: the system, the necessary faults and the fixed settings.
+//! *conditions*: the system, the faults that it needs, and settings of its suite entry such as `sync=off`.
 //!
 //! 1. A new failure takes a lead that matches its signature, and with that lead all later violations of the
 //!    run that meet its conditions. They may be consequences, so their symptoms join the signature.
-//! 2. Once a report has named a failure, it takes only violations that match its signature by themselves.
-//! 3. So a name never comes to cover a new symptom, and failures with different names are never merged.
-//! 4. A violation keeps its name, unless shrinking finds a condition that it does not meet. The failure then
-//!    splits, and the name stays with the violation from which it was derived.
+//! 2. Once a report has named a failure, it takes only violations that match its signature by themselves. So
+//!    a name never comes to cover a new symptom, and failures with different names are never merged.
+//! 3. A violation keeps its name while it meets the conditions. If shrinking shows that the lost vote needs a
+//!    kill, the runs without one split off. The name stays with the violation from which it was derived.
+//! 4. A violation that a regression scenario has found joins no failure that lacks one from that scenario,
+//!    because it would hide there.
 //!
-//! All this is a guess about causes, but it cannot change tonight's status: each violation gets its state
-//! first, and joins only others with the same state.
+//! All this is a guess about causes, but it cannot change tonight's status: each violation is first found to
+//! be open, accepted or closed, and joins only others in the same [`State`].
 
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
@@ -106,7 +108,8 @@ impl Part {
         Some(Self { occurrence: self.occurrence.with(violations), ..*self })
     }
 
-    /// Gives each unnamed violation the name of the first `listed` group that it matches.
+    /// Gives each unnamed violation the name of the first `listed` group that it matches. The occurrence
+    /// then also takes the fixed settings of that group.
     fn take_names_from(&mut self, listed: &[Group]) {
         let Self { state, occurrence, .. } = self;
         for position in 0..occurrence.violations.len() {
@@ -164,10 +167,10 @@ fn rank_as_example(occurrence: &Occurrence) -> impl Ord + use<> {
 
 /// Gives each group that is not closed a name that no other has, and that is not `taken`.
 fn assign_names(groups: &mut [Group], mut taken: BTreeSet<String>) {
-    let mut listed = Vec::from_iter(groups.iter_mut().filter(|group| group.state != State::Closed));
-    // Rule 4. After a split, two groups have the same name, and the one that comes first here keeps it.
-    listed.sort_by_cached_key(|group| (group.name.is_none(), !group.has_source_of_name()));
-    for group in listed {
+    let mut unclosed = Vec::from_iter(groups.iter_mut().filter(|group| group.state != State::Closed));
+    // Rule 3. After a split, two groups have the same name, and the one that comes first here keeps it.
+    unclosed.sort_by_cached_key(|group| (group.name.is_none(), !group.has_source_of_name()));
+    for group in unclosed {
         let fresh = (0..).map(|attempt| group.example.name_for(group.example.lead(), attempt));
         let mut candidates = group.name.clone().into_iter().chain(fresh);
         let name = candidates.find(|name| !taken.contains(name)).expect("the candidates never end");
@@ -203,7 +206,7 @@ impl Group {
         Signature::of(&self.example).matches(occurrence, violation) && !self.would_hide_regression(violation)
     }
 
-    /// The return of a closed failure must not hide among the violations of another.
+    /// Rule 4.
     fn would_hide_regression(&self, violation: &SavedViolation) -> bool {
         let mut known = self.occurrences().flat_map(|occurrence| &occurrence.violations);
         violation.regression.is_some() && known.all(|earlier| earlier.regression != violation.regression)
@@ -215,17 +218,21 @@ impl Group {
             && Signature::of(&self.example).has_conditions_met(occurrence, violation)
     }
 
-    /// Whether the lead of an occurrence belongs here. A named one has already been matched.
+    /// Whether the lead of an occurrence belongs here.
     fn takes_lead(&self, occurrence: &Occurrence) -> bool {
         let lead = occurrence.lead();
-        self.may_contain(occurrence, lead) && (self.name.is_some() || self.matches(occurrence, lead))
+        // A violation with a name has matched the signature when it got that name.
+        let is_named = lead.failure.is_some();
+        self.may_contain(occurrence, lead) && (is_named || self.matches(occurrence, lead))
     }
 
     /// Whether a later violation follows a lead that belongs here.
     fn takes_consequence(&self, occurrence: &Occurrence, violation: &SavedViolation) -> bool {
-        let is_example = occurrence.id == self.example.id;
+        let is_named = violation.failure.is_some();
+        // The occurrence that founds a group has no others to hide among.
+        let is_founder = occurrence.id == self.example.id;
         self.may_contain(occurrence, violation)
-            && (self.name.is_some() || is_example || !self.would_hide_regression(violation))
+            && (is_named || is_founder || !self.would_hide_regression(violation))
     }
 
     /// Divides an occurrence into its lead with the consequences that follow it here, and the rest.
