@@ -161,6 +161,7 @@ impl Attempt<'_, '_> {
         // An earlier attempt may have been killed in the middle of runs that had already recorded a
         // violation.
         worker.collect_interrupted(true)?;
+        journal.note_replaced_as_checked()?;
 
         print_progress(&format!(
             "{}; results are in {}",

@@ -42,6 +42,9 @@ pub(super) const FILE: &str = locate::JOURNAL;
 /// The version of the format of journals and of `summary.json`.
 pub(super) const FORMAT: u32 = 4;
 
+/// The folder, beside the directories of a suite's series, to which a replaced one is moved.
+const REPLACED: &str = "replaced";
+
 /// The reports beside a journal whose series has ended. `report::write` produces their texts in this order.
 pub(super) const REPORTS: [&str; 4] = ["summary.md", "junit.xml", "index.html", locate::SUMMARY];
 
@@ -63,6 +66,9 @@ pub(super) enum JournalLine {
     Uncheckable(usize, super::rules::Uncheckable),
     /// What the machine of an attempt lacks.
     MissingFaults(MissingFaults),
+    /// The names of the directories in `replaced` whose killed runs have not been checked yet. Only the last
+    /// such line counts.
+    Unchecked(Vec<String>),
     /// A finished run.
     Run(Box<RunEntry>),
     Failures(Observation),
@@ -140,7 +146,8 @@ pub(super) enum Inheritance {
 pub(super) struct SeriesJournal {
     pub directory: PathBuf,
     pub header: SeriesHeader,
-    /// The directories of the earlier attempts whose failures this one has taken over.
+    /// The directories of the earlier attempts whose failures this one has taken over, and whose killed runs
+    /// it must check.
     pub replaced: Vec<PathBuf>,
     file: File,
     /// All observations about failures that the file contains.
@@ -174,7 +181,7 @@ impl SeriesJournal {
             return Err(Error::usage(format!("{}: another process runs this series", directory.display()))
                 .help("wait for it, or choose another directory with --results"));
         }
-        let journal = Self {
+        let mut journal = Self {
             directory: directory.to_owned(),
             header,
             replaced: Vec::new(),
@@ -222,7 +229,7 @@ impl SeriesJournal {
 
     /// Truncates the file to its complete lines, which end at byte `length`, and loads them. Returns the
     /// finished runs.
-    fn resume(&self, lines: Vec<JournalLine>, length: u64) -> Result<Vec<RunEntry>> {
+    fn resume(&mut self, lines: Vec<JournalLine>, length: u64) -> Result<Vec<RunEntry>> {
         self.file.set_len(length).map_err(|error| Error::io("write", &self.directory.join(FILE), &error))?;
         // If this attempt is killed, the `End` line and the reports of the previous one must not make the
         // series look complete. So supersede that line by one that says "interrupted", and delete the
@@ -231,6 +238,7 @@ impl SeriesJournal {
         for name in REPORTS {
             let _ = fs::remove_file(self.directory.join(name));
         }
+        let unchecked = self.unchecked_in(&lines);
         let mut done = Vec::new();
         for line in lines {
             match line {
@@ -240,9 +248,11 @@ impl SeriesJournal {
                 | JournalLine::Grid(..)
                 | JournalLine::MissingFaults(_)
                 | JournalLine::Uncheckable(..)
+                | JournalLine::Unchecked(_)
                 | JournalLine::End(_) => {}
             }
         }
+        unchecked.iter().try_for_each(|directory| self.take_over(directory))?;
         let runs: u64 = done.iter().map(|record| record.tally.runs).sum();
         let limit = match self.header.last_change {
             Some(_) => "; no file in the checkout has changed, but code elsewhere is not compared",
@@ -259,13 +269,21 @@ impl SeriesJournal {
 
     /// Copies the occurrences of a replaced journal and their examples into this one.
     fn take_over(&mut self, replaced: &Path) -> Result<()> {
+        if self.replaced.iter().any(|known| known == replaced) {
+            return Ok(());
+        }
+        // If this attempt is killed too, the next one must know where to look.
+        self.replaced.push(replaced.to_owned());
+        let names = self.replaced.iter().filter_map(|path| path.file_name()?.to_str().map(str::to_owned));
+        self.append(&JournalLine::Unchecked(names.collect()))?;
+
         // The journal may be damaged or come from another build of the harness, so use whichever lines can be
         // parsed.
         let bytes = untrusted::read(replaced, &replaced.join(FILE)).unwrap_or_default();
         let lines = Vec::from_iter(
             bytes.split(|byte| *byte == b'\n').flat_map(serde_json::from_slice::<JournalLine>),
         );
-        self.replaced.push(replaced.to_owned());
+        self.unchecked_in(&lines).iter().try_for_each(|directory| self.take_over(directory))?;
         let mut earlier = Observations::default();
         for line in lines {
             if let JournalLine::Failures(observation) = line {
@@ -290,6 +308,27 @@ impl SeriesJournal {
             self.observe(Observation::Earlier(occurrence.into()))?;
         }
         Ok(())
+    }
+
+    /// Returns the directories that the attempt which wrote these lines has left unchecked.
+    fn unchecked_in(&self, lines: &[JournalLine]) -> Vec<PathBuf> {
+        let folder = self.directory.with_file_name(REPLACED);
+        for line in lines.iter().rev() {
+            if let JournalLine::Unchecked(names) = line {
+                // The line is untrusted, and must not lead elsewhere.
+                return names
+                    .iter()
+                    .filter(|name| is_plain_name(name))
+                    .map(|name| folder.join(name))
+                    .collect();
+            }
+        }
+        Vec::new()
+    }
+
+    /// Notes that the killed runs of the replaced attempts have been checked, and their failures journaled.
+    pub(super) fn note_replaced_as_checked(&self) -> Result<()> {
+        if self.replaced.is_empty() { Ok(()) } else { self.append(&JournalLine::Unchecked(Vec::new())) }
     }
 
     pub(super) fn observations(&self) -> MutexGuard<'_, Observations> {
@@ -342,7 +381,7 @@ fn is_reported(directory: &Path) -> bool {
 /// Moves the directory of a series into `replaced`, and returns its new place.
 fn move_away(directory: &Path) -> Result<PathBuf> {
     let name = directory.file_name().unwrap_or_default().to_string_lossy();
-    let place = fresh_directory(&directory.with_file_name("replaced"), &name)?;
+    let place = fresh_directory(&directory.with_file_name(REPLACED), &name)?;
     fs::rename(directory, &place).map_err(|error| Error::io("move", directory, &error))?;
     Ok(place)
 }
@@ -399,7 +438,10 @@ fn is_forged(line: &JournalLine, case_count: usize) -> bool {
         }
         JournalLine::Header(_) => true,
         JournalLine::Grid(case, _) | JournalLine::Uncheckable(case, _) => *case >= case_count,
-        JournalLine::MissingFaults(_) | JournalLine::Failures(_) | JournalLine::End(_) => false,
+        JournalLine::MissingFaults(_)
+        | JournalLine::Unchecked(_)
+        | JournalLine::Failures(_)
+        | JournalLine::End(_) => false,
     }
 }
 

@@ -22,7 +22,7 @@ pub(super) struct Policy {
     /// The failures that a new journal takes over from the one that it replaces.
     pub inheritance: Inheritance,
     /// Writes the occurrences of one run to the journal.
-    pub record: fn(&SeriesJournal, &SeriesOptions, Vec<Occurrence>, Option<&RunDir>) -> Result<()>,
+    pub record: fn(&SeriesJournal, &SeriesOptions, Vec<Occurrence>, run: Option<&RunDir>) -> Result<()>,
     /// Whether a run that ends with an error is a failure, which a person can accept. Otherwise it is an
     /// error of the whole series.
     pub errors_are_failures: bool,
@@ -42,7 +42,7 @@ pub(super) struct Policy {
 /// The policy of `harness suite`, `compare` and `test --runs`.
 pub(super) const SINGLE: Policy = Policy {
     inheritance: Inheritance::Unreported,
-    record,
+    record: record_as_found,
     errors_are_failures: false,
     keeps_unknown_runs: false,
     tolerates_noise: false,
@@ -66,13 +66,13 @@ pub(super) const NIGHT: Policy = Policy {
 };
 
 impl Policy {
-    /// Returns the policy under which a journal was written.
+    /// Returns the policy under which a journal was written, for a report that has only the journal.
     pub(super) fn of(header: &SeriesHeader) -> &'static Self {
         if header.is_night() { &NIGHT } else { &SINGLE }
     }
 }
 
-fn record(
+fn record_as_found(
     journal: &SeriesJournal,
     _: &SeriesOptions,
     occurrences: Vec<Occurrence>,
@@ -105,8 +105,8 @@ fn record_for_later_nights(
     Ok(())
 }
 
-/// Stores a new kind of open occurrence in the nightly state at once. A night may be killed before its
-/// report, and that state may be all that the next one gets.
+/// Stores the occurrence that was just journaled in the nightly state, if it is open and of a new kind. A
+/// night may be killed before its report, and that state may be all that the next one gets.
 fn store_early(journal: &SeriesJournal, options: &SeriesOptions, id: &str) {
     let observed = journal.observations();
     let occurrence = &observed.new[id];

@@ -229,7 +229,7 @@ impl Journals {
                     self.missing_faults.insert(missing);
                 }
                 JournalLine::Failures(observation) => self.observations.add(observation),
-                JournalLine::Header(_) | JournalLine::End(_) => (),
+                JournalLine::Header(_) | JournalLine::Unchecked(_) | JournalLine::End(_) => (),
             }
         }
         if !self.headers.is_empty() && self.observations.saved != saved_by_others {

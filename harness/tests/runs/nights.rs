@@ -110,3 +110,29 @@ fn a_complete_run_counts_although_its_night_was_killed_before_recording_it() {
     );
     assert_contains(&checkout.night(1, "none", "--budget 0", 1), &["commit <= last_index", "  example  "]);
 }
+
+/// The second night is continued on its own date, and replaced on the next.
+#[apply(case)]
+#[each(["2", "3"])]
+fn an_unrecorded_run_counts_although_the_next_night_was_killed_too(day: &str) {
+    let checkout = with_night();
+    checkout.write("flaws", "assert-commit");
+    let first = "results/nightly/2027-01-01-1of1";
+    let options = "--system store.toml --scenario one-kill.toml --mode stepped --rate 10";
+    checkout.run(1, &format!("test {options} --results {first}/runs"));
+    checkout.write(&format!("{first}/journal.jsonl"), "");
+    checkout.night(2, "none", "--budget 0", 1);
+
+    // Leave only what the second night had written when it moved the first one away.
+    let second = "results/nightly/2027-01-02-1of1";
+    let journal = checkout.read(&format!("{second}/journal.jsonl"));
+    let is_later = |line: &&str| line.starts_with("{\"failures\"");
+    let beginning = String::from_iter(journal.split_inclusive('\n').take_while(|line| !is_later(line)));
+    for directory in [second, "results/nightly/history"] {
+        std::fs::remove_dir_all(checkout.path(directory)).expect(directory);
+    }
+    checkout.write(&format!("{second}/journal.jsonl"), &beginning);
+
+    let text = checkout.night(day.parse().expect("a number"), "none", "--budget 0", 1);
+    assert_contains(&text, &["commit <= last_index", "  example  "]);
+}
