@@ -53,14 +53,28 @@ const STORM_LATENCY_DIVISOR: u32 = 25;
 /// time.
 const QUIET_MAX: Duration = Duration::from_millis(100);
 
+/// A request of a script.
+#[derive(Clone)]
+pub(super) struct WantedRequest {
+    pub(super) node: NodeId,
+    pub(super) request: Request,
+    /// Its client sets this if the request has ended without success.
+    pub(super) has_failed: Arc<AtomicBool>,
+}
+
+impl WantedRequest {
+    fn new(node: NodeId, request: Request) -> Self {
+        Self { node, request, has_failed: Arc::default() }
+    }
+}
+
 /// Owns the delivering thread, and takes the steps that a script asks for.
 pub(super) struct StepController {
     shared: Arc<Mutex<StepRecorder>>,
     freeze: PendingFreeze,
     thread: Option<JoinHandle<()>>,
-    /// The request that a script wants a client to send, and its node. `is_wanted` wakes the task that starts
-    /// such clients.
-    wanted: Mutex<(NodeId, Request)>,
+    /// The request that a script wants a client to send. `is_wanted` wakes the task that starts such clients.
+    wanted: Mutex<WantedRequest>,
     is_wanted: Notify,
     /// Clients ask for this during a step command, which has locked the list of held links.
     is_holding: AtomicBool,
@@ -163,7 +177,7 @@ impl StepController {
             shared,
             freeze,
             thread: Some(thread),
-            wanted: Mutex::new((nodes[0], Request::Write)),
+            wanted: Mutex::new(WantedRequest::new(nodes[0], Request::Write)),
             is_wanted: Notify::new(),
             is_holding: AtomicBool::new(false),
         })
@@ -216,9 +230,11 @@ impl StepController {
     }
 
     /// Makes a new client send a request, and delivers it to the node. Does not wait for the response.
-    pub(super) fn request(&self, node: NodeId, request: Request) {
+    /// Returns `false` if the request has failed already.
+    pub(super) fn request(&self, node: NodeId, request: Request) -> bool {
         let mut recorder = self.shared.lock();
-        *self.wanted.lock() = (node, request);
+        let wanted = WantedRequest::new(node, request);
+        *self.wanted.lock() = wanted.clone();
         self.is_wanted.notify_one();
         stepper::wait_until_idle();
         let link = Link::new(Endpoint::Harness, node);
@@ -227,12 +243,13 @@ impl StepController {
                 recorder.deliver(link, None);
             }
         }
+        !wanted.has_failed.load(Ordering::Relaxed)
     }
 
     /// Waits for a call of [`request`](Self::request).
-    pub(super) async fn next_request(&self) -> (NodeId, Request) {
+    pub(super) async fn next_request(&self) -> WantedRequest {
         self.is_wanted.notified().await;
-        *self.wanted.lock()
+        self.wanted.lock().clone()
     }
 
     /// Calls `perform` with the number of the last step when the trigger is reached. The caller's thread

@@ -78,6 +78,18 @@ fn two_candidates_meet_in_one_term_with_any_transport_and_any_clock(variant: &st
     assert_eq!(summary["cases"][0]["rules"][0]["state"], "held");
 }
 
+#[apply(case)]
+#[each(["waits-for-commit", "fails-before-commit"])]
+fn a_rule_does_not_hold_if_the_leader_has_refused_the_writes_that_it_is_about(variant: &str) {
+    require_exactness();
+    let checkout = with_ordinary(variant);
+    checkout.write_steps(3, "hold all; deliver all; elect n1; deliver all; elect n2 by n3; write 3 at n2");
+    let text = checkout.run(2, "test --system kv.toml --scenario ./steps.toml --rate 5 --seed 1");
+    assert_contains(&text, &["n2 refused every write at once"]);
+    // This scenario lets the new leader hear from a follower first.
+    assert_eq!(checkout.json(0, &format!("{SUITE} late-append"))["cases"][0]["rules"][0]["state"], "held");
+}
+
 /// A voter that refuses for another reason, or whose answer is dropped, would hide that it has forgotten its
 /// vote.
 #[apply(case)]

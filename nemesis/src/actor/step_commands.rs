@@ -99,12 +99,9 @@ impl<I: Injector> Nemesis<'_, I> {
             }
             StepCommand::Deliver { trips, .. } => driver.deliver(nodes, links, trips),
             StepCommand::Lose(_) => driver.lose(links),
-            StepCommand::Write(times, _) => {
-                for &node in &nodes.repeat(times as usize) {
-                    steps.request(node, Request::Write);
-                }
-            }
-            StepCommand::Read(_) => nodes.iter().for_each(|&node| steps.request(node, Request::Read)),
+            StepCommand::Write(times, _) => driver.write(nodes, times)?,
+            // A node that refuses a read has passed the test.
+            StepCommand::Read(_) => nodes.iter().for_each(|&node| _ = steps.request(node, Request::Read)),
             StepCommand::Advance(time_ms, _) => driver.advance(nodes, time_ms),
             StepCommand::Sync(_) => {
                 if let Some(&node) = nodes.iter().find(|&&node| !steps.sync(node)) {

@@ -18,7 +18,7 @@ use evidence::text::joined;
 use evidence::timeline::NodeState;
 use sandbox::net::{Endpoint, Link};
 
-use crate::cluster::StepControl;
+use crate::cluster::{Request, StepControl};
 
 /// An election timer fires within this number of election timeouts. hashicorp/raft checks its timer only
 /// every one or two.
@@ -55,6 +55,8 @@ pub(super) enum StepFailure {
     NoCommit(NodeId),
     #[error("no message waited for {0}, or only on connections that had ended")]
     NothingArrived(NodeId),
+    #[error("{0} refused every write at once")]
+    WritesRefused(NodeId),
     #[error("the disk of {0} refused the sync")]
     NotSynced(NodeId),
 }
@@ -291,6 +293,21 @@ impl StepDriver<'_> {
 
     fn states(&self, nodes: &[NodeId]) -> States {
         States(nodes.iter().map(|&node| (node, self.steps.state(node))).collect())
+    }
+}
+
+/// Clients.
+impl StepDriver<'_> {
+    /// Sends `times` writes to each node. Fails if one of them takes none, because its log then lacks the
+    /// entries that the script is about. Some leaders refuse writes until a majority has answered them.
+    pub(super) fn write(&self, nodes: &[NodeId], times: u64) -> Result<(), StepFailure> {
+        let mut refusing = nodes.to_vec();
+        for &node in &nodes.repeat(times as usize) {
+            if self.steps.request(node, Request::Write) {
+                refusing.retain(|&other| other != node);
+            }
+        }
+        refusing.first().map_or(Ok(()), |&node| Err(StepFailure::WritesRefused(node)))
     }
 }
 

@@ -44,8 +44,9 @@ pub trait StepControl {
     /// all.
     fn advance(&self, node: NodeId, time: Duration) -> bool;
 
-    /// Lets a new client send a request to the node, and does not wait for the answer.
-    fn request(&self, node: NodeId, request: Request);
+    /// Lets a new client send a request to the node, and does not wait for the answer. Returns `false` if the
+    /// node has refused it at once.
+    fn request(&self, node: NodeId, request: Request) -> bool;
 
     /// The role and the term that the node has last reported.
     fn state(&self, node: NodeId) -> NodeState;

@@ -70,6 +70,8 @@ pub(super) struct SimClient {
     pub(super) node: NodeId,
     pub(super) job: Job,
     pub(super) access: ClientAccess,
+    /// Whether its last operation has ended without success.
+    pub(super) has_failed: bool,
     /// The number of nodes, if the client moves to the next one after a failure.
     leaves_among: Option<u16>,
     /// The time of the current request.
@@ -120,6 +122,7 @@ impl SimClient {
             node,
             job,
             access: ClientAccess::Open,
+            has_failed: false,
             leaves_among: leaves.then_some(plan.nodes),
             requested_at: 0,
             alarm: due,
@@ -249,6 +252,7 @@ impl SimClient {
     fn complete(&mut self, op: &Op, completion: Completion, shared: &mut SimContext) {
         let now = shared.agenda.now;
         let is_ok = matches!(completion, Completion::Ok(_));
+        self.has_failed = !is_ok;
         let process = self.process;
         let earliest = now + if is_ok { 0 } else { nanos(RETRY_DELAY) };
         if is_ok {

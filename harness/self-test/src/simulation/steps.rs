@@ -101,7 +101,7 @@ impl StepControl for Simulated<'_> {
         is_for_all
     }
 
-    fn request(&self, node: NodeId, request: Request) {
+    fn request(&self, node: NodeId, request: Request) -> bool {
         let world = &mut *self.world.borrow_mut();
         let op = match request {
             Request::Write => world.scripted_write(ClientSlot::probe(self.plan.concurrency, node), node),
@@ -109,6 +109,7 @@ impl StepControl for Simulated<'_> {
         };
         world.add_client(self.plan, node, Job::Once(op));
         world.finish_step();
+        world.clients.last().is_some_and(|client| !client.has_failed)
     }
 
     fn state(&self, node: NodeId) -> NodeState {

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use evidence::history::{Completion, NodeId, Op, Reply};
@@ -52,9 +53,13 @@ impl Driver {
             None => std::future::pending().await,
         };
         loop {
+            let mut has_failed = None;
             let (node, request, old_leader) = tokio::select! {
                 biased;
-                (node, request) = next_request() => (node, request, None),
+                wanted = next_request() => {
+                    has_failed = Some(wanted.has_failed);
+                    (wanted.node, wanted.request, None)
+                }
                 () = self.cluster.wanted_requests.next_fault(), if is_plain => {
                     (self.node_to_write_before_fault(&mut rng), Request::Write, None)
                 }
@@ -107,7 +112,11 @@ impl Driver {
             let driver = Arc::clone(self);
             let idle = Arc::clone(&idle);
             clients.spawn(async move {
-                if driver.send(node, &op, &idle).await
+                let is_ok = driver.send(node, &op, &idle).await;
+                if let Some(has_failed) = has_failed {
+                    has_failed.store(!is_ok, Ordering::Relaxed);
+                }
+                if is_ok
                     && let Some((old, read)) =
                         old_leader.zip(op.written_key().and_then(|key| driver.read_of(Some(key))))
                 {

@@ -66,9 +66,13 @@ impl StepCommands {
             shows_entries: plan.expectations.shown.contains(Observable::Entry),
         }
     }
-}
 
-impl StepCommands {
+    /// The segments from clients that wait for other nodes than this one.
+    fn waiting_for_others(&self, node: NodeId) -> usize {
+        let others = self.specs.ids().into_iter().filter(|&other| other != node);
+        others.map(|other| self.waiting(Link::new(Endpoint::Harness, other))).sum()
+    }
+
     /// Delivers the responses to clients, which would otherwise wait for the end of the command.
     fn answer_clients(&self) {
         for server in self.specs.ids() {
@@ -120,7 +124,7 @@ impl StepControl for StepCommands {
         is_for_all
     }
 
-    fn request(&self, node: NodeId, request: Request) {
+    fn request(&self, node: NodeId, request: Request) -> bool {
         if matches!(request, Request::Write) {
             let write = ScriptedWrite {
                 node,
@@ -129,7 +133,13 @@ impl StepControl for StepCommands {
             };
             *self.last_write.lock() = Some(write);
         }
-        self.controller.request(node, request);
+        let before = self.waiting_for_others(node);
+        let is_alive = self.controller.request(node, request);
+        // Our clients for HTTP and gRPC turn to another node only after a refusal. A client program may talk
+        // to any node at any time, so there a refusal shows only if the program gives up.
+        let is_ours = self.specs.system_of(node).client.store().is_some();
+        let has_moved_on = is_ours && self.waiting_for_others(node) > before;
+        is_alive && !has_moved_on
     }
 
     fn state(&self, node: NodeId) -> NodeState {
