@@ -116,5 +116,5 @@ fn only_bully_has_two_leaders_at_once() {
     assert!(value(0, "two_leaders_ms") == 0.0 && value(1, "two_leaders_ms") > 500.0, "{summary}");
     assert_eq!(column(&summary["cases"], "invalid"), [0, 1]);
     let page = checkout.read(&checkout.find("results", "index.html")[0]);
-    assert!(page.contains("system=bully: a typical run"));
+    assert!(page.contains("system=bully: the only run"));
 }

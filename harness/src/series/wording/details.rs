@@ -112,7 +112,8 @@ impl SeriesSummary {
             let (seed, sample) = self.typical(case)?;
             let (evidence, _) = read_evidence(&RunDir::open(sample.run.as_ref()?).ok()?).ok()?;
             let name = if self.header.entries.len() == 1 { case.case.label() } else { &case.name };
-            Some(TypicalRun { title: format!("{name}: a typical run (seed {seed})"), evidence })
+            let which = if case.tally.samples.len() == 1 { "the only run" } else { "a typical run" };
+            Some(TypicalRun { title: format!("{name}: {which} (seed {seed})"), evidence })
         };
         self.cases.iter().filter(has_timeline).filter_map(run).collect()
     }
