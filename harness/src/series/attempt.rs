@@ -303,7 +303,7 @@ fn queues(
 }
 
 /// The latest change to the code of any of these systems. Many cases have the same one.
-fn last_change(cases: &[PreparedCase], results: &std::path::Path) -> Option<systems::checkout::LastChange> {
+fn last_change(cases: &[PreparedCase], results: &Path) -> Option<systems::checkout::LastChange> {
     let mut plans = Vec::from_iter(cases.iter().filter_map(PreparedCase::config));
     plans.dedup_by(|one, other| (&one.described, &one.program) == (&other.described, &other.program));
     plans.iter().filter_map(|plan| plan.last_change(results)).max()

@@ -90,7 +90,7 @@ impl Package {
                 "apt-get",
                 self.debian
                     .iter()
-                    .flat_map(|it| it.packages.iter().map(|name| format!("{name}/{}", it.suite)))
+                    .flat_map(|debian| debian.packages.iter().map(|name| format!("{name}/{}", debian.suite)))
                     .collect(),
             ),
             ("conda", conda(), self.filled(&self.conda)),
@@ -132,8 +132,8 @@ impl Package {
                 "debian: no package is named; use `conda`, `maven`, `go`, `pypi`, `archive` or `debian`",
             ));
         }
-        if archive.as_ref().is_some_and(|it| {
-            it.sha256.len() != 64 || !it.sha256.bytes().all(|byte| byte.is_ascii_hexdigit())
+        if archive.as_ref().is_some_and(|archive| {
+            archive.sha256.len() != 64 || !archive.sha256.bytes().all(|byte| byte.is_ascii_hexdigit())
         }) {
             return Err(Error::usage("archive.sha256: write the 64 digits that `sha256sum` prints"));
         }
