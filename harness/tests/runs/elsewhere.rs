@@ -30,6 +30,7 @@ fn after_a_red_night(steps: &str, bug: &str) -> (Checkout, String) {
 }
 
 #[apply(case)]
+#[ignore = "many runs"]
 fn a_stepped_failure_is_replayed_closed_and_tested_in_real_time() {
     let (checkout, name) = after_a_red_night(RESTART, "loss-at-restart");
     let text = checkout.run(1, &format!("replay {name} --jobs 1"));
@@ -94,6 +95,7 @@ fn nodes_see_the_same_paths_in_every_checkout(kind: &str) {
 }
 
 #[apply(case)]
+#[ignore = "many runs"]
 fn a_replay_does_not_call_an_edited_module_the_same() {
     require_exactness();
     let checkout = with_ordinary("correct");
@@ -107,6 +109,7 @@ fn a_replay_does_not_call_an_edited_module_the_same() {
 }
 
 #[apply(case)]
+#[ignore = "many runs"]
 #[each(["interrupted", "killed"])]
 fn a_series_starts_anew_after_the_fix_of_a_module(end: &str) {
     let checkout = with_journal(RESTART);

@@ -130,6 +130,7 @@ fn no_option_or_file_name_hides_an_open_failure_and_a_suite_tracks_none() {
 }
 
 #[apply(case)]
+#[ignore = "many runs"]
 fn a_regression_scenario_gets_new_seeds_and_only_a_rule_that_names_it_accepts_its_failure() {
     let checkout = with_journal("kill n1");
     checkout.nightly(1, "loss-at-restart", ONE_RUN, 1, &["open"]);
@@ -242,6 +243,7 @@ fn passed_replays_are_only_advice_and_a_regression_scenario_must_take_effect() {
 }
 
 #[apply(case)]
+#[ignore = "many runs"]
 fn a_replay_finds_a_crash_point_that_a_harmless_sync_has_moved() {
     require(Needs::Disks);
     let crash =

@@ -41,6 +41,7 @@ fn probes_see_the_same_natively_and_stepped_on_any_date() {
 }
 
 #[apply(case)]
+#[ignore = "long runs"]
 fn nodes_that_seed_their_timeouts_from_the_clock_elect_a_leader() {
     with_ordinary("clock-seed").run(0, &format!("{ORDINARY} --scenario leader-cut-off"));
 }

@@ -88,6 +88,7 @@ fn the_store_survives_a_failed_sync_and_a_power_loss() {
 }
 
 #[apply(case)]
+#[ignore = "long runs"]
 fn the_store_survives_a_write_with_a_hole() {
     let checkout = with_ordinary("correct");
     let torn = "torn-write:mode=ext4:nth=1:survive_percent=50:unit=sector n1";

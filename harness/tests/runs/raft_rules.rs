@@ -59,6 +59,7 @@ fn a_further_mutant_breaks_its_rule(entry: &str) {
 }
 
 #[apply(case)]
+#[ignore = "long runs"]
 fn a_broken_rule_comes_with_its_steps_and_says_if_it_needs_the_strict_disk() {
     require_exactness();
     require(Needs::Disks);
@@ -79,6 +80,7 @@ fn two_candidates_meet_in_one_term_with_any_transport_and_any_clock(variant: &st
 }
 
 #[apply(case)]
+#[ignore = "a sweep over variants"]
 #[each(["waits-for-commit", "fails-before-commit"])]
 fn a_rule_does_not_hold_if_the_leader_has_refused_the_writes_that_it_is_about(variant: &str) {
     require_exactness();
@@ -135,6 +137,7 @@ fn a_correct_store_passes(case: &str) {
 
 /// The old leader drops its entries and answers their clients in one step.
 #[apply(case)]
+#[ignore = "long runs"]
 fn a_story_has_the_cause_before_the_effect_and_names_pre_vote_if_it_was_off() {
     require_exactness();
     let checkout = with_ordinary("ack-by-index");

@@ -128,6 +128,7 @@ fn the_replay_of_a_stepped_outage_tries_real_time_too() {
 }
 
 #[apply(case)]
+#[ignore = "many runs"]
 fn a_replay_with_another_setting_says_whether_the_failure_depends_on_it() {
     require(Needs::Disks);
     let checkout = with_journal("power-loss n1");

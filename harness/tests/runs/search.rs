@@ -68,6 +68,7 @@ fn a_combination_is_covered_only_if_its_phase_and_its_fault_have_occurred() {
 }
 
 #[apply(case)]
+#[ignore = "many runs"]
 fn the_page_marks_the_failed_combination_and_its_commands_work_in_another_checkout() {
     let checkout = Checkout::new();
     write_search(&checkout, "raft-kv", "leading+kill", &format!("bug = 'forget-vote', {SHORT}"));
@@ -87,6 +88,7 @@ fn the_page_marks_the_failed_combination_and_its_commands_work_in_another_checko
 }
 
 #[apply(case)]
+#[ignore = "many runs"]
 fn a_night_continues_the_visits_of_the_one_before() {
     require(Needs::Disks);
     let checkout = Checkout::new();

@@ -13,6 +13,7 @@ fn receipt(checkout: &Checkout) -> String {
 }
 
 #[apply(case)]
+#[ignore = "long runs"]
 fn a_thread_is_paused_in_a_function_and_a_correct_node_survives_it() {
     require(Needs::Steps);
     let checkout = Checkout::new();

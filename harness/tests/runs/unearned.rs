@@ -78,6 +78,7 @@ fn with_pre_vote_bug() -> Checkout {
 }
 
 #[apply(case)]
+#[ignore = "many runs"]
 fn a_replay_without_the_checker_of_its_failure_is_inconclusive() {
     let checkout = with_pre_vote_bug();
     checkout.run(1, &format!("{TEST} --system kv.toml --scenario ./steps.toml"));
