@@ -105,7 +105,8 @@ fn init_writes_a_description_and_a_suite_and_overwrites_nothing() {
 fn doctor_names_what_a_description_lacks() {
     let checkout = Checkout::new();
     checkout.edit("node.toml", "library = \"etcd-raft\"", "");
-    let report = Vec::from_iter(checkout.output("doctor --system node.toml").split_whitespace()).join(" ");
+    let report =
+        Vec::from_iter(checkout.output("doctor --system node.toml --verbose").split_whitespace()).join(" ");
     assert_contains(
         &report,
         &[

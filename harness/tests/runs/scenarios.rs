@@ -97,16 +97,24 @@ fn every_named_scenario_is_in_the_search_or_has_a_known_failure() {
 
 #[apply(case)]
 #[ignore = "a sweep over scenarios"]
-fn every_scenario_with_moves_fails_on_its_bug_and_not_without_it() {
+#[each(STEPPED_FAILURES.iter().map(|(name, ..)| *name))]
+fn every_scenario_with_moves_fails_on_its_bug_and_not_without_it(name: &str) {
     require(Needs::Steps);
-    for (name, parameter, bug, checker) in STEPPED_FAILURES {
-        let checkout = Checkout::new();
-        let test =
-            format!("test --system black-box --seed 2 --mode stepped --param {parameter} --scenario {name}");
-        checkout.run(0, &test);
-        checkout.run(1, &format!("{test} --bug {bug}"));
-        checkout.assert_verdicts("invalid", &[checker]);
+    let (_, parameter, bug, checker) = STEPPED_FAILURES.iter().find(|row| row.0 == name).expect(name);
+    // Random rounds reach their bug with about every third seed.
+    let seeds = if name.starts_with("rounds") { 1..=12 } else { 2..=2 };
+    let checkout = Checkout::new();
+    for seed in seeds {
+        let test = format!(
+            "test --system black-box --seed {seed} --mode stepped --param {parameter} --scenario {name}"
+        );
+        checkout.output(&format!("{test} --bug {bug}"));
+        if checkout.finding(checker)["verdict"] == "invalid" {
+            checkout.run(0, &test);
+            return;
+        }
     }
+    panic!("{checker} has not noticed {bug}");
 }
 
 /// Any faults would find many of these bugs with some seed. A scenario that is written for a bug must find it

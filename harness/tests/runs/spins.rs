@@ -37,7 +37,9 @@ fn a_spin_that_the_budget_cuts_short_is_not_green_and_keeps_its_record() {
     let checkout = with_store(2, "spin()");
     let text =
         checkout.run(2, &format!("{RESTART} --mode stepped --recovery-limit 600 --runs 1 --budget 60s"));
-    assert!(text.contains("possible spin") && text.contains("examples/possible-spin"), "{text}");
+    assert!(text.contains("possible spin"), "{text}");
+    let stacks = checkout.find("results", "stacks.txt");
+    assert!(stacks.iter().any(|path| path.contains("examples/possible-spin")), "{stacks:?}");
 }
 
 /// Like [`with_store`] for the second start, which these scenario lines and a second kill follow.
