@@ -54,7 +54,7 @@ const STEPPED_FAILURES: &[(&str, &str, &str, &str)] = &[
     ("snapshot-before-a-lost-change", "retry_writes=off", "snapshot-with-latest-members", "same-configuration"),
     ("rival-changes", "retry_writes=off", "change-before-commit", "same-states"),
     ("rounds-with-a-learner", "retry_writes=off", "learner-votes", "elections"),
-    ("message-outlives-its-connection", "retry_writes=off", "truncate-always", "leader-completeness"),
+    ("message-outlives-its-connection", "retry_writes=off", "truncate-always", "linearizable"),
     ("minority-removes-the-others", "retry_writes=off", "two-changes-at-once", "leader-completeness"),
 ];
 
