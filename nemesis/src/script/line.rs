@@ -32,12 +32,11 @@ pub enum Instruction {
 }
 
 impl Instruction {
-    /// Wraps the instruction in [`Optional`](Self::Optional), if it is one that can time out or fail.
+    /// Wraps the instruction in [`Optional`](Self::Optional), if it is an `until` or a step command.
     #[must_use]
     pub fn optional(self) -> Self {
         match self {
-            Self::Until(..) => Self::Optional(Box::new(self)),
-            Self::StepCommand(ref command) if command.can_fail() => Self::Optional(Box::new(self)),
+            Self::Until(..) | Self::StepCommand(_) => Self::Optional(Box::new(self)),
             _ => self,
         }
     }
@@ -96,15 +95,6 @@ pub enum DeliveryGoal {
 }
 
 impl StepCommand {
-    /// Whether it needs the nodes to act in a certain way.
-    fn can_fail(&self) -> bool {
-        match self {
-            Self::Elect { .. } | Self::Campaign { .. } => true,
-            Self::Deliver { links, until, .. } => until.is_some() || matches!(links, Target::Links(_)),
-            Self::Lose(_) | Self::Write(..) | Self::Read(_) | Self::Advance(..) | Self::Sync(_) => false,
-        }
-    }
-
     /// Its targets, the main one first.
     pub(crate) fn targets(&self) -> Vec<&Target> {
         match self {
