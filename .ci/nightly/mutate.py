@@ -95,7 +95,7 @@ def tests():
     commands = [["test", "--mode", "stepped", "--nodes", "3", "--seed", "1"]]
     for suite in ["raft", "pre-vote"]:
         entries = tomllib.loads((ROOT / f"harness/suites/{suite}.toml").read_text())["entries"]
-        commands += [["suite", suite, entry["name"], "--jobs", "1", "--shrink-budget", "0"] for entry in entries if "rules" in entry]
+        commands += [["suite", suite, entry["name"], "--jobs", "1", "--shrink-budget", "0"] for entry in entries if "tests" in entry]
     return commands
 
 

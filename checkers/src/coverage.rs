@@ -20,6 +20,7 @@ use crate::finding::{
     Budget, Checker, Doubt, Finding, Opportunities, UnknownReason, Violation, ViolationKind,
 };
 use crate::liveness::shortage;
+use crate::raft::logged_terms;
 
 /// The number of undeclared replies of a healthy cluster from which a run is unknown.
 const UNDECLARED_MIN: usize = 3;
@@ -82,9 +83,12 @@ fn doubts(evidence: &Evidence, summary: &Summary) -> Vec<Doubt> {
         }
     }
     if let Some(gap) = gaps::in_logs(evidence) {
-        doubt(UnknownReason::MissingEvidence, "log", format!("a log is late or silent: {gap}"));
+        // A leader that quotes a higher term seems to step down.
+        let cause = logged_terms::suspicion(evidence).map(|text| format!("; {text}")).unwrap_or_default();
+        doubt(UnknownReason::MissingEvidence, "log", format!("a log is late or silent: {gap}{cause}"));
     }
-    for text in unexercised_parts(evidence, summary) {
+    let step = failed_step(evidence).filter(|_| expected.every_step);
+    for text in unexercised_parts(evidence, summary).into_iter().chain(step) {
         doubt(UnknownReason::NotExercised, "", text);
     }
     for (_, event) in history.incidents() {
@@ -110,17 +114,20 @@ fn doubts(evidence: &Evidence, summary: &Summary) -> Vec<Doubt> {
     } else if expected.complete {
         doubt(UnknownReason::Incomplete, "", "the run ended early".to_owned());
     }
-    if expected.every_step
-        && let Some(wait) = expired_waits(history).iter().find(|wait| wait.source == Source::Expired)
-    {
-        let seen = printable(&wait.seen, 200);
-        let text = match &*wait.subject {
-            "" => format!("the scenario waited in vain until {seen}"),
-            command => format!("the step `{}` failed: {seen}", printable(command, 100)),
-        };
-        doubt(UnknownReason::NotExercised, "", text);
-    }
     doubts
+}
+
+/// Says where the run has first departed from its script.
+fn failed_step(evidence: &Evidence) -> Option<String> {
+    if let Some(text) = receipts::unheld_messages(evidence) {
+        return Some(text.to_owned());
+    }
+    let wait = expired_waits(&evidence.history).into_iter().find(|wait| wait.source == Source::Expired)?;
+    let seen = printable(&wait.seen, 400);
+    Some(match &*wait.subject {
+        "" => format!("the scenario waited in vain until {seen}"),
+        command => format!("the step `{}` failed: {seen}", printable(command, 100)),
+    })
 }
 
 /// Adds what a run has not shown, although it may be valid without that.

@@ -15,7 +15,7 @@ use crate::finding::{
 };
 
 use crate::{client, coverage, linearizable, liveness, raft};
-pub use reporters::why_unreportable;
+pub use reporters::{Target, why_unreportable};
 
 /// All checkers, in causal order. The violation of a rule can cause violations of rules later in the list,
 /// but rarely of rules earlier in the list. The findings have the same order as the checkers, so the first
@@ -205,6 +205,7 @@ pub fn survive<T>(checker: &str, check: &dyn Fn() -> T) -> Result<T, Box<Finding
 pub fn completed(evidence: &Evidence, mut findings: Vec<Finding>) -> Vec<Finding> {
     liveness::shortage::discount_delays(evidence, &mut findings);
     discount_outages(evidence, &mut findings);
+    raft::logged_terms::discount_rises(evidence, &mut findings);
     for [one, other] in EITHER_FIRST {
         diagnosis::order(evidence, &mut findings, [one.name, other.name]);
     }

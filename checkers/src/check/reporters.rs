@@ -1,31 +1,45 @@
-//! Which checkers can report each kind of violation, and whether one of them could have done so in a run.
+//! Whether a run could have shown a violation. A test of a suite and a replay pass only if it could.
 //!
-//! A valid run says nothing about a bug whose checker has not run. That can happen silently: a setting such
-//! as `--pre-vote off` switches a checker off, and a description can lose the log pattern that it needs.
+//! A valid run says nothing about a bug that no checker has looked for. That can happen silently: a setting
+//! such as `--pre-vote off` switches a checker or an assertion off, a description can lose a log pattern, and
+//! an exception can excuse the very event.
 
-use evidence::{Evidence, MajorityService, Observable, Tolerance};
+use evidence::{Evidence, Exception, MajorityService, Observable, Tolerance};
 
-use crate::finding::{Checker, Finding, ViolationKind};
+use crate::finding::{Checker, Finding, ViolationForm, ViolationKind, exceptions};
 use crate::{client, coverage, linearizable, liveness, raft};
 
-/// Returns why no checker could have reported this violation in a run with these findings, as a clause that
-/// names a checker; `None` if one could. `identity` is that of the [`Violation`](crate::finding::Violation).
-///
-/// A checker that merely had no opportunity counts as having run, because a fix often removes the
-/// opportunity, such as a long outage, together with the violation.
-pub fn why_unreportable(
-    kind: ViolationKind,
-    identity: &str,
-    evidence: &Evidence,
-    findings: &[Finding],
-) -> Option<String> {
-    let checkers = reporters(kind);
-    if let Some(reason) = obstacle_to_rule(kind, identity, evidence) {
-        let name = checkers[0].name;
+/// The violations that a run must have been able to show.
+#[derive(Clone, Copy)]
+pub struct Target<'a> {
+    /// The checker that must have had an opportunity to find one. With `None`, it is enough that a checker of
+    /// `kind` has looked for opportunities: a fix often removes them, such as a long outage, with the bug.
+    pub checker: Option<&'static Checker>,
+    /// Their kind; `None` for any that `checker` reports.
+    pub kind: Option<ViolationKind>,
+    /// The [identity](crate::finding::Violation::identity), such as the counter of an assertion.
+    pub identity: &'a str,
+}
+
+/// Returns why a run with these findings could not have shown such a violation; `None` if it could.
+pub fn why_unreportable(target: Target<'_>, evidence: &Evidence, findings: &[Finding]) -> Option<String> {
+    if let Some(kind) = target.kind
+        && let Some(reason) = obstacle_to_rule(kind, target.identity, evidence)
+    {
+        let name = reporters(kind)[0].name;
         return Some(format!("the check {name} did not look for “{}”: {reason}", kind.title()));
     }
+    // One mistake with a timer shows in several checkers, so it does not matter which has used the exception.
+    if target.kind.is_none_or(ViolationKind::depends_on_timers)
+        && exceptions(findings).contains_key(&Exception::Load)
+    {
+        return Some("a possible violation was ignored, because load can cause it in real time; a stepped run decides that".to_owned());
+    }
+    if let Some(checker) = target.checker {
+        return lack_of_opportunity(checker, evidence, findings);
+    }
     let mut first = None;
-    for checker in checkers {
+    for checker in reporters(target.kind?) {
         if findings.iter().any(|finding| finding.checker == checker.name) {
             return None;
         }
@@ -33,6 +47,21 @@ pub fn why_unreportable(
         first.get_or_insert(format!("the check {} did not run: {reason}", checker.name));
     }
     first
+}
+
+fn lack_of_opportunity(checker: &Checker, evidence: &Evidence, findings: &[Finding]) -> Option<String> {
+    let name = checker.name;
+    let Some(finding) = findings.iter().find(|finding| finding.checker == name) else {
+        let unchecked =
+            findings.iter().flat_map(|finding| &finding.not_checked).find(|item| item.checker == name);
+        let reason = unchecked.map(|item| item.missing.clone()).or_else(|| checker.obstacle(evidence));
+        return Some(format!("the check {name} had no evidence: {}", reason.unwrap_or_default()));
+    };
+    // Other quirks excuse a single event of one form, but these excuse any outage in their situation.
+    let is_excused =
+        checker.violation_form == ViolationForm::Outage && finding.exceptions.contains_key(&Exception::Quirk);
+    is_excused
+        .then(|| "an outage was ignored, because `[exceptions]` in the description allows it".to_owned())
 }
 
 /// Returns what a run lacks for one rule of a checker, which may still have judged its other rules.

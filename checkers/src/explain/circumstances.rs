@@ -15,7 +15,7 @@ use evidence::text::{count, names, seconds};
 use super::ViolationCase;
 use super::counterexample::describe;
 use super::narrative::settings;
-use crate::finding::{DamageKind, Extent, Violation};
+use crate::finding::{DamageKind, Extent, Violation, ViolationKind};
 
 /// The maximum number of faults, files or nodes that are named. The others are counted.
 const NAMED_MAX: usize = 3;
@@ -50,6 +50,10 @@ impl Circumstances<'_> {
         }
         if let Some((is_telling, damage)) = self.damage(node, error.map_or("", |(_, text)| text)) {
             sentences.insert(if is_telling { 0 } else { sentences.len() }, damage);
+        } else {
+            // A voter that loses a file makes other nodes fail.
+            let members = self.case.evidence.expectations.nodes.iter();
+            sentences.extend(members.filter_map(|&other| Some(self.damage(other, "")?.1)).take(NAMED_MAX));
         }
         sentences.extend(self.drift());
         sentences.extend(self.client_error());
@@ -92,6 +96,30 @@ impl Circumstances<'_> {
         };
         (self.case.evidence.expectations.relies_on_clocks && self.case.faults.iter().any(is_drift))
             .then(|| "The system assumes a bound on clock drift, and a fault exceeded that bound.".to_owned())
+    }
+
+    /// Says how to declare a lease, if one would explain the violation: a leader has answered a stale read
+    /// after its successor was elected while the harness moved their clocks apart.
+    pub(super) fn undeclared_lease(&self) -> Option<String> {
+        let kind = self.violation.kind;
+        let is_stale = matches!(kind, ViolationKind::StaleRead | ViolationKind::StaleReadOrLostWrite);
+        if !is_stale || self.case.evidence.expectations.relies_on_clocks {
+            return None;
+        }
+        // A follower may have forwarded the read, so any deposed leader counts.
+        let read_at = self.case.last_read()?.invoked_ns;
+        let old = *self.case.leaders_between(read_at, read_at).first()?;
+        let new = self.case.leaders.iter().find(|new| new.term > old.term && new.from <= read_at)?;
+        let is_drift = |fault: &Disturbance| {
+            !fault.effect.skewed.is_empty()
+                && !fault.effect.only_time_of_day
+                && fault.touches(new.from, read_at)
+        };
+        self.case.faults.iter().any(is_drift).then(|| {
+            "The harness had moved the clocks apart, which no lease survives. If your reads use a lease, add \
+             `lease_reads = true` to `settings` in the description."
+                .to_owned()
+        })
     }
 
     /// The onset, or the time of the proof if the onset is unknown.

@@ -24,6 +24,9 @@ pub struct Diagnosis {
     pub observed: String,
     /// What had happened to the affected nodes, the most telling sentence first.
     pub circumstances: Vec<String>,
+    /// The sentence among them that says what a description must state if the system is correct.
+    #[serde(skip)]
+    pub hint: Option<String>,
     /// The faults that were in force, and the earlier ones. The symptom may need none of them.
     pub faults: Vec<String>,
     /// The event that completes its proof.
@@ -75,7 +78,8 @@ impl Diagnosis {
         let case = ViolationCase::new(evidence, violation);
         let extent = violation.extent.clone().unwrap_or_else(|| case.extent(violation));
         let surroundings = Circumstances { case: &case, violation, extent: &extent };
-        let mut circumstances = surroundings.sentences();
+        let hint = surroundings.undeclared_lease();
+        let mut circumstances: Vec<_> = hint.iter().cloned().chain(surroundings.sentences()).collect();
         let mut observed = violation.text.first().unwrap_or(&violation.title).clone();
         let event = case.event_at(violation.at);
         if let Some(event) = &event {
@@ -97,6 +101,7 @@ impl Diagnosis {
             nodes,
             observed: message(&replaced_leader.unwrap_or_else(|| sentence(&observed))),
             circumstances: circumstances.iter().map(|line| message(line)).collect(),
+            hint,
             faults: surroundings.faults(),
             event: event.map(|event| event.event),
             finding: Finding { violations: vec![violation.clone()], ..finding.clone() },

@@ -1,6 +1,6 @@
 //! A checker: a function from evidence to a finding, with the name and description that reports show.
 
-use evidence::history::{Header, History};
+use evidence::history::{Completion, Event, Header, History, Op, ProcessId, Reply};
 use evidence::{Evidence, Expectations, NO_LOGS, Observable, RaftSettings, gaps};
 
 use super::{Budget, Finding, UnknownReason, Verdict};
@@ -103,9 +103,14 @@ impl Checker {
         expected.shown.lacks(self.needs).or(unstated.map(|(name, _)| format!("`settings.{name} = true`")))
     }
 
-    /// Returns whether it applies to a run with these expectations, before that has any events.
+    /// Returns whether it applies to a run with these expectations, once that has an acknowledged write.
     pub fn may_apply(&self, expected: &Expectations) -> bool {
-        let history = History::new(Header::default(), Vec::new()).expect("an empty history is well-formed");
+        let process = ProcessId(0);
+        let write = vec![
+            Event::Invoke { time: 0, process, node: None, op: Op::Write { key: "k".to_owned(), value: 1 } },
+            Event::Complete { time: 1, process, node: None, completion: Completion::Ok(Reply::Write) },
+        ];
+        let history = History::new(Header::default(), write).expect("this history is well-formed");
         (self.applies)(&Evidence::of_run(history, Vec::new(), expected.clone()))
     }
 

@@ -78,6 +78,11 @@ impl ViolationKind {
             )
     }
 
+    /// Whether it concerns when nodes act, and not what they store or answer.
+    pub(crate) fn depends_on_timers(self) -> bool {
+        self.is_delay() || matches!(self.damage_kind(), DamageKind::Timer | DamageKind::Election)
+    }
+
     /// Whether it breaks a rule that exists to prevent the other kind, as a read without a quorum does for a
     /// stale read.
     pub fn breaks_rule_against(self, other: Self) -> bool {

@@ -12,7 +12,7 @@
 
 use evidence::history::{Event, EventRef, FaultAction, Outcome, RunStage};
 use evidence::timeline::{ANSWERS, Counter, Timeline};
-use evidence::{Bound, Evidence, Exception, NO_LOGS, overload};
+use evidence::{Bound, Evidence, Exception, NO_LOGS, overload, receipts};
 use std::collections::BTreeMap;
 
 use crate::client::lost_writes;
@@ -45,6 +45,10 @@ pub fn counters(evidence: &Evidence) -> BTreeMap<String, u64> {
 }
 
 fn check(evidence: &Evidence, _budget: Budget) -> Finding {
+    // The bounds assume the order of messages that the script asks for.
+    if let Some(reason) = receipts::unheld_messages(evidence) {
+        return Finding::skipped(reason);
+    }
     let counted = counters(evidence);
     let was_scenario_completed = was_scenario_completed(evidence);
     let history = &evidence.history;

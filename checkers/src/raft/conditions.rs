@@ -43,7 +43,7 @@ impl<'a> Conditions<'a> {
     /// Returns `None` if the settings are unknown, or the history may lack a fault.
     pub(super) fn new(evidence: &'a Evidence) -> Option<Self> {
         let settings = evidence.expectations.raft?;
-        if !has_all_faults(evidence) {
+        if settings.is_timeout_guessed || !has_all_faults(evidence) {
             return None;
         }
         let duration = |ms: u64| ms.clamp(1, u32::MAX.into()) * MILLISECOND;

@@ -24,6 +24,7 @@ pub(crate) mod leader_completeness;
 mod leader_logs;
 pub mod log_matching;
 pub(crate) mod log_view;
+pub(crate) mod logged_terms;
 pub(crate) mod membership;
 pub mod monotone;
 pub(crate) mod pre_vote;
@@ -75,6 +76,7 @@ const NO_EXACT_TIMES: &str = "only a stepped or simulated run has exact times";
 /// Returns the finding of a checker of timers and messages for a run that has no [`conditions::Conditions`].
 fn without_settings(evidence: &Evidence) -> Finding {
     let missing = match evidence.expectations.raft {
+        Some(raft) if raft.is_timeout_guessed => "it needs `settings.election_ms` in a description",
         Some(_) if !conditions::has_all_faults(evidence) => "the run ended early",
         Some(_) | None => "the system's exact timers are unknown",
     };

@@ -11,19 +11,22 @@
 //! logged term must survive a restart only if the node has acknowledged a write in it: Raft stores a term
 //! before it answers in it (Figure 2).
 //!
-//! Two kinds of lower terms contradict the rule without proving a violation, and make the verdict unknown:
-//! one in a line without a role, which may quote an old message, and the loss of a term that the node held
-//! for long, but without a write.
+//! Two things contradict the rule without proving a violation, and make the verdict unknown: a fall from or
+//! to a term in a [line without a role](super::logged_terms), which may quote another node's message, and the
+//! loss of a term that the node held for long, but without a write.
+
+use std::collections::BTreeSet;
 
 use evidence::disturbance::{Disturbance, disturbances};
 use evidence::history::trace::{LogIndex, Place, Progress, Term, Trace, TraceEvent};
 use evidence::history::{FaultEffect, History, Time, is_write};
 use evidence::overload::{self, counted_between};
 use evidence::text::count;
-use evidence::{Evidence, Exception, Observable};
+use evidence::{Evidence, Observable};
 
+use super::logged_terms::{self, quote};
 use super::{Violations, is_wiped, time, when};
-use crate::finding::{Budget, Checker, Doubt, Finding, Opportunities, UnknownReason, ViolationKind};
+use crate::finding::{Budget, Checker, Doubt, Finding, Opportunities, ViolationKind};
 
 /// The time that a node gets to store a logged term, because it may forward a write without the help of its
 /// disk.
@@ -53,7 +56,7 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
     let mut steps = 0;
     let mut changes = 0;
     let mut recovered = 0;
-    let mut doubts = Vec::new();
+    let mut doubt = None;
     for trace in &evidence.traces {
         let mut node = NodeRecord::default();
         node.judge(trace, &mut violations);
@@ -61,7 +64,7 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
         steps += node.steps;
         changes += node.changes;
         recovered += node.recovered;
-        doubts.extend(node.doubt);
+        doubt = doubt.or(node.doubt);
     }
     let is_logged = !evidence.is_traced();
     let what = if is_logged { "terms" } else { "terms and commit indexes" };
@@ -70,8 +73,7 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
         Opportunities::new(steps + restarts + changes + recovered, "no log shows a second term"),
         valid,
     );
-    let mut finding =
-        finding.with_checked("restarts", restarts).with_checked("steps", steps).doubting(doubts);
+    let mut finding = finding.with_checked("restarts", restarts).with_checked("steps", steps).doubting(doubt);
     if !is_logged {
         return finding;
     }
@@ -98,10 +100,12 @@ struct NodeRecord<'a> {
     recovered: usize,
     /// The terms that the node has entered since its last boot, each with the first event in it.
     terms: Vec<(Term, Place<'a>)>,
+    /// Those of them that are certainly its own. In a log, that takes a role.
+    own_terms: BTreeSet<Term>,
     /// A logged term that the node had stored before its last boot. `None` once it was compared with a later
     /// term.
     stored: Option<(Term, Place<'a>)>,
-    /// Like `stored`, for a term that the node had held for [`HELD_MIN`].
+    /// Like `stored`, for a term that it has probably stored, for example by holding it for [`HELD_MIN`].
     held: Option<(Term, Place<'a>)>,
     /// The first lower term that does not prove a violation.
     doubt: Option<Doubt>,
@@ -132,6 +136,7 @@ impl<'a> NodeRecord<'a> {
                 }
                 TraceEvent::Role { term, .. } | TraceEvent::Append { term, .. } => {
                     self.enter(place, violations, term, false);
+                    self.own_terms.insert(term);
                 }
                 TraceEvent::Commit { term, index, .. } => {
                     self.enter(place, violations, term, false);
@@ -159,7 +164,8 @@ impl<'a> NodeRecord<'a> {
                     self.snapshot = Some((index, place));
                 }
                 TraceEvent::Reset => {
-                    self.terms = Vec::new();
+                    self.terms.clear();
+                    self.own_terms.clear();
                     self.stored = None;
                     self.held = None;
                     self.commit = None;
@@ -179,8 +185,11 @@ impl<'a> NodeRecord<'a> {
         last_index: LogIndex,
     ) {
         self.boots += 1;
-        self.stored = self.stored_term(violations.evidence, place).or(self.stored);
-        self.held = self.held_term(violations.evidence, place).or(self.held);
+        let evidence = violations.evidence;
+        let probable = self.held_term(evidence, place).into_iter().chain(self.stored_term(evidence, place));
+        self.held = probable.max_by_key(|&(term, _)| term).or(self.held);
+        self.terms.retain(|(term, _)| self.own_terms.contains(term));
+        self.stored = self.stored_term(evidence, place).or(self.stored);
         if is_wiped(violations.evidence, place) {
             self.held = None;
             self.durable = None;
@@ -188,6 +197,7 @@ impl<'a> NodeRecord<'a> {
             self.stored = None;
         }
         self.terms.clear();
+        self.own_terms.clear();
         self.enter(place, violations, term, false);
         self.commit = None;
         // If the traces do not contain truncations, a shorter log can be correct.
@@ -227,6 +237,11 @@ impl<'a> NodeRecord<'a> {
         self.changes += usize::from(term != from);
         self.recovered += usize::from(last.is_none());
         if term < from && last.is_some() {
+            // Forget the higher terms, so that each fall is reported once.
+            let highest_own = self.own_terms.split_off(&(term + 1)).pop_last();
+            let Some(from) = violations.evidence.is_traced().then_some(from).or(highest_own) else {
+                return self.doubt_if_lower(violations.evidence, place, term, last);
+            };
             let what = format!("returned from term {from} to {term}");
             violations.add(ViolationKind::TermDecreased, place, &what, &[]);
         } else if term < from {
@@ -236,7 +251,7 @@ impl<'a> NodeRecord<'a> {
         }
     }
 
-    /// Quotes the line of a term that is lower than the one `before`.
+    /// Quotes both lines if a term is lower than the one `before`. Either may be the misleading one.
     fn doubt_if_lower(
         &mut self,
         evidence: &Evidence,
@@ -251,18 +266,15 @@ impl<'a> NodeRecord<'a> {
             .preceding()
             .take_while(|event| !matches!(event, TraceEvent::Term { term } if *term == from))
             .any(|event| matches!(event, TraceEvent::Boot { .. }));
-        let mut text = format!(
-            "{} logged term {term}{}, but had been in term {from} since {}",
+        self.doubt = Some(logged_terms::doubt(format!(
+            "{} logged term {term}{}{}, but term {from} at {}{}; the node has lost its term, unless \
+             `leader.term` matches more than its own, current term",
             when(evidence, place),
             if has_restarted { " after a restart" } else { "" },
-            time(evidence, entered)
-        );
-        if let Some(source) = place.source() {
-            text += &format!(": `{}`", source.line);
-        }
-        text += "; the node has lost its term, unless `leader.term` matches more than its own, current term";
-        self.doubt =
-            Some(Doubt::new(UnknownReason::ContraryEvidence, text).excused_by(Exception::AmbiguousEvidence));
+            quote(place),
+            time(evidence, entered),
+            quote(entered)
+        )));
     }
 
     /// Returns the last logged term that the node had held long enough to store it before this boot, without

@@ -77,8 +77,11 @@ fn every_violation_could_have_been_reported_by_its_checker() {
         let Some(checker) = CHECKERS.iter().find(|checker| checker.name == story.subject) else { continue };
         let findings = checkers::check(&[checker], &story.evidence, story.budget);
         for violation in findings.iter().flat_map(Finding::proven_violations) {
-            let obstacle =
-                checkers::why_unreportable(violation.kind, &violation.identity, &story.evidence, &findings);
+            let obstacle = checkers::why_unreportable(
+                checkers::Target { checker: None, kind: Some(violation.kind), identity: &violation.identity },
+                &story.evidence,
+                &findings,
+            );
             assert_eq!(obstacle, None, "{}", story.name);
         }
     }

@@ -306,6 +306,7 @@ impl<'a> StoryLine<'a> {
                     election_ms,
                     pre_vote,
                     check_quorum,
+                    is_timeout_guessed: false,
                     step_down_ms: None,
                 });
             }

@@ -12,9 +12,8 @@ use super::locations::Locations;
 use super::single_run::{SingleRun, with_current_programs, with_derived_expectations};
 use crate::plan::Plan;
 use crate::plan::consent::Admitted;
-use crate::results::symptom::Symptom;
 use crate::run::event::{self, RunEvent};
-use crate::run::{RunOptions, child};
+use crate::run::{RunOptions, Until, child};
 
 /// The fields of [`child::Runner`] that concern one run.
 #[derive(clap::Args)]
@@ -23,8 +22,8 @@ pub(super) struct ChildArgs {
     locations: Locations,
     #[arg(long)]
     keep_going: bool,
-    #[arg(long, value_parser = |json: &str| serde_json::from_str::<Symptom>(json))]
-    until: Option<Symptom>,
+    #[arg(long, value_parser = |json: &str| serde_json::from_str::<Until>(json))]
+    until: Option<Until>,
     #[arg(long)]
     keep_files: bool,
     #[arg(long)]

@@ -183,7 +183,7 @@ fn freeze(
         };
         print_labelled("until", &format!("just before {}: {}{place}", seconds(*time), violation.title));
     }
-    let watched = record.as_ref().and_then(Record::watched);
+    let watched = record.as_ref().and_then(crate::run::Until::from_record);
     let keep_going = record.as_ref().and_then(Record::stepping).is_none_or(|stepping| stepping.keep_going);
     let request = FreezeRequest { point, record: record.map(Arc::new) };
 

@@ -11,9 +11,10 @@ use std::time::SystemTime;
 
 use clap::builder::NonEmptyStringValueParser;
 use systems::error::{Error, Result};
+use systems::shell::quoted;
 
 use crate::results::run_dir::date;
-use crate::series::suite::{NIGHTLY, Suite, cases};
+use crate::series::suite::{NIGHTLY, Suite, SuiteCommand, cases};
 use crate::series::{NightlyOptions, SeriesOptions, Shard};
 use crate::spec::{ClusterSpec, Mode, RunSpec, Span};
 
@@ -87,7 +88,12 @@ pub(super) struct Init {
 
 impl SuiteArgs {
     pub(super) fn suite(&self) -> Result<Suite> {
-        self.common.suite(&self.suite)
+        let mut suite = self.common.suite(&self.suite)?;
+        if suite.entries.iter().any(|entry| !entry.tests.is_empty()) {
+            suite.command =
+                Some(SuiteCommand { suite: quoted(&self.suite), options: self.common.run_options() });
+        }
+        Ok(suite)
     }
 }
 
@@ -111,13 +117,27 @@ impl CommonArgs {
         let mut suite = Suite::find(name)?;
         suite.select(&self.entries)?;
         suite.vary(&self.vary);
-        let given = RunSpec { cluster: self.cluster.clone(), mode: self.mode, ..RunSpec::default() };
+        let given = self.given();
         // The options are meant for the user's system, and not for the self-test beside it.
         let has_system = suite.entries.iter().any(|entry| !entry.is_self_test());
         for entry in suite.entries.iter_mut().filter(|entry| !(has_system && entry.is_self_test())) {
             entry.run = given.over(&entry.run);
         }
         Ok(suite)
+    }
+
+    fn given(&self) -> RunSpec {
+        RunSpec { cluster: self.cluster.clone(), mode: self.mode, ..RunSpec::default() }
+    }
+
+    /// The options that determine the runs, as words for a shell.
+    fn run_options(&self) -> String {
+        let mut words = vec![self.given().to_options()];
+        words.extend(self.vary.iter().map(|variation| format!("--vary {}", quoted(variation))));
+        words.extend(self.series.seed.map(|seed| format!("--seed {seed}")));
+        words.extend(self.series.runs.map(|runs| format!("--runs {runs}")));
+        words.extend(self.allow_programs.then(|| "--allow-programs".to_owned()));
+        words.join(" ").trim_start().to_owned()
     }
 
     fn options(&self, suite: &Suite) -> SeriesOptions {
@@ -163,6 +183,9 @@ fn list(suite: &Suite) -> Result<ExitCode> {
             case.spec.to_options(),
             expected.trim_end_matches("; ")
         );
+        for test in &suite.entries[case.entry].tests {
+            text += &format!("    aims at: {} ({})\n", test.rule, test.source);
+        }
     }
     super::print_wrapped(&text).map(|()| ExitCode::SUCCESS)
 }

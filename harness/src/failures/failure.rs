@@ -22,6 +22,19 @@ impl Failure {
         self.new.iter().chain(&self.earlier)
     }
 
+    /// Makes the run that is easiest to understand the example, among those whose first symptom fits the
+    /// name.
+    pub(crate) fn choose_simplest_example(&mut self) {
+        let named = &self.example.lead().symptom;
+        self.new.sort_by_key(|occurrence| {
+            (!occurrence.lead().symptom.is_same_damage(named), occurrence.complexity())
+        });
+        if let Some(simplest) = self.new.first() {
+            let former = std::mem::replace(&mut self.example, simplest.clone());
+            self.example.add_violations(&former);
+        }
+    }
+
     /// Its occurrences without those that another one [makes redundant](Occurrence::makes_redundant).
     pub(crate) fn distinct(&self) -> Vec<&Occurrence> {
         let mut distinct = Vec::<&Occurrence>::new();

@@ -82,6 +82,12 @@ pub(crate) struct SavedViolation {
     pub story: Vec<StoryLine>,
     pub circumstances: Vec<String>,
     pub nodes: Vec<NodeId>,
+    /// What the description must state if the system is correct.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub hint: Option<String>,
+    /// Whether it began only in the ending, and not in the situation that the scenario stages.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_in_ending: bool,
 }
 
 /// The purpose of a run.
@@ -127,7 +133,11 @@ impl Occurrence {
         let lead = self.lead();
         let first = if lead.is_panic { ViolationKind::NodePanicked.title() } else { lead.symptom.title() };
         let mut others = self.harms();
-        others.retain(|title| *title != lead.symptom.title());
+        // Beside a lost write or a stale read, the undecided form of either says nothing new.
+        let undecided = self.violations.iter().flat_map(|violation| violation.symptom.forms().split_off(1));
+        let implied: Vec<_> =
+            undecided.chain([lead.symptom.clone()]).map(|symptom| symptom.title()).collect();
+        others.retain(|title| !implied.contains(title));
         match &others[..] {
             [] => format!("{first}{nodes}"),
             [only] => format!("{first}{nodes}, and {only}"),
@@ -207,6 +217,13 @@ impl Occurrence {
         (&self.system, &self.fixed) == (&other.system, &other.fixed)
             && self.despite.is_superset(&other.despite)
             && other.violations.iter().all(|dropped| self.violations.iter().any(|kept| covers(kept, dropped)))
+    }
+
+    /// The occurrence with the least of this teaches most: a proven violation in the situation that its
+    /// scenario stages, after few kinds of faults and few events.
+    pub(crate) fn complexity(&self) -> impl Ord + use<> {
+        let lead = self.lead();
+        (lead.is_doubt, !self.is_shrunk(), lead.is_in_ending, lead.faults.len(), lead.story.len())
     }
 
     pub(crate) fn is_shrunk(&self) -> bool {

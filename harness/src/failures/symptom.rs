@@ -89,7 +89,9 @@ impl SymptomKey {
     /// Returns why a run with these findings could not have had this violation, naming the check that has not
     /// run. Exits, errors and doubts need no particular check.
     pub(crate) fn why_unreportable(&self, evidence: &Evidence, findings: &[Finding]) -> Option<String> {
-        checkers::why_unreportable(self.kind.parse().ok()?, &self.message, evidence, findings)
+        let target =
+            checkers::Target { checker: None, kind: Some(self.kind.parse().ok()?), identity: &self.message };
+        checkers::why_unreportable(target, evidence, findings)
     }
 
     /// Its kind in words, such as `lost write`.

@@ -7,6 +7,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::time::Duration;
 
 use evidence::timeline::{ANSWERS, Counter};
 use evidence::{Bound, ExpectedFault, MajorityService, Part, Quirk, ServiceTimes, TimeLimit};
@@ -44,6 +45,9 @@ impl Plan {
                     .any(|scenario| scenario.lines.iter().any(|lines| matches!(lines[0], Line::Rounds(_))))
                 {
                     self.expect_elections();
+                }
+                if let [only] = &scenarios[..] {
+                    self.expectations.about.clone_from(&only.about);
                 }
                 self.expect_bounds(scenarios);
                 // An assertion that holds says nothing if a fault was skipped.
@@ -87,13 +91,19 @@ impl Plan {
             self.expectations.groups = topology.0;
         }
         self.expectations.recovery_limit_ms = self.recovery_limit_ms;
-        self.expectations.relies_on_clocks = self.relies_on_clocks();
+        self.expectations.relies_on_clocks = self.forbids_drift() || self.longest_lease().is_some();
     }
 
-    /// Whether the system is correct only while the clocks of its nodes run at similar rates.
-    pub(crate) fn relies_on_clocks(&self) -> bool {
+    /// Whether the description rules out a clock fault, so that even step commands must keep the clocks
+    /// together.
+    pub(crate) fn forbids_drift(&self) -> bool {
         let mut restricted = self.system().excluded_faults.keys().chain(self.system().opt_in_faults.keys());
-        self.settings.reads == Reads::Lease || restricted.any(|fault| fault.starts_with("clock-"))
+        restricted.any(|fault| fault.starts_with("clock-"))
+    }
+
+    /// The longest time for which a leader may answer reads by itself; `None` if reads use no lease.
+    pub(crate) fn longest_lease(&self) -> Option<Duration> {
+        (self.settings.reads == Reads::Lease).then(|| Duration::from_millis(self.settings.election_ms))
     }
 
     /// Sets the expectations for scripts that the harness has chosen: half of their kills, pauses and

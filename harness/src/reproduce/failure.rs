@@ -193,7 +193,8 @@ fn violations(
             known.faults = &known.faults & &faults;
             continue;
         }
-        let Background { story, circumstances } = backgrounds.get(&symptom).cloned().unwrap_or_default();
+        let Background { story, circumstances, hint, is_in_ending } =
+            backgrounds.get(&symptom).cloned().unwrap_or_default();
         violations.push(SavedViolation {
             symptom: saved,
             is_doubt: symptom.verdict() == Verdict::Unknown,
@@ -204,6 +205,8 @@ fn violations(
             summary: text,
             story,
             circumstances,
+            hint,
+            is_in_ending,
             nodes,
             ..SavedViolation::default()
         });

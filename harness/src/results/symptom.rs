@@ -124,6 +124,10 @@ pub(crate) struct Background {
     pub story: Vec<StoryLine>,
     /// At most five sentences on what had happened to the affected node, the most relevant first.
     pub circumstances: Vec<String>,
+    /// What the description must state if the system is correct.
+    pub hint: Option<String>,
+    /// Whether it began only in the ending.
+    pub is_in_ending: bool,
 }
 
 /// Returns the background of each violation.
@@ -134,6 +138,8 @@ pub(crate) fn backgrounds(evidence: &Evidence, findings: &[Finding]) -> BTreeMap
         let background = Background {
             story: narrative::story(evidence, nemesis::faults::wording, &failures, Some(diagnosis)),
             circumstances: diagnosis.circumstances.iter().take(5).cloned().collect(),
+            hint: diagnosis.hint.clone(),
+            is_in_ending: narrative::is_in_ending(evidence, diagnosis),
         };
         all.insert(Symptom::of(&diagnosis.finding, diagnosis.violation()), background);
     }

@@ -4,7 +4,7 @@
 //! stored as a mere limitation of the system, which would hide it from later commands. So it can end in three
 //! ways:
 //!
-//! - The system works, or has a limitation: it refuses to start alone, say, or never becomes idle. The result
+//! - The system works, or has a limitation: it does not serve alone, say, or never becomes idle. The result
 //!   is stored.
 //! - The system fails: a node crashes, a boot hangs, or a write is lost. The caller reports that, and the
 //!   next command tries again.
@@ -163,6 +163,10 @@ impl Calibrator<'_> {
                 return (refused(&format!("a short run needs more than {limit_s} s of CPU time")), true);
             }
             Ok(_) => return (unfinished, false),
+            // Many stores count votes only when an answer arrives, which is all that Figure 2 asks for.
+            Err(error) if trial == Trial::OneNode && error.origin == ErrorOrigin::SlowBoot => {
+                return (refused("a single node does not serve, so searches use more"), failures.is_empty());
+            }
             Err(mut error) => {
                 let result = refused(&error.message);
                 // A node that exits in order has refused. A hang may be a limitation or a bug, and only the

@@ -30,7 +30,7 @@ use crate::plan::consent::Admitted;
 use crate::results::argument::Record;
 use crate::results::findings::{SavedFindings, read_findings};
 use crate::results::run_dir::RunDir;
-use crate::results::symptom::Symptom;
+use crate::run::Until;
 use crate::run::event::{self, RunEvent, Stage};
 
 /// The time that a cancelled run gets to check what it has recorded, before a second signal ends it.
@@ -77,8 +77,8 @@ pub(crate) struct Runner {
     /// Whether a run continues until its time limit even after a violation, so that all runs have the same
     /// length.
     pub keep_going: bool,
-    /// A violation that ends a run.
-    pub until: Option<Symptom>,
+    /// The violations that end a run nevertheless.
+    pub until: Option<Until>,
     /// Whether a valid run keeps its packets and its long logs.
     pub keep_files: bool,
     /// Whether the caller notices a change of the programs, so that no run needs to hash them.
@@ -103,7 +103,11 @@ impl Runner {
 
     /// Returns this runner with the options of a stepped record, which an exact replay must share.
     pub(crate) fn like(&self, record: &Record) -> Option<Self> {
-        Some(Self { keep_going: record.stepping()?.keep_going, until: record.watched(), ..self.clone() })
+        Some(Self {
+            keep_going: record.stepping()?.keep_going,
+            until: Until::from_record(record),
+            ..self.clone()
+        })
     }
 
     /// Runs the plan and waits for its verdict.

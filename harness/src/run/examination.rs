@@ -17,11 +17,12 @@ use crate::results::exact::Exactness;
 use crate::spec::{Mode, RunSpec, scenario};
 
 /// Plans the test run: the leader is killed until a successor has acknowledged a write. If no leader is
-/// visible, any node is killed.
+/// visible, any node is killed. A store that must not be killed is paused instead.
 pub(crate) fn plan_test_run(base: &Plan, spec: &RunSpec) -> Result<Admitted<Plan>> {
     let target = if base.system().shows_leader { "leader" } else { "one" };
+    let fault = if base.system().excluded_faults.contains_key("kill") { "pause" } else { "kill" };
     let text = format!(
-        "[trial]\nsteps = '''wait 1s\nkill {target}\nuntil successor_write\nheal\nwait 1s\nwait 3'''"
+        "[trial]\nsteps = '''wait 1s\n{fault} {target}\nuntil successor_write\nheal\nwait 1s\nwait 3'''"
     );
     let programs = Admitted::plan(base.clone(), true)?;
     let faults = FaultSource::Named(scenario::read("trial", &text)?);

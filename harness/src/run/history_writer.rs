@@ -204,7 +204,11 @@ impl Recorder {
     }
 
     /// Ends the run without waiting for its heals, because it has shown the violation that its caller seeks.
-    pub(super) fn abandon(&self) {
+    /// A `key` is read once more.
+    pub(super) fn abandon(&self, key: Option<String>) {
+        if key.is_some() {
+            self.writer.lock().violation = key;
+        }
         self.is_abandoned.store(true, Ordering::Relaxed);
         self.stop.request();
     }

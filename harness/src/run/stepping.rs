@@ -164,7 +164,7 @@ fn end_stepping(inexact: Option<String>, stopped: Option<Time>, options: RunOpti
         inexact: circumstances.inexact.or(inexact),
         stopped,
         keep_going: options.keep_going,
-        watched: options.until.map(|symptom| serde_json::json!(symptom).to_string()),
+        watched: options.until.map(|until| serde_json::json!(until).to_string()),
         ..circumstances
     }
 }

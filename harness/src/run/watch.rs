@@ -1,20 +1,25 @@
-//! Ends a run as soon as it shows one particular violation.
+//! Ends a run soon after it has shown a violation that its caller waits for.
 //!
-//! The shrinker only asks whether a violation occurs. After it has, the rest of the run can take far longer
-//! than its beginning, because a damaged cluster lets each wait last until its time limit.
+//! The rest of such a run can take far longer than its beginning: a damaged cluster lets each wait last until
+//! its time limit, and nodes whose logs have diverged may exchange messages without a pause.
 //!
-//! The watch gives the files of the unfinished run to the checker of that violation. This decides no verdict:
-//! the run is judged afterwards like any other. If a half-written trace only seemed to show the violation,
-//! the cost is one inconclusive run.
+//! The watch gives the files of the unfinished run to the checkers. This decides no verdict: the run is
+//! judged afterwards like any other. If a half-written trace only seemed to show the violation, the cost is
+//! one inconclusive run.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use checkers::{Budget, CHECKERS};
+use checkers::finding::ViolationKind;
+use checkers::{BOUNDS, Budget, CHECKERS, COVERAGE, Checker, Counterexample, Finding, Verdict};
+use evidence::Evidence;
+use serde::{Deserialize, Serialize};
 use systems::error::Result;
 
 use super::history_writer::Recorder;
+use crate::failures::SymptomKey;
 use crate::os::periodic::Periodic;
+use crate::results::argument::Record;
 use crate::results::evidence::read_evidence;
 use crate::results::run_dir::RunDir;
 use crate::results::symptom::{Symptom, symptoms};
@@ -22,10 +27,56 @@ use crate::results::symptom::{Symptom, symptoms};
 /// The minimum time between two checks.
 const PERIOD: Duration = Duration::from_millis(500);
 
+/// The violations that end a run.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(untagged)]
+pub(crate) enum Until {
+    /// The one that the shrinker asks about.
+    Symptom(Symptom),
+    /// Any that a series does not tolerate.
+    Unexpected {
+        /// The kinds that the suite expects or allows, as in [`Symptom::is_of_kind`].
+        allowed: Vec<String>,
+        /// The kinds that a committed rule may accept, as in [`SymptomKey`].
+        accepted: Vec<String>,
+    },
+}
+
+impl Until {
+    /// The watch of a recorded run. It takes part in that run, so an exact replay needs it too.
+    pub(crate) fn from_record(record: &Record) -> Option<Self> {
+        serde_json::from_str(record.stepping()?.watched.as_ref()?).ok()
+    }
+
+    pub(crate) fn is_met_by(&self, symptom: &Symptom) -> bool {
+        let (allowed, accepted) = match self {
+            Self::Symptom(sought) => return symptom == sought,
+            Self::Unexpected { allowed, accepted } => (allowed, accepted),
+        };
+        // The rest of the run may turn the symptom into a tolerated one, as a stale read into a lost write.
+        let key = SymptomKey::of(symptom);
+        let may_become =
+            |kind: &str| key.is_same_damage(&SymptomKey { kind: kind.to_owned(), ..key.clone() });
+        let mut kinds = allowed
+            .iter()
+            .filter_map(|kind| kind.split(": ").nth(1))
+            .chain(accepted.iter().map(String::as_str));
+        symptom.verdict() == Verdict::Invalid && !symptom.is_of_kind(allowed) && !kinds.any(may_become)
+    }
+
+    fn needs(&self, checker: &Checker) -> bool {
+        match self {
+            Self::Symptom(sought) => checker.name == sought.checker,
+            // These two judge a run as a whole.
+            Self::Unexpected { .. } => ![BOUNDS.name, COVERAGE.name].contains(&checker.name),
+        }
+    }
+}
+
 /// Watches a run until the returned value is dropped.
-pub(super) fn start(run: RunDir, sought: Symptom, recorder: Arc<Recorder>) -> Result<Periodic> {
+pub(super) fn start(run: RunDir, until: Until, recorder: Arc<Recorder>) -> Result<Periodic> {
     let mut checkers = CHECKERS.to_vec();
-    checkers.retain(|checker| checker.name == sought.checker);
+    checkers.retain(|checker| until.needs(checker));
     let mut due = 0;
     let check = move |is_last: bool| {
         let now = recorder.now();
@@ -37,9 +88,16 @@ pub(super) fn start(run: RunDir, sought: Symptom, recorder: Arc<Recorder>) -> Re
         due = now + now / 4;
         let Ok((evidence, _)) = read_evidence(&run) else { return };
         let findings = checkers::check(&checkers, &evidence, Budget::default());
-        if symptoms(&findings).iter().any(|(symptom, _)| *symptom == sought) {
-            recorder.abandon();
+        if symptoms(&findings).iter().any(|(symptom, _)| until.is_met_by(symptom)) {
+            recorder.abandon(undecided_key(&evidence, &findings));
         }
     };
     Periodic::start("watch", PERIOD, Box::new(check))
+}
+
+/// Returns the key of an old value, if only another read can tell a stale read from a lost write.
+fn undecided_key(evidence: &Evidence, findings: &[Finding]) -> Option<String> {
+    let mut violations = findings.iter().flat_map(Finding::proven_violations);
+    let undecided = violations.find(|violation| violation.kind == ViolationKind::StaleReadOrLostWrite)?;
+    Some(Counterexample::of(evidence, undecided).operations.first()?.op.key()?.to_owned())
 }

@@ -1,10 +1,9 @@
 //! The stages that every series has: prepare the cases, open the journal, perform the runs, and report.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-use evidence::text::{count, joined};
+use evidence::text::count;
 use systems::error::{Error, Result};
 use systems::program::sha256;
 
@@ -104,7 +103,7 @@ impl<'a> Series<'a> {
     /// Finds the programs of each case. The first call probes the capabilities of the machine, which is only
     /// possible while the process has a single thread.
     pub(super) fn prepare_cases(&self) -> Result<Vec<PreparedCase>> {
-        PreparedCase::all(&self.entries, self.suite.is_built_in, self.options)
+        PreparedCase::all(self.suite, &self.entries, self.options)
     }
 
     /// Opens the journal for these cases, and resumes it if it has the same header.
@@ -120,6 +119,7 @@ impl<'a> Series<'a> {
             last_change: last_change(&cases, &self.options.results),
             inapplicable: cases.iter().filter_map(PreparedCase::inapplicable).collect(),
             saved: self.suite.saved.clone(),
+            command: self.suite.command.clone(),
         };
         let budget = self.budget();
         ignore_in_git(&self.options.results);
@@ -195,7 +195,9 @@ impl Attempt<'_, '_> {
         let Series { directory, entries, options, .. } = &*self.series;
         let calibrator = Calibrator { results: directory, is_anew: false, is_over: &is_interrupted };
         let failed = calibrate(&mut self.cases, entries, &calibrator, options)?;
-        announce_uncheckable(&self.cases, &self.journal)?;
+        for (position, case) in self.cases.iter().enumerate().filter(|(_, case)| !case.skipped.is_empty()) {
+            self.journal.append(&JournalLine::Skipped(position, case.skipped.clone()))?;
+        }
         // This does not count against the budget, or a short first search of a slow system would have no run.
         self.series.began += began.elapsed();
         Ok(failed)
@@ -239,7 +241,7 @@ pub(super) fn calibrate(
         )? {
             failed.push((RunJob { case, number: None, seed: 0, replay: None }, ran));
         }
-        prepared.find_uncheckable(&entries[prepared.case.entry]);
+        prepared.find_skipped(&entries[prepared.case.entry]);
     }
     for sides in cases.chunk_by_mut(|one, other| one.case.entry == other.case.entry) {
         if !entries[sides[0].case.entry].compare.is_empty() {
@@ -247,34 +249,6 @@ pub(super) fn calibrate(
         }
     }
     Ok(failed)
-}
-
-/// If more rules than these have the same obstacle, only the report names them.
-const RULES_NAMED_MAX: usize = 3;
-
-/// Prints and journals the rules that no run can confirm, grouped by what they lack.
-fn announce_uncheckable(cases: &[PreparedCase], journal: &SeriesJournal) -> Result<()> {
-    let mut by_reason = BTreeMap::<_, BTreeSet<_>>::new();
-    for (position, PreparedCase { uncheckable, .. }) in cases.iter().enumerate() {
-        for (rule, reason) in uncheckable {
-            by_reason.entry(reason).or_default().insert(format!("“{rule}”"));
-        }
-        if !uncheckable.is_empty() {
-            journal.append(&JournalLine::Uncheckable(position, uncheckable.clone()))?;
-        }
-    }
-    for (reason, rules) in &by_reason {
-        let named = match rules.len() {
-            ..=RULES_NAMED_MAX => joined(&Vec::from_iter(rules), ", "),
-            many => format!("{many} rules"),
-        };
-        print_labelled("left out", &format!("{named}: {reason}"));
-    }
-    // If its scenario can run, a rule lacks only evidence.
-    if cases.iter().any(|case| case.planner.is_ok() && !case.uncheckable.is_empty()) {
-        print_labelled("help", "docs/own-system.md lists the log lines that the rules need");
-    }
-    Ok(())
 }
 
 /// Returns the queue of scripts for each case that is a search, and journals its grid of possible

@@ -49,8 +49,4 @@ impl CoverageCounts {
     pub(super) fn add(&mut self, kind: Dimension, name: &str, times: u64) {
         *self.0.entry(kind).or_default().entry(name.to_owned()).or_default() += times;
     }
-
-    pub(super) fn times(&self, kind: Dimension, name: &str) -> u64 {
-        self.0.get(&kind).and_then(|items| items.get(name)).copied().unwrap_or(0)
-    }
 }

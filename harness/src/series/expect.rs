@@ -7,9 +7,9 @@
 //! violation counts as another bug.
 
 use checkers::finding::ViolationKind;
-use checkers::{CHECKERS, Finding};
+use checkers::{CHECKERS, Finding, Target};
+use evidence::Evidence;
 use evidence::history::{Event, FaultAction, Outcome, Time};
-use evidence::{Evidence, Observable};
 use raft_kv::bugs::Bug;
 use serde::{Deserialize, Serialize};
 use systems::error::{Error, Result};
@@ -170,13 +170,16 @@ impl Expect {
 
 /// Fails if one of these kinds of violations names a checker or a kind that does not exist.
 fn check_kinds(kinds: &[String]) -> Result<()> {
-    for kind in kinds.iter().filter(|kind| *kind != "any") {
-        let mut parts = kind.split(": ");
-        let name = parts.next().unwrap_or_default();
-        parts.next().map(str::parse::<ViolationKind>).transpose().map_err(Error::usage)?;
-        names::find("checker", name, CHECKERS.iter().copied(), |checker| checker.name)?;
-    }
-    Ok(())
+    kinds.iter().filter(|kind| *kind != "any").try_for_each(|kind| parse_kind(kind).map(drop))
+}
+
+/// Parses `CHECKER`, `CHECKER: KIND` or `CHECKER: KIND: TEXT`.
+pub(super) fn parse_kind(text: &str) -> Result<Target<'_>> {
+    let mut parts = text.splitn(3, ": ");
+    let name = parts.next().unwrap_or_default();
+    let kind = parts.next().map(str::parse::<ViolationKind>).transpose().map_err(Error::usage)?;
+    let checker = names::find("checker", name, CHECKERS.iter().copied(), |checker| checker.name)?;
+    Ok(Target { checker: Some(checker), kind, identity: parts.next().unwrap_or_default() })
 }
 
 /// Whether a node has written this text to its standard error.
@@ -189,37 +192,4 @@ fn has_logged(evidence: &Evidence, run: &RunDir, text: &str) -> bool {
         }
     }
     false
-}
-
-/// A rule of the protocol that a suite entry tests, with the evidence that breaks or confirms it.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields, rename_all = "kebab-case")]
-pub(crate) struct ProtocolRule {
-    /// The rule, as a statement.
-    pub about: String,
-    /// Where the rule is stated or tested, such as a section of the Raft thesis.
-    #[serde(default)]
-    pub source: String,
-    /// The kinds of violations that break it. The first kind names the checker that can confirm the rule: the
-    /// rule holds only if that checker has reached a verdict in some run.
-    pub broken_by: Vec<String>,
-    /// The events that must have occurred. Each is the name of a counter, or else a key of `checked`, in
-    /// which a checker counts what it has examined (such as `grants to former leaders`).
-    #[serde(default)]
-    pub needs: Vec<String>,
-    /// The kinds of events that the logs must show, in addition to those of its checker and its counters.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub shows: Vec<Observable>,
-    /// Whether the suite can pass without this rule if it cannot be checked or staged.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub optional: bool,
-}
-
-impl ProtocolRule {
-    pub(super) fn check(&self) -> Result<()> {
-        if self.broken_by.first().is_none_or(|kind| kind == "any") {
-            return Err(Error::usage("rule.broken-by: first name the checker that can confirm the rule"));
-        }
-        Expect { allowed: self.broken_by.clone(), ..Expect::default() }.check()
-    }
 }

@@ -28,7 +28,7 @@ use systems::names::is_plain_name;
 
 use super::missing_faults::MissingFaults;
 use super::observations::{Observation, Observations};
-use super::suite::{SuiteEntry, cases};
+use super::suite::{SuiteCommand, SuiteEntry, cases};
 use super::tally::Tally;
 use crate::failures::Occurrence;
 use crate::os::untrusted::{self, Versioned};
@@ -40,7 +40,7 @@ use crate::search::Grid;
 pub(super) const FILE: &str = locate::JOURNAL;
 
 /// The version of the format of journals and of `summary.json`.
-pub(super) const FORMAT: u32 = 4;
+pub(super) const FORMAT: u32 = 5;
 
 /// The folder, beside the directories of a suite's series, to which a replaced one is moved.
 const REPLACED: &str = "replaced";
@@ -62,8 +62,8 @@ pub(super) enum JournalLine {
     /// The index of a case that is a search, and the combinations of phase and fault that are possible on
     /// this machine.
     Grid(usize, Grid),
-    /// The index of a case, and those of its rules that this description and machine cannot check.
-    Uncheckable(usize, super::rules::Uncheckable),
+    /// The index of a case, and those of its tests that no run can pass.
+    Skipped(usize, super::rules::TestResults),
     /// What the machine of an attempt lacks.
     MissingFaults(MissingFaults),
     /// The names of the directories in `replaced` whose killed runs have not been checked yet. Only the last
@@ -103,6 +103,9 @@ pub(super) struct SeriesHeader {
     pub inapplicable: BTreeMap<String, String>,
     /// The directory of the failures that people have accepted or closed, if the suite names one.
     pub saved: Option<PathBuf>,
+    /// For a suite with tests, what a command needs to rerun some of them.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub command: Option<SuiteCommand>,
 }
 
 /// The result of one run, or the error that prevented it.
@@ -247,7 +250,7 @@ impl SeriesJournal {
                 JournalLine::Header(_)
                 | JournalLine::Grid(..)
                 | JournalLine::MissingFaults(_)
-                | JournalLine::Uncheckable(..)
+                | JournalLine::Skipped(..)
                 | JournalLine::Unchecked(_)
                 | JournalLine::End(_) => {}
             }
@@ -437,7 +440,7 @@ fn is_forged(line: &JournalLine, case_count: usize) -> bool {
                 || !record.tally.samples.values().flat_map(|sample| &sample.run).all(is_inside)
         }
         JournalLine::Header(_) => true,
-        JournalLine::Grid(case, _) | JournalLine::Uncheckable(case, _) => *case >= case_count,
+        JournalLine::Grid(case, _) | JournalLine::Skipped(case, _) => *case >= case_count,
         JournalLine::MissingFaults(_)
         | JournalLine::Unchecked(_)
         | JournalLine::Failures(_)
@@ -466,7 +469,11 @@ impl SeriesHeader {
             .flat_map(|(one, other)| one.iter().filter(|(name, digest)| other.get(*name) != Some(digest)));
         let difference = if self.label != other.label {
             "the night or the entries"
-        } else if self.suite != other.suite || self.entries != other.entries || self.saved != other.saved {
+        } else if self.suite != other.suite
+            || self.entries != other.entries
+            || self.saved != other.saved
+            || self.command != other.command
+        {
             "the entries"
         } else if self.shard.of != other.shard.of {
             "the number of shards"

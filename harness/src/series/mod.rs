@@ -10,7 +10,7 @@
 //!
 //! ```text
 //! suite                 a TOML file, or the options of one command
-//! └─ suite entry        one test: options of `harness test`, and the expected result
+//! └─ suite entry        options of `harness test`, and the expected result
 //!    └─ case            the entry with one variation, such as `pre-vote=off`; a control must be valid
 //!       └─ run          one cluster that executes the plan of one seed; an entry's cases get the same seeds
 //! ```
@@ -68,6 +68,7 @@ mod report;
 mod rules;
 mod runner;
 mod sides;
+mod skip;
 pub(crate) mod suite;
 mod summary;
 mod tally;
@@ -113,7 +114,7 @@ pub(crate) fn run(suite: &Suite, options: &SeriesOptions) -> Result<SeriesOutput
 /// Returns the options of each case as TOML, with all defaults. It starts no cluster, and so uses only stored
 /// calibrations.
 pub(crate) fn specifications(suite: &Suite, options: &SeriesOptions) -> Result<String> {
-    let mut cases = PreparedCase::all(&suite.entries, suite.is_built_in, options)?;
+    let mut cases = PreparedCase::all(suite, &suite.entries, options)?;
     let calibrator = Calibrator { results: &options.results, is_anew: false, is_over: &|| true };
     calibrate(&mut cases, &suite.entries, &calibrator, options)?;
     let text =

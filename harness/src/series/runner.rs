@@ -2,7 +2,7 @@
 //!
 //! The budget should go where it is useful, and the load of the machine must not favor one case. So cases
 //! take turns, and a suite entry ends as soon as it has its answer: the expected violation, a result for each
-//! rule, or a significant difference.
+//! test, or a significant difference.
 //!
 //! One thread selects runs and spawns a thread for each, as soon as there is *room*: a free slot of `--jobs`,
 //! or else as much CPU and memory as the calibration says that the run needs. After a failure, that thread
@@ -24,6 +24,7 @@ use systems::error::{Error, Result};
 use super::case::PreparedCase;
 use super::compare;
 use super::journal::{JournalLine, RunEntry, SeriesEnd};
+use super::rules::{Test, TestState};
 use super::tally::Tally;
 use super::triage::Triage;
 use super::work::{RunJob, Worker};
@@ -164,9 +165,9 @@ impl<'a> SeriesRunner<'a> {
         std::thread::scope(|scope| {
             let mut state = self.state();
             while !is_interrupted() && !state.has_changed && state.error.is_none() {
-                // Shrink a failure before further runs start. Rules are decided first, because shrinking can
+                // Shrink a failure before further runs start. Tests are decided first, because shrinking can
                 // take minutes.
-                if !self.has_open_rules(&state) && !std::mem::replace(&mut state.is_triaged, true) {
+                if !self.has_open_tests(&state) && !std::mem::replace(&mut state.is_triaged, true) {
                     let shrunk = MutexGuard::unlocked(&mut state, || triage.shrink_open());
                     state.error = state.error.take().or(shrunk.err());
                     state.has_changed |= self.cases.iter().any(PreparedCase::has_changed);
@@ -246,11 +247,11 @@ impl<'a> SeriesRunner<'a> {
             && state.running.iter().all(|(job, _)| !self.worker.entry(job.case).is_measured())
     }
 
-    /// Whether a case with rules still has a run in progress, or needs another.
-    fn has_open_rules(&self, state: &RunnerState) -> bool {
+    /// Whether a case with tests still has a run in progress, or needs another.
+    fn has_open_tests(&self, state: &RunnerState) -> bool {
         let is_running = |case| state.running.iter().any(|(job, _)| job.case == case);
-        let mut with_rules = (0..self.cases.len()).filter(|&case| !self.worker.entry(case).rules.is_empty());
-        with_rules.any(|case| is_running(case) || self.next_seed(state, case).is_some())
+        let mut with_tests = (0..self.cases.len()).filter(|&case| !self.worker.entry(case).tests.is_empty());
+        with_tests.any(|case| is_running(case) || self.next_seed(state, case).is_some())
     }
 
     /// Journals and counts a finished run. `planned` has the scripts that it took from the queue of its
@@ -455,7 +456,19 @@ impl<'a> SeriesRunner<'a> {
         state.tallies[case].add(tally);
     }
 
-    /// Marks a suite entry as decided if all cases that expect a violation have shown it, all its rules have
+    /// Whether a case has tests, and further runs would not change their results.
+    fn are_tests_decided(&self, case: usize, tally: &Tally) -> bool {
+        let tests = &self.worker.entry(case).tests;
+        let is_decided = |test: &Test| {
+            let has_result =
+                tally.test_results.get(&test.rule).is_some_and(|result| result.state != TestState::NotStaged);
+            let is_skipped = self.cases[case].skipped.contains_key(&test.rule);
+            has_result || (is_skipped && tally.inconclusive < tally.runs)
+        };
+        !tests.is_empty() && (!tally.failures.is_empty() || tests.iter().all(is_decided))
+    }
+
+    /// Marks a suite entry as decided if all cases that expect a violation have shown it, all its tests have
     /// a result, or its two cases differ significantly.
     fn decide(&self, state: &mut RunnerState, entry: usize) {
         let cases = self.worker.cases_of(entry);
@@ -467,13 +480,8 @@ impl<'a> SeriesRunner<'a> {
         // takes depends on its result, so the pairs that happen to end first are a biased sample.
         let running = state.running.iter().map(|(job, _)| job).filter(|job| cases.contains(&job.case));
         let end = running.map(|job| job.seed).min().unwrap_or(u64::MAX);
-        let rules = &self.worker.journal.header.entries[entry].rules;
-        let are_rules_decided = !rules.is_empty()
-            && cases.clone().all(|case| {
-                rules.iter().all(|rule| rule.is_decided(&state.tallies[case], &self.cases[case].uncheckable))
-            });
         if is_found
-            || are_rules_decided
+            || cases.clone().all(|case| self.are_tests_decided(case, &state.tallies[case]))
             || compare::differs(&self.worker.journal.header.entries[entry], &state.tallies[cases], end)
         {
             state.decided.insert(entry);

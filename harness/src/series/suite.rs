@@ -3,6 +3,7 @@
 //! A new set of tests is thus a TOML file and needs no code. Commands such as `harness compare` build a suite
 //! with one entry. `docs/suites.md` describes the format.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
@@ -10,7 +11,8 @@ use serde_json::{Map, Value as Json, json};
 use systems::error::{Error, Result};
 use systems::{file, names};
 
-use super::expect::{Expect, ProtocolRule};
+use super::expect::Expect;
+use super::rules::Test;
 use crate::spec::syntax::merge;
 use crate::spec::{RunKind, RunSpec, Searching, Span};
 
@@ -36,9 +38,20 @@ pub(crate) struct Suite {
     /// Whether it is compiled into the harness. An entry that this machine cannot run is then reported as not
     /// run, and is no usage error.
     pub is_built_in: bool,
+    /// The options of each entry as its file has them, before the command line overrides any.
+    pub written: BTreeMap<String, RunSpec>,
+    /// The command line, if it is that of `harness suite`.
+    pub command: Option<SuiteCommand>,
 }
 
-/// One test of a suite: the options of its runs, their variations, and the expected result.
+/// The arguments before and after the entries of `harness suite`, quoted for a shell.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub(crate) struct SuiteCommand {
+    pub suite: String,
+    pub options: String,
+}
+
+/// One row of a suite: the options of its runs, their variations, and the expected result.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields, rename_all = "kebab-case")]
 pub(crate) struct SuiteEntry {
@@ -75,8 +88,8 @@ pub(crate) struct SuiteEntry {
     pub prefers_stepping: bool,
     /// Whether a case is left out, instead of refused, if the system lacks its switch or one of its faults.
     pub if_supported: bool,
-    /// The rules of the protocol that its runs test.
-    pub rules: Vec<ProtocolRule>,
+    /// The tests that its runs decide.
+    pub tests: Vec<Test>,
 }
 
 /// A suite entry with one of its variations or controls applied.
@@ -157,7 +170,8 @@ impl Suite {
         let entries =
             entries.into_iter().map(|table| entry(defaults.clone(), table)).collect::<Result<Vec<_>>>()?;
         cases(&entries)?;
-        Ok(Self { name: name.to_owned(), about, saved, entries, ..Self::default() })
+        let written = entries.iter().map(|entry| (entry.name.clone(), entry.run.clone())).collect();
+        Ok(Self { name: name.to_owned(), about, saved, entries, written, ..Self::default() })
     }
 
     /// Keeps the entries that have one of these names, or have it as a part between slashes. A name may end
@@ -263,9 +277,11 @@ impl SuiteEntry {
             names::find("counter", name, evidence::timeline::COUNTERS.iter(), |counter| counter.name)?;
         }
         self.expect.iter().try_for_each(Expect::check)?;
-        self.rules.iter().try_for_each(ProtocolRule::check)?;
+        self.tests.iter().try_for_each(Test::validate)?;
         let is_higher = self.expect.as_ref().is_some_and(|expect| expect.higher);
         let require = |holds: bool, rule: &str| if holds { Ok(()) } else { Err(Error::usage(rule)) };
+        let rules: BTreeSet<_> = self.tests.iter().map(|test| &test.rule).collect();
+        require(rules.len() == self.tests.len(), "each test needs its own rule")?;
         require(self.weight != Some(0) && self.runs != Some(0), "weight and runs must be at least 1")?;
         require(
             self.compare.is_empty() || self.controls.len() + self.vary.len().max(1) == 2,
@@ -309,7 +325,7 @@ impl SuiteEntry {
         let name =
             if variation.is_empty() { self.name.clone() } else { format!("{}, {variation}", self.name) };
         let may_be_unexercised = kind == RunKind::Search
-            || !self.rules.is_empty()
+            || !self.tests.is_empty()
             || expect.is_violation_expected()
             || !self.compare.is_empty()
             || self.run.cluster.bug.is_some();
@@ -344,6 +360,15 @@ impl SuiteEntry {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn every_built_in_test_has_a_source() {
+        for name in Suite::names() {
+            for test in Suite::find(name).expect(name).entries.iter().flat_map(|entry| &entry.tests) {
+                assert!(!test.source.is_empty(), "{}", test.rule);
+            }
+        }
+    }
 
     #[test]
     fn an_error_names_the_entry_and_the_field() {

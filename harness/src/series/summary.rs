@@ -30,7 +30,7 @@ use super::missing_faults::MissingFaults;
 use super::nightly_state::{Night, NightlyState};
 use super::observations::{Observation, Observations, regression_name};
 use super::policy::Policy;
-use super::rules::{self, RuleResult, RuleState, Uncheckable};
+use super::rules::{Test, TestResult, TestState};
 use super::suite::{SuiteCase, cases};
 use super::tally::Tally;
 use crate::exit::Exit;
@@ -88,18 +88,50 @@ pub(super) enum CaseOutcome {
     Undecided,
     /// Not an error: the system lacks a switch or an action that the case needs.
     DoesNotApply,
-    /// Not an error: all its rules are optional, and were not checked.
-    Waived,
+    /// Not an error: its tests are skipped or not staged. The suite as a whole limits their share.
+    NoTestPassed,
 }
 
 impl CaseOutcome {
     pub(super) fn verdict(self) -> SeriesVerdict {
         match self {
-            Self::AsExpected | Self::Undecided | Self::DoesNotApply | Self::Waived => SeriesVerdict::Valid,
+            Self::AsExpected | Self::Undecided | Self::DoesNotApply | Self::NoTestPassed => {
+                SeriesVerdict::Valid
+            }
             Self::Known => SeriesVerdict::Known,
             Self::Unknown | Self::Missed | Self::Untested => SeriesVerdict::Unknown,
             Self::Violated => SeriesVerdict::Invalid,
         }
+    }
+}
+
+/// A test with its result in one case.
+#[derive(Debug, Serialize)]
+pub(super) struct TestRow {
+    #[serde(flatten)]
+    pub test: Test,
+    #[serde(flatten)]
+    pub result: TestResult,
+    /// Whether the assertion that measures its rule was violated.
+    pub is_rule_broken: bool,
+}
+
+impl TestRow {
+    fn new(test: &Test, tally: &Tally) -> Self {
+        let result = tally.test_results.get(&test.rule).cloned();
+        let mut symptoms = tally.failures.iter().map(|group| &group.id.symptom);
+        Self {
+            test: test.clone(),
+            result: result.unwrap_or_else(|| TestState::NotStaged.because("it has not run")),
+            is_rule_broken: symptoms.any(|symptom| {
+                symptom.is_assertion() && test.measured_by.as_ref() == Some(&symptom.identity)
+            }),
+        }
+    }
+
+    /// Whether the suite cannot pass, because a correct store would have reached the situation.
+    pub(super) fn is_missing(&self) -> bool {
+        self.test.must_stage && self.result.state == TestState::NotStaged
     }
 }
 
@@ -119,8 +151,8 @@ pub(super) struct CaseResult {
     pub not_checked: Vec<String>,
     /// The pairs of its entry, if that is a comparison.
     pub pairs: Option<PairCounts>,
-    /// What its runs say about the rules of the protocol that its entry lists.
-    pub rules: Vec<RuleResult>,
+    /// The tests of its entry.
+    pub tests: Vec<TestRow>,
     /// For a search: its possible combinations of phase and fault, and what earlier nights have covered.
     #[serde(skip)]
     pub grid: Option<(Grid, Coverage)>,
@@ -181,7 +213,6 @@ struct Journals {
     unfinished: BTreeMap<usize, String>,
     tallies: BTreeMap<usize, Tally>,
     grids: BTreeMap<usize, Grid>,
-    uncheckable: BTreeMap<usize, Uncheckable>,
 }
 
 impl Journals {
@@ -222,8 +253,8 @@ impl Journals {
                         self.grids.insert(case, grid);
                     }
                 }
-                JournalLine::Uncheckable(case, rules) => {
-                    self.uncheckable.entry(case).or_default().extend(rules);
+                JournalLine::Skipped(case, test_results) => {
+                    self.tallies.entry(case).or_default().add(Tally { test_results, ..Tally::default() });
                 }
                 JournalLine::MissingFaults(missing) => {
                     self.missing_faults.insert(missing);
@@ -264,7 +295,6 @@ impl SeriesSummary {
             mut tallies,
             is_interrupted,
             mut grids,
-            uncheckable,
             missing_faults,
         } = journals;
         let Some(mut header) = headers.first().cloned() else {
@@ -313,7 +343,7 @@ impl SeriesSummary {
             observations,
             nightly_state,
         };
-        summary.add_cases(cases, &tallies, unfinished, uncheckable);
+        summary.add_cases(cases, &tallies, unfinished);
         for (position, case) in summary.cases.iter_mut().enumerate() {
             if let Some(grid) = grids.remove(&position) {
                 case.combinations = Some(grid.count(&case.tally.search));
@@ -333,7 +363,6 @@ impl SeriesSummary {
         cases: Vec<SuiteCase>,
         tallies: &[Tally],
         mut unfinished: BTreeMap<usize, String>,
-        mut uncheckable: BTreeMap<usize, Uncheckable>,
     ) {
         let mut pairs = PairCounts::default();
         for (position, (case, tally)) in cases.into_iter().zip(tallies).enumerate() {
@@ -358,18 +387,9 @@ impl SeriesSummary {
             if inapplicable.is_some() {
                 outcome = CaseOutcome::DoesNotApply;
             }
-            let mut rules =
-                rules::judge(entry, tally, inapplicable, &uncheckable.remove(&position).unwrap_or_default());
-            if !rules.is_empty() && rules.iter().all(|rule| rule.is_waived) {
-                outcome = CaseOutcome::Waived;
-            }
-            if self.header.entries.iter().any(|entry| !entry.rules.is_empty()) {
-                rules.extend(rules::broken_promises(entry, tally));
-            }
-            let is_unchecked = rules.iter().any(RuleResult::is_missing);
-            // In a single shard, an unchecked rule is not a gap yet, because another shard may check it.
-            if is_unchecked && outcome == CaseOutcome::AsExpected && self.header.shard == Shard::WHOLE {
-                outcome = CaseOutcome::Untested;
+            let tests: Vec<_> = entry.tests.iter().map(|test| TestRow::new(test, tally)).collect();
+            if !tests.is_empty() && matches!(outcome, CaseOutcome::AsExpected | CaseOutcome::Untested) {
+                outcome = outcome_of_tests(&tests, unfinished.is_some(), self.header.shard);
             }
             let has_planted_cause = case.expects_planted_bug() && tally.runs > 0;
             if !Policy::of(&self.header).errors_are_failures && !has_planted_cause {
@@ -385,11 +405,11 @@ impl SeriesSummary {
                 unfinished,
                 not_checked: tally.not_checked(),
                 pairs,
-                rules,
+                tests,
                 grid: None,
                 combinations: None,
                 failures: Vec::new(),
-                tally: tally.clone(),
+                tally: Tally { test_results: BTreeMap::new(), ..tally.clone() },
             });
         }
     }
@@ -404,6 +424,11 @@ impl SeriesSummary {
             self.observations.add(Observation::Occurred(loss.into()));
         }
         self.failures = self.observations.failures(&self.night.night);
+        // A night's example must be the one whose scenario and name it stores.
+        if self.has_tests() && !self.header.is_night() {
+            self.failures.iter_mut().for_each(Failure::choose_simplest_example);
+            self.failures.sort_by_key(|failure| failure.example.complexity());
+        }
         for (position, failure) in
             self.failures.iter().enumerate().filter(|(_, failure)| failure.state != State::Closed)
         {
@@ -478,7 +503,7 @@ impl SeriesSummary {
 
     /// Derives the verdict and the exit status, and adds the failures to the outcomes of their cases.
     fn decide(&mut self) {
-        let mut untested_cases = usize::from(self.has_decided_no_rule());
+        let mut untested_cases = usize::from(self.too_few_passes().is_some());
         for case in &mut self.cases {
             let has_doubts = case.tally.doubts().count() + case.tally.search.broken_actions().len() > 0;
             untested_cases += usize::from(has_doubts || case.is_incomplete);
@@ -509,14 +534,21 @@ impl SeriesSummary {
         });
     }
 
-    /// Whether the suite has rules that apply, but none has held or is broken. A single shard may leave
-    /// them to the others.
-    pub(super) fn has_decided_no_rule(&self) -> bool {
-        let mut states =
-            Vec::from_iter(self.cases.iter().flat_map(|case| &case.rules).map(|rule| rule.state));
-        states.retain(|state| *state != RuleState::DoesNotApply);
-        let is_decided = |state: &RuleState| matches!(state, RuleState::Held | RuleState::Broken);
-        self.header.shard == Shard::WHOLE && !states.is_empty() && !states.iter().any(is_decided)
+    /// Its tests, each with its case.
+    pub(super) fn tests(&self) -> impl Iterator<Item = (&CaseResult, &TestRow)> {
+        self.cases.iter().flat_map(|case| case.tests.iter().map(move |row| (case, row)))
+    }
+
+    pub(super) fn has_tests(&self) -> bool {
+        self.tests().next().is_some()
+    }
+
+    /// Returns how many tests have passed and how many must, if they are too few: half of those that
+    /// [count](super::skip), and at least one. A single shard may leave them to the others.
+    pub(super) fn too_few_passes(&self) -> Option<(usize, usize)> {
+        let passed = self.tests().filter(|(_, row)| row.result.state == TestState::Passed).count();
+        let needed = self.tests().filter(|(_, row)| !row.result.lacks_feature).count().div_ceil(2).max(1);
+        (self.has_tests() && self.header.shard == Shard::WHOLE && passed < needed).then_some((passed, needed))
     }
 
     pub(super) fn cases_of(&self, entry: usize) -> Vec<&CaseResult> {
@@ -611,4 +643,18 @@ fn outcome(
         return CaseOutcome::Missed;
     }
     if is_unfinished || !is_enough { CaseOutcome::Untested } else { CaseOutcome::AsExpected }
+}
+
+/// Like [`outcome`], for a case with tests.
+fn outcome_of_tests(tests: &[TestRow], is_unfinished: bool, shard: Shard) -> CaseOutcome {
+    let with = |state| tests.iter().filter(|row| row.result.state == state).count();
+    let lacks_runs = is_unfinished && with(TestState::Skipped) < tests.len();
+    // Another shard may still stage a test.
+    if lacks_runs || (shard == Shard::WHOLE && tests.iter().any(TestRow::is_missing)) {
+        CaseOutcome::Untested
+    } else if with(TestState::Passed) > 0 {
+        CaseOutcome::AsExpected
+    } else {
+        CaseOutcome::NoTestPassed
+    }
 }

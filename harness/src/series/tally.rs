@@ -15,6 +15,7 @@ use checkers::{CHECKERS, Verdict};
 use serde::{Deserialize, Serialize};
 
 use super::covered::{CoverageCounts, Dimension};
+use super::rules::TestResults;
 use super::suite::SuiteCase;
 use crate::failures::SymptomKey;
 use crate::results::findings::SavedFindings;
@@ -49,6 +50,9 @@ pub(super) struct Tally {
     pub search: Coverage,
     /// What each checker has checked, by its name.
     pub checkers: BTreeMap<String, CheckerTally>,
+    /// The result of each test of the entry.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub test_results: TestResults,
     /// What was requested but left out of every one of the runs. `None` if there is no run.
     pub left_out: Option<LeftOut>,
     /// The symptoms that count against the case, in sorted order.
@@ -77,9 +81,6 @@ pub(super) struct CheckerTally {
     pub lacking: BTreeMap<String, u64>,
     /// The sums of what it has checked in them, such as `campaigns`.
     pub checked: BTreeMap<String, u64>,
-    /// The longest time limit that it has applied.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub limit_ns: Option<u64>,
 }
 
 /// The counters of one run, for medians and comparisons.
@@ -183,7 +184,6 @@ impl Tally {
             if finding.verdict() != Verdict::Unknown {
                 own.runs = 1;
                 own.checked.clone_from(&finding.checked);
-                own.limit_ns = finding.limit_ns;
             } else if let Some(checker) = CHECKERS.iter().find(|checker| checker.name == finding.checker)
                 // An unexpected exit only makes the verdict unknown, but the checker that reports it has done
                 // its work.
@@ -242,13 +242,17 @@ impl Tally {
         for group in other.allowed {
             add_group(&mut self.allowed, group);
         }
+        for (rule, result) in other.test_results {
+            if self.test_results.get(&rule).is_none_or(|known| *known < result) {
+                self.test_results.insert(rule, result);
+            }
+        }
         self.excused.extend(other.excused);
         self.samples.extend(other.samples);
         self.cut_short += other.cut_short;
         for (name, other) in other.checkers {
             let own = self.checkers.entry(name).or_default();
             own.runs += other.runs;
-            own.limit_ns = own.limit_ns.max(other.limit_ns);
             for (what, times) in other.checked {
                 *own.checked.entry(what).or_default() += times;
             }

@@ -1,5 +1,6 @@
 //! Which faults this machine and a system support.
 
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::OnceLock;
 
@@ -50,9 +51,9 @@ pub(crate) fn this_machine(fault: &Fault, _: &Params) -> Result<()> {
 /// Fails with the reason why a fault cannot be injected into a system, and with what the user can do.
 pub(crate) fn check_support(fault: &Fault, system: &System) -> Result<()> {
     let name = &system.name;
-    if let Some(reason) = system.excluded_faults.get(fault.name) {
-        return Err(Error::harness(format!("the description of {name} excludes this fault: {reason}"))
-            .help("to inject it, remove it from [excluded_faults] in the description file"));
+    if let Some((listed, reason)) = listing(fault, &system.excluded_faults) {
+        return Err(Error::harness(format!("the description of {name} excludes {listed}: {reason}"))
+            .help(format!("to inject it, remove {listed} from [excluded_faults] in the description file")));
     }
     let (action, missing) = match fault.needs {
         Needs::Failpoints if system.failpoints.is_none() => {
@@ -80,5 +81,12 @@ pub(crate) fn check_support(fault: &Fault, system: &System) -> Result<()> {
 /// Returns why a correct system, or this one, may fail under the fault. Such a fault is injected only by
 /// name.
 pub(crate) fn opt_in_reason<'a>(fault: &Fault, system: &'a System) -> Option<&'a str> {
-    fault.opt_in_reason.or_else(|| system.opt_in_faults.get(fault.name).map(String::as_str))
+    fault.opt_in_reason.or_else(|| Some(listing(fault, &system.opt_in_faults)?.1))
+}
+
+/// Returns the name under which a table of a description lists a fault, and the reason. A store that does
+/// not survive `kill` survives no other fault that ends its processes.
+fn listing<'a>(fault: &Fault, table: &'a BTreeMap<String, String>) -> Option<(&'a str, &'a str)> {
+    let as_kill = table.get_key_value("kill").filter(|_| fault.takes_down);
+    table.get_key_value(fault.name).or(as_kill).map(|(name, reason)| (&**name, &**reason))
 }

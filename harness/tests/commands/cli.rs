@@ -78,7 +78,7 @@ fn usage_errors_come_before_downloads() {
         ("test --system etcd --faults kill:n9", "n9"),
         ("test --system etcd --scenario half-split --time-limit 2", "--time-limit"),
         ("test --system etcd --other-version 1.2.3", "cannot be downloaded"),
-        ("test --system etcd@3.4.23 --reads lease", "--reads lease"),
+        ("test --system etcd@3.4.23 --reads lease", "--reads: "),
         ("test --system redis --workload txn", "--workload txn"),
         ("test --system redis --heartbeat 50ms", "does not pass this setting"),
         ("test --system zookeeper --pre-vote off", "--pre-vote: "),

@@ -53,6 +53,7 @@ mod bully;
 mod calibration;
 mod clients;
 mod descriptions;
+mod designs;
 mod downloads;
 mod frozen;
 mod groups;
@@ -78,6 +79,7 @@ mod random_faults;
 mod search;
 mod series;
 mod shards;
+mod suite_results;
 
 // The command line.
 mod callers;

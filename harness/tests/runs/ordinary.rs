@@ -151,10 +151,10 @@ fn a_rule_that_a_bug_breaks_holds_in_no_form_of_description(bug: &str) {
     let mut states = BTreeMap::<String, Vec<Json>>::new();
     for form in FORMS {
         let summary = with_described_ordinary(bug, form).json(1, &format!("{SUITE} {entry}"));
-        for rule in summary["cases"][0]["rules"].as_array().expect("a list") {
-            states.entry(rule["about"].to_string()).or_default().push(rule["state"].clone());
+        for rule in summary["cases"][0]["tests"].as_array().expect("a list") {
+            states.entry(rule["rule"].to_string()).or_default().push(rule["state"].clone());
         }
     }
-    states.retain(|_, states| states.contains(&"broken".into()));
-    assert!(!states.is_empty() && states.values().flatten().all(|state| state != "held"), "{states:?}");
+    states.retain(|_, states| states.contains(&"failed".into()));
+    assert!(!states.is_empty() && states.values().flatten().all(|state| state != "passed"), "{states:?}");
 }

@@ -1,39 +1,38 @@
-//! The suite `pre-vote`, which decides for each rule of PreVote and CheckQuorum whether a system keeps it.
+//! The suite `pre-vote`, which has a test for each rule of PreVote and CheckQuorum.
 
 use nemesis::faults::Needs;
 use test_runner::require;
 
 use crate::support::{Checkout, assert_contains, column, with_bundled};
 
-/// Requires that correct nodes keep the first rule of an entry, and that nodes with the bug break it.
+/// Requires that correct nodes pass the first test of an entry, and that nodes with the bug fail it.
 #[track_caller]
-fn only_the_bug_breaks(entry: &str, system: &str, bug: &str) {
+fn only_the_bug_fails(entry: &str, system: &str, bug: &str) {
     require(Needs::Steps);
     let checkout = Checkout::new();
     let suite = format!(
         "suite pre-vote {entry} --system {system} --mode stepped --jobs 1 --shrink-budget 0 --vary election-timeout=300ms"
     );
     let correct = checkout.json(0, &suite);
-    assert_eq!(correct["cases"][0]["rules"][0]["state"], "held", "{correct}");
+    assert_eq!(correct["cases"][0]["tests"][0]["state"], "passed", "{correct}");
     let broken = checkout.json(1, &format!("{suite} --bug {bug}"));
-    assert_eq!(broken["cases"][0]["rules"][0]["state"], "broken", "{broken}");
-    assert_contains(&checkout.run(1, &format!("{suite} --bug {bug}")), &["breaks the rule “"]);
+    assert_eq!(broken["cases"][0]["tests"][0]["state"], "failed", "{broken}");
 }
 
 #[apply(case)]
-fn a_rule_of_pre_vote_is_held_or_broken() {
-    only_the_bug_breaks("isolated-node", "raft-kv", "skip-pre-vote");
+fn a_test_of_pre_vote_passes_or_fails() {
+    only_the_bug_fails("isolated-node", "raft-kv", "skip-pre-vote");
 }
 
 #[apply(case)]
 #[ignore = "many runs"]
-fn a_node_that_never_rejoins_or_never_times_out_again_breaks_a_rule() {
-    only_the_bug_breaks("higher-term", "black-box", "ignore-older-leader");
-    only_the_bug_breaks("returned-node", "black-box", "no-timeout-after-pre-vote");
+fn a_node_that_never_rejoins_or_never_times_out_again_fails_a_test() {
+    only_the_bug_fails("higher-term", "black-box", "ignore-older-leader");
+    only_the_bug_fails("returned-node", "black-box", "no-timeout-after-pre-vote");
 }
 
 #[apply(case)]
-fn rules_that_need_a_missing_switch_or_action_do_not_apply_and_cost_no_run() {
+fn tests_that_need_a_missing_switch_or_action_are_skipped_and_cost_no_run() {
     require(Needs::Steps);
     let checkout = Checkout::new();
     let description = r#"name = "always-pre-vote"
@@ -49,10 +48,10 @@ node.command = ["harness", "raft-kv", "--id={id}", "--peers={members}", "--liste
     let summary =
         checkout.json(0, &format!("suite pre-vote {entries} --system mine.toml --mode stepped --jobs 1"));
     for case in summary["cases"].as_array().expect("a list") {
-        let (runs, state) = if case["name"] == "isolated-node" { (1, "held") } else { (0, "does-not-apply") };
+        let (runs, state) = if case["name"] == "isolated-node" { (1, "passed") } else { (0, "skipped") };
         assert_eq!(case["runs"], runs, "{case}");
         assert!(
-            case["rules"].as_array().expect("a list").iter().all(|rule| rule["state"] == state),
+            case["tests"].as_array().expect("a list").iter().all(|rule| rule["state"] == state),
             "{case}"
         );
     }
@@ -60,7 +59,7 @@ node.command = ["harness", "raft-kv", "--id={id}", "--peers={members}", "--liste
 
 #[apply(case)]
 #[ignore = "many runs"]
-fn all_rules_are_decided_before_a_failure_is_shrunk() {
+fn all_tests_are_decided_before_a_failure_is_shrunk() {
     require(Needs::Steps);
     let checkout = Checkout::new();
     // The first entry fails.
@@ -90,14 +89,12 @@ const ON_MINE: &str = "--system mine.toml --mode stepped --jobs 1 --shrink-budge
 
 #[apply(case)]
 #[ignore = "many runs"]
-fn a_status_shows_outcomes_and_a_rule_about_messages_is_left_out_before_the_runs() {
+fn a_status_shows_outcomes_and_a_test_about_messages_is_skipped() {
     require(Needs::Steps);
     let checkout = with_leader_table(STATUS);
     let suite = format!("suite pre-vote isolated-node former-leader {ON_MINE} --vary election-timeout=300ms");
     let output = checkout.output(&suite).split_whitespace().collect::<Vec<_>>().join(" ");
-    let position = |text| output.find(text).unwrap_or_else(|| panic!("{text}: {output}"));
-    assert!(position("“a former leader can get PreVotes”: it needs") < position("300ms, seed 1"));
-    assert_contains(&output, &["VALID", "no failure in 4 runs; 3 rules held, 1 not checkable"]);
+    assert_contains(&output, &["VALID", "3 tests passed, 1 skipped", "former-leader: the description needs"]);
 }
 
 #[apply(case)]
@@ -106,23 +103,20 @@ fn a_pattern_for_candidates_without_one_for_pre_candidates_costs_no_rule() {
     let checkout = with_leader_table(&THREE_PATTERNS.replace(" }", ", candidate = 'became candidate' }"));
     let summary =
         checkout.json(0, &format!("suite pre-vote isolated-node {ON_MINE} --vary election-timeout=300ms"));
-    assert_eq!(column(&summary["cases"][0]["rules"], "state"), ["held"; 3], "{summary}");
-    assert_contains(&summary["cases"][0]["rules"][2].to_string(), &["rejoined nodes: 3", "limit: 20"]);
+    assert_eq!(column(&summary["cases"][0]["tests"], "state"), ["passed"; 3], "{summary}");
+    assert_contains(&summary["cases"][0]["tests"][2].to_string(), &["rejoined nodes: 3", "limit: 20"]);
 }
 
 #[apply(case)]
-fn an_optional_rule_is_given_up_after_three_runs_that_miss_their_aim() {
+fn a_test_is_not_staged_if_all_its_runs_miss_their_aim() {
     require(Needs::Steps);
     let checkout = Checkout::new();
     checkout.write_steps(1, "wait 1; expect split_vote");
     checkout.write_suite("scenario = './steps.toml', mode = 'stepped', workload = 'set'");
-    checkout.append(
-        "nightly.toml",
-        "runs = 10\nrules = [{ about = 'a rule', broken-by = ['recovery'], optional = true }]",
-    );
+    checkout.append("nightly.toml", "runs = 3\ntests = [{ rule = 'a rule', checks = ['recovery'] }]");
     let case = &checkout.json(2, "suite nightly.toml --jobs 1")["cases"][0];
     assert_eq!(case["runs"], 3, "{case}");
-    assert_contains(&case["rules"][0].to_string(), &["not-staged", "split_votes was 0"]);
+    assert_contains(&case["tests"][0].to_string(), &["not-staged", "split_votes was 0"]);
 }
 
 #[apply(case)]
@@ -131,12 +125,12 @@ fn the_suite_does_not_pass_without_the_rules_on_outcomes() {
     require(Needs::Steps);
     let checkout = with_leader_table(THREE_PATTERNS);
     let summary = checkout.json(2, &format!("suite pre-vote former-leader {ON_MINE}"));
-    assert_eq!(summary["cases"][0]["rules"][0]["state"], "not-checkable", "{summary}");
+    assert_eq!(summary["cases"][0]["tests"][0]["state"], "skipped", "{summary}");
     // The description no longer says whether the system has PreVote.
     checkout.edit("mine.toml", "\"--pre-vote={pre_vote_is}\", ", "");
     checkout.edit("mine.toml", "pre_vote_is = [{ if = \"pre_vote\", then = \"on\" }, \"off\"]", "");
     let summary = checkout.json(2, &format!("suite pre-vote isolated-node former-leader leader-returns {ON_MINE} --vary election-timeout=300ms"));
-    assert_eq!(summary["cases"][0]["rules"][0]["state"], "not-checkable", "{summary}");
+    assert_eq!(summary["cases"][0]["tests"][0]["state"], "skipped", "{summary}");
 }
 
 /// The bugs that terms and leaders are enough to find, each after the entry of the suite that finds it.
@@ -166,8 +160,8 @@ fn a_correct_store_passes_the_whole_suite_with_three_patterns() {
 #[apply(case)]
 #[ignore = "a sweep over bugs"]
 #[each(VISIBLE_BUGS.map(|(_, bug)| bug))]
-fn a_bug_breaks_a_rule_with_three_patterns(bug: &str) {
-    assert_breaks_a_rule(THREE_PATTERNS, bug);
+fn a_bug_fails_a_test_with_three_patterns(bug: &str) {
+    assert_fails_a_test(THREE_PATTERNS, bug);
 }
 
 #[apply(case)]
@@ -180,15 +174,15 @@ fn a_correct_store_passes_the_whole_suite_with_a_status() {
 #[apply(case)]
 #[ignore = "a sweep over bugs"]
 #[each(VISIBLE_BUGS.map(|(_, bug)| bug))]
-fn a_bug_breaks_a_rule_with_a_status(bug: &str) {
-    assert_breaks_a_rule(STATUS, bug);
+fn a_bug_fails_a_test_with_a_status(bug: &str) {
+    assert_fails_a_test(STATUS, bug);
 }
 
-fn assert_breaks_a_rule(table: &str, bug: &str) {
+fn assert_fails_a_test(table: &str, bug: &str) {
     require(Needs::Steps);
     let (entry, _) = VISIBLE_BUGS.iter().find(|(_, known)| *known == bug).expect(bug);
     let summary = with_leader_table(table).json(1, &format!("suite pre-vote {entry} {ON_MINE} --bug {bug}"));
-    assert!(column(&summary["cases"][0]["rules"], "state").contains(&"broken".into()), "{summary}");
+    assert!(column(&summary["cases"][0]["tests"], "state").contains(&"failed".into()), "{summary}");
 }
 
 #[apply(case)]

@@ -3,7 +3,7 @@
 use nemesis::faults::Needs;
 use test_runner::require;
 
-use crate::support::{Checkout, add_switches, assert_contains, require_exactness, with_ordinary};
+use crate::support::{add_switches, assert_contains, require_exactness, with_ordinary};
 
 const SUITE: &str = "suite raft --system kv.toml --election-timeout 500ms --jobs 1 --shrink-budget 0";
 
@@ -35,38 +35,38 @@ const MUTATIONS: [(&str, &str, &str); 14] = [
 /// The gate tries this many of them.
 const IN_THE_GATE: usize = 2;
 
-fn assert_variant_breaks_its_rule(variant: &str, entry: &str) {
+fn assert_variant_fails_its_test(variant: &str, entry: &str) {
     require_exactness();
     require(Needs::Disks);
     let (_, old, new) = MUTATIONS.iter().find(|(known, ..)| *known == entry).expect(entry);
     let checkout = with_ordinary(variant);
     checkout.edit("kv.py", old, new);
     let summary = checkout.json(1, &format!("{SUITE} {entry}"));
-    assert_eq!(summary["cases"][0]["rules"][0]["state"], "broken", "{}", summary["cases"][0]["rules"]);
+    assert_eq!(summary["cases"][0]["tests"][0]["state"], "failed", "{}", summary["cases"][0]["tests"]);
 }
 
 #[apply(case)]
 #[each(MUTATIONS[..IN_THE_GATE].iter().map(|(entry, ..)| *entry))]
-fn a_mutant_breaks_its_rule(entry: &str) {
-    assert_variant_breaks_its_rule("correct", entry);
+fn a_mutant_fails_its_test(entry: &str) {
+    assert_variant_fails_its_test("correct", entry);
 }
 
 #[apply(case)]
 #[ignore = "a sweep over bugs"]
 #[each(MUTATIONS[IN_THE_GATE..].iter().map(|(entry, ..)| *entry))]
-fn a_further_mutant_breaks_its_rule(entry: &str) {
-    assert_variant_breaks_its_rule("correct", entry);
+fn a_further_mutant_fails_its_test(entry: &str) {
+    assert_variant_fails_its_test("correct", entry);
 }
 
 #[apply(case)]
 #[ignore = "long runs"]
-fn a_broken_rule_comes_with_its_steps_and_says_if_it_needs_the_strict_disk() {
+fn a_failed_test_comes_with_its_steps_and_says_if_it_needs_the_strict_disk() {
     require_exactness();
     require(Needs::Disks);
     let checkout = with_ordinary("correct");
     checkout.edit("kv.py", "os.fsync(parent)", "pass");
     let text = checkout.run(1, &format!("{SUITE} durable-entries"));
-    assert_contains(&text, &["breaks the rule “entries are on disk", "harness replay"]);
+    assert_contains(&text, &["aims at “entries are on disk", "harness explain"]);
     assert_contains(&text, &["were delivered until a commit", "ext4 would have kept it"]);
 }
 
@@ -76,20 +76,20 @@ fn a_broken_rule_comes_with_its_steps_and_says_if_it_needs_the_strict_disk() {
 fn two_candidates_meet_in_one_term_with_any_transport_and_any_clock(variant: &str) {
     require_exactness();
     let summary = with_ordinary(variant).json(0, &format!("{SUITE} own-vote"));
-    assert_eq!(summary["cases"][0]["rules"][0]["state"], "held");
+    assert_eq!(summary["cases"][0]["tests"][0]["state"], "passed");
 }
 
 #[apply(case)]
 #[ignore = "a sweep over variants"]
 #[each(["waits-for-commit", "fails-before-commit"])]
-fn a_rule_does_not_hold_if_the_leader_has_refused_the_writes_that_it_is_about(variant: &str) {
+fn a_test_does_not_pass_if_the_leader_has_refused_the_writes_that_it_is_about(variant: &str) {
     require_exactness();
     let checkout = with_ordinary(variant);
     checkout.write_steps(3, "hold all; deliver all; elect n1; deliver all; elect n2 by n3; write 3 at n2");
     let text = checkout.run(2, "test --system kv.toml --scenario ./steps.toml --rate 5 --seed 1");
     assert_contains(&text, &["n2 refused every write at once"]);
     // This scenario lets the new leader hear from a follower first.
-    assert_eq!(checkout.json(0, &format!("{SUITE} late-append"))["cases"][0]["rules"][0]["state"], "held");
+    assert_eq!(checkout.json(0, &format!("{SUITE} late-append"))["cases"][0]["tests"][0]["state"], "passed");
 }
 
 /// A voter that refuses for another reason, or whose answer is dropped, would hide that it has forgotten its
@@ -98,7 +98,7 @@ fn a_rule_does_not_hold_if_the_leader_has_refused_the_writes_that_it_is_about(va
 #[ignore = "a sweep over stores"]
 #[each(["wary-at-start", "channel", "calls"])]
 fn the_habits_of_a_store_do_not_hide_a_forgotten_vote(variant: &str) {
-    assert_variant_breaks_its_rule(variant, "durable-vote");
+    assert_variant_fails_its_test(variant, "durable-vote");
 }
 
 #[apply(case)]
@@ -113,15 +113,6 @@ fn a_failed_step_says_what_it_saw() {
     let outdated = failure("write 1 at n1; deliver n1<->n3 until commit; elect n2 by n3");
     assert_contains(&outdated, &["the step `elect n2 by n3` failed: n2 did not win", "n2 was in term"]);
     assert_contains(&failure("deliver n2->n3"), &["no message waited for n3"]);
-}
-
-#[apply(case)]
-fn without_stepping_the_suite_runs_what_it_can() {
-    let text = Checkout::new().run(
-        0,
-        "suite raft one-vote own-vote half minority all-restart --mode real-time --election-timeout 300ms",
-    );
-    assert_contains(&text, &["1 rule held, 4 not checkable", "left out 4 rules: "]);
 }
 
 #[apply(case)]

@@ -108,7 +108,7 @@ fn the_commands_that_open_the_readme_show_their_cases() {
     let mut run = |status| checkout.run(status, commands.next().expect("the README has four commands"));
     assert_in_order(&run(0), &LEADER_RETURNS);
     assert_in_order(&run(0), &[&WITHOUT_PRE_VOTE[..], &WITH_PRE_VOTE].concat());
-    assert_in_order(&run(0), &["VALID", "rules held"]);
+    assert_in_order(&run(0), &["VALID", "tests passed"]);
     assert_in_order(&run(1), &["was cut off", "won term", "INVALID  stale read"]);
 }
 

@@ -65,7 +65,7 @@ fn failing_scenarios(suite: &str) -> Vec<String> {
     for entry in suite["entries"].as_array().expect("a list") {
         let can_fail = entry["expect"]["violations"].is_array()
             || entry["expect"] == "invalid"
-            || entry["rules"].is_array();
+            || entry["tests"].is_array();
         if can_fail && let Some(list) = entry["run"]["scenario"].as_str() {
             names.extend(list.split(',').map(str::to_owned));
         }

@@ -111,20 +111,23 @@ const SPLIT_VOTE: &str = "suite pre-vote split-vote --system kv.toml --mode step
                           --vary election-timeout=300ms,recovery-limit=2s";
 
 #[apply(case)]
-fn an_entry_that_cannot_confirm_its_rule_can_still_break_it() {
+fn a_test_that_cannot_pass_can_still_fail() {
     require_exactness();
     let summary = with_ordinary("stuck-candidate").json(1, SPLIT_VOTE);
-    assert_eq!(column(&summary["cases"][0]["rules"], "state")[..2], ["not-checkable", "broken"]);
+    assert_eq!(column(&summary["cases"][0]["tests"], "state")[..2], ["failed"; 2]);
 }
 
 #[apply(case)]
 #[ignore = "many runs"]
-fn a_suite_in_which_no_rule_has_held_is_unknown() {
+fn a_suite_in_which_no_test_has_passed_is_unknown() {
     require_exactness();
-    assert_contains(&with_ordinary("correct").run(2, SPLIT_VOTE), &["2 rules not checkable"]);
+    assert_contains(&with_ordinary("correct").run(2, SPLIT_VOTE), &["2 tests skipped"]);
     // A remote call expires before its candidate campaigns again.
     let late_vote = "suite raft late-vote --system kv.toml --jobs 1";
-    assert_contains(&with_ordinary("calls").run(2, late_vote), &["1 rule not staged"]);
+    assert_contains(
+        &with_ordinary("calls").run(2, late_vote),
+        &["1 test not staged", "If calls between nodes expire"],
+    );
 }
 
 #[apply(case)]

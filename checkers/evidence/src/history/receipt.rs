@@ -71,6 +71,10 @@ pub enum Source {
     Until,
     /// What a step command has done, in words. The subject is the command.
     Step,
+    /// Like `Step`, for a command that only gives all nodes the same leader and log at the start of a script.
+    Opening,
+    /// A link on which `hold` could not keep every message, because the nodes use UDP.
+    NotHeld,
     /// A condition for which a scenario has waited in vain. Or why a step command, the subject, has failed.
     Expired,
     /// Like `Expired`, for a wait or a step command that is optional.
@@ -164,7 +168,8 @@ impl Observation {
             Source::Params => "params",
             Source::Trigger => "trigger",
             Source::Until => "until",
-            Source::Step => "step",
+            Source::Step | Source::Opening => "step",
+            Source::NotHeld => "not held",
             Source::Expired => "expired",
             Source::Waived => "expired (optional)",
             Source::Failover => "failover",

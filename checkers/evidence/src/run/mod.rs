@@ -188,6 +188,9 @@ pub struct Expectations {
     pub ok_operations_min: u64,
     /// The faults that must have been installed.
     pub faults: Vec<ExpectedFault>,
+    /// What the scenario does, if the run has just one. Its story begins with this.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub about: String,
     /// The scenarios in their order, if the run has several. Its story has their names as headings.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub parts: Vec<Part>,
@@ -311,6 +314,9 @@ pub struct RaftSettings {
     pub heartbeat_ms: u64,
     /// The minimum election timeout. The maximum is twice as long.
     pub election_ms: u64,
+    /// Whether that timeout is only the harness's default, because the description states none.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_timeout_guessed: bool,
     /// Whether nodes request PreVotes before a campaign.
     pub pre_vote: bool,
     /// Whether a leader without a majority steps down.

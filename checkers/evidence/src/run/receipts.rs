@@ -49,6 +49,14 @@ pub fn unused_disk(event: &Event) -> Option<String> {
     ))
 }
 
+/// Reports that messages could pass the fault `hold`, so that step commands did not decide their order.
+pub fn unheld_messages(evidence: &Evidence) -> Option<&'static str> {
+    let mut incidents = evidence.history.incidents().iter();
+    incidents
+        .any(|(_, event)| matches!(event, Event::Fault { receipt, .. } if receipt.has(Source::NotHeld)))
+        .then_some("the nodes talk over UDP, and the harness can hold only TCP")
+}
+
 fn reason(receipt: &Receipt) -> String {
     contrary(receipt).map_or("without evidence".to_owned(), observation)
 }

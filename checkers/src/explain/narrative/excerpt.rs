@@ -1,7 +1,8 @@
 //! Shortens the story of a long run to one unbroken stretch.
 //!
 //! No rule can tell which faults a failure needs, so within the stretch nothing is left out. Outside it, the
-//! excerpt has only the faults that were already acting, the proof and the violations, and counts the rest.
+//! excerpt has only the faults that were already acting, the last files that were reverted, the proof and
+//! the violations, and counts the rest.
 
 use std::ops::Range;
 
@@ -21,6 +22,8 @@ pub(super) fn around(lines: &[Line], faults: &[TimedFault], onset: Time, proven:
     let stretch = stretch(lines, onset, proven);
     let earlier = &lines[..stretch.start];
     let heading = lines[..=stretch.start].iter().rposition(|line| line.topic == Topic::Part);
+    let until_proven = lines.partition_point(|line| line.at <= proven);
+    let last_loss = lines[..until_proven].iter().rposition(|line| line.topic == Topic::Loss);
 
     let mut story = Vec::new();
     let mut gap_start = 0;
@@ -31,7 +34,9 @@ pub(super) fn around(lines: &[Line], faults: &[TimedFault], onset: Time, proven:
                     && earlier.iter().all(|line| line.topic != Topic::Heal(number))
             }
             Topic::Part => heading == Some(position),
-            topic => matches!(topic, Topic::Proof | Topic::Violation),
+            topic => {
+                matches!(topic, Topic::About | Topic::Proof | Topic::Violation) || last_loss == Some(position)
+            }
         };
         if is_context || stretch.contains(&position) {
             story.extend(gap(&lines[gap_start..position]));

@@ -16,6 +16,8 @@ use super::{Line, TimedFault, Topic, listed, tenths};
 
 /// More links than this are only counted.
 const LINKS_MAX: usize = 6;
+/// The same for the files that a node has lost.
+const FILES_MAX: usize = 3;
 /// The history may date the start of an injection or a heal this much too early.
 const ROUNDING: Time = MILLISECOND;
 
@@ -49,8 +51,8 @@ pub(super) fn timed(
 
 /// Returns when the injection or the heal with this `record` began.
 ///
-/// In a stepped run, many things happen within the [`ROUNDING`]. A line must not precede the fault or the
-/// election for which its script has waited.
+/// In a stepped run, many things happen within the [`ROUNDING`]. A line must not precede the fault, the
+/// election or the answer for which its script has waited.
 fn start(
     evidence: &Evidence,
     leaders: &[LeadershipInterval],
@@ -72,6 +74,10 @@ fn start(
         if action == FaultAction::Inject || !fault.effect.stopped.contains(&leader.node) {
             awaited.push(leader.from.saturating_add(1));
         }
+    }
+    if action == FaultAction::Inject || fault.effect.stopped.is_empty() {
+        let answers = evidence.history.operations().iter().filter_map(|operation| operation.returned());
+        awaited.extend(answers.map(|at| at.saturating_add(1)));
     }
     let latest = time.min(began.saturating_add(ROUNDING - 1));
     Some(awaited.into_iter().filter(|at| *at <= latest).fold(began, Time::max))
@@ -114,8 +120,29 @@ pub(super) fn lines(
         text += " (not confirmed)";
     }
     let mut lines = vec![Line::new(*from, Topic::Fault(number), text)];
+    for &node in &fault.effect.lost_unsynced {
+        lines.extend(lost_files(evidence, fault, node).map(|text| Line::new(*from, Topic::Loss, text)));
+    }
     lines.extend(healed.map(|at| Line::new(at, Topic::Heal(number), fill(&heal, &|_| None))));
     lines
+}
+
+/// Names the files of a node that a power loss has reverted.
+fn lost_files(evidence: &Evidence, fault: &Disturbance, node: NodeId) -> Option<String> {
+    let Event::Fault { receipt, .. } = incident(evidence, fault.event)? else { return None };
+    let losses =
+        receipt.evidence.iter().filter(|seen| seen.source == Source::DiskLoss && seen.node == Some(node));
+    let mut files: Vec<_> = losses.map(|loss| format!("{} ({})", loss.subject, loss.seen)).collect();
+    if files.len() > FILES_MAX {
+        let more = files.split_off(FILES_MAX).len();
+        files.push(format!("{more} more"));
+    }
+    let mut text = format!("the power loss reverted {node}'s {}", listed(&files));
+    if fault.effect.lost_by_strict_mode.contains(&node) {
+        let what = if files.len() == 1 { "it" } else { "some or all of it" };
+        text += &format!("; this disk is strict, and ext4 would have kept {what}");
+    }
+    (!files.is_empty()).then_some(text)
 }
 
 /// Describes the request for a leadership transfer, whose targets may include the successor.

@@ -23,21 +23,24 @@ mod violations;
 
 use std::fmt;
 
-use evidence::Evidence;
 use evidence::disturbance::{Disturbance, start_of_ending, until_healed};
 use evidence::history::{Event, NodeId, RunStage, Source, Time};
 use evidence::receipts::read_in_ending;
 use evidence::text::plain::message;
 use evidence::text::wording::{Wording, Wordings};
 use evidence::timeline::leadership_intervals;
+use evidence::{Evidence, Expectations};
 use serde::{Deserialize, Serialize};
 
 use super::diagnosis::Diagnosis;
 pub(super) use faults::settings;
 use nodes::Nodes;
+pub use violations::is_in_ending;
 
 /// The story of a run with at most this many events is complete.
 const EVENTS_MAX: usize = 32;
+/// The heading of the last part, which the harness has added.
+const ENDING: &str = "the ending, in which each node is made to lead";
 
 /// One thing that happened.
 #[derive(Clone, Debug, PartialEq)]
@@ -53,6 +56,8 @@ pub struct Line {
 /// What a line is about.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Topic {
+    /// What the scenario does. This line comes first.
+    About,
     /// A named part of the run begins.
     Part,
     /// The injection of a fault. Faults are numbered from 0, in the order of their start.
@@ -61,6 +66,8 @@ pub enum Topic {
     Heal(usize),
     /// A step command of the scenario.
     Step,
+    /// A power loss has reverted files.
+    Loss,
     /// An event that belongs to the proof of a violation.
     Proof,
     /// The proof of a violation is complete.
@@ -87,10 +94,13 @@ pub enum StoryLine {
         time: String,
         /// What happened.
         text: String,
+        /// Whether it is a violation, which a page must keep in view.
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        is_violation: bool,
     },
     /// The heading of the following lines.
     Heading {
-        /// The name of their scenario.
+        /// The name of their scenario, or what it does.
         part: String,
     },
     /// A remark without a time, such as the number of lines that are left out.
@@ -105,10 +115,14 @@ impl Line {
 
 impl From<&Line> for StoryLine {
     fn from(line: &Line) -> Self {
-        if line.topic == Topic::Part {
+        if matches!(line.topic, Topic::About | Topic::Part) {
             return Self::Heading { part: line.text.clone() };
         }
-        Self::Event { time: tenths(line.at), text: line.text.clone() }
+        Self::Event {
+            time: tenths(line.at),
+            text: line.text.clone(),
+            is_violation: line.topic == Topic::Violation,
+        }
     }
 }
 
@@ -121,7 +135,7 @@ impl fmt::Display for Line {
 impl fmt::Display for StoryLine {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Event { time, text } => write!(f, "{time:>6}  {text}"),
+            Self::Event { time, text, .. } => write!(f, "{time:>6}  {text}"),
             Self::Heading { part } => write!(f, "{part}:"),
             Self::Note(text) => f.write_str(text),
         }
@@ -160,7 +174,7 @@ pub fn all(
     }
     let mut lines = events(evidence, &timed_faults(evidence, wordings));
     if !failures.is_empty() {
-        lines.extend(steps(evidence));
+        lines.extend(steps(evidence, Source::Step));
     }
     // Without other events, these lines would only repeat the proof that every report has.
     if let Some(shown) = shown
@@ -170,7 +184,39 @@ pub fn all(
     }
     lines.extend(violations::lines(evidence, failures, shown));
     lines.sort_by_key(|line| line.at);
+    summarize_opening(evidence, &mut lines);
+    let Expectations { about, parts, .. } = &evidence.expectations;
+    if !about.is_empty() {
+        // This replaces the heading with the name of the scenario.
+        if !parts.is_empty()
+            && let Some(heading) = lines.iter().position(|line| line.topic == Topic::Part)
+        {
+            lines.remove(heading);
+        }
+        lines.insert(0, Line::new(0, Topic::About, about));
+    }
     lines
+}
+
+/// Replaces the first election, the fault `hold` and the [opening](Source::Opening) by their result, unless
+/// something else has happened by then.
+fn summarize_opening(evidence: &Evidence, lines: &mut Vec<Line>) {
+    let is_routine = |line: &&Line| {
+        use Topic::{Deposal, Detail, Election, Fault, Part};
+        matches!(line.topic, Part | Fault(0) | Election | Deposal(_) | Detail)
+    };
+    let limit = lines.iter().find(|line| !is_routine(line)).map_or(Time::MAX, |line| line.at);
+    let opening = steps(evidence, Source::Opening);
+    let Some(end) = opening.iter().map(|step| step.at).take_while(|at| *at < limit).last() else { return };
+    let leaders = leadership_intervals(evidence);
+    let Some(leader) = leaders.iter().filter(|led| led.touches(end, end)).max_by_key(|led| led.term) else {
+        return;
+    };
+    lines.retain(|line| line.at > end || matches!(line.topic, Topic::Part | Topic::Fault(0)));
+    if let Some(hold) = lines.iter_mut().find(|line| line.topic == Topic::Fault(0)) {
+        hold.at = end;
+        hold.text = format!("{} led{}, and {}", leader.node, leader.term_after(" term "), hold.text);
+    }
 }
 
 /// Returns [`all`] lines of a short run. Of a long one, returns those around the `shown` symptom, or without
@@ -183,14 +229,19 @@ pub fn story(
 ) -> Vec<StoryLine> {
     let mut lines = all(evidence, wordings, failures, shown);
     let ending = summarize_ending(evidence, &mut lines);
-    let is_event = |line: &&Line| !matches!(line.topic, Topic::Part | Topic::Step | Topic::Proof);
+    let is_event = |line: &&Line| !matches!(line.topic, Topic::About | Topic::Part | Topic::Proof);
     let events = lines.iter().filter(is_event).count();
-    if events <= EVENTS_MAX || evidence.expectations.is_told_in_full {
+    // The step commands after a violation explain nothing, and would push it off the screen.
+    let has_steps = shown.is_some() && lines.iter().any(|line| line.topic == Topic::Step);
+    if (events <= EVENTS_MAX && !has_steps) || evidence.expectations.is_told_in_full {
         return lines.iter().map(StoryLine::from).chain(ending).collect();
     }
     match violations::period(evidence, shown) {
         Some((onset, proven)) => excerpt::around(&lines, &timed_faults(evidence, wordings), onset, proven),
-        None => Vec::from_iter(excerpt::gap(&lines)),
+        None => {
+            let (about, rest) = lines.split_at(usize::from(lines[0].topic == Topic::About));
+            about.iter().map(StoryLine::from).chain(excerpt::gap(rest)).collect()
+        }
     }
 }
 
@@ -249,14 +300,13 @@ fn events(evidence: &Evidence, faults: &[TimedFault]) -> Vec<Line> {
         let part =
             evidence.expectations.parts.iter().rfind(|part| Some(part.first_injection) <= fault.injection);
         if fault.injection.is_some() && part != current_part {
-            lines.extend(part.map(|part| Line::new(*from, Topic::Part, &part.name)));
+            if let Some(part) = part {
+                let is_ending = Some(part.first_injection) == evidence.expectations.ending;
+                lines.push(Line::new(*from, Topic::Part, if is_ending { ENDING } else { &part.name }));
+            }
             current_part = part;
         }
         lines.extend(faults::lines(evidence, faults, number, &nodes));
-        for node in &fault.effect.lost_by_strict_mode {
-            let text = format!("{node} lost data only on this strict disk; ext4 would have kept it");
-            lines.push(Line::new(*from, Topic::Damage, text));
-        }
     }
     // The reader must know who led at first, but not how many attempts that took.
     lines.extend(nodes.leaderships(&(0..cuts[0])));
@@ -267,12 +317,12 @@ fn events(evidence: &Evidence, faults: &[TimedFault]) -> Vec<Line> {
     lines
 }
 
-/// Returns a line for each step command. They are many, and explain only why something went wrong.
-fn steps(evidence: &Evidence) -> Vec<Line> {
+/// Returns a line for each such step command. They are many, and explain only why something went wrong.
+fn steps(evidence: &Evidence, source: Source) -> Vec<Line> {
     let mut lines = Vec::new();
     for (_, event) in evidence.history.incidents() {
         let Event::Fault { time, receipt, .. } = event else { continue };
-        for step in receipt.evidence.iter().filter(|seen| seen.source == Source::Step) {
+        for step in receipt.evidence.iter().filter(|seen| seen.source == source) {
             lines.push(Line::new(time.saturating_sub(step.age_ns.unwrap_or(0)), Topic::Step, &step.seen));
         }
     }

@@ -1,6 +1,7 @@
 //! The lines about the violations of a run, and about the events that prove one of them.
 
 use evidence::Evidence;
+use evidence::disturbance::start_of_ending;
 use evidence::history::{NodeId, Time, is_write};
 
 use super::{Line, Topic, tenths};
@@ -26,7 +27,13 @@ pub(super) fn lines(
             // The first symptom is the probable origin of the others.
             if position == 0 || worst.contains(&symptom) || shown == Some(symptom) {
                 let label = if violation.kind.is_violation() { "violation" } else { "unexplained" };
-                lines.push(line(extent.proven_ns, label, &symptom.title, &symptom.nodes));
+                let place = if is_in_ending(evidence, symptom) { " in the ending" } else { "" };
+                lines.push(line(
+                    extent.proven_ns,
+                    &format!("{label}{place}"),
+                    &symptom.title,
+                    &symptom.nodes,
+                ));
             }
         }
     }
@@ -36,6 +43,12 @@ pub(super) fn lines(
         }
     }
     lines
+}
+
+/// Whether a symptom began only in the ending. It may then have nothing to do with the scenario.
+pub fn is_in_ending(evidence: &Evidence, symptom: &Diagnosis) -> bool {
+    let times = start_of_ending(evidence).zip(period(evidence, Some(symptom)));
+    times.is_some_and(|(ending, (onset, _))| ending <= onset)
 }
 
 fn line(at: Time, label: &str, title: &str, nodes: &[NodeId]) -> Line {

@@ -157,7 +157,11 @@ impl HttpKvOptions {
         }
     }
 
-    fn value(&self, Response { text, is_success, .. }: &Response) -> OpResult<Option<Value>> {
+    fn value(
+        &self,
+        Response { text, is_success, .. }: &Response,
+        expected_errors: Option<&Pattern>,
+    ) -> OpResult<Option<Value>> {
         let response = &Subject::new(text);
         let decoded = |text: &str| String::from_utf8(STANDARD.decode(text).ok()?).ok()?.parse().ok();
         let is_absent = self.absent.is_match(response);
@@ -172,6 +176,9 @@ impl HttpKvOptions {
             _ if is_absent => Ok(None),
             Some(value) => Ok(Some(value)),
             None if self.refused.is_match(response) => fail(shortened(response.text)),
+            None if expected_errors.is_some_and(|errors| errors.is_match(response)) => {
+                fail(shortened(response.text))
+            }
             // Some servers report errors with the status 200.
             None if *is_success && !reports_error(response) => {
                 let help = "none of the patterns `value`, `absent` and `refused` matches";
@@ -277,7 +284,7 @@ impl HttpKv {
         };
         let request = (line, &*store.read_body);
         let response = self.send(request, own, None, true).await.or_else(|error| fail(error.reason))?;
-        Ok((store.value(&response)?, response))
+        Ok((store.value(&response, self.file.description.expected_errors.as_ref())?, response))
     }
 
     async fn perform(&mut self, op: &Op) -> OpResult<Reply> {

@@ -4,7 +4,7 @@
 //! lacks the candidate. So the reader remembers the last term, role and requester of its node, and completes
 //! each event from them. Checkers then read the same events as from a trace, only fewer kinds of them.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::fs::File;
 use std::io::Write;
 use std::path::PathBuf;
@@ -135,6 +135,26 @@ impl DescriptionFile {
             }
         }
         all
+    }
+
+    /// Returns one line of each form in which the description's own pattern `leader.term` finds a term, but
+    /// no pattern finds a role. Only the user knows whose term that is.
+    pub fn terms_without_roles(&self, log: &str) -> Vec<String> {
+        let table = self.description.leader_table().unwrap_or_default();
+        let Some(term) = self.description.leader.as_ref().and_then(|own| own.term.as_ref()) else {
+            return Vec::new();
+        };
+        let roles = [&table.leader, &table.follower, &table.candidate, &table.pre_candidate];
+        let mut forms = HashSet::new();
+        let mut lines = Vec::new();
+        for line in without_colours(log).lines() {
+            let subject = Subject::new(line);
+            let has_role = roles.into_iter().flatten().any(|role| role.is_match(&subject));
+            if term.is_match(&subject) && !has_role && forms.insert(line.replace(char::is_numeric, "")) {
+                lines.push(line.to_owned());
+            }
+        }
+        lines
     }
 
     /// Returns what each pattern matches in the logs of a node.

@@ -27,7 +27,7 @@ impl System {
             ("--pre-vote", "pre_vote", requested.pre_vote != defaults.pre_vote),
             ("--check-quorum", "check_quorum", requested.check_quorum != defaults.check_quorum),
             ("--unsafe-no-fsync", "unsafe_no_fsync", requested.unsafe_no_fsync),
-            ("--reads lease", "lease_reads", requested.reads == Reads::Lease),
+            ("--reads", "lease_reads", ![defaults.reads, Reads::Serializable].contains(&requested.reads)),
         ];
         let system = &self.name;
         let file = self.file.path.display();

@@ -62,7 +62,11 @@ impl World {
 
 impl StepControl for Simulated<'_> {
     /// A simulation records no steps.
-    fn label_next_step(&self, _: String) {}
+    fn begin_command(&self, _: String) {}
+
+    fn hung_status(&self) -> Option<NodeId> {
+        None
+    }
 
     fn waiting(&self, link: Link) -> usize {
         let shared = &mut self.world.borrow_mut().shared;

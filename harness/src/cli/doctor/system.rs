@@ -35,6 +35,8 @@ const OPERATIONS: [(&str, OpKind); 5] = [
     ("leases", OpKind::Renew),
 ];
 const EXAMPLE_CHARS: usize = 72;
+/// The limit of the quoted lines that have a term but no role.
+const TERM_LINES_MAX: usize = 8;
 
 /// Names, each with what it lacks, if anything.
 type Lacks = Vec<(String, Option<String>)>;
@@ -67,6 +69,7 @@ pub(super) fn examine(name: &str, locations: &Locations, verbose: bool) -> Resul
     let system = plan.system();
     failover(&plan, &ran)?;
     patterns(system, &plan, &ran)?;
+    terms_without_roles(&plan, &ran)?;
 
     let mut examination = Examination::after(&plan, &ran);
     let calibrated = examination.calibrate(&spec, &locations.results)?;
@@ -241,7 +244,9 @@ fn read(logs: &[std::path::PathBuf]) -> String {
 fn trial(base: &Plan, spec: &RunSpec, runner: &Runner) -> Result<(Admitted<Plan>, RunResult)> {
     let plan = plan_test_run(base, spec)?;
     let victim = if base.system().shows_leader { "the leader" } else { "one of them" };
-    line("test run", &format!("{} of {}; {victim} is killed", plan.describe_nodes(), plan.system_label()))?;
+    let is_killed = plan.schedule.injections().any(|injection| injection.fault.takes_down);
+    let fate = if is_killed { "killed" } else { "paused" };
+    line("test run", &format!("{} of {}; {victim} is {fate}", plan.describe_nodes(), plan.system_label()))?;
     let ran = runner.run(&plan).map_err(|error| error.within("the test run has failed"))?;
     Ok((plan, ran))
 }
@@ -336,9 +341,7 @@ fn patterns(system: &System, plan: &Plan, ran: &RunResult) -> Result<()> {
     let unmatched = unmatched.into_iter().map(|found| found.field).collect::<Vec<_>>();
     let mut label = "patterns";
     for found in matched {
-        let example = printable(&found.example.unwrap_or_default(), usize::MAX).chars().collect::<Vec<_>>();
-        let cut = example.len().saturating_sub(EXAMPLE_CHARS);
-        let end = (cut > 0).then_some(&'…').into_iter().chain(&example[cut..]).collect::<String>();
+        let end = end_of(&found.example.unwrap_or_default());
         print_wrapped(&format!(
             "  {:<10} {:<24} {:>9}  {end}\n",
             std::mem::take(&mut label),
@@ -351,6 +354,26 @@ fn patterns(system: &System, plan: &Plan, ran: &RunResult) -> Result<()> {
     } else {
         line(label, &format!("no line in this test run: {}", unmatched.join(", ")))
     }
+}
+
+/// Quotes the lines whose term may be another node's.
+fn terms_without_roles(plan: &Plan, ran: &RunResult) -> Result<()> {
+    let logs: String = plan.topology().members().into_iter().map(|node| read(&ran.run.logs(node))).collect();
+    let lines = plan.system().file.terms_without_roles(&logs);
+    if !lines.is_empty() {
+        line(
+            "check",
+            "leader.term also matches these lines without a role; narrow it unless each shows the node's own term",
+        )?;
+    }
+    lines.iter().take(TERM_LINES_MAX).try_for_each(|text| line("", &end_of(text)))
+}
+
+/// Shortens a log line at its start, which has only a timestamp and the like.
+fn end_of(line: &str) -> String {
+    let letters: Vec<_> = printable(line, usize::MAX).chars().collect();
+    let cut = letters.len().saturating_sub(EXAMPLE_CHARS);
+    (cut > 0).then_some(&'…').into_iter().chain(&letters[cut..]).collect()
 }
 
 /// Counts the items of each kind that are available. With `verbose`, shows the others by what they lack.

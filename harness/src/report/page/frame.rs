@@ -79,8 +79,8 @@ pub(crate) fn story(lines: &[StoryLine]) -> Markup {
     html! { @if !lines.is_empty() {
         ol.lines tabindex="0" { @for line in lines {
             @match line {
-                StoryLine::Event { time, text } => li { time { (one_line(time)) } (one_line(text)) },
-                StoryLine::Heading { part } => li { span {} strong { (one_line(part)) } },
+                StoryLine::Event { time, text, is_violation } => li.violation[*is_violation] { time { (one_line(time)) } (one_line(text)) },
+                StoryLine::Heading { part } => li.heading { span {} strong { (one_line(part)) } },
                 StoryLine::Note(text) => li { span {} em { (one_line(text)) } },
             }
         } }

@@ -57,4 +57,6 @@ for (const story of document.querySelectorAll(".lines")) {
     expand.remove();
   });
   story.after(expand);
+  const violation = story.querySelector(".violation");
+  if (violation) story.scrollTop = violation.getBoundingClientRect().bottom - story.getBoundingClientRect().bottom;
 }

@@ -10,7 +10,7 @@ use crate::failures::SeriesVerdict::{Invalid, Known, Unknown, Valid};
 
 impl SeriesReport<'_> {
     /// The XML has a failure or an error if and only if the exit status is not 0. A case with only accepted
-    /// failures is skipped.
+    /// failures is skipped, and so is a test without a result.
     pub(crate) fn to_junit(&self) -> String {
         let mut tests = Vec::from_iter(&self.tests);
         tests.sort_by_key(|test| Reverse(test.verdict));

@@ -25,6 +25,8 @@ pub(crate) struct SeriesReport<'a> {
     pub verdict: SeriesVerdict,
     /// The system and the result, in one clause.
     pub headline: String,
+    /// Whether it reports on tests. One bug fails many of them, so the terminal shows only the first story.
+    pub is_of_tests: bool,
     /// The open failures first.
     pub failures: Vec<Item>,
     /// Whatever else keeps the series from passing, and warnings.
@@ -45,6 +47,8 @@ pub(crate) struct Item {
     pub verdict: Option<SeriesVerdict>,
     pub title: String,
     pub lines: Vec<String>,
+    /// The test from which the story comes; empty if there is none.
+    pub story_title: String,
     /// What happened in one of its runs.
     pub story: Vec<StoryLine>,
     /// The lines that the terminal shows only with `--verbose`.
@@ -88,9 +92,10 @@ pub(crate) struct SearchGrid<'a> {
     pub found: Vec<&'a Occurrence>,
 }
 
-/// A case, or an error of the whole series, as CI servers list it.
+/// A test, a case, or an error of the whole series, as CI servers list it.
 pub(crate) struct TestCase {
     pub name: String,
+    /// `Known` lists it as skipped.
     pub verdict: SeriesVerdict,
     pub seconds: f64,
     /// Its positions in [`SeriesReport::failures`].

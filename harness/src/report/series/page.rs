@@ -56,7 +56,7 @@ impl Item {
             h2 { @if self.verdict.is_some() { span.verdict { (self.label()) } " " } (one_line(&self.title)) }
             div {
                 @for line in &self.lines { p { (one_line(line)) } }
-                @if self.verdict.is_some() && !self.story.is_empty() { h3 { "What happened" } }
+                @if self.verdict.is_some() && !self.story.is_empty() { h3 { "What happened" @if !self.story_title.is_empty() { " in " (one_line(&self.story_title)) } } }
                 (frame::story(&self.story))
                 @if let Some(path) = &self.example { p { a href={ (path) "/report.html" } { "Timeline and logs of one run" } } }
                 @if self.nights.len() > 1 {

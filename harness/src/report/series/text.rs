@@ -15,21 +15,20 @@ impl SeriesReport<'_> {
     /// The text for the terminal. `directory` has the files of the report.
     pub(crate) fn to_text(&self, directory: &str, verbose: bool) -> String {
         let mut text = String::new();
-        // The end of the output is what stays on the screen, so here the details and stories come first.
+        // The end of the output is what stays on the screen, so here the details come first.
         if verbose {
             for section in &self.details {
                 text += &wrap::for_stream(&format!("\n  {}\n", one_line(&section.title)), stdout());
                 text.extend(section.table.iter().map(Table::to_text));
                 text.extend(
-                    section.items.iter().map(|item| item.to_text(directory, true) + &item.story_text()),
+                    section
+                        .items
+                        .iter()
+                        .map(|item| item.to_text(directory, true, usize::MAX) + &item.story_text()),
                 );
             }
         }
-        for item in self.failures.iter().filter(|item| !item.story.is_empty()) {
-            text += &format!("\n{}{}", line("story", &item.title), item.story_text());
-        }
-        text += &format!("\n{}", line(&self.verdict.to_string().to_uppercase(), &self.headline));
-        text.extend(self.failures.iter().map(|item| format!("\n{}", item.to_text(directory, verbose))));
+        text += &self.verdict_and_failures(directory, verbose);
         text.extend(self.medians.iter().map(|table| format!("\n{}", table.to_text())));
         text.push('\n');
         let shown = if verbose { self.notices.len() } else { self.notices.len().min(NOTICES_SHOWN) };
@@ -38,9 +37,36 @@ impl SeriesReport<'_> {
             text += &line("", &format!("… and {} more in the report", self.notices.len() - shown));
         }
         for (label, rest) in &self.facts {
-            text += &if *label == "explain" { unwrapped(label, rest) } else { line(label, rest) };
+            text += &if ["explain", "rerun"].contains(label) {
+                unwrapped(label, rest)
+            } else {
+                line(label, rest)
+            };
         }
         text + &unwrapped("report", &format!("{directory}/index.html"))
+    }
+
+    fn verdict_and_failures(&self, directory: &str, verbose: bool) -> String {
+        let commands = if verbose {
+            usize::MAX
+        } else if self.is_of_tests {
+            1
+        } else {
+            COMMANDS_SHOWN
+        };
+        let mut text = format!("\n{}", line(&self.verdict.to_string().to_uppercase(), &self.headline));
+        text.extend(
+            self.failures.iter().map(|item| format!("\n{}", item.to_text(directory, verbose, commands))),
+        );
+
+        let story = |title: &str, item: &Item| format!("\n{}{}", line("story", title), item.story_text());
+        let mut told = self.failures.iter().filter(|item| !item.story.is_empty());
+        if self.is_of_tests {
+            text.extend(told.next().map(|item| story(&item.story_title, item)));
+            return text;
+        }
+        // Several stories would push the verdict off the screen.
+        told.map(|item| story(&item.title, item)).chain([text]).collect()
     }
 
     pub(crate) fn to_markdown(&self) -> String {
@@ -64,7 +90,7 @@ impl SeriesReport<'_> {
 }
 
 impl Item {
-    fn to_text(&self, directory: &str, verbose: bool) -> String {
+    fn to_text(&self, directory: &str, verbose: bool, commands: usize) -> String {
         let mut text = match self.label() {
             "" => wrap::for_stream(&format!("    {}\n", one_line(&self.title)), stdout()),
             label => line(label, &self.title),
@@ -73,8 +99,7 @@ impl Item {
         if verbose {
             text.extend(self.more.iter().map(|rest| line("", rest)));
         }
-        for (purpose, command) in self.commands.iter().take(if verbose { usize::MAX } else { COMMANDS_SHOWN })
-        {
+        for (purpose, command) in self.commands.iter().take(commands) {
             text += &unwrapped(purpose, command);
         }
         if verbose && let Some(path) = &self.example {

@@ -21,6 +21,7 @@ use crate::reproduce::failure::RunOccurrence;
 use crate::reproduce::replay::varied;
 use crate::results::evidence::read_evidence;
 use crate::results::symptom::symptoms;
+use crate::run::Until;
 use crate::run::child::{RunResult, Runner, is_interrupted};
 
 /// A candidate, with the results of its runs.
@@ -165,7 +166,7 @@ impl Round<'_> {
         Runner {
             name: "a smaller scenario".to_owned(),
             keep_going: !failure.ends_early,
-            until: is_watched.then(|| sought.clone()),
+            until: is_watched.then(|| Until::Symptom(sought.clone())),
             ..Runner::new(self.task.directory.join("runs"), None)
         }
     }

@@ -20,7 +20,6 @@ use systems::error::Result;
 
 use super::argument::Record;
 use super::steps::{self, StepRecord};
-use super::symptom::Symptom;
 use changes::Change;
 pub(crate) use course::CourseEntry;
 use course::whole_ms;
@@ -65,12 +64,6 @@ impl Record {
             Event::Stepped { stepping, .. } => Some(&**stepping),
             _ => None,
         })
-    }
-
-    /// The violation that the run was watching for. The watch takes part in the run, so an exact replay needs
-    /// it too.
-    pub(crate) fn watched(&self) -> Option<Symptom> {
-        serde_json::from_str(self.stepping()?.watched.as_ref()?).ok()
     }
 
     /// The time from which the run has not followed its plan.

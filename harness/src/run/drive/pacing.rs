@@ -13,7 +13,7 @@ use super::Driver;
 use crate::os::periodic::Periodic;
 
 /// An outage counts as long after this many election timeouts, which are enough for a normal election.
-const OUTAGE_TIMEOUTS: usize = 4;
+pub(super) const OUTAGE_TIMEOUTS: usize = 4;
 
 /// A counter that rises while the cluster serves: that of one node, or with `None`, that of all writes.
 type Progress = (Option<NodeId>, u64);

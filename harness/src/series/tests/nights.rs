@@ -53,6 +53,7 @@ pub(super) fn open(
         harness: build.to_owned(),
         programs: Vec::new(),
         inapplicable: Default::default(),
+        command: None,
         entries: vec![entry],
         saved: None,
     };

@@ -5,14 +5,12 @@ use std::path::Path;
 
 use evidence::text::count;
 
-use crate::failures::SeriesVerdict;
 use crate::report::series::{Item, Section, Table, TypicalRun};
 use crate::report::statistics::{Estimate, median};
 use crate::results::evidence::read_evidence;
 use crate::results::run_dir::RunDir;
 use crate::series::compare::{CounterRow, DECISIVE, duration, number};
 use crate::series::examples;
-use crate::series::rules::RuleState;
 use crate::series::summary::{AcceptanceResult, CaseOutcome, CaseResult, SeriesSummary};
 use crate::series::tally::{Sample, SymptomTally, Tally};
 
@@ -27,7 +25,7 @@ impl SeriesSummary {
     pub(super) fn details(&self, directory: &Path) -> Vec<Section> {
         let table = |title: &str, table| Section { title: title.to_owned(), table, items: Vec::new() };
         let list = |title: &str, items| Section { title: title.to_owned(), table: None, items };
-        let mut sections = vec![table("Rules", self.rule_table()), table("Cases", self.case_table())];
+        let mut sections = vec![table("Tests", self.test_table()), table("Cases", self.case_table())];
         for (position, entry) in self.header.entries.iter().enumerate() {
             let Some(rows) = self.comparisons.get(&entry.name) else { continue };
             let story = |case: &CaseResult| {
@@ -151,21 +149,6 @@ impl SeriesSummary {
         item
     }
 
-    fn rule_table(&self) -> Option<Table> {
-        let mut rows = Vec::new();
-        for rule in self.cases.iter().flat_map(|case| &case.rules) {
-            let verdict = match rule.state {
-                RuleState::Held => Some(SeriesVerdict::Valid),
-                RuleState::Broken => Some(SeriesVerdict::Invalid),
-                RuleState::NotCheckable | RuleState::NotStaged => Some(SeriesVerdict::Unknown),
-                RuleState::DoesNotApply => None,
-            };
-            let cells = [&rule.about, &rule.state.to_string(), &rule.evidence, &rule.source];
-            rows.push((verdict, cells.map(String::clone).into()));
-        }
-        Table::new(&["rule", "result", "evidence", "source"], rows)
-    }
-
     /// One row per case, with the medians of the counters that no comparison shows.
     fn case_table(&self) -> Option<Table> {
         let mut counters = Vec::<&str>::new();
@@ -221,7 +204,7 @@ fn result(case: &CaseResult) -> String {
         CaseOutcome::Undecided if runs == 0 => "in other shards",
         CaseOutcome::Undecided => "not found",
         CaseOutcome::DoesNotApply => "does not apply",
-        CaseOutcome::Waived => "cannot be checked",
+        CaseOutcome::NoTestPassed => "skipped or not staged",
     };
     words.to_owned()
 }

@@ -35,6 +35,7 @@ impl SeriesSummary {
             }),
             title: self.failure_title(failure),
             lines: vec![lead.summary.clone()],
+            story_title: String::new(),
             story: lead.story.clone(),
             more: self.failure_details(failure),
             commands: self.commands(failure, directory, reader),
@@ -43,6 +44,11 @@ impl SeriesSummary {
             nights: Vec::new(),
             example: examples::linked(directory, &failure.name),
         };
+        // If the failure has also occurred without the reason for a hint, that is not its explanation.
+        if failure.occurrences().all(|occurrence| occurrence.lead().hint.is_some()) {
+            item.lines.extend(lead.hint.clone());
+        }
+        item.more.retain(|line| Some(line) != lead.hint.as_ref());
         if self.header.is_night() && failure.state == State::Open {
             self.add_nights(failure, &mut item);
         }

@@ -2,13 +2,14 @@
 //!
 //! The [parent module](super) defines the terms, and [`super::summary`] contrasts the kinds of results.
 //!
-//! Each fact is stated in one place. The headline names the system and the result, and counts the rules.
+//! Each fact is stated in one place. The headline names the system and the result, and counts the tests.
 //! Anything that makes the exit status nonzero is a failure or a notice. The facts below those must be true
 //! of the whole series; what only one case has tested or missed belongs in the details. Do not add clauses to
 //! the headline.
 
 mod details;
 mod failure;
+mod test_results;
 mod tested;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -20,8 +21,7 @@ use evidence::text::{count, joined};
 use super::compare;
 use super::covered::Dimension;
 use super::journal::Shard;
-use super::rules::RuleState;
-use super::summary::{CaseOutcome, CaseResult, Overlooked, SeriesSummary};
+use super::summary::{CaseOutcome, CaseResult, Overlooked, SeriesSummary, TestRow};
 use super::tally::SymptomTally;
 use crate::failures::{Failure, SeriesVerdict, State, is_too_noisy};
 use crate::report::series::{Labelled, SeriesReport, TestCase};
@@ -49,17 +49,26 @@ impl SeriesSummary {
             [only] => only.run.scenario.as_ref().map(|name| format!("scenario {name}")),
             _ => None,
         };
+        // A night's failures have a past, and commands that settle them.
+        let is_of_tests = self.has_tests() && !header.is_night();
         SeriesReport {
+            is_of_tests,
             suite: &header.suite,
             part: Vec::from_iter([night, shard, scenario].into_iter().flatten()).join(" · "),
             verdict: self.verdict,
-            headline: format!("{}: {}{}", self.systems(), self.result(), self.rule_counts()),
+            headline: format!("{}: {}{}", self.systems(), self.result(), self.test_counts()),
             // Closed failures come last, so the others keep their positions.
             failures: self
                 .failures
                 .iter()
                 .filter(|failure| failure.state != State::Closed)
-                .map(|failure| self.failure_item(failure, directory, reader))
+                .map(|failure| {
+                    if is_of_tests {
+                        self.failure_in_tests(failure, directory, reader)
+                    } else {
+                        self.failure_item(failure, directory, reader)
+                    }
+                })
                 .collect(),
             notices: self.notices(),
             medians: self.medians(),
@@ -70,7 +79,7 @@ impl SeriesSummary {
             },
             grids: self.grids(),
             details: self.details(directory),
-            tests: self.tests(),
+            tests: self.test_cases(),
         }
     }
 
@@ -139,27 +148,16 @@ impl SeriesSummary {
             }
             SeriesVerdict::Valid => answer.or(self.reproduced()).unwrap_or(found),
             SeriesVerdict::Invalid if self.fails_only_without_pre_vote() => {
-                format!("with PreVote off, {}", self.first_broken_rule().unwrap_or(found))
+                format!("with PreVote off, {found}")
             }
-            SeriesVerdict::Invalid => self.first_broken_rule().unwrap_or(found),
             _ => found,
         }
     }
 
     fn fails_only_without_pre_vote(&self) -> bool {
         let mut occurrences = self.with_state(State::Open).into_iter().flat_map(Failure::occurrences);
-        occurrences.all(|occurrence| occurrence.settings.contains("pre-vote=off"))
-    }
-
-    /// A rule says more than the kind of its violation, which is often just that a counter is out of bounds.
-    fn first_broken_rule(&self) -> Option<String> {
-        let mut broken = Vec::new();
-        for case in &self.cases {
-            // The later rows are the promises of checkers.
-            let rules = case.rules.iter().take(self.header.entries[case.case.entry].rules.len());
-            broken.extend(rules.filter(|rule| rule.state == RuleState::Broken));
-        }
-        Some(format!("breaks the rule “{}”", broken.first()?.about))
+        // In a suite of tests, that would seem to blame the setting.
+        !self.has_tests() && occurrences.all(|occurrence| occurrence.settings.contains("pre-vote=off"))
     }
 
     /// The violations that the suite expects of the systems under test and has found, each with its case.
@@ -182,29 +180,6 @@ impl SeriesSummary {
             group.id.symptom.phrase(),
             self.runs()
         ))
-    }
-
-    /// The clause with the number of rules in each state; empty for a suite without rules.
-    fn rule_counts(&self) -> String {
-        let mut parts = Vec::new();
-        for state in [
-            RuleState::Broken,
-            RuleState::Held,
-            RuleState::NotStaged,
-            RuleState::NotCheckable,
-            RuleState::DoesNotApply,
-        ] {
-            // Several entries may show that the same promise is broken.
-            let rules = self.cases.iter().flat_map(|case| &case.rules).filter(|rule| rule.state == state);
-            let number = BTreeSet::from_iter(rules.map(|rule| &rule.about)).len();
-            let subject = if parts.is_empty() { count(number, "rule") } else { number.to_string() };
-            match (number, state) {
-                (0, _) => {}
-                (2.., RuleState::DoesNotApply) => parts.push(format!("{subject} do not apply")),
-                _ => parts.push(format!("{subject} {state}")),
-            }
-        }
-        if parts.is_empty() { String::new() } else { format!("; {}", parts.join(", ")) }
     }
 
     /// What the two runs did, if a comparison has only one pair. That proves nothing, but is worth seeing.
@@ -235,11 +210,7 @@ impl SeriesSummary {
     }
 
     fn notices(&self) -> Vec<Labelled> {
-        let mut notices = Vec::new();
-        let rules = self.cases.iter().flat_map(|case| &case.rules);
-        for rule in rules.filter(|rule| rule.state == RuleState::Broken) {
-            notices.push(("broken", format!("{} ({})", rule.about, rule.evidence)));
-        }
+        let mut notices = self.test_notices();
         for case in &self.cases {
             if let Some((seed, text)) = case.tally.excused.first_key_value() {
                 let runs = count(case.tally.excused.len(), "run");
@@ -301,8 +272,10 @@ impl SeriesSummary {
                 }
             });
         }
-        if self.has_decided_no_rule() {
-            gaps.push("no run has shown that any of the rules holds".to_owned());
+        if let Some((passed, needed)) = self.too_few_passes()
+            && self.with_state(State::Open).is_empty()
+        {
+            gaps.push(format!("{} passed, and a valid result needs {needed}", count(passed, "test")));
         }
         match self.noise.filter(|noise| is_too_noisy(*noise)) {
             Some((_, 0)) => gaps.push("no run has ended; raise --budget, or shorten the runs".to_owned()),
@@ -356,20 +329,10 @@ impl SeriesSummary {
         lines
     }
 
-    /// One test per case, under the same name every night, so that CI servers can show a trend; and one per
+    /// Those of each case, under the same names every night, so that CI servers can show a trend; and one per
     /// error of the series.
-    fn tests(&self) -> Vec<TestCase> {
-        let mut tests = Vec::new();
-        for case in self.cases.iter().filter(|case| case.has_verdict()) {
-            tests.push(TestCase {
-                name: case.name.clone(),
-                verdict: case.outcome.verdict(),
-                seconds: case.tally.seconds,
-                failures: case.failures.clone(),
-                reasons: case.reasons(),
-                tested: case.details(),
-            });
-        }
+    fn test_cases(&self) -> Vec<TestCase> {
+        let mut tests: Vec<_> = self.cases.iter().flat_map(CaseResult::test_cases).collect();
         let interruption = self.is_interrupted.then(|| "the series was interrupted".to_owned());
         for (nth, error) in
             interruption.into_iter().chain(self.errors.clone()).chain(self.untested()).enumerate()
@@ -393,10 +356,13 @@ impl CaseResult {
         self.tally.allowed.iter().filter(|group| group.id.symptom.is_of_kind(&self.case.expect.violations))
     }
 
-    /// A case has none if it does not apply, is waived, is left to other shards, or has not shown an optional
-    /// violation.
+    /// A case has none if it does not apply, has passed no test, is left to other shards, or has not shown an
+    /// optional violation.
     fn has_verdict(&self) -> bool {
-        !matches!(self.outcome, CaseOutcome::Undecided | CaseOutcome::DoesNotApply | CaseOutcome::Waived)
+        !matches!(
+            self.outcome,
+            CaseOutcome::Undecided | CaseOutcome::DoesNotApply | CaseOutcome::NoTestPassed
+        )
     }
 
     /// Why it has not passed, apart from its failures.
@@ -408,14 +374,17 @@ impl CaseResult {
         for line in tally.search.broken_actions() {
             lines.push(format!("{line}; either the system or this action in its description is broken"));
         }
-        // Beside a violation, it does not matter that there were few results.
-        if !self.is_incomplete || self.outcome == CaseOutcome::Violated {
+        // Beside a violation, or a failure that has ended its tests, it does not matter that there were few
+        // results.
+        let has_ended_tests = !self.tests.is_empty() && !self.failures.is_empty();
+        if !self.is_incomplete || self.outcome == CaseOutcome::Violated || has_ended_tests {
             return lines;
         }
         let expect = &self.case.expect;
         let runs = count(tally.runs as usize, "run");
-        let unchecked = self.rules.iter().filter(|rule| rule.is_missing());
-        lines.extend(unchecked.map(|rule| format!("{}: {} ({})", rule.state, rule.about, rule.evidence)));
+        if tally.runs > 0 && self.tests.iter().any(TestRow::is_missing) {
+            lines.push("not staged, although any correct store should reach this situation".to_owned());
+        }
         lines.extend(self.unfinished.clone());
         if tally.runs > 0 && expect.is_violation_expected() && !expect.optional {
             let sought = match &self.case.spec.cluster.bug {

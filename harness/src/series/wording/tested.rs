@@ -60,6 +60,7 @@ impl SeriesSummary {
             let history = self.nightly_state.directory.display();
             facts.push(("nights", format!("the history in {history} begins with this night")));
         }
+        facts.extend(self.rerun());
         facts
     }
 
@@ -69,13 +70,13 @@ impl SeriesSummary {
         if self.header.is_night() || !self.searches().is_empty() || self.is_interrupted {
             return None;
         }
-        let mut gaps = self.waived_rules();
-        // A comparison or a list of rules asks its own question, to which other gaps do not matter.
-        if self.header.entries.iter().all(|entry| entry.compare.is_empty() && entry.rules.is_empty()) {
-            gaps = self.gaps();
-            for promise in self.sum().not_checked() {
-                gaps.push(format!("no run had the evidence to check “{promise}”"));
-            }
+        // A comparison or a list of tests asks its own question, to which other gaps do not matter.
+        if self.has_tests() || self.header.entries.iter().any(|entry| !entry.compare.is_empty()) {
+            return None;
+        }
+        let mut gaps = self.gaps();
+        for promise in self.sum().not_checked() {
+            gaps.push(format!("no run had the evidence to check “{promise}”"));
         }
         let more = if gaps.len() > 1 { " (more in the details of the report)" } else { "" };
         Some(format!("{}{more}", gaps.first()?))
@@ -162,11 +163,6 @@ impl SeriesSummary {
         parts.join(" · ")
     }
 
-    fn waived_rules(&self) -> Vec<String> {
-        let waived = self.cases.iter().flat_map(|case| &case.rules).filter(|rule| rule.is_waived);
-        waived.map(|rule| format!("{}: {} ({})", rule.state, rule.about, rule.evidence)).collect()
-    }
-
     /// The gaps of the whole series, and then what each case has tested.
     pub(super) fn tested_items(&self) -> Vec<Item> {
         let gaps = self.gaps();
@@ -183,10 +179,9 @@ impl SeriesSummary {
         items
     }
 
-    /// The rules, faults and cases that the series has not tested, the largest gap first.
+    /// The faults and cases that the series has not tested, the largest gap first.
     fn gaps(&self) -> Vec<String> {
-        let mut gaps = self.waived_rules();
-        gaps.extend(self.sum().gaps());
+        let mut gaps = self.sum().gaps();
         gaps.extend(
             self.header.inapplicable.iter().map(|(case, reason)| format!("{case} does not apply: {reason}")),
         );

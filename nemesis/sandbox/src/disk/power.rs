@@ -92,8 +92,13 @@ impl Losses {
             };
             parts.push((&file.path, format!("{} unsynced {pages}{result}, {size}", file.pages)));
         }
-        parts.extend(self.names_gone.iter().map(|name| (name, "new name lost".to_owned())));
-        parts.extend(self.names_back.iter().map(|name| (name, "old name restored".to_owned())));
+        for name in &self.names_gone {
+            let change = if self.names_back.contains(name) { "rename" } else { "creation" };
+            parts.push((name, format!("unsynced {change} undone")));
+        }
+        for name in self.names_back.iter().filter(|name| !self.names_gone.contains(name)) {
+            parts.push((name, "unsynced removal undone".to_owned()));
+        }
         parts
     }
 }
@@ -385,7 +390,7 @@ mod tests {
         tree.rename((ROOT, from), (ROOT, to), true).expect("both exist");
         assert_eq!(shown(&tree), "state=new");
         let lost = lose(&mut tree, Mode::Ext4);
-        assert_eq!(lost, "state: new name lost; state: old name restored; state.tmp: old name restored");
+        assert_eq!(lost, "state: unsynced rename undone; state.tmp: unsynced removal undone");
         assert_eq!(shown(&tree), "state=old state.tmp=new");
     }
 

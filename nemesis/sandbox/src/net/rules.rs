@@ -91,6 +91,8 @@ pub struct LinkCounters {
     pub seen: u64,
     /// Those of them that had data of a node or a client, unlike probes and handshakes.
     pub with_data: u64,
+    /// The UDP datagrams among those with data. A stepped run does not hold them.
+    pub datagrams: u64,
     /// Packets that the switch wrote to the network device of the receiver.
     pub delivered: u64,
     /// Packets that were dropped because of `block`, or because `flap` had taken the link down.

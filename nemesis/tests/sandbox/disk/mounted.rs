@@ -92,7 +92,7 @@ fn a_power_loss_discards_unsynced_data(_: &Sandbox) {
     assert_eq!(
         lost,
         "data/log: 1 unsynced page lost, 14 → 6 bytes; data/other: 1 unsynced page lost, 1 → 0 bytes; \
-         data/other: new name lost"
+         data/other: unsynced creation undone"
     );
     let after = mounted.disk.look(&paths).expect("files are read");
     assert_eq!(
@@ -106,7 +106,7 @@ fn a_power_loss_discards_unsynced_data(_: &Sandbox) {
 fn names_need_a_directory_sync_in_strict_mode(_: &Sandbox) {
     let mounted = Mounted::new();
     mounted.run("write a 0 1; sync a; sync .; write b 0 2; sync b");
-    assert_eq!(lose(&mounted, Mode::Strict), "data/b: new name lost");
+    assert_eq!(lose(&mounted, Mode::Strict), "data/b: unsynced creation undone");
     assert_eq!(mounted.run("ls; cat a"), "a\n1");
     mounted.run("write b 0 2; sync b");
     assert_eq!(lose(&mounted, Mode::Ext4), "no unsynced data");

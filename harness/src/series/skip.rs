@@ -1,0 +1,143 @@
+//! Finds out before the runs which cases and tests cannot give a result, and why.
+//!
+//! A suite passes only if half of its tests do. A test of a feature that the description lacks does not count
+//! for that. One that an option or the machine rules out does, or a store could pass almost untested.
+
+use evidence::timeline::Counter;
+use evidence::{Expectations, Observable};
+use nemesis::script::Line;
+
+use super::rules::{Test, TestResult, TestState};
+use super::suite::{Suite, SuiteCase, SuiteEntry};
+use crate::plan::Plan;
+use crate::spec::faults::check_support;
+use crate::spec::{RunSpec, scenario};
+
+/// Returns why a case gets no runs; `None` if nothing speaks against them. `all` are the cases of the suite.
+///
+/// Only tests, entries with `if-supported` and the comparisons of a built-in suite are written for any
+/// system. Elsewhere, an option that the system lacks is a mistake of the user.
+pub(super) fn before_planning(case: &SuiteCase, all: &[SuiteCase], suite: &Suite) -> Option<TestResult> {
+    let entry = &suite.entries[case.entry];
+    if suite.is_built_in && !entry.compare.is_empty() {
+        // One side is of no use without the other.
+        let mut sides = all.iter().filter(|side| side.entry == case.entry);
+        return sides.find_map(|side| lacking_feature(side, entry));
+    }
+    if entry.tests.is_empty() {
+        return lacking_feature(case, entry).filter(|_| entry.if_supported);
+    }
+    let written = suite.written.get(&entry.name).unwrap_or(&entry.run);
+    contradiction(case, written).or_else(|| lacking_feature(case, entry))
+}
+
+fn for_feature(reason: String) -> TestResult {
+    TestResult { lacks_feature: true, ..TestState::Skipped.because(reason) }
+}
+
+/// Finds an option that overrides a setting or the size for which the entry or its scenario is `written`.
+fn contradiction(case: &SuiteCase, written: &RunSpec) -> Option<TestResult> {
+    let skip = |needed: String| {
+        Some(TestState::Skipped.because(format!("written for {needed}, which an option overrides")))
+    };
+    let given = &case.spec.cluster;
+    let mut premises = written.clone();
+    for scenario in case.spec.scenario.iter().flat_map(|names| scenario::select(names)).flatten() {
+        premises = premises.over(&scenario.prefers);
+        if !given.nodes.is_some_and(|nodes| scenario.nodes.contains(&nodes)) {
+            premises.cluster.nodes = premises.cluster.nodes.or(scenario.nodes.first().copied());
+        }
+    }
+    // The user may still choose the system, its parameters and its timers.
+    let premises = RunSpec::with(|spec| {
+        spec.cluster.nodes = premises.cluster.nodes;
+        spec.cluster.pre_vote = premises.cluster.pre_vote;
+        spec.cluster.check_quorum = premises.cluster.check_quorum;
+        spec.cluster.snapshot_entries = premises.cluster.snapshot_entries;
+        spec.cluster.reads = premises.cluster.reads;
+    });
+    let actual = case.spec.over(&premises).to_settings();
+    skip(premises.to_settings().into_iter().find(|setting| !actual.contains(setting))?)
+}
+
+/// Finds a switch that the case sets, or a fault that it injects, but that its system does not have. Any
+/// other mistake in the options is left to the planner.
+fn lacking_feature(case: &SuiteCase, entry: &SuiteEntry) -> Option<TestResult> {
+    let (system, _) = case.spec.cluster.system().ok()?;
+    let wanted = case.spec.cluster.settings(system);
+    let fixed = &system.default_settings;
+    let switches = [
+        ("PreVote", "pre_vote", wanted.pre_vote, fixed.pre_vote),
+        ("CheckQuorum", "check_quorum", wanted.check_quorum, fixed.check_quorum),
+    ];
+    for (name, field, wanted, fixed) in switches {
+        if wanted != fixed && !system.passes(field) {
+            return Some(match fixed {
+                Some(true) => for_feature(format!("{name} is always on")),
+                Some(false) => for_feature(format!("{name} is always off")),
+                // The system may well have the feature.
+                None => TestState::Skipped
+                    .because(format!("the description has neither {{{field}}} nor `settings.{field}`")),
+            });
+        }
+    }
+    // The faults of a scenario last for a number of election timeouts. With a guess, no timer may fire.
+    if !entry.tests.is_empty() && !system.knows_election_timeout() {
+        return Some(TestState::Skipped.because("the description does not state `settings.election_ms`"));
+    }
+    let refusal = |line: &Line| match line {
+        Line::Inject(injection, _) => check_support(injection.fault, system).err(),
+        _ => None,
+    };
+    for scenario in scenario::select(case.spec.scenario.as_ref()?).ok()? {
+        for alternatives in &scenario.lines {
+            if alternatives.iter().all(|line| refusal(line).is_some()) {
+                return Some(for_feature(refusal(&alternatives[0])?.message));
+            }
+        }
+    }
+    None
+}
+
+/// Returns why no run of this plan can pass a test. It still runs once, because it can fail.
+pub(super) fn for_evidence(test: &Test, plan: &Plan) -> Option<TestResult> {
+    let expected = &plan.expectations;
+    let reason = missing_events(test, expected).or_else(|| missing_check(test, expected))?;
+    // Leaders and terms are no optional feature.
+    let is_optional = expected.shown.lacks(&[Observable::Leader, Observable::Term]).is_none();
+    Some(TestResult { lacks_feature: is_optional, ..TestState::Skipped.because(reason) })
+}
+
+fn missing_events(test: &Test, expected: &Expectations) -> Option<String> {
+    let counters = test.needs.iter().chain(expected.bounds.iter().map(|bound| &bound.counter));
+    let mut needed = test.shows.clone();
+    needed.extend(
+        counters.filter_map(|name| Counter::find(name)).flat_map(|counter| counter.needs_in(expected)),
+    );
+    // A trace shows all that a status would.
+    needed.retain(|&kind| kind != Observable::Status || !expected.shown.contains(Observable::Entry));
+    needed.sort();
+    needed.dedup();
+    expected.shown.lacks(&needed).map(|fields| ask_for(fields, expected))
+}
+
+/// Returns what the first check of a test lacks, if none of them can run.
+fn missing_check(test: &Test, expected: &Expectations) -> Option<String> {
+    let mut first = None;
+    for checker in test.targets().filter_map(|target| target.checker) {
+        let reason = match checker.lacks(expected) {
+            Some(fields) => ask_for(fields, expected),
+            None if checker.may_apply(expected) => return None,
+            None => format!("the system does not make the promise of the check {}", checker.name),
+        };
+        first.get_or_insert(reason);
+    }
+    first
+}
+
+fn ask_for(fields: String, expected: &Expectations) -> String {
+    // No further pattern helps as long as the roles come from a status.
+    let has_status = expected.shown.contains(Observable::Leader);
+    let log = expected.shown.lacks(&[Observable::StepDown]).filter(|_| has_status);
+    format!("the description needs {}", log.unwrap_or(fields))
+}

@@ -1,0 +1,165 @@
+//! What a report says about the [tests](crate::series::rules) of a suite.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+
+use evidence::text::count;
+use systems::shell::quoted;
+
+use super::Reader;
+use crate::failures::{Failure, SeriesVerdict};
+use crate::report::series::{Item, Labelled, Table, TestCase};
+use crate::series::rules::TestState;
+use crate::series::suite::SuiteCommand;
+use crate::series::summary::{CaseOutcome, CaseResult, SeriesSummary, TestRow};
+
+/// More tests with the same reason are only counted.
+const TESTS_NAMED: usize = 6;
+
+impl SeriesSummary {
+    /// The clause with the number of tests in each state; empty for a suite without tests.
+    pub(super) fn test_counts(&self) -> String {
+        let mut parts = Vec::new();
+        for state in [TestState::Failed, TestState::Passed, TestState::NotStaged, TestState::Skipped] {
+            match self.tests().filter(|(_, row)| row.result.state == state).count() {
+                0 => {}
+                number if parts.is_empty() => parts.push(format!("; {} {state}", count(number, "test"))),
+                number => parts.push(format!(", {number} {state}")),
+            }
+        }
+        parts.concat()
+    }
+
+    /// Describes a failure by the tests in which it occurred.
+    pub(super) fn failure_in_tests(&self, failure: &Failure, directory: &Path, reader: Reader<'_>) -> Item {
+        let mut item = self.failure_item(failure, directory, reader);
+        let mut in_scenario = Vec::new();
+        let mut in_ending = Vec::new();
+        for case in &self.cases {
+            let own = failure.occurrences().filter(|occurrence| occurrence.case == case.name);
+            match own.map(|occurrence| occurrence.lead().is_in_ending).min() {
+                Some(false) => in_scenario.push(&*case.name),
+                Some(true) => in_ending.push(&*case.name),
+                None => {}
+            }
+        }
+        let mut places = Vec::new();
+        for (place, names) in [("in", in_scenario), ("only in the ending of", in_ending)] {
+            if !names.is_empty() {
+                places.push(format!("{place} {}", names.join(", ")));
+            }
+        }
+        item.title = format!("{} · {}", failure.example.headline(""), places.join("; "));
+        item.story_title = self.story_title(failure);
+        item.commands.sort_by_key(|(purpose, _)| *purpose != "explain");
+        item
+    }
+
+    /// Names the test of the example. Its aim would mislead if the harm began only in the ending.
+    fn story_title(&self, Failure { example, .. }: &Failure) -> String {
+        let case = self.cases.iter().find(|case| case.name == example.case);
+        match case.map(|case| &case.tests[..]) {
+            Some([TestRow { test, .. }]) if !example.lead().is_in_ending => {
+                format!("the test {}, which aims at “{}” ({})", example.case, test.rule, test.source)
+            }
+            _ => format!("the test {}", example.case),
+        }
+    }
+
+    /// The rules that an assertion has measured as broken, and the tests without a result.
+    pub(super) fn test_notices(&self) -> Vec<Labelled> {
+        let mut notices = Vec::new();
+        for (_, TestRow { test, .. }) in self.tests().filter(|(_, row)| row.is_rule_broken) {
+            notices.push(("broken", format!("{} ({})", test.rule, test.source)));
+        }
+        let mut by_reason = BTreeMap::<_, Vec<&str>>::new();
+        for (case, TestRow { result, .. }) in self.tests() {
+            let key = match result.state {
+                TestState::Skipped => ("skipped", &*result.reason),
+                TestState::NotStaged if !self.is_worth_a_look(case) => continue,
+                // A bug often keeps other tests from being staged, so the failures come first.
+                TestState::NotStaged if !self.failures.is_empty() => ("unstaged", "--verbose says why"),
+                TestState::NotStaged => ("unstaged", &*result.reason),
+                TestState::Passed | TestState::Failed => continue,
+            };
+            by_reason.entry(key).or_default().push(&case.name);
+        }
+        for ((label, reason), mut names) in by_reason {
+            let tests = count(names.len(), "test");
+            names.dedup();
+            let subject = if names.len() > TESTS_NAMED { tests } else { names.join(", ") };
+            notices.push((label, format!("{subject}: {reason}")));
+        }
+        notices
+    }
+
+    /// Whether a case has had runs that no failure of the report explains.
+    fn is_worth_a_look(&self, case: &CaseResult) -> bool {
+        case.failures.is_empty() && case.tally.runs > 0 && !self.is_interrupted
+    }
+
+    /// The command that reruns the tests with a failure, or else one that shows why a test was not staged.
+    pub(super) fn rerun(&self) -> Option<Labelled> {
+        let SuiteCommand { suite, options } = self.header.command.as_ref()?;
+        let failed = self.cases.iter().filter(|case| !case.failures.is_empty());
+        let mut entries: Vec<_> =
+            failed.map(|case| quoted(&self.header.entries[case.case.entry].name)).collect();
+        entries.dedup();
+        if !entries.is_empty() {
+            let command = format!("harness suite {suite} {} {options}", entries.join(" "));
+            return Some(("rerun", command.trim_end().to_owned()));
+        }
+        let (case, _) = self
+            .tests()
+            .find(|(case, row)| row.result.state == TestState::NotStaged && self.is_worth_a_look(case))?;
+        let entry = quoted(&self.header.entries[case.case.entry].name);
+        let command = format!("harness suite {suite} {entry} --keep-files {options}");
+        Some(("rerun", format!("{}  # keeps the logs and the report of each run", command.trim_end())))
+    }
+
+    pub(super) fn test_table(&self) -> Option<Table> {
+        let mut rows = Vec::new();
+        for (case, TestRow { test, result, .. }) in self.tests() {
+            let verdict = match result.state {
+                TestState::Passed => Some(SeriesVerdict::Valid),
+                TestState::Failed => Some(SeriesVerdict::Invalid),
+                TestState::NotStaged => Some(SeriesVerdict::Unknown),
+                TestState::Skipped => None,
+            };
+            let cells = [&case.name, &result.state.to_string(), &test.rule, &test.source, &result.reason];
+            rows.push((verdict, cells.map(String::clone).into()));
+        }
+        Table::new(&["test", "result", "aims at", "source", "details"], rows)
+    }
+}
+
+impl CaseResult {
+    /// What CI servers list for this case: each of its tests, or else the case itself.
+    pub(super) fn test_cases(&self) -> Vec<TestCase> {
+        let whole = || TestCase {
+            name: self.name.clone(),
+            verdict: self.outcome.verdict(),
+            seconds: self.tally.seconds / self.tests.len().max(1) as f64,
+            failures: self.failures.clone(),
+            reasons: self.reasons(),
+            tested: self.details(),
+        };
+        if self.tests.is_empty() || self.outcome == CaseOutcome::Undecided {
+            return self.has_verdict().then(whole).into_iter().collect();
+        }
+        let mut all = Vec::new();
+        for TestRow { test, result, .. } in &self.tests {
+            let mut listed = whole();
+            if self.tests.len() > 1 {
+                listed.name += &format!(": {}", test.rule);
+            }
+            listed.tested.insert(0, format!("aims at: {} ({})", test.rule, test.source));
+            if result.state != TestState::Passed {
+                listed.verdict = listed.verdict.max(SeriesVerdict::Known);
+                listed.reasons.push(format!("{}: {}", result.state, result.reason));
+            }
+            all.push(listed);
+        }
+        all
+    }
+}

@@ -1,0 +1,108 @@
+//! What a suite of tests claims, and how it tells a failure.
+
+use nemesis::faults::Needs;
+use test_runner::require;
+
+use crate::support::{Checkout, assert_contains, require_exactness, with_ordinary};
+
+const OPTIONS: &str = "--system kv.toml --jobs 1 --election-timeout 500ms";
+
+/// Returns the text of the line with this label.
+#[track_caller]
+fn line<'a>(text: &'a str, label: &str) -> &'a str {
+    let found = text.lines().find_map(|line| line.strip_prefix(&format!("  {label} ")));
+    found.unwrap_or_else(|| panic!("there is no line {label}: {text}")).trim()
+}
+
+#[apply(case)]
+fn a_red_suite_leads_with_its_failures_and_tells_one_story() {
+    require_exactness();
+    require(Needs::Disks);
+    let checkout = with_ordinary("renames-term");
+    let text = checkout.run(1, &format!("suite raft half durable-vote durable-term {OPTIONS}"));
+    assert_contains(line(&text, "INVALID"), &["2 tests failed, 1 passed"]);
+    assert!(text.find("  failure ") < text.find("  story ") && !text.contains("broken"), "{text}");
+    assert_eq!(text.matches("  story ").count(), 1, "{text}");
+    assert_eq!(
+        line(&text, "rerun"),
+        "harness suite raft durable-vote durable-term --system kv.toml --election-timeout 500ms"
+    );
+    assert_contains(&checkout.read("results/latest/junit.xml"), &[r#"tests="3" failures="2" errors="0""#]);
+
+    let name = line(&text, "explain").trim_start_matches("harness explain ");
+    let example = format!("results/latest/examples/{name}");
+    let plan = checkout.read_json(&format!("{example}/plan.json"));
+    let about = plan["expectations"]["about"].as_str().expect("a sentence");
+    let pages =
+        ["results/latest/index.html", &format!("{example}/report.html")].map(|page| checkout.read(page));
+    for story in [&text, &checkout.run(1, &format!("explain {name}")), &pages[0], &pages[1]] {
+        assert_contains(story, &[about, "n1 led term", "data/term (unsynced rename undone)"]);
+    }
+    assert!(!text.contains("were synced"), "{text}");
+}
+
+#[apply(case)]
+fn harm_in_the_ending_blames_no_rule_and_ends_the_run() {
+    require_exactness();
+    let checkout = with_ordinary("local-read");
+    checkout.write(
+        "steps.toml",
+        "[calm]\nabout = 'nothing happens'\nnodes = [3]\neach-node-leads = true\nsteps = 'pause follower'",
+    );
+    checkout
+        .write_suite("scenario = './steps.toml', mode = 'stepped', workload = 'fresh-register', rate = 5");
+    checkout.append(
+        "nightly.toml",
+        "runs = 1\ntests = [{ rule = 'an innocent rule', checks = ['linearizable'] }]",
+    );
+    let text = checkout.run(1, &format!("suite nightly.toml --allow-programs {OPTIONS}"));
+    assert_contains(line(&text, "failure"), &["stale read", "only in the ending"]);
+    assert!(text.contains("violation in the ending") && !text.contains("innocent"), "{text}");
+
+    // The leader is cut off as soon as it has acknowledged a write.
+    let (_, after_the_write) = text.split_once(" acknowledged write").expect("a proof");
+    assert_contains(after_the_write, &["the leader n", "won term"]);
+    let history = checkout.read(&checkout.find("results/latest/examples", "history.jsonl")[0]);
+    assert_contains(&history, &["the run ended before this line of the scenario was due"]);
+}
+
+#[apply(case)]
+#[each(["pre-vote isolated-node --pre-vote off", "pre-vote check-quorum --vary check-quorum=off", "raft shorter-log --nodes 5"])]
+fn an_option_that_contradicts_a_test_skips_it(arguments: &str) {
+    let text = Checkout::new().run(2, &format!("suite {arguments}"));
+    assert_contains(&text, &["in 0 runs", "which an option overrides"]);
+}
+
+#[apply(case)]
+fn half_of_the_tests_must_pass_and_junit_lists_all() {
+    require_exactness();
+    let checkout = Checkout::new();
+    let suite = "suite raft --nodes 4 --jobs 1 --election-timeout 500ms half one-vote";
+    assert_contains(&checkout.run(0, suite), &["1 test passed, 1 skipped"]);
+    assert_contains(
+        &checkout.read("results/latest/junit.xml"),
+        &[r#"tests="2" failures="0" errors="0" skipped="1""#],
+    );
+    assert_contains(&checkout.run(2, &format!("{suite} own-vote")), &["a valid result needs 2"]);
+}
+
+#[apply(case)]
+fn without_stepping_the_suite_runs_what_it_can_but_does_not_pass() {
+    let suite = "suite raft one-vote own-vote all-restart --mode real-time --election-timeout 300ms";
+    assert_contains(&Checkout::new().run(2, suite), &["1 test passed, 2 skipped"]);
+}
+
+#[apply(case)]
+fn a_test_does_not_pass_if_its_assertion_was_not_in_force() {
+    require(Needs::Steps);
+    let checkout = Checkout::new();
+    checkout.write_steps(1, "wait 1; expect answers; assert term_rise <= 0 if pre-vote=on");
+    checkout.write_suite("scenario = './steps.toml', mode = 'stepped', workload = 'set'");
+    checkout
+        .append("nightly.toml", "runs = 1\ntests = [{ rule = 'the term stays', measured-by = 'term_rise' }]");
+    checkout.run(0, "suite nightly.toml");
+    assert_contains(
+        &checkout.run(2, "suite nightly.toml --pre-vote off"),
+        &["asserts nothing about term_rise"],
+    );
+}
