@@ -44,6 +44,7 @@ pub(crate) struct Recorder {
     workloads: u32,
     ok_operations: AtomicU64,
     is_abandoned: AtomicBool,
+    is_stuck: AtomicBool,
     /// The ledger in which the clients note their operations. The recorder never writes to it.
     pub(super) ledger: Ledger,
     /// The injections that are not yet healed.
@@ -86,6 +87,7 @@ impl Recorder {
             workloads: header.workloads().count() as u32,
             ok_operations: AtomicU64::new(0),
             is_abandoned: AtomicBool::new(false),
+            is_stuck: AtomicBool::new(false),
             ledger: Ledger::default(),
             in_force: Mutex::default(),
             stop,
@@ -204,13 +206,16 @@ impl Recorder {
     }
 
     /// Ends the run without waiting for its heals, because it has shown the violation that its caller seeks.
-    /// A `key` is read once more.
-    pub(super) fn abandon(&self, key: Option<String>) {
-        if key.is_some() {
-            self.writer.lock().violation = key;
-        }
+    /// A cluster that `is_stuck` is then asked for its stacks, and any other for its keys.
+    pub(super) fn abandon(&self, is_stuck: bool) {
+        self.is_stuck.store(is_stuck, Ordering::Relaxed);
         self.is_abandoned.store(true, Ordering::Relaxed);
         self.stop.request();
+    }
+
+    /// Whether the run was abandoned while it made no progress.
+    pub(super) fn is_stuck(&self) -> bool {
+        self.is_stuck.load(Ordering::Relaxed)
     }
 
     pub(super) fn is_abandoned(&self) -> bool {

@@ -3,16 +3,16 @@
 //! The rest of such a run can take far longer than its beginning: a damaged cluster lets each wait last until
 //! its time limit, and nodes whose logs have diverged may exchange messages without a pause.
 //!
-//! The watch gives the files of the unfinished run to the checkers. This decides no verdict: the run is
-//! judged afterwards like any other. If a half-written trace only seemed to show the violation, the cost is
-//! one inconclusive run.
+//! The watch gives the files of the unfinished run to the checkers. These files are not read at one moment,
+//! so one may show an effect whose cause another does not have yet. A violation therefore ends the run only
+//! if the next check finds it again. The watch decides no verdict: the run is judged afterwards like any
+//! other.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use checkers::finding::ViolationKind;
-use checkers::{BOUNDS, Budget, CHECKERS, COVERAGE, Checker, Counterexample, Finding, Verdict};
-use evidence::Evidence;
+use checkers::{BOUNDS, Budget, CHECKERS, COVERAGE, Checker, Finding, Verdict};
+use evidence::history::Time;
 use serde::{Deserialize, Serialize};
 use systems::error::Result;
 
@@ -22,7 +22,7 @@ use crate::os::periodic::Periodic;
 use crate::results::argument::Record;
 use crate::results::evidence::read_evidence;
 use crate::results::run_dir::RunDir;
-use crate::results::symptom::{Symptom, symptoms};
+use crate::results::symptom::{Symptom, consequence_groups};
 
 /// The minimum time between two checks.
 const PERIOD: Duration = Duration::from_millis(500);
@@ -64,6 +64,13 @@ impl Until {
         symptom.verdict() == Verdict::Invalid && !symptom.is_of_kind(allowed) && !kinds.any(may_become)
     }
 
+    /// Returns the symptom and the onset of each such violation.
+    fn matches(&self, findings: &[Finding]) -> Vec<(Symptom, Option<Time>)> {
+        let all = consequence_groups(findings).into_iter().flatten();
+        let met = all.filter(|observed| self.is_met_by(&observed.symptom));
+        met.map(|observed| (observed.symptom, observed.period.map(|(onset, _)| onset))).collect()
+    }
+
     fn needs(&self, checker: &Checker) -> bool {
         match self {
             Self::Symptom(sought) => checker.name == sought.checker,
@@ -78,26 +85,27 @@ pub(super) fn start(run: RunDir, until: Until, recorder: Arc<Recorder>) -> Resul
     let mut checkers = CHECKERS.to_vec();
     checkers.retain(|checker| until.needs(checker));
     let mut due = 0;
+    let mut suspects = Vec::new();
     let check = move |is_last: bool| {
         let now = recorder.now();
         if is_last || now < due || recorder.is_abandoned() {
             return;
         }
-        // Each check reads the whole run. With intervals that grow by a quarter, all of them together cost
-        // five final checks.
-        due = now + now / 4;
         let Ok((evidence, _)) = read_evidence(&run) else { return };
         let findings = checkers::check(&checkers, &evidence, Budget::default());
-        if symptoms(&findings).iter().any(|(symptom, _)| until.is_met_by(symptom)) {
-            recorder.abandon(undecided_key(&evidence, &findings));
+        let earlier = std::mem::replace(&mut suspects, until.matches(&findings));
+        if let Some((symptom, _)) = suspects.iter().find(|suspect| earlier.contains(suspect)) {
+            tracing::info!(%symptom, "the run ends at a violation");
+            let is_stuck = findings
+                .iter()
+                .flat_map(Finding::proven_violations)
+                .any(|violation| violation.kind.is_lack_of_progress());
+            recorder.abandon(is_stuck);
+        } else if suspects.is_empty() || !earlier.is_empty() {
+            // Each check reads the whole run. With intervals that grow by a quarter, all of them together
+            // cost five final checks.
+            due = now + now / 4;
         }
     };
     Periodic::start("watch", PERIOD, Box::new(check))
-}
-
-/// Returns the key of an old value, if only another read can tell a stale read from a lost write.
-fn undecided_key(evidence: &Evidence, findings: &[Finding]) -> Option<String> {
-    let mut violations = findings.iter().flat_map(Finding::proven_violations);
-    let undecided = violations.find(|violation| violation.kind == ViolationKind::StaleReadOrLostWrite)?;
-    Some(Counterexample::of(evidence, undecided).operations.first()?.op.key()?.to_owned())
 }
