@@ -106,9 +106,11 @@ impl Circumstances<'_> {
         if !is_stale || self.case.evidence.expectations.relies_on_clocks {
             return None;
         }
-        // A follower may have forwarded the read, so any deposed leader counts.
-        let read_at = self.case.last_read()?.invoked_ns;
-        let old = *self.case.leaders_between(read_at, read_at).first()?;
+        let read = self.case.last_read()?;
+        let read_at = read.invoked_ns;
+        // A leader answers by itself, but a follower may have forwarded the read to the oldest one.
+        let leaders = self.case.leaders_between(read_at, read_at);
+        let old = *leaders.iter().find(|leader| Some(leader.node) == read.node).or(leaders.first())?;
         let new = self.case.leaders.iter().find(|new| new.term > old.term && new.from <= read_at)?;
         let is_drift = |fault: &Disturbance| {
             !fault.effect.skewed.is_empty()

@@ -30,6 +30,13 @@ fn a_lease_gets_its_line_and_then_passes_unless_it_is_too_long() {
 }
 
 #[apply(case)]
+fn a_stale_read_of_the_newest_leader_gets_no_hint_about_leases() {
+    require_exactness();
+    let text = with_ordinary("local-read").run(1, &format!("suite raft new-leader-read {OPTIONS}"));
+    assert!(text.contains("stale read") && !text.contains("lease_reads"), "{text}");
+}
+
+#[apply(case)]
 fn a_declared_lease_hides_no_forgotten_vote() {
     require_exactness();
     require(Needs::Disks);

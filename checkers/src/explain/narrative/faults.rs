@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use evidence::Evidence;
 use evidence::disturbance::Disturbance;
 use evidence::history::trace::TraceEvent;
-use evidence::history::{Event, EventIndex, FaultAction, MILLISECOND, NodeId, Source, Time};
+use evidence::history::{Event, EventIndex, FaultAction, MILLISECOND, NodeId, Operation, Source, Time};
 use evidence::text::wording::{Phrases, Remark, Wording};
 use evidence::timeline::LeadershipInterval;
 
@@ -76,7 +76,7 @@ fn start(
         }
     }
     if action == FaultAction::Inject || fault.effect.stopped.is_empty() {
-        let answers = evidence.history.operations().iter().filter_map(|operation| operation.returned());
+        let answers = evidence.history.operations().iter().filter_map(Operation::returned);
         awaited.extend(answers.map(|at| at.saturating_add(1)));
     }
     let latest = time.min(began.saturating_add(ROUNDING - 1));
@@ -112,7 +112,9 @@ pub(super) fn lines(
     let delay_ms = fault.effect.sync_delay_ms.or(fault.effect.packet_delay_ms).unwrap_or(0);
     match wording.remark {
         Remark::Delay if delay_ms > 0 => text += &format!(" (up to {delay_ms} ms)"),
-        Remark::NoLoss if fault.effect.lost_unsynced.is_empty() => text += ", but no unsynced data",
+        Remark::NoLoss if fault.effect.lost_unsynced.is_empty() => {
+            text += ", and all that was written survived"
+        }
         Remark::Settings => text += &format!(" ({})", settings(evidence, fault)),
         Remark::Delay | Remark::NoLoss | Remark::Nothing => {}
     }

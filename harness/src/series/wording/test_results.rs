@@ -43,13 +43,14 @@ impl SeriesSummary {
                 None => {}
             }
         }
-        let mut places = Vec::new();
-        for (place, names) in [("in", in_scenario), ("only in the ending of", in_ending)] {
-            if !names.is_empty() {
-                places.push(format!("{place} {}", names.join(", ")));
-            }
+        item.title = failure.example.headline("");
+        if !in_scenario.is_empty() {
+            item.title += &format!(" · in {}", in_scenario.join(", "));
         }
-        item.title = format!("{} · {}", failure.example.headline(""), places.join("; "));
+        if !in_ending.is_empty() {
+            item.title +=
+                &format!(" · only in the ending, where each node leads in turn, of {}", in_ending.join(", "));
+        }
         item.story_title = self.story_title(failure);
         item.commands.sort_by_key(|(purpose, _)| *purpose != "explain");
         item
