@@ -90,6 +90,9 @@ fn obstacle_to_rule(kind: ViolationKind, identity: &str, evidence: &Evidence) ->
         CampaignAgainstAWorkingLeader if !expected.raft.is_some_and(|raft| raft.check_quorum) => {
             Some("it needs CheckQuorum".to_owned())
         }
+        CampaignAgainstAWorkingLeader if !expected.raft.is_some_and(|raft| raft.pre_vote) => {
+            lacks(Observable::PreVoteRefused)
+        }
         NoServiceByAConnectedMajority => match &expected.majority_service {
             MajorityService::Required(_) => None,
             MajorityService::NotJudged(reason) => Some(reason.clone()),

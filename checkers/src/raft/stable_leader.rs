@@ -42,7 +42,8 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
             Finding::skipped(NO_EXACT_TIMES)
         };
     }
-    if !run.is_exact() && run.settings.check_quorum {
+    // `challenge` judges the support for a campaign only with exact timers and PreVote.
+    if run.settings.check_quorum && !(run.is_exact() && run.settings.pre_vote) {
         let repeated = repeated_challenges(run);
         if repeated.verdict() == Verdict::Invalid {
             return repeated;
