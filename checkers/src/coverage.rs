@@ -152,6 +152,14 @@ fn with_unchecked_parts(evidence: &Evidence, mut finding: Finding) -> Finding {
         let missing = if expected.lacks_logs { NO_LOGS } else { "no log patterns show leaders and terms" };
         finding = finding.without("a successor takes over", missing);
     }
+    // The tour and random faults do not aim at snapshots, and short runs rarely reach the usual threshold.
+    if expected.successor
+        && expected.shown.contains(Observable::SnapshotInstalled)
+        && Timeline::of(evidence).counts().get("installed_snapshots", None) == 0
+    {
+        let missing = "no node installed a snapshot; lower --snapshot-entries, or run `harness suite raft`";
+        finding = finding.without("a node catches up from a snapshot", missing);
+    }
     finding
 }
 

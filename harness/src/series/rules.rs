@@ -43,6 +43,9 @@ pub(crate) struct Test {
     pub shows: Vec<Observable>,
     /// Whether any correct store reaches the situation, so that the suite cannot pass if it is not staged.
     pub must_stage: bool,
+    /// What keeps some correct stores from reaching the situation, and what their author can do.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub hint: String,
 }
 
 /// The result of a test, with its reason. Of the results of several runs, the greatest counts.
@@ -110,7 +113,7 @@ impl Test {
         // `coverage` says where the run has left its script. Other doubts are often consequences.
         let coverage = findings.iter().filter(|finding| finding.checker == COVERAGE.name);
         if let Some(finding) = coverage.chain(findings).find(|finding| !finding.doubts.is_empty()) {
-            return TestState::NotStaged.because(&finding.summary);
+            return self.not_staged(&finding.summary);
         }
         let obstacles: Option<Vec<_>> =
             self.targets().map(|target| checkers::why_unreportable(target, evidence, findings)).collect();
@@ -121,10 +124,7 @@ impl Test {
         for name in &self.needs {
             let examined = findings.iter().filter_map(|finding| finding.checked.get(name)).sum();
             match counters.get(name).map_or(examined, |&times| times as u64) {
-                0 => {
-                    return TestState::NotStaged
-                        .because(format!("the run had no {}", name.replace('_', " ")));
-                }
+                0 => return self.not_staged(&format!("the run had no {}", name.replace('_', " "))),
                 times => seen.push(format!("{name}: {times}")),
             }
         }
@@ -132,5 +132,12 @@ impl Test {
         let own = findings.iter().filter(|finding| self.checks.contains(&finding.checker));
         seen.extend(own.filter_map(|finding| Some(format!("limit: {}", seconds(finding.limit_ns?)))));
         TestState::Passed.because(seen.join(", "))
+    }
+
+    fn not_staged(&self, seen: &str) -> TestResult {
+        match &*self.hint {
+            "" => TestState::NotStaged.because(seen),
+            hint => TestState::NotStaged.because(format!("{hint}. In the run, {seen}")),
+        }
     }
 }

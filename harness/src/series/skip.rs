@@ -85,6 +85,14 @@ fn lacking_feature(case: &SuiteCase, entry: &SuiteEntry) -> Option<TestResult> {
     if !entry.tests.is_empty() && !system.knows_election_timeout() {
         return Some(TestState::Skipped.because("the description does not state `settings.election_ms`"));
     }
+    let needs_snapshots =
+        entry.tests.iter().any(|test| test.needs.iter().any(|name| name == "installed_snapshots"));
+    let has_snapshots =
+        system.passes("snapshot_entries") && system.shown.contains(Observable::SnapshotInstalled);
+    if needs_snapshots && !has_snapshots {
+        let reason = "the description needs {snapshot_entries} and `leader.snapshot_installed`";
+        return Some(for_feature(reason.to_owned()));
+    }
     let refusal = |line: &Line| match line {
         Line::Inject(injection, _) => check_support(injection.fault, system).err(),
         _ => None,

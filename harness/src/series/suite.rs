@@ -86,6 +86,9 @@ pub(crate) struct SuiteEntry {
     pub faults_only: bool,
     /// Whether its runs are stepped if the system and the machine allow it.
     pub prefers_stepping: bool,
+    /// Whether each parameter that the user has not set gets the first of its values to `try`.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub small_limits: bool,
     /// Whether a case is left out, instead of refused, if the system lacks its switch or one of its faults.
     pub if_supported: bool,
     /// The tests that its runs decide.

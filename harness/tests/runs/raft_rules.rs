@@ -1,9 +1,10 @@
-//! The suite `raft`, and the step commands that it relies on, on a store that logs only terms and roles.
+//! The suite `raft`, and the step commands that it relies on, mostly on a store that logs only terms and
+//! roles. `.ci/nightly/designs` tries each test on more designs of Raft.
 
 use nemesis::faults::Needs;
 use test_runner::require;
 
-use crate::support::{add_switches, assert_contains, require_exactness, with_ordinary};
+use crate::support::{Checkout, add_switches, assert_contains, require_exactness, with_ordinary};
 
 const SUITE: &str = "suite raft --system kv.toml --election-timeout 500ms --jobs 1 --shrink-budget 0";
 
@@ -146,4 +147,63 @@ fn a_story_has_the_cause_before_the_effect_and_names_pre_vote_if_it_was_off() {
     let dropped = story.find("dropped its log entries").expect("a truncation");
     let (_, old_leader) = story[..dropped].trim_end().rsplit_once(' ').expect("a node");
     assert!(story.find(&format!("proof: {old_leader} acknowledged")) > Some(dropped), "{text}");
+}
+
+#[apply(case)]
+#[each(["durable-entries ack-before-sync", "deposed-read reuse-read-round"])]
+fn a_planted_bug_of_raft_kv_fails_its_test(case: &str) {
+    assert_planted_bug_fails("raft", case);
+}
+
+#[apply(case)]
+#[ignore = "long runs"]
+fn a_laggard_without_a_snapshot_and_a_voter_that_leaves_its_leader_fail_their_tests() {
+    assert_planted_bug_fails("raft", "durable-snapshot no-snapshot-for-laggard");
+    assert_planted_bug_fails("pre-vote", "stickiness no-leader-stickiness");
+}
+
+/// `case` is a test and a bug.
+fn assert_planted_bug_fails(suite: &str, case: &str) {
+    require_exactness();
+    require(Needs::Disks);
+    let (test, bug) = case.split_once(' ').expect("two words");
+    let command = format!("suite {suite} {test} --bug {bug} --jobs 1 --shrink-budget 0");
+    assert_eq!(Checkout::new().json(1, &command)["cases"][0]["tests"][0]["state"], "failed");
+}
+
+#[apply(case)]
+#[ignore = "long runs"]
+fn figure_8_passes_only_if_the_old_entries_have_travelled_alone() {
+    require_exactness();
+    let checkout = Checkout::new();
+    let suite = "suite raft own-term-commit --jobs 1 --shrink-budget 0";
+    assert_contains(&checkout.run(0, suite), &["1 test passed"]);
+    checkout.run(1, &format!("{suite} --bug commit-old-term"));
+    let text = checkout.run(2, &format!("{suite} --bug commit-old-term --param append_entries_max=1000"));
+    assert_contains(&text, &["1 test not staged", "`try = [1]`"]);
+}
+
+#[apply(case)]
+fn without_their_pattern_the_tests_of_snapshots_are_skipped_in_one_line() {
+    let tests = "snapshot-conflict durable-snapshot interrupted-snapshot late-snapshot";
+    let text = with_ordinary("correct").run(2, &format!("{SUITE} {tests}"));
+    assert_contains(&text, &["in 0 runs", "4 tests skipped"]);
+    assert_eq!(text.matches("{snapshot_entries} and `leader.snapshot_installed`").count(), 1, "{text}");
+}
+
+#[apply(case)]
+fn a_power_loss_that_only_brings_back_a_file_with_the_same_content_is_injected() {
+    require(Needs::Disks);
+    // The store copies its journal at each start. Without this sync, the old copy returns.
+    let checkout = with_ordinary("correct");
+    checkout.edit("kv.py", "os.fsync(parent)", "pass");
+    let restart = "kill n2; until injected; heal 2; until healed; wait 0.05";
+    checkout.write_steps(
+        3,
+        &format!("hold all; deliver all; sync at all; {restart}; power-loss:mode=strict n2; until injected"),
+    );
+    checkout.run(0, "test --system kv.toml --scenario ./steps.toml --rate 1 --seed 1");
+    let receipt = &checkout.events_of("power-loss")[0]["receipt"];
+    assert_contains(&receipt.to_string(), &["unsynced rename undone", "none changed"]);
+    assert_eq!(receipt["outcome"], "installed");
 }

@@ -92,6 +92,8 @@ pub enum DeliveryGoal {
     Commit,
     /// One of the nodes wins an election.
     Leader,
+    /// One of the nodes installs a snapshot.
+    Snapshot,
 }
 
 impl StepCommand {
@@ -126,6 +128,7 @@ impl fmt::Display for StepCommand {
                     None => "",
                     Some(DeliveryGoal::Commit) => " until commit",
                     Some(DeliveryGoal::Leader) => " until leader",
+                    Some(DeliveryGoal::Snapshot) => " until snapshot",
                 };
                 write!(f, "deliver {trips}{links}{until}")
             }

@@ -6,7 +6,7 @@
 //!        | ("expect" | "assert") COUNTER [(">=" | "<=") NUMBER] ["if" SETTING {"," SETTING}]
 //!          ["because" TEXT]
 //!        | ("elect" | "campaign") TARGET ["by" TARGET] | "lose" TARGET
-//!        | "deliver" [amount] TARGET ["until" ("commit" | "leader")]
+//!        | "deliver" [amount] TARGET ["until" ("commit" | "leader" | "snapshot")]
 //!        | ("write" | "advance") amount "at" TARGET | ("read" | "sync") "at" TARGET
 //!        | "rounds" amount | "crash-point" TARGET | "bare-majority" | "optional" line
 //! amount = NUMBER [".." NUMBER] ["t" | "ms" | "s"]
@@ -175,6 +175,7 @@ fn step_command(input: &mut &str, name: &str) -> Result<Line> {
             until: opt(alt((
                 " until commit".value(DeliveryGoal::Commit),
                 " until leader".value(DeliveryGoal::Leader),
+                " until snapshot".value(DeliveryGoal::Snapshot),
             )))
             .parse_next(input)?,
         },

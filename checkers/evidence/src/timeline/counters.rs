@@ -300,7 +300,7 @@ pub const COUNTERS: &[Counter] = &[
     },
     Counter {
         name: "syncs",
-        about: "syncs of a node, in a run with disk faults; only for `until`",
+        about: "syncs that a node has begun, in a run with disk faults; only for `until`",
         needs: &[],
         ..counter(OnlyLive)
     },

@@ -137,4 +137,8 @@ impl StepControl for Simulated<'_> {
     fn committed(&self, node: NodeId) -> Option<u64> {
         Some(self.world.borrow().machines[index(node)].status()?.commit_index)
     }
+
+    fn installed_snapshots(&self, node: NodeId) -> u64 {
+        self.world.borrow().shared.timeline.counts().get("installed_snapshots", Some(node))
+    }
 }

@@ -204,8 +204,8 @@ fn next_step(plan: &Plan, library: Option<&str>) -> String {
             "state `settings.election_ms`: faults then fit the timeouts, and outages are checked",
         ),
         (
-            system.passes("snapshot_entries"),
-            "pass {snapshot_entries} to the nodes: short runs then take and install snapshots",
+            system.passes("snapshot_entries") && system.shown.contains(Observable::SnapshotInstalled),
+            "pass {snapshot_entries} to the nodes, and add `leader.snapshot_installed`: `suite raft` then tests snapshots",
         ),
         (
             is_traced || has(Action::Status),

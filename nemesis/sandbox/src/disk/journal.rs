@@ -40,6 +40,8 @@ pub struct Counts {
     pub(crate) written_bytes: u64,
     /// Completed syncs of files and directories.
     pub syncs: u64,
+    /// The syncs that the node has begun, which may still be pending. Only the total has them.
+    pub begun_syncs: u64,
     /// Operations that failed because of a fault.
     pub failed: u64,
     /// Pages that were dropped by a sync that reported success.
@@ -94,6 +96,11 @@ impl Journal {
         self.recent.push_back(JournalEntry { at, operation, path: Arc::clone(path), offset, bytes, result });
     }
 
+    /// Counts a sync of the node, which is recorded only when it ends.
+    pub(super) fn begin_sync(&mut self) {
+        self.total.begun_syncs += 1;
+    }
+
     /// Whether a file of the node has been written. Probes write outside of its directory, and to few files.
     pub(super) fn has_written_data(&self) -> bool {
         self.others.writes > 0
@@ -109,7 +116,7 @@ impl Journal {
         let mut text = String::from("# counts by file\n");
         let others = (self.others != Counts::default()).then_some(("all other files", &self.others));
         for (path, counts) in self.files.iter().map(|(path, counts)| (&**path, counts)).chain(others) {
-            let Counts { writes, written_bytes, syncs, failed, dropped_pages, delayed } = counts;
+            let Counts { writes, written_bytes, syncs, failed, dropped_pages, delayed, .. } = counts;
             text += &format!(
                 "{path}: writes {writes}, written bytes {written_bytes}, syncs {syncs}, failed {failed}, dropped pages {dropped_pages}, delayed {delayed}\n"
             );

@@ -199,12 +199,13 @@ impl Tree {
                     {
                         *durable = saved;
                     }
-                    let mut torn = 0;
+                    let synced = durable.clone();
                     for page in std::mem::take(dirty) {
-                        let survivors = unsynced.survivors(rng);
-                        torn += usize::from(!survivors.is_empty());
-                        durable.copy_sectors(volatile, page, &survivors, &account);
+                        durable.copy_sectors(volatile, page, &unsynced.survivors(rng), &account);
                     }
+                    // The surviving sectors of a page may all be unchanged ones, or only extend the file.
+                    let has_grown = durable.size() > synced.size();
+                    let torn = durable.differing(&synced).len().max(usize::from(has_grown));
                     if let Some(loss) = losses.files.iter_mut().find(|loss| loss.file == FileId(number)) {
                         loss.torn = torn;
                         loss.size_after = durable.size();

@@ -109,6 +109,9 @@ impl FuseServer {
             return answer(Err(Errno::ENOENT));
         };
         let operation = if *path == *EVERYTHING { DiskOperation::Fsync } else { operation };
+        if !path.starts_with(PROBES) {
+            state.journal.begin_sync();
+        }
         let action = match self.shared.admit(&mut state, operation, &path) {
             Ok(action) => action,
             Err(refusal) => return state.answer(Err(refusal), answer),

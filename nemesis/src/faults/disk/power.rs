@@ -265,9 +265,13 @@ fn agrees(disk: &dyn FaultyDisk, losses: &Losses, changed: &BTreeSet<String>, af
     // If all pages of a torn write reached the disk, no file has changed.
     let all_may_have_survived = losses.files.iter().any(|file| file.torn > 0);
     // Only regular files are compared.
-    let mut names = losses.names_gone.iter().chain(&losses.names_back);
+    let names = losses.names_gone.iter().chain(&losses.names_back);
+    // An undone rename brings back the old file under the same name, and that may have the same content.
+    let is_replaced = |name: &String| losses.names_gone.contains(name) && losses.names_back.contains(name);
     let is_visible = !losses.files.is_empty()
-        || names.any(|name| after.contains_key(name) || disk.files().contains_key(name));
+        || names
+            .filter(|name| !is_replaced(name))
+            .any(|name| after.contains_key(name) || disk.files().contains_key(name));
     let explained = changed.iter().all(|path| explains(losses, path, disk.file(path), after));
     explained && (!is_visible || !changed.is_empty() || all_may_have_survived)
 }
