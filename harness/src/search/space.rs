@@ -279,7 +279,12 @@ impl Combination {
     /// Its index in `basics`, the few cheap combinations with which every search begins; `None` for all
     /// others.
     pub(crate) fn basic_rank(&self) -> Option<usize> {
-        let rules = RAFT_RULES.iter().map(|scenario| &scenario.name);
+        // A scenario with settings of its own needs a run of its own, which would delay the search.
+        let is_plain = |scenario: &&Arc<Scenario>| {
+            let wanted = &scenario.prefers.cluster;
+            wanted.pre_vote.is_none() && wanted.snapshot_entries.is_none()
+        };
+        let rules = RAFT_RULES.iter().filter(is_plain).map(|scenario| &scenario.name);
         SPACE.basics.iter().chain(rules).position(|name| *name == self.name)
     }
 
