@@ -113,7 +113,7 @@ pub(super) fn lines(
     match wording.remark {
         Remark::Delay if delay_ms > 0 => text += &format!(" (up to {delay_ms} ms)"),
         Remark::NoLoss if fault.effect.lost_unsynced.is_empty() => {
-            text += ", and all that was written survived";
+            text += ", with no unsynced data to lose";
         }
         Remark::Settings => text += &format!(" ({})", settings(evidence, fault)),
         Remark::Delay | Remark::NoLoss | Remark::Nothing => {}

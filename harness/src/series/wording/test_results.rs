@@ -56,11 +56,14 @@ impl SeriesSummary {
         item
     }
 
-    /// Names the test of the example. Its aim would mislead if the harm began only in the ending.
-    fn story_title(&self, Failure { example, .. }: &Failure) -> String {
+    /// Names the test of the example. Its aim would mislead if the harm began only in the ending, or if other
+    /// tests, with other aims, have the same failure.
+    fn story_title(&self, failure: &Failure) -> String {
+        let example = &failure.example;
+        let is_only_test = failure.occurrences().all(|occurrence| occurrence.case == example.case);
         let case = self.cases.iter().find(|case| case.name == example.case);
         match case.map(|case| &case.tests[..]) {
-            Some([TestRow { test, .. }]) if !example.lead().is_in_ending => {
+            Some([TestRow { test, .. }]) if is_only_test && !example.lead().is_in_ending => {
                 format!("the test {}, which aims at “{}” ({})", example.case, test.rule, test.source)
             }
             _ => format!("the test {}", example.case),
