@@ -112,6 +112,18 @@ impl FixedOrder {
         Ok(order)
     }
 
+    /// Returns when each thread that can run has had the CPU.
+    ///
+    /// That the stepper runs does not prove this. If real-time threads, also those of other programs, have kept
+    /// a CPU for most of a second, Linux gives ordinary processes a turn ahead of them (see "Limiting the CPU
+    /// usage of real-time and deadline processes" in sched(7)). So the stepper joins the end of their queue.
+    pub(super) fn wait_for_runnable_threads(&self) -> io::Result<()> {
+        let stepper = Pid::from_raw(0);
+        set_policy(stepper, libc::SCHED_FIFO, NETWORK_PRIORITY)?;
+        nix::sched::sched_yield()?;
+        set_policy(stepper, libc::SCHED_BATCH, 0)
+    }
+
     /// Notifies the watchdog that all threads are blocked.
     pub(super) fn count_turn(&self) {
         self.shared.turns.fetch_add(1, Ordering::Relaxed);
@@ -214,12 +226,14 @@ pub fn check_exactness() -> Result<(), MissingCapability> {
     }
 }
 
-fn set_priority(thread: Pid, sched_priority: i32) -> io::Result<()> {
+fn set_priority(thread: Pid, priority: i32) -> io::Result<()> {
+    set_policy(thread, libc::SCHED_FIFO, priority)
+}
+
+fn set_policy(thread: Pid, policy: i32, sched_priority: i32) -> io::Result<()> {
     let parameter = libc::sched_param { sched_priority };
     // SAFETY: the call only reads the parameter.
-    Errno::result(unsafe {
-        libc::sched_setscheduler(thread.as_raw(), libc::SCHED_FIFO, &raw const parameter)
-    })?;
+    Errno::result(unsafe { libc::sched_setscheduler(thread.as_raw(), policy, &raw const parameter) })?;
     Ok(())
 }
 

@@ -89,20 +89,21 @@ impl Scheduler {
             let traced = tracers[machine].threads.get(&thread);
             traced.and_then(|traced| traced.wait.as_ref()).is_some_and(|wait| wait.due.is_some())
         };
-        // A thread that has waited for the host can run at any moment, also between two looks at others.
-        let mut are_blocked = None;
         loop {
+            order.wait_for_runnable_threads()?;
             for switch in &mut order.switches {
                 table.note(&switch);
-                are_blocked = None;
             }
-            if let Some(are_blocked) = are_blocked {
-                if are_blocked {
-                    order.count_turn();
-                }
-                return Ok(are_blocked);
+            let are_blocked = table.are_suspects_blocked(is_in_timed_wait)?;
+            // A thread that has waited for the host can run at any moment, also between two looks at others.
+            if let Some(switch) = order.switches.next() {
+                table.note(&switch);
+                continue;
             }
-            are_blocked = Some(table.are_suspects_blocked(is_in_timed_wait)?);
+            if are_blocked {
+                order.count_turn();
+            }
+            return Ok(are_blocked);
         }
     }
 
