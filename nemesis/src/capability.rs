@@ -103,10 +103,9 @@ fn packets(sandbox: &doctor::Report) -> Result<String, ProbeError> {
 
 fn steps(sandbox: &doctor::Report) -> Result<String, ProbeError> {
     time::stepper::check_architecture()?;
-    require_namespaces(sandbox)?;
+    links(sandbox)?;
     sandbox.no_stepping.clone().map_or(Ok(()), Err)?;
-    clocks(sandbox)
-        .map(|_| "clocks that the harness controls, and messages that wait in the switch".to_owned())
+    clocks(sandbox).map(|_| "clocks and messages that the harness controls".to_owned())
 }
 
 fn require_namespaces(sandbox: &doctor::Report) -> Result<(), MissingCapability> {

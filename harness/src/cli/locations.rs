@@ -45,8 +45,8 @@ impl Locations {
             Choice::Own => return Ok(named),
             Choice::Shrunk(directory) => format!("as shrunk in {}", super::short_path(&directory)),
             Choice::NothingConfirmed => "as recorded, because no run of `shrink` has failed yet".to_owned(),
-            Choice::NotMeasured(directory) => format!(
-                "as recorded, because the one in {} is not yet known to fail with new seeds; `shrink` continues",
+            Choice::LessReliable(directory) => format!(
+                "as recorded, because the one in {} is not known to fail about as often; `shrink` continues",
                 super::short_path(&directory)
             ),
         };
@@ -91,6 +91,9 @@ impl Locations {
         if plan.stepped && sandbox.kind().has_namespaces() {
             stepper::control_sockets()
                 .map_err(|error| Error::harness(format!("failed to step the sockets of the run: {error}")))?;
+        } else if plan.stepped {
+            // Behind the relay, the host chooses the ports and the pids, so no order can make the run exact.
+            stepper::end_fixed_order();
         }
         let run = RunDir::create(&self.results, plan, purpose)?;
         let file = File::create(run.log()).map_err(|error| Error::io("create", &run.log(), &error))?;

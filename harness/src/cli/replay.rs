@@ -106,12 +106,13 @@ pub(super) fn run(args: &ReplayArgs) -> Result<ExitCode> {
     let was_stepped = recorded_plan.is_some_and(|plan| plan.stepped);
     // A run in real time cannot be frozen.
     let mode = if args.until.is_some() && was_stepped { Some(Mode::Stepped) } else { args.options.mode };
-    let mut plans = Plans::new(&named, &path, &replacements, mode, args.allow_programs)?;
+    let mut plans =
+        Plans::new(&named, &path, &replacements, mode, args.allow_programs, &args.locations.results)?;
     let stays_stepped = was_stepped && plans.recorded.stepped;
     if stays_stepped {
         warn_if_inexact();
-    } else if mode.is_none() && (was_stepped || plans.has_other_mode) {
-        print_labelled("mode", &fallback_notice("it was stepped, but is replayed")?);
+    } else if mode.is_none() && (was_stepped || plans.sought.has_other_mode) {
+        print_labelled("mode", &fallback_notice("it was stepped, but is replayed", &plans.targeted)?);
     }
     let changes = plans.recorded.differing(&settings);
     if changes != settings {
@@ -226,6 +227,16 @@ fn print_result(
     }
     add(&verdict.to_string().to_uppercase(), &[sentence(result, changes)]);
     add("warning", warning.as_slice());
+    if *conclusion == Conclusion::AbsentInOtherMode {
+        match (args.options.mode, crate::os::sudo_command()) {
+            (Some(_), _) => add("next", &["replay it without --mode".to_owned()]),
+            (None, Some(command)) => add("as root", &[command]),
+            (None, None) => add(
+                "next",
+                &["replay it where it can be stepped, as with `docker run --privileged`".to_owned()],
+            ),
+        }
+    }
     let recurred =
         Vec::from_iter(replays.0.iter().filter(|replay| replay.outcome == ReplayOutcome::Recurred));
     let first = recurred.first().and_then(|replay| replay.run.as_deref());
@@ -267,6 +278,10 @@ fn sentence(TestResult { conclusion, sample, unchanged, .. }: &TestResult, chang
         ),
         Conclusion::AbsentWithRecordedSettings => format!("{absent}, nor with the recorded settings"),
         Conclusion::Inconclusive => format!("it has not recurred{with}, but some replays were inconclusive"),
+        Conclusion::AbsentInOtherMode => format!(
+            "inconclusive: it did not recur in {}{with}, but they had a mode in which it was never seen",
+            count(sample.replays.0.len(), "run")
+        ),
         Conclusion::StoppedEarly if unchanged.is_some() => {
             format!("inconclusive: {absent}; {stopped} during the control")
         }
@@ -286,9 +301,6 @@ fn warning(caveat: &Caveat) -> String {
     match caveat {
         Caveat::RateUnknown => "its failure rate was never measured, so this may be chance; \
             `harness shrink` measures it on a build that fails"
-            .to_owned(),
-        Caveat::OtherMode => "nobody has measured how often it fails in this mode, so this may be chance; \
-            `harness shrink` measures that on a build that fails"
             .to_owned(),
         Caveat::TooFewRuns { rate, needed } => {
             format!("it failed in {rate} runs before, so fewer than {needed} replays may pass by chance")

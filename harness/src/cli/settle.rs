@@ -9,7 +9,6 @@ use systems::error::{Error, Result};
 use super::locations::Locations;
 use super::path_argument;
 use crate::failures::{self, Occurrence, Saved, SymptomKey};
-use crate::plan::fallback_notice;
 use crate::report::labelled;
 use crate::reproduce::listing::{Listing, is_in_checkout};
 use crate::reproduce::named::{Named, no_failure};
@@ -126,8 +125,8 @@ pub(super) fn close(args: &SettleArgs) -> Result<ExitCode> {
         };
     }
     if is_stepped(&example.reproduction) && machine()?.missing(Needs::Steps).is_some() {
-        let subject = "its scenario stays stepped; unless that needs root, it is tried here";
-        text += &labelled("mode", 9, &[fallback_notice(subject)?]);
+        let notice = "its scenario needs a stepped run, so a night on this machine is inconclusive (see `harness doctor`)";
+        text += &labelled("mode", 9, &[notice.to_owned()]);
     }
     let mut warnings = Vec::new();
     if example.reproduction.retired {

@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 use serde_json::json;
+use systems::checkout::CodeVersion;
 use systems::error::{Error, Result};
 use systems::program::sha256_of;
 
@@ -15,7 +16,7 @@ use crate::failures::{Occurrence, SymptomKey};
 use crate::plan::fallback_notice;
 use crate::report::{labelled, print_labelled, print_progress};
 use crate::reproduce::failure::RunOccurrence;
-use crate::reproduce::local::{Replacements, build_of, localize, programs_for};
+use crate::reproduce::local::{Replacements, build_of, calibrated_here, localize, programs_for};
 use crate::reproduce::named::{self, Named};
 use crate::reproduce::replay::{REPLAYS, nth_replay};
 use crate::reproduce::shrink::ShrinkOptions;
@@ -24,6 +25,9 @@ use crate::results::symptom::Symptom;
 use crate::results::symptom::SymptomKind::Violation;
 use crate::run::child::{Runner, cancel_on_signals, is_interrupted};
 use crate::spec::Span;
+
+const NOT_ADOPTED: &str =
+    "it may fail much more rarely than the original, which `replay` and `close` therefore still use";
 
 #[derive(clap::Args)]
 pub(super) struct ShrinkArgs {
@@ -52,11 +56,14 @@ pub(super) fn run(args: &ShrinkArgs) -> Result<ExitCode> {
     let failure = &failure_in(&named, &path, args)?;
     let mut occurrence = named.stored.unwrap_or_else(|| failure.occurrence.clone());
     let runnable = failure.plan.clone().for_this_machine()?;
-    let (plan, local) = localize(&runnable, &path, &args.replacements, args.allow_programs)?;
+    let (mut plan, local) = localize(&runnable, &path, &args.replacements, args.allow_programs)?;
     super::print_wrapped(&local.to_text())?;
+    if plan.stepped {
+        plan = calibrated_here(&plan, &args.locations.results)?;
+    }
     plan.check_machine()?;
     if failure.plan.stepped && !plan.stepped {
-        print_labelled("mode", &fallback_notice("it was stepped, but is shrunk")?);
+        print_labelled("mode", &fallback_notice("it was stepped, but is shrunk", &plan)?);
     }
     if args.allow_programs {
         plan.commands().iter().for_each(|command| print_progress(command));
@@ -64,7 +71,7 @@ pub(super) fn run(args: &ShrinkArgs) -> Result<ExitCode> {
     // What an earlier search has learned holds only for its build, and for its plan: the file may have been
     // replaced since.
     let inputs = sha256_of(
-        json!([build_of(&plan), plan.last_change(&args.locations.results), failure.plan])
+        json!([build_of(&plan), CodeVersion::new(&plan.code_files(args.locations.prepared())), failure.plan])
             .to_string()
             .as_bytes(),
     );
@@ -102,7 +109,9 @@ pub(super) fn run(args: &ShrinkArgs) -> Result<ExitCode> {
         super::print(&evidence::text::plain::lines(&(others + &labelled("UNKNOWN", 9, &lines))))?;
         return Ok(Exit::Unknown.into());
     };
+    let original = occurrence.reproduction.clone();
     smallest.apply(&mut occurrence);
+    let is_kept = shrunk::may_replace(&occurrence.reproduction, &original);
     let options = scenario::write(&directory, &occurrence.reproduction)?;
     named::write(&directory.join(named::FILE), &occurrence)?;
     let command = |name, path| format!("{} {name} {}", super::program(), super::path_argument(path));
@@ -122,6 +131,7 @@ pub(super) fn run(args: &ShrinkArgs) -> Result<ExitCode> {
         ("failure", vec![occurrence.title(), occurrence.cause()]),
         ("smallest", occurrence.reproduction.scenario.lines().map(str::to_owned).collect()),
         ("fails", vec![rate]),
+        ("warning", (!is_kept).then(|| NOT_ADOPTED.to_owned()).into_iter().collect()),
         ("search", vec![smallest.end]),
         ("run", vec![format!("{} {options}", command("test --scenario", &file))]),
         ("explain", vec![command("explain", &smallest.run)]),
@@ -171,10 +181,13 @@ fn failure_in(named: &Named, path: &Path, args: &ShrinkArgs) -> Result<RunOccurr
     }
     let (Some(stored), None) = (&named.stored, &named.record) else { return Err(named::no_failure(path)) };
     print_progress("the file has no run, so its scenario runs until it fails");
-    let programs = programs_for(stored, &args.replacements, args.allow_programs)?;
+    let mut programs = programs_for(stored, &args.replacements, args.allow_programs)?;
+    if scenario::is_stepped(&stored.reproduction) {
+        programs = calibrated_here(&programs, &args.locations.results)?;
+    }
     let plan = scenario::plan(&stored.reproduction, &programs)?;
     if scenario::is_stepped(&stored.reproduction) && !plan.stepped {
-        print_labelled("mode", &fallback_notice("it was stepped, but runs")?);
+        print_labelled("mode", &fallback_notice("it was stepped, but runs", &plan)?);
     }
     let is_meant =
         |symptom: &Symptom| symptom.is_of_system() && stored.symptoms().contains(&SymptomKey::of(symptom));

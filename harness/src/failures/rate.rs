@@ -20,6 +20,13 @@ impl Rate {
         self.runs += 1;
     }
 
+    /// Whether the next run is less than half as likely to fail as with the `other` rate, by the rule of
+    /// succession. One or two runs say too little for that.
+    pub(crate) fn is_much_lower_than(self, other: Self) -> bool {
+        let chance = |rate: Self| (f64::from(rate.hits) + 1.0) / (f64::from(rate.runs) + 2.0);
+        self.runs > 2 && 2.0 * chance(self) < chance(other)
+    }
+
     /// The smallest number of successive passes that has a probability of at most `risk` if the bug is still
     /// there. `None` without any hit, because the rate may then be arbitrarily low.
     ///

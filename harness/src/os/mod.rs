@@ -4,6 +4,7 @@ pub(crate) mod clock;
 pub(crate) mod forward;
 pub(crate) mod logs;
 pub mod output;
+pub(crate) mod output_files;
 pub(crate) mod periodic;
 pub mod pool;
 pub(crate) mod sparse;
@@ -78,6 +79,8 @@ pub(crate) fn sudo_command() -> Option<String> {
         return None;
     }
     let words = Vec::from_iter(std::env::args_os().map(systems::shell::quoted));
-    // `sudo` resets `PATH`, in which the programs of a description are looked up.
-    Some(format!("sudo -E env \"PATH=$PATH\" {}", words.join(" ")))
+    Some(format!("{SUDO} {}", words.join(" ")))
 }
+
+/// Plain `sudo` would reset `PATH`, in which the programs of a description are looked up.
+pub(crate) const SUDO: &str = "sudo -E env \"PATH=$PATH\"";

@@ -22,7 +22,7 @@ impl Plan {
     }
 
     /// Whether it has a fault or a command that exists only in a stepped run.
-    fn needs_stepping(&self) -> bool {
+    pub(crate) fn needs_stepping(&self) -> bool {
         self.schedule.needs(Needs::Steps) || self.schedule.needs(Needs::Threads)
     }
 
@@ -75,10 +75,11 @@ fn or_as_root() -> String {
     crate::os::sudo_command().map(|command| format!("\nas root: {command}")).unwrap_or_default()
 }
 
-/// Says in one line that stepped runs take place in real time here.
-pub(crate) fn fallback_notice(subject: &str) -> Result<String> {
-    let reason = machine()?
-        .missing(Needs::Steps)
-        .map_or("the system cannot be stepped", |_| "this machine or user cannot step a run");
-    Ok(format!("{subject} in real time, because {reason} (see `harness doctor`)"))
+/// Says why a plan that was stepped takes place in real time here.
+pub(crate) fn fallback_notice(subject: &str, plan: &Plan) -> Result<String> {
+    let reason = match (machine()?.missing(Needs::Steps), plan.calibration.obstacle(Trial::Stepping)) {
+        (None, Some(obstacle)) => format!("{} cannot be stepped here: {obstacle}", plan.system),
+        _ => "this machine or user cannot step a run (see `harness doctor`)".to_owned(),
+    };
+    Ok(format!("{subject} in real time, because {reason}"))
 }

@@ -15,7 +15,7 @@ use systems::error::{Error, Result};
 use systems::names::is_plain_name;
 use systems::{Action, Guard, MAIN_PROCESS, NODES_MAX, TIMEOUT_MAX_MS};
 
-use super::{Plan, maintenance};
+use super::{Plan, Trial, maintenance};
 use crate::spec::{Span, refuse_unused};
 use crate::workload::{self, Workload};
 
@@ -261,6 +261,11 @@ impl Plan {
     fn check_step_commands(&self) -> Result<()> {
         let system = self.system();
         let has_sessions = self.workloads().iter().any(|workload| workload.object == Object::Election);
+        if let Some(reason) = self.calibration.obstacle(Trial::Stepping).filter(|_| !self.stepped) {
+            return Err(Error::usage(format!(
+                "it needs a stepped run, which is not possible here: {reason}"
+            )));
+        }
         let (reason, help) = if !self.stepped {
             ("it needs a stepped run", "add --mode stepped")
         } else if !system.shows_leader {

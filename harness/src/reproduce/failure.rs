@@ -16,7 +16,7 @@ use nemesis::target::Target;
 use systems::error::{Error, Result};
 use systems::program::sha256_of;
 
-use super::scenario::Candidate;
+use super::scenario::{Candidate, FailedSteps};
 use crate::failures::{FaultNames, Occurrence, SavedViolation, SymptomKey};
 use crate::plan::Plan;
 use crate::results::argument::Record;
@@ -106,10 +106,15 @@ impl RunOccurrence {
             }
 
             let plan = targeted(recorded, evidence, injection);
+            let mut candidate = Candidate::of(&plan, symptom.is_assertion());
+            // A search goes on if a step fails, and with its settings, that step may never succeed.
+            if !plan.expectations.every_step {
+                candidate.waive(&FailedSteps::new(&evidence.history));
+            }
             all.push(Self {
                 occurrence: Occurrence {
                     combinations,
-                    ..occurrence(&plan, &place, violations, faults, symptom.is_assertion())
+                    ..occurrence(&plan, &place, violations, faults, &candidate)
                 },
                 injection,
                 proven: period.map(|(_, proven)| proven),
@@ -145,7 +150,7 @@ pub(crate) fn of_error(error: &Error, plan: &Plan) -> Vec<Occurrence> {
             &format!("{:?}", SystemTime::now()),
             vec![violation],
             FaultNames::new(),
-            false,
+            &Candidate::of(plan, false),
         ));
     }
     let last = &mut all.last_mut().expect("the error or an exit was added").violations[0];
@@ -162,7 +167,7 @@ fn occurrence(
     place: &str,
     violations: Vec<SavedViolation>,
     faults: FaultNames,
-    is_assertion: bool,
+    candidate: &Candidate,
 ) -> Occurrence {
     Occurrence {
         id: sha256_of(format!("{place} {}", violations[0].symptom).as_bytes())[..16].to_owned(),
@@ -171,7 +176,7 @@ fn occurrence(
         seed: plan.seed,
         settings: plan.setting_set(),
         fixed: plan.fixed_settings(&plan.spec.clone().unwrap_or_default()),
-        reproduction: Candidate::of(plan, is_assertion).reproduction(plan, &faults),
+        reproduction: candidate.reproduction(plan, &faults),
         faults,
         violations,
         ..Occurrence::default()

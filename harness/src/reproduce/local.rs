@@ -20,10 +20,13 @@ use systems::error::{Error, Result};
 use systems::program::{Program, sha256, sha256_of};
 use systems::{System, fetch, shell};
 
+use super::scenario::programs_of;
 use crate::failures::{Occurrence, is_toml};
 use crate::plan::consent::{self, Admitted};
-use crate::plan::{Plan, Planner};
+use crate::plan::{FaultSource, Plan, Planner, Trial};
 use crate::results::symptom::system_of;
+use crate::run::calibrate::Calibrator;
+use crate::run::child::is_interrupted;
 use crate::spec::RunSpec;
 
 const HELP: &str =
@@ -78,6 +81,21 @@ enum Difference {
     Moved { recorded: PathBuf },
     Field { name: String },
     File { name: PathBuf, recorded: Option<String>, now: Option<String> },
+}
+
+/// Finds out whether this machine can step a system that another machine has stepped. Returns the plan with
+/// that calibration, and in real time if it [must be](Plan::for_this_machine). The record of the calibration
+/// run goes into `results`.
+pub(crate) fn calibrated_here(plan: &Admitted<Plan>, results: &Path) -> Result<Admitted<Plan>> {
+    // Only a timerfd makes that depend on both the system and the machine, and raft-kv has none.
+    if sandbox::time::can_control_timerfd() || plan.system().is_built_in || plan.needs_stepping() {
+        return Ok(plan.clone());
+    }
+    let given = RunSpec { other_version: None, ..programs_of(plan).over(&plan.options()) };
+    let planner = Planner::with_programs(plan, &given, FaultSource::NONE)?;
+    let calibrator = Calibrator { results, is_anew: false, is_over: &is_interrupted };
+    let calibration = calibrator.calibrate(&planner, &[Trial::Stepping])?.calibration;
+    plan.admit(Plan { calibration, ..Plan::clone(plan) }.for_this_machine()?)
 }
 
 /// Admits the plan from the file or run directory `record`, with the programs of this checkout.

@@ -4,7 +4,7 @@ use std::path::Path;
 
 use systems::error::Result;
 
-use super::local::{LocalSystem, Replacements, localize, programs_for, with_programs};
+use super::local::{LocalSystem, Replacements, calibrated_here, localize, programs_for, with_programs};
 use super::named::Named;
 use super::replay::Sought;
 use super::{scenario, settings};
@@ -20,8 +20,6 @@ pub(crate) struct Plans {
     pub sought: Sought,
     /// How the programs differ from those of the record, if there is one.
     pub local: Option<LocalSystem>,
-    /// Whether the failure was recorded or shrunk in one mode, and is replayed in the other.
-    pub has_other_mode: bool,
 }
 
 impl Plans {
@@ -33,8 +31,9 @@ impl Plans {
         replacements: &Replacements,
         mode: Option<Mode>,
         allows_programs: bool,
+        results: &Path,
     ) -> Result<Self> {
-        let (programs, local) = match (&named.record, &named.stored) {
+        let (mut programs, local) = match (&named.record, &named.stored) {
             (Some(record), _) => {
                 let recorded = in_mode(record.plan_to_run()?.clone(), mode)?;
                 let (plan, local) = localize(&recorded, path, replacements, allows_programs)?;
@@ -43,7 +42,14 @@ impl Plans {
             (None, Some(stored)) => (programs_for(stored, replacements, allows_programs)?, None),
             (None, None) => unreachable!("a path without a run or a history is the file of a failure"),
         };
-        let (targeted, mut sought) = match (&named.stored, named.failures.first()) {
+        let was_stepped = named.stored.as_ref().map_or_else(
+            || named.record.as_ref().and_then(|record| record.plan.as_ref()).is_some_and(|plan| plan.stepped),
+            |stored| scenario::is_stepped(&stored.reproduction),
+        );
+        if was_stepped && mode.is_none() {
+            programs = calibrated_here(&programs, results)?;
+        }
+        let (mut targeted, mut sought) = match (&named.stored, named.failures.first()) {
             (Some(stored), _) => {
                 let plan = scenario::plan(&stored.reproduction, &programs)?;
                 (Plan::clone(&plan), Sought::in_scenario(stored.symptoms(), &plan))
@@ -56,29 +62,20 @@ impl Plans {
         for failure in &named.failures {
             sought.symptoms.extend(failure.occurrence.symptoms());
         }
-        let was_stepped = named.stored.as_ref().map_or_else(
-            || named.record.as_ref().and_then(|record| record.plan.as_ref()).is_some_and(|plan| plan.stepped),
-            |stored| scenario::is_stepped(&stored.reproduction),
-        );
+        targeted.calibration.clone_from(&programs.calibration);
         let targeted = with_programs(&in_mode(targeted, mode)?, &programs)?;
         // A record may have faults that this machine lacks, although its failure does not need them.
         let runs_record = named.record.is_some() && programs.check_machine().is_ok();
         let recorded = if runs_record { programs } else { targeted.clone() };
-        let has_other_mode = targeted.stepped != was_stepped;
-        Ok(Self { recorded, targeted, sought, local, has_other_mode })
+        sought.has_other_mode = targeted.stepped != was_stepped && !sought.symptoms.is_empty();
+        Ok(Self { recorded, targeted, sought, local })
     }
 
     /// Gives the plans other settings. Returns them as they were, for a control.
     pub(crate) fn change(&mut self, changes: &RunSpec) -> Result<Self> {
         let recorded = settings::changed(&self.recorded, changes, &self.sought)?;
         let targeted = settings::changed(&self.targeted, changes, &self.sought)?;
-        let changed = Self {
-            recorded,
-            targeted,
-            sought: self.sought.clone(),
-            local: self.local.take(),
-            has_other_mode: self.has_other_mode,
-        };
+        let changed = Self { recorded, targeted, sought: self.sought.clone(), local: self.local.take() };
         Ok(std::mem::replace(self, changed))
     }
 }

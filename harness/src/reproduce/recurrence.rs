@@ -71,6 +71,8 @@ pub(crate) enum Conclusion {
     AbsentWithRecordedSettings,
     /// Too few replays have passed, or one had another failure.
     Inconclusive,
+    /// It did not recur in a mode in which it was never seen. Such replays can only confirm a failure.
+    AbsentInOtherMode,
     /// The budget or a signal has ended the replays before they had an answer.
     StoppedEarly,
     /// The record has no failure, and this is the worst verdict of its replays.
@@ -85,6 +87,7 @@ impl Conclusion {
             Self::RareWithRecordedSettings
             | Self::AbsentWithRecordedSettings
             | Self::Inconclusive
+            | Self::AbsentInOtherMode
             | Self::StoppedEarly => Verdict::Unknown,
             Self::NoRecordedFailure(verdict) => verdict,
         }
@@ -93,9 +96,6 @@ impl Conclusion {
 
 pub(crate) enum Caveat {
     RateUnknown,
-    /// The replays were in real time and the failure was stepped, or the reverse. Its rate may differ
-    /// greatly.
-    OtherMode,
     /// The user has chosen fewer runs than the measured rate calls for.
     TooFewRuns {
         rate: Rate,
@@ -150,13 +150,17 @@ impl RecurrenceTest<'_> {
     fn passes_needed(&self) -> u32 {
         let Some(failure) = self.failure else { return 0 };
         let measured = failure.reproduction.rate.and_then(|rate| rate.passes_needed(CHANCE));
-        let fewest = if self.plans.has_other_mode { REPLAYS } else { PASSES_MIN };
+        let fewest = if self.plans.sought.has_other_mode { REPLAYS } else { PASSES_MIN };
         measured.unwrap_or(REPLAYS).max(fewest).max(neighbours(&self.plans.targeted))
     }
 
-    /// How many of those are missing. If the user has chosen the number of runs, no more are required.
+    /// How many of those are missing. No more are required if the user has chosen the number of runs, or if
+    /// no number would prove anything.
     fn passes_missing(&self, replays: &Replays) -> u32 {
-        if self.runs.is_some() { 0 } else { self.passes_needed().saturating_sub(replays.rate().runs) }
+        if self.runs.is_some() || self.plans.sought.has_other_mode {
+            return 0;
+        }
+        self.passes_needed().saturating_sub(replays.rate().runs)
     }
 
     fn is_over(&self) -> bool {
@@ -260,6 +264,8 @@ impl RecurrenceTest<'_> {
             Conclusion::NoRecordedFailure(sample.verdict)
         } else if replays.has_recurred() {
             Conclusion::Recurred
+        } else if self.plans.sought.has_other_mode {
+            Conclusion::AbsentInOtherMode
         } else if is_stopped_early {
             Conclusion::StoppedEarly
         } else if replays.passes() == 0 || self.passes_missing(replays) > 0 || sample.failed.is_some() {
@@ -271,9 +277,6 @@ impl RecurrenceTest<'_> {
 
     fn caveat(&self, replays: &Replays) -> Option<Caveat> {
         let failure = self.failure?;
-        if self.plans.has_other_mode {
-            return Some(Caveat::OtherMode);
-        }
         let Some(rate) = failure.reproduction.rate else { return Some(Caveat::RateUnknown) };
         let passes = replays.rate().runs;
         let needed = self.passes_needed();

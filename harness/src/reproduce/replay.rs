@@ -37,6 +37,8 @@ pub(crate) struct Sought {
     pub faults: FaultNames,
     /// The closed failure whose regression scenario it replays.
     pub regression: Option<String>,
+    /// Whether the failure was seen in a stepped run and is sought in real time, or the reverse.
+    pub has_other_mode: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -47,6 +49,9 @@ pub(crate) enum ReplayOutcome {
     Passed,
     /// The faults took effect, and the run had only this other failure, which may have hidden the sought one.
     FailedOtherwise(String),
+    /// It did not recur, but the run had a mode in which the failure was never seen. It may be much rarer
+    /// there, or impossible.
+    AbsentInOtherMode,
     /// The run says nothing about the failure, for this reason.
     Inconclusive(String),
 }
@@ -65,6 +70,9 @@ impl Replay {
         let outcome = match &self.outcome {
             ReplayOutcome::Recurred => "recurred",
             ReplayOutcome::Passed => "passed",
+            ReplayOutcome::AbsentInOtherMode => {
+                "inconclusive: it did not recur, but was never seen in this mode"
+            }
             ReplayOutcome::FailedOtherwise(other) => &format!("another failure: {other}"),
             ReplayOutcome::Inconclusive(reason) => &format!("inconclusive: {reason}"),
         };
@@ -77,7 +85,7 @@ impl Sought {
     /// faults.
     pub(crate) fn in_scenario(symptoms: BTreeSet<SymptomKey>, plan: &Plan) -> Self {
         let faults = plan.expectations.faults.iter().map(|fault| fault.name.clone()).collect();
-        Self { symptoms, faults, regression: None }
+        Self { symptoms, faults, ..Self::default() }
     }
 
     pub(crate) fn has(&self, symptom: &SymptomKey) -> bool {
@@ -149,6 +157,7 @@ impl Sought {
             Some((other, _)) if !is_judged => {
                 ReplayOutcome::Inconclusive(format!("another failure has ended its test: {other}"))
             }
+            _ if self.has_other_mode => ReplayOutcome::AbsentInOtherMode,
             Some((other, _)) => ReplayOutcome::FailedOtherwise(other.to_string()),
             None => ReplayOutcome::Passed,
         })
@@ -168,9 +177,15 @@ impl Replays {
         self.0.iter().filter(|replay| replay.outcome == ReplayOutcome::Passed).count() as u32
     }
 
-    /// Whether some replay has run with its faults in effect.
+    /// Whether some replay has run with its faults in effect, in a mode that has shown the failure.
     pub(crate) fn is_conclusive(&self) -> bool {
-        self.0.iter().any(|replay| !matches!(replay.outcome, ReplayOutcome::Inconclusive(_)))
+        self.0.iter().any(|replay| {
+            !matches!(replay.outcome, ReplayOutcome::Inconclusive(_) | ReplayOutcome::AbsentInOtherMode)
+        })
+    }
+
+    pub(crate) fn has_other_mode(&self) -> bool {
+        self.0.iter().any(|replay| replay.outcome == ReplayOutcome::AbsentInOtherMode)
     }
 
     fn varied(&self) -> impl Iterator<Item = &ReplayOutcome> {
@@ -184,10 +199,16 @@ impl Replays {
         Rate { hits, runs: hits + number(ReplayOutcome::Passed) }
     }
 
-    /// Whether fewer than about a third of the replays with new randomness were conclusive, so that further
+    /// Whether fewer than about a third of the replays with new randomness could have shown the failure, so that further
     /// ones would waste time. It takes at least three replays.
     pub(crate) fn are_mostly_inconclusive(&self) -> bool {
-        self.varied().count() as u32 >= 3 * (self.rate().runs + 1)
+        let could_recur = |outcome: &&ReplayOutcome| {
+            matches!(
+                outcome,
+                ReplayOutcome::Recurred | ReplayOutcome::Passed | ReplayOutcome::AbsentInOtherMode
+            )
+        };
+        self.varied().count() >= 3 * (self.varied().filter(could_recur).count() + 1)
     }
 
     pub(crate) fn lines(&self) -> Vec<String> {

@@ -3,9 +3,11 @@
 //! Shrinking, replays and regression tests all plan from the text, so a file is exactly what was tested. It
 //! keeps the options, limits and exceptions of the original, so a correct system passes it.
 
+use std::collections::BTreeSet;
 use std::path::Path;
 
 use evidence::Bound;
+use evidence::history::{Event, History, Source};
 use nemesis::faults::Needs;
 use nemesis::script::{Instruction, Schedule, Script};
 use serde::{Deserialize, Serialize};
@@ -34,6 +36,32 @@ pub(super) struct Candidate {
     pub assertions: Vec<Bound>,
 }
 
+/// The required steps of a run that have failed.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub(super) struct FailedSteps {
+    /// The lines of step commands.
+    commands: BTreeSet<String>,
+    /// Whether an `until` has timed out. A history does not have its line.
+    has_wait: bool,
+}
+
+impl FailedSteps {
+    pub(super) fn new(history: &History) -> Self {
+        let mut failed = Self::default();
+        for (_, event) in history.incidents() {
+            let Event::Fault { receipt, .. } = event else { continue };
+            for seen in receipt.evidence.iter().filter(|seen| seen.source == Source::Expired) {
+                if seen.subject.is_empty() {
+                    failed.has_wait = true;
+                } else {
+                    failed.commands.insert(seen.subject.clone());
+                }
+            }
+        }
+        failed
+    }
+}
+
 impl Candidate {
     /// Returns the scenario of a plan. Its `assert` lines stay only if the failure `is_assertion`.
     pub(super) fn of(plan: &Plan, is_assertion: bool) -> Self {
@@ -51,13 +79,32 @@ impl Candidate {
         {
             last.steps.extend([Instruction::Heal([].into()), Instruction::Wait(rest_ms)]);
         }
-        // An edit or a fix may remove the event for which a line waits, and the run must then still be valid.
-        for step in schedule.0.iter_mut().flat_map(|script| &mut script.steps) {
-            *step = step.clone().optional();
+        // A scenario is written so that a correct system completes its required steps, and a replay that has
+        // not done so proves nothing. But after random faults, a fix may rightly remove the awaited event.
+        for script in &mut schedule.0 {
+            if !plan.expectations.every_step && !script.has_hold() {
+                for step in &mut script.steps {
+                    *step = step.clone().optional();
+                }
+            }
         }
         let mut assertions = plan.expectations.bounds.clone();
         assertions.retain(|bound| bound.is_asserted && is_assertion);
         Self { options: plan.scenario_options(), nodes: plan.nodes, schedule, assertions }
+    }
+
+    /// Makes the steps optional that have failed in a run with the failure, which therefore does not need them.
+    pub(super) fn waive(&mut self, failed: &FailedSteps) {
+        for step in self.schedule.0.iter_mut().flat_map(|script| &mut script.steps) {
+            let has_failed = match &*step {
+                Instruction::StepCommand(command) => failed.commands.contains(&command.to_string()),
+                Instruction::Until(..) => failed.has_wait,
+                _ => false,
+            };
+            if has_failed {
+                *step = step.clone().optional();
+            }
+        }
     }
 
     pub(super) fn faults(&self) -> FaultNames {

@@ -8,7 +8,8 @@ use std::path::{Path, PathBuf};
 use systems::error::Result;
 
 use super::named::{self, Named};
-use crate::failures::{Occurrence, Reproduction};
+use super::scenario::is_stepped;
+use crate::failures::{Occurrence, Rate, Reproduction};
 use crate::results::locate::{EXAMPLES, folders};
 
 const DIRECTORY: &str = "shrink";
@@ -21,8 +22,8 @@ pub(crate) enum Choice {
     Shrunk(PathBuf),
     /// Its own, because no run of `shrink` has failed.
     NothingConfirmed,
-    /// Its own, which is known to fail with new seeds, whereas that of this directory is not.
-    NotMeasured(PathBuf),
+    /// Its own, because that of this directory [may fail much more rarely](may_replace).
+    LessReliable(PathBuf),
 }
 
 /// The directory in which a failure is shrunk. `inputs` is a digest of the build and the plan.
@@ -44,9 +45,11 @@ pub(crate) fn adopt(named: &mut Named, path: &Path, results: &Path) -> Result<Ch
     if directories.is_empty() {
         return Ok(Choice::Own);
     }
-    let Some((directory, best)) = best_of(directories)? else { return Ok(Choice::NothingConfirmed) };
-    if best.rate.is_none() && own.reproduction.rate.is_some() {
-        return Ok(Choice::NotMeasured(directory));
+    let Some((directory, best)) = best_of(directories, &own.reproduction)? else {
+        return Ok(Choice::NothingConfirmed);
+    };
+    if !may_replace(&best, &own.reproduction) {
+        return Ok(Choice::LessReliable(directory));
     }
     // `shrink` may have run a copy of the program that no night knows.
     let Reproduction { programs, retired, .. } = own.reproduction.clone();
@@ -55,8 +58,25 @@ pub(crate) fn adopt(named: &mut Named, path: &Path, results: &Path) -> Result<Ch
     Ok(Choice::Shrunk(directory))
 }
 
-/// Prefers a scenario with a measured rate, and then the shortest.
-fn best_of(mut directories: Vec<PathBuf>) -> Result<Option<(PathBuf, Reproduction)>> {
+/// Whether a shrunk scenario can stand for another one. A fix would seem to work too easily on one that fails
+/// much more rarely.
+pub(crate) fn may_replace(shrunk: &Reproduction, other: &Reproduction) -> bool {
+    // In one mode, the shrinker has compared its result with the plan from which it began. In another mode,
+    // nothing is known about that plan, so assume that it fails reliably.
+    const RELIABLE: Rate = Rate { hits: 4, runs: 4 };
+    let assumed = (is_stepped(shrunk) != is_stepped(other)).then_some(RELIABLE);
+    match (shrunk.rate, other.rate.or(assumed)) {
+        (_, None) => true,
+        (None, Some(_)) => false,
+        (Some(own), Some(other)) => !own.is_much_lower_than(other),
+    }
+}
+
+/// Returns the shortest scenario among those that may replace the `original` and each other.
+fn best_of(
+    mut directories: Vec<PathBuf>,
+    original: &Reproduction,
+) -> Result<Option<(PathBuf, Reproduction)>> {
     directories.sort();
     let mut results = Vec::new();
     for directory in directories {
@@ -65,5 +85,36 @@ fn best_of(mut directories: Vec<PathBuf>) -> Result<Option<(PathBuf, Reproductio
             results.push((directory, named::read(&file)?.reproduction));
         }
     }
-    Ok(results.into_iter().min_by_key(|(_, shrunk)| (shrunk.rate.is_none(), shrunk.scenario.lines().count())))
+    let measured = results.iter().map(|(_, shrunk)| shrunk).filter(|shrunk| shrunk.rate.is_some());
+    let best = results.iter().min_by_key(|(_, shrunk)| {
+        let is_outdone = measured.clone().any(|other| !may_replace(shrunk, other));
+        (!may_replace(shrunk, original), is_outdone, shrunk.scenario.lines().count())
+    });
+    Ok(best.cloned())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn scenario(mode: &str, rate: Option<(u32, u32)>) -> Reproduction {
+        Reproduction {
+            scenario: format!("[a]\nprefers = 'mode={mode}'\nsteps = 'kill leader'"),
+            rate: rate.map(|(hits, runs)| Rate { hits, runs }),
+            ..Reproduction::default()
+        }
+    }
+
+    #[test]
+    fn a_much_rarer_scenario_replaces_neither_a_measured_one_nor_one_of_another_mode() {
+        let reliable = scenario("stepped", Some((4, 4)));
+        assert!(may_replace(&scenario("stepped", Some((4, 6))), &reliable));
+        assert!(!may_replace(&scenario("stepped", Some((1, 11))), &reliable));
+        assert!(!may_replace(&scenario("stepped", None), &reliable));
+
+        let recorded = scenario("stepped", None);
+        assert!(may_replace(&scenario("stepped", Some((1, 11))), &recorded));
+        assert!(may_replace(&scenario("real-time", Some((4, 5))), &recorded));
+        assert!(!may_replace(&scenario("real-time", Some((1, 11))), &recorded));
+    }
 }

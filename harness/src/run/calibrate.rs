@@ -268,6 +268,7 @@ fn key(trial: Trial, plan: &Plan) -> Result<String> {
         fs::read_to_string("/proc/version").ok(),
         cores(),
         lacks,
+        sandbox::time::can_control_timerfd(),
     ]);
     Ok(sha256_of(inputs.to_string().as_bytes()))
 }

@@ -83,6 +83,9 @@ impl TimeMode {
             let date = UNIX_EPOCH + Duration::from_secs(date.min(u32::MAX.into()));
             let date = humantime::format_rfc3339_seconds(date);
             error.message += &format!(" (the run was stepped, and its clocks began at {date})");
+            if error.help.iter().chain([&error.message]).any(|text| text.contains("../../..")) {
+                error.message += "; in a stepped run, `..` leads at most two levels above the checkout";
+            }
         }
         error
     }
@@ -143,6 +146,9 @@ pub(crate) fn on_seeded_thread<T: Send>(work: impl FnOnce() -> T + Send) -> T {
 fn at_fixed_paths(plan: &Plan, run: &RunDir, sandbox: &Sandbox) -> Result<RunDir, String> {
     if !sandbox.kind().has_namespaces() {
         return Err("the machine refuses namespaces".to_owned());
+    }
+    if plan.described.as_ref().is_some_and(|file| !file.fits_fixed_path()) {
+        return Err("the description names a path that is more than two levels above the checkout".to_owned());
     }
     let failed = |path: &Path, error| format!("failed to mount {}: {error}", path.display());
     let root = Path::new("/run");

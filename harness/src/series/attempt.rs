@@ -4,6 +4,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use evidence::text::count;
+use systems::checkout::CodeVersion;
 use systems::error::{Error, Result};
 use systems::program::sha256;
 
@@ -108,6 +109,7 @@ impl<'a> Series<'a> {
 
     /// Opens the journal for these cases, and resumes it if it has the same header.
     pub(super) fn begin_attempt(&mut self, cases: Vec<PreparedCase>) -> Result<Attempt<'_, 'a>> {
+        ignore_in_git(&self.options.results);
         let header = SeriesHeader {
             format: journal::FORMAT,
             suite: self.suite.name.clone(),
@@ -116,13 +118,12 @@ impl<'a> Series<'a> {
             harness: self.harness.clone(),
             programs: cases.iter().map(PreparedCase::digest).collect(),
             entries: self.entries.clone(),
-            last_change: last_change(&cases, &self.options.results),
+            code: code_version(&cases, &self.options.results),
             inapplicable: cases.iter().filter_map(PreparedCase::inapplicable).collect(),
             saved: self.suite.saved.clone(),
             command: self.suite.command.clone(),
         };
         let budget = self.budget();
-        ignore_in_git(&self.options.results);
         let (journal, done) = SeriesJournal::open(&self.directory, header, budget, self.policy.inheritance)?;
         crate::run::warn(make_latest(&self.options.results, &self.directory));
         if let Some(missing) = MissingFaults::of(machine()?) {
@@ -276,9 +277,9 @@ fn queues(
     Ok(queues)
 }
 
-/// The latest change to the code of any of these systems. Many cases have the same one.
-fn last_change(cases: &[PreparedCase], results: &Path) -> Option<systems::checkout::LastChange> {
+/// The version of the code of all these systems. Many cases have the same one.
+fn code_version(cases: &[PreparedCase], results: &Path) -> Option<CodeVersion> {
     let mut plans = Vec::from_iter(cases.iter().filter_map(PreparedCase::config));
     plans.dedup_by(|one, other| (&one.described, &one.program) == (&other.described, &other.program));
-    plans.iter().filter_map(|plan| plan.last_change(results)).max()
+    CodeVersion::new(&plans.iter().flat_map(|plan| plan.code_files(results)).collect())
 }

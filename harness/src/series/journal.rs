@@ -97,7 +97,7 @@ pub(super) struct SeriesHeader {
     /// For code that `programs` does not cover, such as the modules of a script. It means nothing on another
     /// machine, so shards do not compare it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub last_change: Option<systems::checkout::LastChange>,
+    pub code: Option<systems::checkout::CodeVersion>,
     /// The cases that do not apply to their system, by name, each with the reason. They get no runs.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub inapplicable: BTreeMap<String, String>,
@@ -257,7 +257,7 @@ impl SeriesJournal {
         }
         unchecked.iter().try_for_each(|directory| self.take_over(directory))?;
         let runs: u64 = done.iter().map(|record| record.tally.runs).sum();
-        let limit = match self.header.last_change {
+        let limit = match self.header.code {
             Some(_) => "; no file in the checkout has changed, but code elsewhere is not compared",
             None => "",
         };
@@ -455,7 +455,7 @@ impl SeriesHeader {
     }
 
     fn has_code_of(&self, other: &Self) -> bool {
-        (&self.programs, &self.last_change) == (&other.programs, &other.last_change)
+        (&self.programs, &self.code) == (&other.programs, &other.code)
     }
 
     /// Names what differs, if the headers differ.
@@ -481,10 +481,13 @@ impl SeriesHeader {
             "the build of the harness"
         } else if let Some((name, _)) = changed.next() {
             name
-        } else if let Some(last) = &other.last_change
-            && self.last_change != other.last_change
+        } else if let Some((earlier, now)) = self.code.as_ref().zip(other.code.as_ref())
+            && earlier != now
         {
-            &format!("the file {}", crate::os::short_path(&last.file))
+            &match now.written_since(earlier) {
+                Some(file) => format!("the file {}", crate::os::short_path(file)),
+                None => "the list of the files in the checkout".to_owned(),
+            }
         } else {
             "a program, description or scenario"
         };

@@ -23,8 +23,6 @@ pub(super) enum Observation {
     /// A replay of the occurrence with this [name](Occurrence::own_name), or of a
     /// [regression scenario](regression_name).
     Replayed { name: String, replay: Replay },
-    /// The scenario with this name is stepped, but can only be replayed in real time.
-    InRealTime(String),
     /// No entry of the night runs this system.
     Retired(String),
     /// A note for the report about the occurrence with this ID.
@@ -45,7 +43,6 @@ pub(super) struct Observations {
     pub earlier: BTreeMap<String, Occurrence>,
     pub new: BTreeMap<String, Occurrence>,
     pub replays: BTreeMap<String, Replays>,
-    pub in_real_time: BTreeSet<String>,
     pub retired: BTreeSet<String>,
     pub remarks: BTreeMap<String, String>,
     pub comparisons: BTreeMap<String, String>,
@@ -74,7 +71,6 @@ impl Observations {
                 }
                 self.new.insert(occurrence.id.clone(), *occurrence);
             }
-            Observation::InRealTime(name) => drop(self.in_real_time.insert(name)),
             Observation::Retired(system) => drop(self.retired.insert(system)),
             Observation::Replayed { name, replay } => self.replays.entry(name).or_default().0.push(replay),
             Observation::Remark { id, text } => drop(self.remarks.insert(id, text)),

@@ -17,6 +17,7 @@ use checkers::{BOUNDS, COVERAGE, Finding, Target};
 use evidence::text::seconds;
 use evidence::timeline::COUNTERS;
 use evidence::{Evidence, Observable, receipts};
+use nemesis::faults::POWER_LOSS;
 use serde::{Deserialize, Serialize};
 use systems::error::{Error, Result};
 use systems::names;
@@ -29,6 +30,10 @@ use super::expect::parse_kind;
 pub(crate) struct Test {
     /// The rule that it aims at, as a statement.
     pub rule: String,
+    /// What is left of the rule if a kill takes the place of each power loss, as it does on a machine without
+    /// faulty disks. A kill keeps what was written but not synced. Without this field, the test is skipped there.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub rule_without_syncs: Option<String>,
     /// Where the rule is stated or tested, such as a section of the Raft thesis.
     pub source: String,
     /// Checkers, or [kinds](super::expect::Expect) of violations, of which one must have had evidence.
@@ -56,6 +61,9 @@ pub(super) struct TestResult {
     /// Whether it is skipped because the description lacks the feature that it tests.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub lacks_feature: bool,
+    /// Whether its run had kills in place of power losses.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_without_syncs: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, strum::Display)]
@@ -74,7 +82,7 @@ pub(super) type TestResults = BTreeMap<String, TestResult>;
 
 impl TestState {
     pub(super) fn because(self, reason: impl Into<String>) -> TestResult {
-        TestResult { state: self, reason: reason.into(), lacks_feature: false }
+        TestResult { state: self, reason: reason.into(), lacks_feature: false, is_without_syncs: false }
     }
 }
 
@@ -99,6 +107,19 @@ impl Test {
 
     /// Returns the result of one run, which has these `counters`.
     pub(super) fn judge(
+        &self,
+        evidence: &Evidence,
+        findings: &[Finding],
+        counters: &BTreeMap<String, f64>,
+    ) -> TestResult {
+        let has_power_loss = evidence.expectations.faults.iter().any(|fault| fault.name == POWER_LOSS.name);
+        TestResult {
+            is_without_syncs: self.rule_without_syncs.is_some() && !has_power_loss,
+            ..self.result(evidence, findings, counters)
+        }
+    }
+
+    fn result(
         &self,
         evidence: &Evidence,
         findings: &[Finding],

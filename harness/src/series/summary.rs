@@ -119,10 +119,15 @@ pub(super) struct TestRow {
 impl TestRow {
     fn new(test: &Test, tally: &Tally) -> Self {
         let result = tally.test_results.get(&test.rule).cloned();
+        let result = result.unwrap_or_else(|| TestState::NotStaged.because("it has not run"));
         let mut symptoms = tally.failures.iter().map(|group| &group.id.symptom);
+        let mut shown = test.clone();
+        if let Some(weaker) = shown.rule_without_syncs.take().filter(|_| result.is_without_syncs) {
+            shown.rule = weaker;
+        }
         Self {
-            test: test.clone(),
-            result: result.unwrap_or_else(|| TestState::NotStaged.because("it has not run")),
+            test: shown,
+            result,
             is_rule_broken: symptoms.any(|symptom| {
                 symptom.is_assertion() && test.measured_by.as_ref() == Some(&symptom.identity)
             }),
@@ -585,7 +590,7 @@ fn check_same_series(directory: &Path, header: &SeriesHeader, other: &SeriesHead
         .zip(&other.programs)
         .any(|(one, other)| one.is_some() && other.is_some() && one != other);
     let shard = Shard { number: other.shard.number, ..header.shard };
-    let header_there = SeriesHeader { last_change: other.last_change.clone(), ..header.clone() };
+    let header_there = SeriesHeader { code: other.code.clone(), ..header.clone() };
     let reason = if has_other_programs
         || (SeriesHeader { shard, programs: other.programs.clone(), ..header_there.clone() }) != *other
     {

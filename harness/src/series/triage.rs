@@ -23,6 +23,7 @@ use crate::plan::Plan;
 use crate::plan::consent::Admitted;
 use crate::report::print_progress;
 use crate::reproduce::failure::RunOccurrence;
+use crate::reproduce::local::calibrated_here;
 use crate::reproduce::replay::{
     REPLAYS, Replay, ReplayOutcome, Sought, neighbours, nth_replay, real_time_control,
 };
@@ -178,7 +179,11 @@ impl<'a> Triage<'a> {
                 "the suite has several systems named {system}; rename one, or select one in `programs`"
             )));
         }
-        Ok((case, scenario::plan(reproduction, programs)?))
+        let mut programs = programs.clone();
+        if scenario::is_stepped(reproduction) {
+            programs = calibrated_here(&programs, &self.worker.options.results)?;
+        }
+        Ok((case, scenario::plan(reproduction, &programs)?))
     }
 
     /// Adds a subject, if it belongs to this shard and can run. `regression` names the failure that it has
@@ -198,10 +203,9 @@ impl<'a> Triage<'a> {
         }
         match self.plan(&signature, reproduction) {
             Ok((case, plan)) => {
-                if scenario::is_stepped(reproduction) && !plan.stepped {
-                    self.worker.journal.observe(Observation::InRealTime(name.clone()))?;
-                }
-                let sought = Sought { regression, ..Sought::in_scenario(signature.symptoms, &plan) };
+                let has_other_mode = scenario::is_stepped(reproduction) != plan.stepped;
+                let sought =
+                    Sought { regression, has_other_mode, ..Sought::in_scenario(signature.symptoms, &plan) };
                 self.subjects.push(Subject { name, title, case, plan, sought });
                 Ok(())
             }
@@ -276,7 +280,9 @@ impl<'a> Triage<'a> {
         match ran {
             Ok(ran) => {
                 self.worker.observe(subject.case, &ran, &subject.sought)?;
-                if replay.outcome == ReplayOutcome::Passed && !self.worker.options.keeps_runs {
+                let is_valid =
+                    matches!(replay.outcome, ReplayOutcome::Passed | ReplayOutcome::AbsentInOtherMode);
+                if is_valid && !self.worker.options.keeps_runs {
                     ran.prune()?;
                 }
             }

@@ -9,8 +9,8 @@ use std::fmt::Display;
 use std::path::Path;
 use std::sync::{Arc, LazyLock};
 
-use nemesis::faults::{BEFORE, Needs};
-use nemesis::script::{Expectation, Line, Script, alternatives};
+use nemesis::faults::{BEFORE, KILL, Needs, POWER_LOSS, Params};
+use nemesis::script::{Expectation, Injection, Line, Script, alternatives};
 use nemesis::target::{Target, TargetError};
 use serde::Deserialize;
 use systems::error::{Error, Result};
@@ -68,7 +68,7 @@ expect truncation
 '''";
 
 /// A scenario.
-#[derive(Debug, Deserialize)]
+#[derive(Clone, Debug, Deserialize)]
 #[serde(deny_unknown_fields, expecting = "a table such as [my-scenario] with `steps`")]
 pub struct Scenario {
     /// The name of its table.
@@ -195,6 +195,24 @@ impl SourceFile<'_> {
 }
 
 impl Scenario {
+    /// Returns it with a kill in place of each power loss, and without its other disk faults.
+    pub(crate) fn without_disk_faults(&self) -> Self {
+        let mut scenario = self.clone();
+        for line in scenario.lines.iter_mut().flatten() {
+            match line {
+                Line::Inject(Injection { fault, target, .. }, _) if fault.name == POWER_LOSS.name => {
+                    let kill = Injection { fault: &KILL, params: Params::default(), target: target.clone() };
+                    *line = Line::Inject(kill, Vec::new());
+                }
+                Line::Inject(Injection { fault, .. }, _) if fault.needs == Needs::Disks => {
+                    *line = Line::Nothing
+                }
+                _ => {}
+            }
+        }
+        scenario
+    }
+
     /// Makes a scenario from its parts.
     pub(crate) fn generate(
         name: &str,

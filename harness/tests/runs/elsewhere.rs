@@ -1,11 +1,12 @@
 //! A record in other hands: without privileges, in another checkout, or after an edit of a module.
 
+use std::process::Stdio;
+
 use nemesis::faults::Needs;
 use nix::sys::signal::Signal;
-use sandbox::net::{SandboxKind, doctor};
 use test_runner::require;
 
-use crate::support::container::{CONTAINER, refuse};
+use crate::support::container::{refuse, require_relay};
 use crate::support::{
     Checkout, STEPPED_ALONE, assert_contains, copy, require_exactness, run_command, send, wait_for,
     with_journal, with_ordinary, with_toy,
@@ -22,33 +23,44 @@ fn after_a_red_night(steps: &str, bug: &str) -> (Checkout, String) {
     checkout.append("nightly.toml", "runs = 1");
     let night = checkout.json(1, &format!("{NIGHT} --night 2027-01-01 --shrink-budget 0"));
     let name = night["failures"][0]["name"].as_str().expect("a failure").to_owned();
-    refuse(&CONTAINER);
-    if doctor::probe(&test_runner::tun()).kind == Ok(SandboxKind::Cooperative) {
-        test_runner::ignore("this machine has no seccomp notifications");
-    }
+    require_relay();
     (checkout, name)
 }
 
 #[apply(case)]
-#[ignore = "many runs"]
-fn a_stepped_failure_is_replayed_closed_and_tested_in_real_time() {
+fn the_failure_of_a_privileged_night_is_replayed_closed_and_tested_in_a_container() {
     let (checkout, name) = after_a_red_night(RESTART, "loss-at-restart");
     let text = checkout.run(1, &format!("replay {name} --jobs 1"));
-    assert_contains(&text, &["is replayed in real time", "the failure has recurred"]);
+    assert!(text.contains("the failure has recurred") && !text.contains("in real time"), "{text}");
+
+    checkout.write("build", "");
+    assert_contains(&checkout.run(0, &format!("replay {name} --runs 1")), &["did not recur in 1 replay"]);
+    checkout.run(0, &format!("close {name} fixed"));
+    assert_contains(&checkout.run(0, &format!("{NIGHT} --night 2027-01-02")), &["1 regression scenario"]);
+}
+
+#[apply(case)]
+fn a_replay_in_real_time_can_only_confirm_a_stepped_failure() {
+    let (checkout, name) = after_a_red_night(RESTART, "loss-at-restart");
+    refuse(&[libc::SYS_ptrace]);
+    let replay = format!("replay {name} --runs 1");
+    assert_contains(&checkout.run(1, &replay), &["is replayed in real time", "the failure has recurred"]);
     assert_contains(&checkout.run(255, &format!("replay {name} --until violation")), &["cannot step a run"]);
 
     checkout.write("build", "");
-    let text = checkout.run(0, &format!("replay {name} --runs 1"));
-    assert_contains(&text, &["did not recur in 1 replay", "in this mode, so this may be chance"]);
-    assert_contains(&checkout.run(0, &format!("close {name} fixed")), &["is tried here in real time"]);
-    let text = checkout.run(0, &format!("{NIGHT} --night 2027-01-02"));
-    assert_contains(&text, &["1 stepped scenario had", "in real time", "1 regression scenario"]);
+    let text = checkout.run(125, &replay);
+    assert_contains(&text, &["a mode in which it was never seen"]);
+    assert_eq!(text.contains("sudo"), !nix::unistd::geteuid().is_root(), "{text}");
+    checkout.run(0, &format!("close {name} fixed"));
+    let text = checkout.run(2, &format!("{NIGHT} --night 2027-01-02 --mode real-time"));
+    assert_contains(&text, &["a pass proves nothing", "sudo"]);
 }
 
 #[apply(case)]
 #[ignore = "many runs in real time"]
 fn a_stepped_failure_is_shrunk_in_real_time() {
     let (checkout, name) = after_a_red_night(RESTART, "loss-at-restart");
+    refuse(&[libc::SYS_ptrace]);
     let text = checkout.run(0, &format!("shrink {name}"));
     assert_contains(&text, &["is shrunk in real time", "kill"]);
     assert!(!text.contains("mode=stepped"), "{text}");
@@ -129,4 +141,41 @@ fn a_series_starts_anew_after_the_fix_of_a_module(end: &str) {
 
     checkout.write("flaws.py", "bugs = []");
     assert_contains(&checkout.run(0, series), &["flaws.py changed, so the series starts anew"]);
+}
+
+#[apply(case)]
+fn a_series_continues_after_tee_and_starts_anew_after_a_module_is_moved() {
+    require(Needs::Steps);
+    let checkout = with_toy("", "");
+    checkout.write("lib/module.py", "");
+    checkout.write("next/module.py", "");
+    // Each attempt is interrupted after its first result.
+    let series = format!("{STEPPED_ALONE} --runs 100000 --jobs 1");
+    let attempt = |log: &str| {
+        let mut command = checkout.command(&series);
+        let mut harness = command.stdout(Stdio::null()).stderr(Stdio::piped()).spawn().expect("it starts");
+        let pipe = harness.stderr.take().expect("it is piped");
+        let mut tee =
+            checkout.program("tee", log).stdin(pipe).stdout(Stdio::null()).spawn().expect("it starts");
+        checkout.wait_for_text(log, ", seed ");
+        send(Signal::SIGTERM, &harness);
+        harness.wait().and_then(|_| tee.wait()).expect("they are our children");
+        checkout.read(log)
+    };
+    attempt("first");
+    assert_contains(&attempt("second"), &["continuing after"]);
+    for (from, to) in [("lib", "old"), ("next", "lib")] {
+        std::fs::rename(checkout.path(from), checkout.path(to)).expect("a temporary directory");
+    }
+    assert_contains(&attempt("third"), &["the list of the files in the checkout changed"]);
+}
+
+#[apply(case)]
+fn a_description_may_name_a_file_three_levels_above_its_checkout() {
+    require(Needs::Steps);
+    let checkout = with_toy("", "");
+    checkout.write("a/b/repository/.git/HEAD", "");
+    checkout
+        .write("a/b/repository/mine.toml", &checkout.edited("mine.toml", "/mine.py", "/../../../mine.py"));
+    checkout.run(0, &STEPPED_ALONE.replace("mine.toml", "a/b/repository/mine.toml"));
 }

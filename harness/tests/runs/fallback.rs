@@ -8,19 +8,15 @@ use std::process::Stdio;
 use nemesis::faults::Needs;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
-use sandbox::net::{SandboxKind, doctor};
 
-use crate::support::container::{CONTAINER, refuse};
+use crate::support::container::{CONTAINER, refuse, require_relay};
 use crate::support::{Checkout, assert_contains, run_command, wait_for};
 
 const DAEMONS: &str = "test --system sockets.toml --nodes 3 --rate 50 --seed 1";
 
 /// Returns a checkout on a machine that can run other programs than raft-kv through the relay.
 fn in_container() -> Checkout {
-    refuse(&CONTAINER);
-    if doctor::probe(&test_runner::tun()).kind == Ok(SandboxKind::Cooperative) {
-        test_runner::ignore("this machine has no seccomp notifications");
-    }
+    require_relay();
     Checkout::with_python()
 }
 
@@ -65,6 +61,7 @@ fn a_refusal_names_one_remedy_which_for_root_is_not_sudo() {
     let text = checkout.run(0, "doctor");
     assert_eq!(text.matches("docker run --privileged").count(), 1, "{text}");
     assert_eq!(text.contains("sudo"), !nix::unistd::geteuid().is_root(), "{text}");
+    refuse(&[libc::SYS_ptrace]);
     assert_contains(&checkout.run(255, "test --mode stepped --faults kill"), &["--mode real-time"]);
     checkout.copy_record("half-a-quorum", "run");
     let mut plan = checkout.read_json("run/plan.json");
@@ -84,7 +81,7 @@ fn doctor_notices_that_images_lack_pivot_root() {
 
 #[apply(case)]
 fn a_night_names_the_faults_that_the_machine_lacks_at_its_start_and_in_its_report() {
-    const LACKS: &str = "which the machine lacks (disk faults, packet faults, ";
+    const LACKS: &str = "which the machine lacks (disk faults, packet faults";
     refuse(&CONTAINER);
     let checkout = Checkout::new();
     checkout.write_suite("nodes = 1, faults = 'none', time-limit = '1s', rate = 20");

@@ -23,6 +23,7 @@ mod raft_rules;
 mod readme;
 mod scenarios;
 mod stepped;
+mod unprivileged;
 
 // Faults.
 mod addresses;

@@ -67,7 +67,7 @@ fn a_failed_test_comes_with_its_steps_and_says_if_it_needs_the_strict_disk() {
     let checkout = with_ordinary("correct");
     checkout.edit("kv.py", "os.fsync(parent)", "pass");
     let text = checkout.run(1, &format!("{SUITE} durable-entries"));
-    assert_contains(&text, &["aims at “entries are on disk", "harness explain"]);
+    assert_contains(&text, &["aims at “committed entries are on disk", "harness explain"]);
     assert_contains(&text, &["were delivered until a commit", "ext4 would have kept it"]);
 }
 
@@ -150,7 +150,7 @@ fn a_story_has_the_cause_before_the_effect_and_names_pre_vote_if_it_was_off() {
 }
 
 #[apply(case)]
-#[each(["durable-entries ack-before-sync", "deposed-read reuse-read-round"])]
+#[each(["pending-entries ack-before-sync", "deposed-read reuse-read-round"])]
 fn a_planted_bug_of_raft_kv_fails_its_test(case: &str) {
     assert_planted_bug_fails("raft", case);
 }

@@ -3,6 +3,8 @@
 use std::os::unix::process::CommandExt;
 use std::process::Command;
 
+use sandbox::net::{SandboxKind, doctor};
+
 /// The calls that the harness would use, and that a default container refuses.
 pub(crate) const CONTAINER: [libc::c_long; 3] = [libc::SYS_unshare, libc::SYS_mount, libc::SYS_pidfd_getfd];
 
@@ -20,6 +22,14 @@ pub(crate) fn refuse(calls: &[libc::c_long]) {
     // SAFETY: the program outlives the call.
     if unsafe { libc::prctl(libc::PR_SET_SECCOMP, libc::SECCOMP_MODE_FILTER, &raw const program) } != 0 {
         test_runner::ignore("this machine has no seccomp filters");
+    }
+}
+
+/// Takes the calls of [`CONTAINER`] away. Ends the test as ignored if the relay then serves only raft-kv.
+pub(crate) fn require_relay() {
+    refuse(&CONTAINER);
+    if doctor::probe(&test_runner::tun()).kind == Ok(SandboxKind::Cooperative) {
+        test_runner::ignore("this machine has no seccomp notifications");
     }
 }
 

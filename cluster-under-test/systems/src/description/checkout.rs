@@ -3,7 +3,8 @@
 //! The *checkout* of a description is the Git work tree that contains it. Without Git, it is the lowest
 //! directory that contains the description and all relative paths that this names.
 
-use std::fs::File;
+use std::collections::BTreeMap;
+use std::fs::{File, Metadata};
 use std::io::Read;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Component, Path, PathBuf};
@@ -13,10 +14,11 @@ use std::time::SystemTime;
 use serde::{Deserialize, Serialize};
 
 use super::{DescriptionFile, bundled};
-use crate::node::program::Program;
+use crate::node::program::{Program, sha256_of};
 
 /// Where the nodes of a stepped run see the checkout. Its two ancestors stand for those of the real one.
 pub const FIXED_PATH: &str = "/run/harness-host/parent/checkout";
+const FIXED_ANCESTORS: usize = 2;
 /// Directories that change although no code does.
 const DERIVED: [&str; 2] = [".git", "__pycache__"];
 /// With more files than this, the harness gives up, and assumes that one has changed.
@@ -46,13 +48,33 @@ pub fn with_real_paths(text: &str) -> String {
     }
 }
 
-/// The file that has changed last. If two such values are equal, no file has changed in between.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub struct LastChange {
-    /// Its ctime in seconds and nanoseconds. Unlike the time of modification, no program can set that.
-    time: (i64, i64),
-    /// Its path.
-    pub file: PathBuf,
+/// The state of some files. If two such values are equal, none was changed, added, moved or deleted in between.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CodeVersion {
+    /// The SHA-256 of their paths and ctimes.
+    digest: String,
+    /// The one that has changed last, with its ctime.
+    newest: (ChangeTime, PathBuf),
+}
+
+/// A ctime in seconds and nanoseconds. Unlike the time of modification, no program can set it.
+type ChangeTime = (i64, i64);
+
+/// The files from which a system may load code, each with its ctime.
+pub type CodeFiles = BTreeMap<PathBuf, ChangeTime>;
+
+impl CodeVersion {
+    /// Sums up some files; `None` if there are none.
+    pub fn new(files: &CodeFiles) -> Option<Self> {
+        let newest = files.iter().map(|(path, time)| (*time, path.clone())).max()?;
+        Some(Self { digest: sha256_of(format!("{files:?}").as_bytes()), newest })
+    }
+
+    /// A file that was written since the `earlier` version; `None` if files were only moved or deleted.
+    pub fn written_since(&self, earlier: &Self) -> Option<&Path> {
+        let (time, file) = &self.newest;
+        (*time > earlier.newest.0).then_some(file)
+    }
 }
 
 impl DescriptionFile {
@@ -62,12 +84,23 @@ impl DescriptionFile {
         if self.path.is_relative() {
             return bundled::directory().ok();
         }
+        work_tree(&directory).or(self.highest_named(&directory)).map(Path::to_owned)
+    }
+
+    /// Whether the nodes would find all paths that it names if they saw the checkout at [`FIXED_PATH`].
+    pub fn fits_fixed_path(&self) -> bool {
+        let (Ok(directory), Some(checkout)) = (self.directory(), self.checkout()) else { return true };
+        let visible = checkout.ancestors().take(1 + FIXED_ANCESTORS).last().unwrap_or(&checkout);
+        self.highest_named(&directory).is_some_and(|highest| highest.starts_with(visible))
+    }
+
+    /// The highest ancestor of its `directory` to which one of its relative paths leads with `..`.
+    fn highest_named<'a>(&self, directory: &'a Path) -> Option<&'a Path> {
         let levels_up = |path: &PathBuf| {
-            let parts = path.strip_prefix(&directory).into_iter().flat_map(Path::components);
+            let parts = path.strip_prefix(directory).into_iter().flat_map(Path::components);
             parts.take_while(|part| *part == Component::ParentDir).count()
         };
-        let levels = self.named_paths().iter().map(levels_up).max().unwrap_or(0);
-        work_tree(&directory).or(directory.ancestors().nth(levels)).map(Path::to_owned)
+        directory.ancestors().nth(self.named_paths().iter().map(levels_up).max().unwrap_or(0))
     }
 
     /// Whether a program is all the code that it runs, as far as the harness can tell: it is compiled, and it
@@ -83,13 +116,13 @@ impl DescriptionFile {
         !self.program_path().is_ok_and(|described| described == program)
     }
 
-    /// Returns the latest change to any file from which the system may load code; `None` if the hashes of its
-    /// programs cover all its code.
+    /// Returns the files from which the system may load code; none if the hashes of its programs cover all its
+    /// code.
     ///
     /// Nobody knows which modules a script imports, or which classes are on a class path. So every file
     /// counts that is in the checkout, or beside or below a path that the description names, except in the
     /// `ignored` places. Libraries that are installed elsewhere are not covered.
-    pub fn last_change(&self, program: &Program, ignored: &[&Path]) -> Option<LastChange> {
+    pub fn code_files(&self, program: &Program, ignored: &[&Path]) -> CodeFiles {
         let mut named = self.named_paths();
         named.retain(|path| *path != program.path);
         let is_known = program.package.is_some()
@@ -97,7 +130,7 @@ impl DescriptionFile {
             || self.is_self_contained(&program.path)
             || (self.is_replaced_by(&program.path) && is_compiled(&program.path));
         if self.path.is_relative() || (is_known && named.is_empty()) {
-            return None;
+            return CodeFiles::new();
         }
         let mut roots = Vec::from_iter(self.checkout());
         for path in named.iter().filter_map(|path| path.canonicalize().ok()) {
@@ -108,7 +141,7 @@ impl DescriptionFile {
             }
         }
         let ignored = Vec::from_iter(ignored.iter().filter_map(|path| path.canonicalize().ok()));
-        last_change_in(roots.iter().filter_map(|root| root.canonicalize().ok()).collect(), &ignored)
+        files_in(roots.iter().filter_map(|root| root.canonicalize().ok()).collect(), &ignored)
     }
 }
 
@@ -121,10 +154,9 @@ fn work_tree(directory: &Path) -> Option<&Path> {
     directory.ancestors().find(|ancestor| ancestor.join(".git").exists())
 }
 
-/// Follows no symbolic link to a directory, but one to a file.
-fn last_change_in(mut directories: Vec<PathBuf>, ignored: &[PathBuf]) -> Option<LastChange> {
-    let mut last = None;
-    let mut files = 0;
+/// Follows no symbolic link to a directory. A link counts as changed if it or the file behind it has.
+fn files_in(mut directories: Vec<PathBuf>, ignored: &[PathBuf]) -> CodeFiles {
+    let mut files = CodeFiles::new();
     while let Some(directory) = directories.pop() {
         for entry in std::fs::read_dir(&directory).into_iter().flatten().flatten() {
             let file = entry.path();
@@ -133,18 +165,17 @@ fn last_change_in(mut directories: Vec<PathBuf>, ignored: &[PathBuf]) -> Option<
             }
             if entry.file_type().is_ok_and(|kind| kind.is_dir()) {
                 directories.push(file);
-            } else if let Ok(status) = file.metadata()
-                && status.is_file()
-            {
-                files += 1;
-                last = last.max(Some(LastChange { time: (status.ctime(), status.ctime_nsec()), file }));
+                continue;
             }
+            let link = entry.metadata().ok().filter(Metadata::is_symlink);
+            let content = file.metadata().ok().filter(Metadata::is_file);
+            let times = link.iter().chain(&content).map(|status| (status.ctime(), status.ctime_nsec()));
+            files.extend(times.max().map(|time| (file, time)));
         }
-        if files > FILES_MAX {
+        if files.len() > FILES_MAX {
             let now = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
-            let time = (now.as_secs().cast_signed(), now.subsec_nanos().into());
-            return Some(LastChange { time, file: directory });
+            return CodeFiles::from([(directory, (now.as_secs().cast_signed(), now.subsec_nanos().into()))]);
         }
     }
-    last
+    files
 }

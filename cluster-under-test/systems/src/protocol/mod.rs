@@ -179,5 +179,5 @@ impl RequestError {
 async fn connect(address: impl Into<std::net::SocketAddr>) -> std::io::Result<tokio::net::TcpStream> {
     let address = address.into();
     sandbox::net::foreign::check_port(address)?;
-    tokio::net::TcpStream::connect(address).await
+    tokio::net::TcpStream::connect(address).await.inspect(sandbox::net::send_without_delay)
 }

@@ -60,9 +60,11 @@ impl Candidate {
     /// Lowers the time limit of each `until` to at most `limit_ms`.
     pub(super) fn limit_waits(&mut self, limit_ms: u64) {
         for step in self.schedule.0.iter_mut().flat_map(|script| &mut script.steps) {
-            if let Instruction::Until(condition, own_ms) = step.unmarked() {
-                *step =
-                    Instruction::Until(condition.clone(), limit_ms.max(WAIT_MIN_MS).min(*own_ms)).optional();
+            let limit_ms = limit_ms.max(WAIT_MIN_MS);
+            if let Instruction::Until(condition, own_ms) = step.unmarked()
+                && limit_ms < *own_ms
+            {
+                *step = Instruction::Until(condition.clone(), limit_ms).optional();
             }
         }
     }
@@ -191,6 +193,9 @@ impl EditList<'_> {
             let length = script.steps.len() - usize::from(has_last_wait);
             let halves = [0..length / 2, length / 2..length].into_iter().filter(|half| half.len() > 3);
             for part in halves.chain((0..length).map(|position| position..position + 1)) {
+                if precedes_required_command(script, part.end) {
+                    continue;
+                }
                 let steps = &script.steps[part.clone()];
                 // Number equal lines, so that each edit has its own `about`.
                 let nth = script.steps[..part.end].windows(steps.len()).filter(|same| *same == steps).count();
@@ -205,6 +210,9 @@ impl EditList<'_> {
         for script in scripts {
             for (position, step) in script.steps.iter().enumerate() {
                 let Some(simpler) = simpler(step) else { continue };
+                if precedes_required_command(script, position + 1) {
+                    continue;
+                }
                 let mut changed = script.clone();
                 changed.steps[position] = simpler;
                 self.add(format!("with `{}`", changed.steps[position]), None, &|edited| {
@@ -213,6 +221,12 @@ impl EditList<'_> {
             }
         }
     }
+}
+
+/// Whether a required step command comes at or after this position. The lines before it stay as they are:
+/// without one of them, the command might succeed only because of the bug, and no fix could pass the scenario.
+fn precedes_required_command(script: &Script, position: usize) -> bool {
+    script.steps[position..].iter().any(|step| matches!(step, Instruction::StepCommand(_)))
 }
 
 fn simpler_fault(name: &str) -> Option<&'static str> {

@@ -326,8 +326,7 @@ impl Shrinker<'_> {
     fn announce_smallest(&self) -> Result<()> {
         let TestedCandidate { edit, last_hit, .. } = self.smallest();
         let hit = last_hit.as_ref().expect("a candidate is accepted for a failed run");
-        let reproduction = edit.candidate.reproduction(self.task.plan, &hit.faults);
-        (self.task.on_smaller)(Reproduction { seed: hit.seed, ..reproduction })
+        (self.task.on_smaller)(self.task.reproduction(&edit.candidate, hit))
     }
 
     /// The number of runs without a fault that must pass before it is called a cause.
@@ -435,12 +434,14 @@ impl Shrinker<'_> {
         // that has failed.
         let interrupted =
             self.state.undecided.iter().find(|trial| self.state.has_begun && trial.last_hit.is_some());
-        let result = if measured.rate.hits > 0 {
+        let first = &self.state.accepted[0];
+        let is_too_rare = measured.rate.is_much_lower_than(first.rate);
+        let result = if measured.rate.hits > 0 && !is_too_rare {
             measured
         } else {
             // Usually the time has run out. The first hit of the runs that selected a candidate counts as a
             // pass: every selected candidate has one, so it says nothing about the rate.
-            let selected = interrupted.unwrap_or(self.smallest()).clone();
+            let selected = if is_too_rare { first } else { interrupted.unwrap_or(self.smallest()) }.clone();
             TestedCandidate {
                 rate: Rate { hits: selected.rate.hits.saturating_sub(1), ..selected.rate },
                 ..selected
@@ -450,14 +451,13 @@ impl Shrinker<'_> {
         let rate = result.rate;
         let hit = result.last_hit.clone().expect("a candidate is selected for a failed run");
         let Hit { run, is_stepped, .. } = self.stepped_hit(&result)?.unwrap_or_else(|| hit.clone());
-        let Hit { seed, faults, .. } = hit;
-
-        // In a replay, only the faults that preceded the failure must take effect. Later ones are left over
-        // from incomplete shrinking.
         let rate = (rate.hits > 0).then_some(rate);
-        let reproduction = Reproduction { seed, rate, ..candidate.reproduction(self.task.plan, &faults) };
+        let reproduction = Reproduction { rate, ..self.task.reproduction(candidate, &hit) };
+        let faults = hit.faults;
         let end = if !candidate.assertions.is_empty() {
             "an assertion holds only for its scenario as written, so no line is removed"
+        } else if is_too_rare {
+            "the smaller ones fail too rarely to test a fix"
         } else if is_minimal {
             "no further simplification is left to try"
         } else if is_interrupted() {

@@ -5,6 +5,8 @@ use systems::error::{Error, Result};
 
 use super::ShrinkOptions;
 use super::edit::{Edit, only_last_fault};
+use super::trial::Hit;
+use crate::failures::Reproduction;
 use crate::plan::Plan;
 use crate::plan::consent::Admitted;
 use crate::reproduce::scenario::{self, Candidate};
@@ -86,7 +88,22 @@ impl ShrinkOptions<'_> {
         Ok(candidate)
     }
 
+    /// The plan of a trial. Its steps may fail, because an edit may remove the event for which a line waits.
     pub(super) fn plan_of(&self, candidate: &Candidate) -> Result<Admitted<Plan>> {
-        scenario::plan(&candidate.reproduction(self.plan, &candidate.faults()), self.plan)
+        let admitted = scenario::plan(&candidate.reproduction(self.plan, &candidate.faults()), self.plan)?;
+        let mut plan = Plan::clone(&admitted);
+        plan.expectations.every_step = false;
+        admitted.admit(plan)
+    }
+
+    /// What a replay of a candidate must do, given a run in which it has failed. Only the faults that preceded
+    /// the failure must take effect; later ones are left over from incomplete shrinking.
+    pub(super) fn reproduction(&self, candidate: &Candidate, hit: &Hit) -> Reproduction {
+        let mut candidate = candidate.clone();
+        let source = Candidate::of(self.plan, self.failure.symptom.is_assertion());
+        if candidate.schedule != source.schedule || !self.plan.expectations.every_step {
+            candidate.waive(&hit.failed_steps);
+        }
+        Reproduction { seed: hit.seed, ..candidate.reproduction(self.plan, &hit.faults) }
     }
 }

@@ -19,6 +19,7 @@ use crate::os::pool;
 use crate::report::{Task, print_progress};
 use crate::reproduce::failure::RunOccurrence;
 use crate::reproduce::replay::varied;
+use crate::reproduce::scenario::FailedSteps;
 use crate::results::evidence::read_evidence;
 use crate::results::symptom::symptoms;
 use crate::run::Until;
@@ -58,6 +59,7 @@ pub(super) struct Hit {
     pub is_stepped: bool,
     /// The faults before the failure.
     pub faults: FaultNames,
+    pub failed_steps: FailedSteps,
     pub time: Duration,
     pub cpu_s: f64,
 }
@@ -214,7 +216,9 @@ impl Round<'_> {
             let faults = &same.occurrence.lead().faults & &trial.edit.candidate.faults();
             let seed = same.plan.seed;
             let is_stepped = same.plan.stepped;
-            trial.last_hit = Some(Hit { run, seed, variation, is_stepped, faults, time, cpu_s: ran.cpu_s });
+            let failed_steps = FailedSteps::new(&read_evidence(&ran.run)?.0.history);
+            trial.last_hit =
+                Some(Hit { run, seed, variation, is_stepped, faults, failed_steps, time, cpu_s: ran.cpu_s });
             return Ok(());
         }
         // If the edit tests a cause, a run counts as a pass only if it could have shown the failure. Another

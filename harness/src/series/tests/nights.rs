@@ -45,7 +45,7 @@ pub(super) fn open(
     entry: SuiteEntry,
 ) -> SeriesJournal {
     let header = SeriesHeader {
-        last_change: None,
+        code: None,
         format: crate::series::journal::FORMAT,
         suite: "nightly".to_owned(),
         label: date.to_owned(),

@@ -18,12 +18,15 @@ use std::time::Duration;
 
 use evidence::text::{count, joined};
 
+use systems::shell::quoted;
+
 use super::compare;
 use super::covered::Dimension;
 use super::journal::Shard;
 use super::summary::{CaseOutcome, CaseResult, Overlooked, SeriesSummary, TestRow};
 use super::tally::SymptomTally;
 use crate::failures::{Failure, SeriesVerdict, State, is_too_noisy};
+use crate::os::SUDO;
 use crate::report::series::{Labelled, SeriesReport, TestCase};
 use crate::results::run_dir::start_of_day;
 
@@ -262,6 +265,11 @@ impl SeriesSummary {
                     "the regression scenario {file} has not run, because no entry runs {system}; \
                      add an entry, or add `retired = true` below [regression]"
                 ),
+                Overlooked::Scenario if self.regressions[file].has_other_mode() => format!(
+                    "the regression scenario {file} is stepped, but could only run in real time, where a pass proves \
+                     nothing; as root: {SUDO} harness replay {}",
+                    quoted(file)
+                ),
                 Overlooked::Scenario => {
                     let reason = self.regressions[file].lines().into_iter().next();
                     format!(
@@ -310,15 +318,6 @@ impl SeriesSummary {
             lines.extend(
                 unproven.iter().map(|promise| format!("an entry had no evidence to check “{promise}”")),
             );
-        }
-        if !self.observations.in_real_time.is_empty() {
-            let names = &self.observations.in_real_time;
-            let runs = names.iter().map(|name| self.observations.replays_of(name).0.len()).sum();
-            lines.push(format!(
-                "{} had {} in real time, because stepping is not possible here; a failure may be rarer in real time",
-                count(names.len(), "stepped scenario"),
-                count(runs, "run"),
-            ));
         }
         if !self.lost_faults.is_empty() {
             let faults = joined(&Vec::from_iter(&self.lost_faults), ", ");

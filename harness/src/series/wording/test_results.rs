@@ -15,6 +15,7 @@ use crate::series::summary::{CaseOutcome, CaseResult, SeriesSummary, TestRow};
 
 /// More tests with the same reason are only counted.
 const TESTS_NAMED: usize = 6;
+const WITHOUT_SYNCS: &str = "restarts were tested, but syncs were not: without a faulty disk, a kill takes the place of each power loss";
 
 impl SeriesSummary {
     /// The clause with the number of tests in each state; empty for a suite without tests.
@@ -25,6 +26,12 @@ impl SeriesSummary {
                 0 => {}
                 number if parts.is_empty() => parts.push(format!("; {} {state}", count(number, "test"))),
                 number => parts.push(format!(", {number} {state}")),
+            }
+            let is_weaker = |row: &TestRow| row.result.state == state && row.result.is_without_syncs;
+            if state == TestState::Passed
+                && let number @ 1.. = self.tests().filter(|(_, row)| is_weaker(row)).count()
+            {
+                parts.push(format!(" ({number} without testing syncs)"));
             }
         }
         parts.concat()
@@ -84,6 +91,7 @@ impl SeriesSummary {
                 // A bug often keeps other tests from being staged, so the failures come first.
                 TestState::NotStaged if !self.failures.is_empty() => ("unstaged", "--verbose says why"),
                 TestState::NotStaged => ("unstaged", &*result.reason),
+                TestState::Passed if result.is_without_syncs => ("passed", WITHOUT_SYNCS),
                 TestState::Passed | TestState::Failed => continue,
             };
             by_reason.entry(key).or_default().push(&case.name);
@@ -158,6 +166,9 @@ impl CaseResult {
                 listed.name += &format!(": {}", test.rule);
             }
             listed.tested.insert(0, format!("aims at: {} ({})", test.rule, test.source));
+            if result.is_without_syncs {
+                listed.tested.insert(1, WITHOUT_SYNCS.to_owned());
+            }
             if result.state != TestState::Passed {
                 listed.verdict = listed.verdict.max(SeriesVerdict::Known);
                 listed.reasons.push(format!("{}: {}", result.state, result.reason));

@@ -1,4 +1,5 @@
-//! Holds TCP segments in the switch during a stepped run, until a step delivers them.
+//! Holds the TCP segments of a stepped run, until a step delivers them. The switch and the relay use the same
+//! queues. For the relay, a segment is what it has read at once.
 //!
 //! The kernel's TCP timers run in real time, so a stepped run must never depend on one, such as the
 //! retransmission timer. Therefore no segment is dropped: a cut link queues all of them until its heal, as if
@@ -7,6 +8,7 @@
 
 use std::collections::VecDeque;
 use std::io;
+use std::os::fd::OwnedFd;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
@@ -15,7 +17,8 @@ use rand::{RngExt, SeedableRng};
 use rand_pcg::Pcg64Mcg;
 
 use super::packet::{self, Segment};
-use super::{Link, Network};
+use super::relay::Chunk;
+use super::{Endpoint, Link, Network};
 use crate::time::stepper;
 
 /// The maximum latency of a message on a link without faults.
@@ -35,6 +38,12 @@ pub(super) fn latency(seed: u64, link: usize, now: Duration) -> Duration {
     Duration::from_millis(rng.random_range(1..=LATENCY_MAX.as_millis() as u64))
 }
 
+/// What the switch or the relay needs to deliver a segment.
+pub(super) enum Payload {
+    Packet(Vec<u8>),
+    Chunk(Chunk),
+}
+
 /// The queues of all links.
 pub(super) struct HeldSegments {
     links: Mutex<Vec<Queue>>,
@@ -42,7 +51,7 @@ pub(super) struct HeldSegments {
 
 #[derive(Default)]
 struct Queue {
-    segments: VecDeque<(Instant, Segment, Vec<u8>)>,
+    segments: VecDeque<(Instant, Segment, Payload)>,
     /// The number of segments with data so far.
     sent: u64,
     /// Whether new segments do not [wake](HeldSegments::notify) the step controller.
@@ -64,7 +73,7 @@ impl Queue {
 #[derive(Default)]
 struct HeldConnections {
     ports: Vec<(u16, u16)>,
-    segments: VecDeque<(Instant, Segment, Vec<u8>)>,
+    segments: VecDeque<(Instant, Segment, Payload)>,
 }
 
 /// The state of the queue of a link.
@@ -85,16 +94,16 @@ impl HeldSegments {
         Self { links: Mutex::new((0..links).map(|_| Queue::default()).collect()) }
     }
 
-    /// Queues a segment if it `must_wait`, or if it would overtake queued data of its connection. Returns
-    /// whether it was taken; otherwise the caller delivers it.
+    /// Queues a segment if it `must_wait`, or if it would overtake queued data of its connection. Otherwise
+    /// returns its payload, which the caller delivers.
     pub(super) fn keep(
         &self,
         link: usize,
         segment: Segment,
-        packet: &[u8],
+        payload: Payload,
         due: Instant,
         must_wait: bool,
-    ) -> bool {
+    ) -> Option<Payload> {
         let queue = &mut self.links.lock()[link];
         // Data, SYN, FIN and RST keep their order within a connection. A pure acknowledgement may overtake
         // them.
@@ -104,20 +113,20 @@ impl HeldSegments {
                 stall.ports.push(segment.ports);
             }
             if is_ordered && stall.ports.contains(&segment.ports) {
-                stall.segments.push_back((due, segment, packet.to_vec()));
-                return true;
+                stall.segments.push_back((due, segment, payload));
+                return None;
             }
         }
         let is_behind = is_ordered && queue.segments.iter().any(|(_, other, _)| other.ports == segment.ports);
         if !must_wait && !is_behind {
-            return false;
+            return Some(payload);
         }
         queue.sent += u64::from(segment.bytes > 0);
-        queue.segments.push_back((due, segment, packet.to_vec()));
+        queue.segments.push_back((due, segment, payload));
         if !queue.is_unwatched {
             self.notify();
         }
-        true
+        None
     }
 
     /// Whether the sender's kernel has only sent this segment again because the switch holds the original, or
@@ -209,17 +218,22 @@ impl Network {
     ///
     /// # Errors
     ///
-    /// The sandbox has no switch.
+    /// A packet waits in a sandbox that has no switch.
     pub fn deliver(&self, link: Link, due_by: Option<Instant>) -> io::Result<usize> {
         let table = self.table();
         let Some((_, number)) = self.next_lane(link) else { return Ok(0) };
-        let tun = &self.switched()?.networks[self.number(link.to)].tun;
-        // The switch takes these locks in the same order.
+        // The switch and the relay take these locks in the same order.
         let counted = &mut *table.counted(number);
         let segments = &mut table.held.links.lock()[number].segments;
         let mut bytes = 0;
-        while let Some((_, segment, packet)) = segments.pop_front() {
-            super::switch::deliver(tun, counted, &packet);
+        while let Some((_, segment, payload)) = segments.pop_front() {
+            match payload {
+                Payload::Packet(packet) => super::switch::deliver(self.tun(link.to)?, counted, &packet),
+                Payload::Chunk(chunk) => {
+                    counted.delivered += 1;
+                    chunk.deliver();
+                }
+            }
             bytes += segment.bytes;
             if segments
                 .front()
@@ -235,28 +249,39 @@ impl Network {
     ///
     /// # Errors
     ///
-    /// The sandbox has no switch.
+    /// The switch cannot write a reset.
     pub fn lose(&self, link: Link) -> io::Result<usize> {
         let table = self.table();
         let [from, to] = [link.from, link.to].map(|end| self.number(end));
-        let networks = &self.switched()?.networks;
         let mut links = table.held.links.lock();
-        let lost =
-            Vec::from_iter(self.lanes(link).flat_map(|lane| std::mem::take(&mut links[lane].segments)));
+        let lost: Vec<_> =
+            self.lanes(link).flat_map(|lane| std::mem::take(&mut links[lane].segments)).collect();
         let mut reset = Vec::new();
-        for (_, Segment { ports, .. }, packet) in &lost {
+        for (_, Segment { ports, .. }, payload) in &lost {
             if reset.contains(ports) {
                 continue;
             }
-            let Some((source, destination)) = packet::ends(packet) else { continue };
             reset.push(*ports);
             let back = table.lane(table.link(to, from), &[ports.0, ports.1]);
             links[back].segments.retain(|(_, other, _)| other.ports != (ports.1, ports.0));
-            // The receiver gets a reset in place of the data. The sender is made to send a challenge ACK (RFC
-            // 5961), to which the receiver's kernel responds with a reset.
-            nix::unistd::write(&networks[to].tun, &packet::reset_instead(packet).unwrap_or_default())?;
-            nix::unistd::write(&networks[from].tun, &packet::challenge(destination, source))?;
+            match payload {
+                Payload::Packet(packet) => self.reset_connection(link, packet)?,
+                Payload::Chunk(chunk) => chunk.reset_connection(),
+            }
         }
         Ok(lost.iter().map(|(_, segment, _)| segment.bytes).sum())
+    }
+
+    /// The receiver of a packet gets a reset in its place. The sender is made to send a challenge ACK (RFC
+    /// 5961), to which the receiver's kernel responds with a reset.
+    fn reset_connection(&self, link: Link, packet: &[u8]) -> io::Result<()> {
+        let Some((source, destination)) = packet::ends(packet) else { return Ok(()) };
+        nix::unistd::write(self.tun(link.to)?, &packet::reset_instead(packet).unwrap_or_default())?;
+        nix::unistd::write(self.tun(link.from)?, &packet::challenge(destination, source))?;
+        Ok(())
+    }
+
+    fn tun(&self, endpoint: Endpoint) -> io::Result<&OwnedFd> {
+        Ok(&self.switched()?.networks[self.number(endpoint)].tun)
     }
 }

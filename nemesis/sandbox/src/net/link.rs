@@ -96,6 +96,15 @@ impl LinkRuleState {
         PacketAction::Sent(first, second)
     }
 
+    /// Decides how long a TCP segment of a stepped run is delayed. Such a run never drops one, so a loss
+    /// becomes a delay too.
+    pub(super) fn stepped_delay(&mut self, rule: &Rule, now: Duration, bytes: usize) -> Duration {
+        match self.decide(rule, now, bytes) {
+            PacketAction::Sent(Transmission::Due { at, .. }, _) => at - now,
+            _ => rule.flap.map_or(rule.delay, |flap| flap.down),
+        }
+    }
+
     /// Decides how to send a packet that was dropped earlier and is redelivered now. The packet is not
     /// corrupted or reordered, so that its connection recovers reliably.
     pub(super) fn travel_intact(&mut self, rule: &Rule, now: Duration, bytes: usize) -> Transmission {

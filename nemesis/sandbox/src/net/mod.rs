@@ -40,8 +40,8 @@ pub use capture::CaptureState;
 pub use held::{LATENCY_MAX, Waiting};
 pub(crate) use namespace::{become_machine, become_root_of};
 pub use network::{Network, NetworkError, NetworkOptions};
-pub use relay::foreign;
 pub(crate) use relay::intercept;
+pub use relay::{foreign, send_without_delay};
 pub use rule::{Flap, Rule, Spread};
 pub use rules::{Endpoint, Link, LinkCounters, UnroutedPackets};
 

@@ -75,6 +75,7 @@ pub mod stepper;
 pub use child::Child;
 pub use probe::test;
 pub use skew::NodeClock;
+pub use skew::timers::can_be_adjusted as can_control_timerfd;
 
 /// A clock that processes read. Each value includes all variants of the clock, for instance the coarse clock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]

@@ -53,7 +53,8 @@ const BEFORE_OPERATION: Fault = Fault {
     ..DISK
 };
 
-pub(crate) const POWER_LOSS: Fault = Fault {
+/// Kills nodes, and discards what they have not synced.
+pub const POWER_LOSS: Fault = Fault {
     name: "power-loss",
     noun: "power loss",
     about: "kill the target nodes and discard their unsynced data, as in a power loss, then restart them",

@@ -24,7 +24,7 @@ use crate::target::Target;
 /// A killed node loses its memory, but keeps all data that it has written. Even unsynced data is kept,
 /// because the page cache belongs to the kernel. The kernel closes the connections of the killed node, so the
 /// other nodes notice the crash.
-pub(crate) const KILL: Fault = Fault {
+pub const KILL: Fault = Fault {
     name: "kill",
     noun: "kill",
     about: "kill the target nodes with SIGKILL, then restart them",

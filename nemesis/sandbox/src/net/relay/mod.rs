@@ -17,14 +17,15 @@
 //!
 //! The relay applies the same table of rules as the switch, and keeps the same invariant: once a link is cut,
 //! no byte crosses it. [`sockets`] translates the addresses of unmodified programs, [`stream`] applies the
-//! rules to a connection, and [`bypass`] detects traffic that the relay cannot control. [`foreign`] keeps the
-//! run from connecting to other servers on this machine.
+//! rules to a connection, or [`stepped`] in a stepped run, and [`bypass`] detects traffic that the relay cannot
+//! control. [`foreign`] keeps the run from connecting to other servers on this machine.
 
 mod addresses;
 mod bypass;
 mod calls;
 pub mod foreign;
 mod sockets;
+mod stepped;
 mod stream;
 
 use std::collections::{BTreeSet, HashMap};
@@ -47,10 +48,14 @@ use tokio::time::{sleep, timeout};
 pub(super) use addresses::AddressKind;
 use addresses::Subnet;
 pub(crate) use calls::intercept;
+pub(super) use stepped::Chunk;
+use stepped::Peer;
+pub use stepped::send_without_delay;
 
 use super::link::LinkRuleState;
 use super::rules::Table;
 use crate::os::seccomp::CallListener;
+use crate::time::stepper;
 
 /// The position of the harness among the endpoints.
 const HARNESS: usize = 0;
@@ -77,6 +82,7 @@ struct RelayState {
     links: Vec<Mutex<LinkRuleState>>,
     /// Reports that a rule has changed.
     changes: tokio::sync::watch::Sender<()>,
+    seed: u64,
     started: Instant,
     runtime: Handle,
     stop: mpsc::UnboundedSender<()>,
@@ -110,6 +116,7 @@ impl Relay {
             hosts,
             table,
             changes: tokio::sync::watch::Sender::new(()),
+            seed,
             started: Instant::now(),
             runtime: runtime.handle().clone(),
             stop,
@@ -249,6 +256,7 @@ impl RelayState {
         let socket = TcpSocket::new_v4()?;
         socket.set_reuseaddr(true)?;
         socket.set_nodelay(true)?;
+        send_without_delay(&socket);
         // For port 0, leave the choice to `connect`. `bind` would have to skip the ports of all recently
         // closed connections.
         setsockopt(&socket, sockopt::IpBindAddressNoPort, &true)?;
@@ -288,7 +296,11 @@ impl RelayState {
             match listener.accept().await {
                 Ok((accepted, source)) => {
                     let from = self.locate(source.ip()).map_or(HARNESS, |(_, from)| from);
-                    tokio::spawn(Arc::clone(&self).relay(accepted, from, to, port));
+                    tokio::spawn(Arc::clone(&self).relay(
+                        Peer { socket: accepted, endpoint: from, port: source.port() },
+                        to,
+                        port,
+                    ));
                 }
                 Err(error) if error.kind() == io::ErrorKind::ConnectionAborted => {}
                 // `accept` fails with `EINVAL` after `close` has shut the listener down.
@@ -311,7 +323,9 @@ impl RelayState {
     }
 
     /// Forwards a connection until both sides have closed it. After an error, both sides get a reset.
-    async fn relay(self: Arc<Self>, accepted: TcpStream, from: usize, to: usize, port: u16) {
+    async fn relay(self: Arc<Self>, client: Peer, to: usize, port: u16) {
+        let Peer { socket: accepted, endpoint: from, .. } = &client;
+        let from = *from;
         let [link, back] = self.lanes(from, to, port);
         let mut outgoing = None;
         let forward = async {
@@ -328,10 +342,13 @@ impl RelayState {
                 }
             }
             let outgoing = &*outgoing.insert(self.connect(from, to, port).await?);
-            tokio::try_join!(
-                self.forward(&accepted, outgoing, link, back),
-                self.forward(outgoing, &accepted, back, link)
-            )
+            if !stepper::is_on() {
+                tokio::try_join!(
+                    self.forward(accepted, outgoing, link, back),
+                    self.forward(outgoing, accepted, back, link)
+                )?;
+            }
+            io::Result::Ok(())
         };
         // A rule that rejects packets, in either direction, also ends an established connection.
         let is_reset = tokio::select! {
@@ -344,10 +361,14 @@ impl RelayState {
         };
         if is_reset {
             // With a linger time of zero, closing a socket sends a RST instead of a FIN.
-            for side in outgoing.iter().chain([&accepted]) {
+            for side in outgoing.iter().chain([accepted]) {
                 // A connection that has already ended needs no RST.
                 let _ = SockRef::from(side).set_linger(Some(Duration::ZERO));
             }
+        } else if stepper::is_on()
+            && let Some(socket) = outgoing
+        {
+            self.forward_in_steps(client, Peer { socket, endpoint: to, port }).await;
         }
     }
 }

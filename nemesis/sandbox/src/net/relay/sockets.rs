@@ -179,6 +179,7 @@ impl NodeSockets {
             protocol = libc::IPPROTO_TCP;
         }
         let socket = Socket::new(domain.into(), kind.into(), Some(protocol.into()))?;
+        super::send_without_delay(&socket);
         let name = fs::read_link(format!("/proc/self/fd/{}", socket.as_raw_fd()))?;
         // Both descriptors refer to one open file description, so they share `O_NONBLOCK` and all socket
         // options. Only close-on-exec belongs to a descriptor, and must be set for the new one.

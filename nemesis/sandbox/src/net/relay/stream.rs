@@ -25,7 +25,7 @@ use crate::net::link::Transmission;
 const CHUNK_BYTES: usize = 16 * 1024;
 /// With this many bytes queued, the relay stops reading, which blocks the sender. It is Linux's default
 /// maximum for a send buffer.
-const WAITING_BYTES_MAX: usize = 4 << 20;
+pub(super) const WAITING_BYTES_MAX: usize = 4 << 20;
 /// The number of chunks that pass while only the opposite link is cut. Real TCP would get no acknowledgements
 /// then, and stop when its congestion window is full. This is the initial window of RFC 6928.
 const UNACKNOWLEDGED_MAX: u32 = 10;
@@ -138,7 +138,7 @@ impl RelayState {
 }
 
 /// Returns the next chunk, which is empty at the end of the stream.
-async fn read(source: &TcpStream, buffer: &mut [u8]) -> io::Result<Vec<u8>> {
+pub(super) async fn read(source: &TcpStream, buffer: &mut [u8]) -> io::Result<Vec<u8>> {
     loop {
         source.readable().await?;
         if crate::time::stepper::is_on() {

@@ -25,8 +25,9 @@ use crate::time::now_ns;
 /// A process, and the descriptor of a timer in this process.
 pub(crate) type TimerId = (Pid, RawFd);
 
-/// Whether this process may copy descriptors. The default seccomp profile of containers forbids that.
-pub(crate) fn can_be_adjusted() -> bool {
+/// Whether a node's timerfd can be stepped, and can follow a clock fault. This process must copy its
+/// descriptor for that, which the default seccomp profile of containers forbids.
+pub fn can_be_adjusted() -> bool {
     static IS_ALLOWED: LazyLock<bool> = LazyLock::new(|| {
         Pidfd::open(Pid::this()).and_then(|pidfd| pidfd.copy_descriptor(pidfd.as_raw_fd())).is_ok()
     });

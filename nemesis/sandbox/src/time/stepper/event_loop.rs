@@ -43,7 +43,7 @@ use serde::Serialize;
 
 use super::calls::{FollowUp, Stop, SystemCalls};
 use super::idle::ThreadTable;
-use super::obstacles::ObstacleWatch;
+use super::obstacles::{self, ObstacleWatch};
 use super::order::{Inexact, set_preemptive};
 use super::processor::Processor;
 use super::request::StepperRequest;
@@ -146,7 +146,7 @@ impl Stepper {
         self.table.register(self.root)?;
         let cpu = self.processor.as_ref().map(|processor| processor.number);
         self.scheduler.begin_fixed_order(self.root, cpu, &self.table);
-        let mut obstacles = ObstacleWatch::default();
+        let mut watch = ObstacleWatch::default();
         loop {
             let is_idle = self.wait_until_idle(&signals)?;
             if let Some(status) = self.exit_status {
@@ -169,7 +169,7 @@ impl Stepper {
                     self.fire_timer(timer)?;
                 }
             }
-            obstacles.check(&self.timers, &mut self.table, &self.tracers);
+            watch.check(&self.timers, &mut self.table, &self.tracers);
         }
     }
 
@@ -347,6 +347,7 @@ impl Stepper {
                     self.share_processor();
                 }
             }
+            StepperRequest::CheckTimers => obstacles::check_timers(&self.table, &self.tracers),
             StepperRequest::Freeze => self.freeze(),
             StepperRequest::ListProcesses { machine, address } => {
                 reply(caller, address, &release::processes(&self.table, machine))?;

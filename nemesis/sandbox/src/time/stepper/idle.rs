@@ -4,8 +4,8 @@
 //! `/proc` where each *suspect* is blocked: each thread that may have left its last wait. A wrong "busy"
 //! costs only real time. A wrong "blocked" lets stepped time pass while a node still has work.
 //!
-//! In the [fixed order](super::order), the stepper gets the CPU only after every runnable thread has had it.
-//! So the suspects are the few threads that [have run](super::context_switches). One of them may be waiting
+//! In the [fixed order](super::order), the stepper first lets every runnable thread have the CPU. So the
+//! suspects are the few threads that [have run](super::context_switches). One of them may be waiting
 //! for the host's disk, which needs no stepped time.
 //!
 //! Otherwise a runnable thread may not have run yet, and the stepper must [scan](ThreadTable::scan) them all.
@@ -27,6 +27,7 @@ use procfs_core::process::Status;
 
 use super::HARNESS;
 use super::context_switches::Switch;
+use super::loopback::LoopbackQueue;
 use crate::time::skew::assumptions::{DISK_THREADS, WokenBy, woken_by};
 use crate::time::skew::tracee::{has_ended, unless_ended};
 
@@ -59,6 +60,8 @@ pub(super) struct ThreadTable {
     pub has_run: Vec<bool>,
     /// The number of threads that have ever been registered.
     serial: u64,
+    /// `None` if the host has no loopback to ask.
+    loopback: Option<LoopbackQueue>,
 }
 
 /// The CPU time that the programs of a machine have used since it was last idle. The harness itself is not
@@ -104,7 +107,12 @@ pub(super) struct Process {
 
 impl ThreadTable {
     pub(super) fn new(machines: usize) -> Self {
-        Self { busy: vec![BusyTime::default(); machines], has_run: vec![false; machines], ..Self::default() }
+        Self {
+            busy: vec![BusyTime::default(); machines],
+            has_run: vec![false; machines],
+            loopback: LoopbackQueue::open().ok(),
+            ..Self::default()
+        }
     }
 
     /// Adds a thread, unless it is known. A new process belongs to the machine of its parent.
@@ -284,6 +292,11 @@ impl ThreadTable {
             return Ok(false);
         }
         self.measure();
+        if let Some(loopback) = &mut self.loopback
+            && !loopback.is_empty()?
+        {
+            return Ok(false);
+        }
         let mut is_active = vec![self.is_signalled; self.busy.len()];
         for process in self.processes.values().filter(|process| process.used != process.used_when_idle) {
             is_active[process.machine] = true;

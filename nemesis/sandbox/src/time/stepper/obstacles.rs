@@ -6,7 +6,6 @@ use super::HARNESS;
 use super::idle::ThreadTable;
 use super::timers::SteppedTimers;
 use crate::time::Notice;
-use crate::time::skew::arguments::SECOND_NS;
 use crate::time::skew::tracer::Tracer;
 
 /// The CPU time that a run may use in addition to [`CPU_PER_SECOND_MAX`], mostly for the start of its nodes.
@@ -15,17 +14,16 @@ const BOOT_CPU_MAX: Duration = Duration::from_secs(90);
 /// as not steppable.
 const CPU_PER_SECOND_MAX: u32 = 10;
 /// The stepped time between two searches for timers that run in real time.
-const CHECK_PERIOD_NS: i64 = 2 * SECOND_NS;
+const CHECK_PERIOD: Duration = Duration::from_secs(2);
 
 #[derive(Default)]
 pub(super) struct ObstacleWatch {
     /// The stepped time of the last search for timers that run in real time.
-    checked_ns: i64,
+    checked_at: Duration,
 }
 
 impl ObstacleWatch {
-    /// Reports a run that is too slow to be stepped, and a node with a timer that runs in real time. Stepped
-    /// time can pass much faster than such a timer, so a correct node could look stuck.
+    /// Reports a run that is too slow to be stepped, and from time to time [checks the timers](check_timers).
     pub(super) fn check(&mut self, timers: &SteppedTimers, table: &mut ThreadTable, tracers: &[Tracer]) {
         let stepped = timers.time_of_all_clocks();
         if table.used > BOOT_CPU_MAX + stepped * CPU_PER_SECOND_MAX {
@@ -40,18 +38,22 @@ impl ObstacleWatch {
                 ),
             );
         }
-        if timers.elapsed_ns() < self.checked_ns + CHECK_PERIOD_NS {
-            return;
+        if stepped >= self.checked_at + CHECK_PERIOD {
+            self.checked_at = stepped;
+            check_timers(table, tracers);
         }
-        self.checked_ns = timers.elapsed_ns();
-        for (machine, tracer) in tracers.iter().enumerate().skip(HARNESS + 1) {
-            let processes = table.processes.iter().filter(|(_, process)| process.machine == machine);
-            // A timer that clock faults cannot reach is not stepped either.
-            if let Some(reason) =
-                tracer.page.unhooked.by_faults(&Vec::from_iter(processes.map(|(&pid, _)| pid))).pop_first()
-            {
-                report(tracers, reason);
-            }
+    }
+}
+
+/// Reports a node with a timer that runs in real time. Stepped time can pass much faster than such a timer, so
+/// a correct node could look stuck, and a bug that needs the timer would not show.
+pub(super) fn check_timers(table: &ThreadTable, tracers: &[Tracer]) {
+    for (machine, tracer) in tracers.iter().enumerate().skip(HARNESS + 1) {
+        let processes = table.processes.iter().filter(|(_, process)| process.machine == machine);
+        let pids: Vec<_> = processes.map(|(&pid, _)| pid).collect();
+        // A timer that clock faults cannot reach is not stepped either.
+        if let Some(reason) = tracer.page.unhooked.by_faults(&pids).pop_first() {
+            report(tracers, reason);
         }
     }
 }

@@ -26,6 +26,7 @@ pub(super) enum StepperRequest {
         machine: usize,
     },
     AwaitEndOfTick,
+    CheckTimers,
     Freeze,
     /// The stepper writes a `Vec<HostProcess>` into the [`ThreadMessage`](super::ThreadMessage) at `address`.
     ListProcesses {

@@ -90,10 +90,6 @@ impl SteppedTimers {
         Self { seed, ..Self::default() }
     }
 
-    pub(super) fn elapsed_ns(&self) -> i64 {
-        self.elapsed_ns
-    }
-
     /// The elapsed time, plus that which has passed for single machines.
     pub(super) fn time_of_all_clocks(&self) -> Duration {
         Duration::from_nanos((self.elapsed_ns + self.solo_ticks * TICK_NS) as u64)
