@@ -17,14 +17,12 @@ use nix::errno::Errno;
 use nix::sys::mman::{MapFlags, ProtFlags, mmap, munmap};
 use nix::unistd::Pid;
 
-/// The mapping begins with `struct perf_event_mmap_page`, which has the positions of the writer and the
-/// reader.
-const HEADER_BYTES: u64 = 4096;
+/// The first page of the mapping is a `struct perf_event_mmap_page`, which has the positions of the writer
+/// and the reader. The ring follows it.
 const DATA_HEAD_AT: u64 = 1024;
 const DATA_TAIL_AT: u64 = 1032;
-/// Room for 4096 records. A step has a few dozen.
+/// Room for 4096 records. A step has a few dozen. This is a multiple of every page size.
 const RING_BYTES: u64 = 16 * 4096;
-const MAPPED_BYTES: NonZeroUsize = NonZeroUsize::new((HEADER_BYTES + RING_BYTES) as usize).unwrap();
 
 // From `linux/perf_event.h`.
 const TYPE_SOFTWARE: u32 = 1;
@@ -66,6 +64,8 @@ pub(super) enum Switch {
 /// The context switches on one CPU. As an iterator, it returns those that have not been read yet.
 pub(super) struct ContextSwitches {
     mapping: NonNull<c_void>,
+    /// The offset of the ring in the mapping. On aarch64, the size of a page depends on the kernel.
+    ring_at: u64,
     event: File,
 }
 
@@ -84,10 +84,13 @@ impl ContextSwitches {
     /// Begins to record the switches of this thread, and of all that it starts from now on.
     pub(super) fn open(cpu: usize, thread: Pid) -> io::Result<Self> {
         let event = open_event(cpu, thread)?;
+        // SAFETY: the call takes and returns only integers.
+        let ring_at = unsafe { libc::sysconf(libc::_SC_PAGESIZE) }.cast_unsigned();
+        let length = NonZeroUsize::new((ring_at + RING_BYTES) as usize).expect("the ring is not empty");
         let protection = ProtFlags::PROT_READ | ProtFlags::PROT_WRITE;
         // SAFETY: the call maps unused memory, at an address that the kernel chooses.
-        let mapping = unsafe { mmap(None, MAPPED_BYTES, protection, MapFlags::MAP_SHARED, &event, 0) }?;
-        Ok(Self { mapping, event })
+        let mapping = unsafe { mmap(None, length, protection, MapFlags::MAP_SHARED, &event, 0) }?;
+        Ok(Self { mapping, ring_at, event })
     }
 
     pub(super) fn cpu_time(&self) -> io::Result<CpuTime> {
@@ -95,7 +98,7 @@ impl ContextSwitches {
     }
 
     fn word(&self, offset: u64) -> &AtomicU64 {
-        assert!(offset.is_multiple_of(8) && offset < HEADER_BYTES + RING_BYTES);
+        assert!(offset.is_multiple_of(8) && offset < self.ring_at + RING_BYTES);
         // SAFETY: the word is aligned and within the mapping, which lives as long as `self`.
         unsafe { AtomicU64::from_ptr(self.mapping.as_ptr().byte_add(offset as usize).cast()) }
     }
@@ -109,7 +112,7 @@ impl Iterator for ContextSwitches {
         if tail == self.word(DATA_HEAD_AT).load(Ordering::Acquire) {
             return None;
         }
-        let read = |position| self.word(HEADER_BYTES + position % RING_BYTES).load(Ordering::Relaxed);
+        let read = |position| self.word(self.ring_at + position % RING_BYTES).load(Ordering::Relaxed);
         // A record is `type: u32, misc: u16, size: u16, pid: u32, tid: u32`.
         let header = read(tail);
         let thread = Pid::from_raw((read(tail + 8) >> 32) as i32);
@@ -127,7 +130,7 @@ impl Iterator for ContextSwitches {
 impl Drop for ContextSwitches {
     fn drop(&mut self) {
         // SAFETY: no reference into the mapping outlives `self`.
-        let _ = unsafe { munmap(self.mapping, MAPPED_BYTES.get()) };
+        let _ = unsafe { munmap(self.mapping, (self.ring_at + RING_BYTES) as usize) };
     }
 }
 
