@@ -32,7 +32,7 @@ jobs:
       - run: sudo chown -R "$USER" target ~/.cargo
         if: always()
 
-  # As an ordinary user on ARM, so with the relay and without stepped runs.
+  # As an ordinary user on ARM, so with the relay.
   arm:
     runs-on: ubuntu-24.04-arm
     timeout-minutes: 40

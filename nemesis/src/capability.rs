@@ -26,6 +26,7 @@ const TRIALS: &[(Needs, Trial)] = &[
     (Needs::Clocks, clocks),
     (Needs::Disks, disks),
     (Needs::Steps, steps),
+    (Needs::Threads, threads),
 ];
 
 /// The capabilities of this machine.
@@ -62,7 +63,6 @@ impl Capabilities {
     /// Why the machine does not support this kind of fault. `None` if the machine supports the fault, or if
     /// the support depends only on the system under test.
     pub fn missing(&self, needs: Needs) -> Option<&MissingCapability> {
-        let needs = if needs == Needs::Threads { Needs::Steps } else { needs };
         self.found.iter().find(|(other, _)| *other == needs)?.1.as_ref().err()
     }
 
@@ -102,7 +102,6 @@ fn packets(sandbox: &doctor::Report) -> Result<String, ProbeError> {
 }
 
 fn steps(sandbox: &doctor::Report) -> Result<String, ProbeError> {
-    time::stepper::check_architecture()?;
     require_namespaces(sandbox)?;
     sandbox.no_stepping.clone().map_or(Ok(()), Err)?;
     clocks(sandbox)
@@ -111,6 +110,12 @@ fn steps(sandbox: &doctor::Report) -> Result<String, ProbeError> {
 
 fn require_namespaces(sandbox: &doctor::Report) -> Result<(), MissingCapability> {
     if sandbox.kind.clone()?.has_namespaces() { Ok(()) } else { Err(sandbox.refusals[0].1.clone()) }
+}
+
+fn threads(sandbox: &doctor::Report) -> Result<String, ProbeError> {
+    // This comes first, because no privilege helps with it.
+    time::stepper::check_breakpoints()?;
+    steps(sandbox).map(|_| "breakpoints in the nodes of a stepped run".to_owned())
 }
 
 /// Tests whether the clocks REALTIME and MONOTONIC can be skewed, together with the waits that depend on

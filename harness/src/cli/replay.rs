@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use checkers::Verdict;
 use evidence::text::{count, names, seconds};
-use sandbox::time::stepper::{check_architecture, check_exactness};
+use sandbox::time::stepper::check_exactness;
 use serde_json::json;
 use systems::error::{Error, Result};
 
@@ -146,10 +146,6 @@ pub(super) fn run(args: &ReplayArgs) -> Result<ExitCode> {
 
 /// Says, before any run, that this machine will not repeat a stepped record, and what would help.
 fn warn_if_inexact() {
-    // The error about the architecture follows, and no privilege helps with it.
-    if check_architecture().is_err() {
-        return;
-    }
     let Err(missing) = check_exactness() else { return };
     print_labelled("warning", &format!("this replay cannot be exact: {}", missing.reason));
     let Some(command) = crate::os::sudo_command() else {

@@ -49,7 +49,9 @@ impl Plan {
             // If no sandbox works, entering it gives the exact error.
             if fault.needs != Needs::Links {
                 let which = match fault.needs {
-                    Needs::Steps | Needs::Threads => ", which needs a stepped run",
+                    Needs::Steps | Needs::Threads if machine.missing(Needs::Steps).is_some() => {
+                        ", which needs a stepped run"
+                    }
                     Needs::Disks => ", which needs a faulty disk",
                     _ => "",
                 };

@@ -23,13 +23,18 @@ impl MissingFaults {
     pub(super) fn of(machine: &Capabilities) -> Option<Self> {
         let count = FAULTS.iter().filter(|fault| machine.missing(fault.needs).is_some()).count();
         let mut faults = Self { count, of: FAULTS.len(), ..Self::default() };
+        // Without stepped runs, their faults are not listed one by one.
+        let of_stepping = match machine.missing(Needs::Steps) {
+            Some(_) => (Needs::Steps, "stepped runs"),
+            None => (Needs::Threads, "thread pauses"),
+        };
         for (needs, kind) in [
             (Needs::Processes, "process faults"),
             (Needs::Links, "partitions"),
             (Needs::Disks, "disk faults"),
             (Needs::Packets, "packet faults"),
             (Needs::Clocks, "clock faults"),
-            (Needs::Steps, "stepped runs"),
+            of_stepping,
         ] {
             if let Some(missing) = machine.missing(needs) {
                 faults.kinds.push(kind.to_owned());

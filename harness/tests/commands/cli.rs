@@ -1,7 +1,6 @@
 //! The command line: its help, its lists, and errors that name the mistake and the solution.
 
 use evidence::timeline::COUNTERS;
-use nemesis::faults::Needs;
 use regex::Regex;
 
 use crate::support::{Checkout, assert_contains, finish, printed};
@@ -144,8 +143,7 @@ fn list_and_doctor_agree_on_the_supported_faults() {
             .take_while(|line| line.starts_with("    "))
             // `doctor` examines the machine, and does not know what a system lacks.
             .any(|line| line.contains("NOT SUPPORTED") && !line.contains("raft-kv has"));
-        // Only a stepped run can pause a thread.
-        let needs = if fault.needs == Needs::Threads { Needs::Steps } else { fault.needs };
+        let needs = fault.needs;
         let refused = |line: &str| line.contains(&format!("faults on {needs} ")) && line.contains("NO ");
         assert_eq!(is_unsupported, doctor.lines().any(refused), "{}\n{list}\n{doctor}", fault.name);
     }

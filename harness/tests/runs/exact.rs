@@ -137,6 +137,9 @@ time.sleep(9999)'"#,
 
 #[apply(case)]
 fn reading_the_cycle_counter_keeps_a_blocked_handler() {
+    if !cfg!(target_arch = "x86_64") {
+        test_runner::ignore("needs the cycle counter of x86-64");
+    }
     require_exactness();
     let checkout = with_shell(
         r#"exec python3 -uS -c '

@@ -15,7 +15,7 @@ fn receipt(checkout: &Checkout) -> String {
 #[apply(case)]
 #[ignore = "long runs"]
 fn a_thread_is_paused_in_a_function_and_a_correct_node_survives_it() {
-    require(Needs::Steps);
+    require(Needs::Threads);
     let checkout = Checkout::new();
     let steps = "pause-thread:place=7:kill_after_ms=0 leader; until injected; wait 1; heal; until answer by all; \
         pause-thread:kill_after_ms=200 all; until injected; heal; wait 5";
@@ -29,7 +29,7 @@ fn a_thread_is_paused_in_a_function_and_a_correct_node_survives_it() {
 
 #[apply(case)]
 fn a_paused_thread_exposes_what_another_one_does_with_its_half_done_work() {
-    require(Needs::Steps);
+    require(Needs::Threads);
     // One thread stores a number and then its copy, without ever sleeping in between. Another one aborts if
     // they differ.
     let script = "
@@ -61,7 +61,7 @@ for work in (store, compare): threading.Thread(target=work, daemon=True).start()
 #[apply(case)]
 #[ignore = "long runs"]
 fn a_child_that_has_inherited_breakpoints_survives_them() {
-    require(Needs::Steps);
+    require(Needs::Threads);
     require_program("cc");
     let checkout = with_toy("processes.forks.command = ['{here}/forks']", "");
     // The child is forked during the first survey. It has the most threads in the second, and only then calls

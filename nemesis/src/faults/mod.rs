@@ -403,7 +403,7 @@ pub enum Needs {
     Versions,
     /// The messages and clocks of a stepped run.
     Steps,
-    /// The single threads of the nodes, which the tracer of a stepped run can stop.
+    /// The single threads of the nodes, which the tracer of a stepped run can stop on x86-64.
     Threads,
 }
 

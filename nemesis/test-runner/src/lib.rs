@@ -143,7 +143,7 @@ pub fn require(needs: Needs) {
         assert!(!is_required, "{REQUIRED} has {needs}, but: {reason}");
         ignore(&format!("needs faults on {needs}: {reason}"));
     }
-    if needs == Needs::Steps {
+    if matches!(needs, Needs::Steps | Needs::Threads) {
         turns::wait_for_cpu();
     }
 }

@@ -49,8 +49,8 @@
 //!   `skew/unhooked.rs`.
 //! - An assumption about undocumented behaviour of the kernel or of a runtime belongs in
 //!   `skew/assumptions.rs`, with a test.
-//! - What differs between x86-64 and aarch64 belongs in `skew/arch/`. After a change in `skew/`, run
-//!   `.ci/arm`.
+//! - What differs between x86-64 and aarch64 belongs in `skew/arch/`. After a change in `skew/` or
+//!   `stepper/`, run `.ci/arm`.
 //!
 //! # Where to start reading
 //!

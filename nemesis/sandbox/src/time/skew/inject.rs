@@ -12,16 +12,19 @@
 //! data next to the copy, but the kernel maps this data only next to the original vDSO.
 //!
 //! The hook does not patch existing code, so no thread can execute half-patched code. Programs without a C
-//! library can be hooked as well.
+//! library can be hooked as well. Only the harness of a stepped run [patches](divert_own) its own vDSO.
 
+use std::fs::File;
 use std::io;
 use std::os::fd::{AsRawFd, RawFd};
+use std::os::unix::fs::FileExt;
 
 use nix::sys::socket::{ControlMessage, MsgFlags, sendmsg};
+use nix::unistd::Pid;
 
 use super::page::{PAGE_BYTES, Page};
 use super::tracee::Tracee;
-use super::vdso::{HEADER_BYTES, Vdso, length};
+use super::vdso::{HEADER_BYTES, InvalidImage, Vdso, length};
 use super::{arch, hook};
 use crate::os::Pidfd;
 
@@ -78,8 +81,24 @@ pub(crate) fn find_auxiliary(tracee: Tracee, kind: u64) -> io::Result<(u64, u64)
     Err(io::Error::other("the process has no vDSO; boot the kernel without vdso=0"))
 }
 
-pub(crate) fn read_vdso(tracee: Tracee, address: u64) -> io::Result<Vdso> {
-    let damaged = |what| io::Error::other(format!("failed to parse the kernel's vDSO: {what}"));
+/// Makes a function of this process's own vDSO jump to `target`. No other thread may be executing it.
+pub(crate) fn divert_own(function: &'static str, target: u64) -> io::Result<()> {
+    // SAFETY: the call takes only an integer.
+    let address = unsafe { libc::getauxval(libc::AT_SYSINFO_EHDR) };
+    let patches = read_vdso(Tracee(Pid::this()), address)?.divert(function, target).map_err(damaged)?;
+    // Through this file, the kernel also writes to code, and synchronizes the instruction cache.
+    let memory = File::options().write(true).open("/proc/self/mem")?;
+    for patch in patches {
+        memory.write_all_at(&patch.bytes, address + patch.offset)?;
+    }
+    Ok(())
+}
+
+fn damaged(what: InvalidImage) -> io::Error {
+    io::Error::other(format!("failed to parse the kernel's vDSO: {what}"))
+}
+
+fn read_vdso(tracee: Tracee, address: u64) -> io::Result<Vdso> {
     let mut header = vec![0; HEADER_BYTES];
     tracee.read(address, &mut header).context("read the vDSO of the process")?;
     let mut image = vec![0; length(&header).map_err(damaged)?];

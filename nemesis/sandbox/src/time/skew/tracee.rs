@@ -47,6 +47,14 @@ impl Tracee {
         Ok(ptrace::setregs(self.0, registers.0)?)
     }
 
+    /// Makes the kernel skip the system call at which seccomp has stopped the thread: see `SECCOMP_RET_TRACE`
+    /// in seccomp(2). The thread gets these registers, with `result` as the result of the call.
+    pub(crate) fn skip_call(self, mut registers: Registers, result: i64) -> io::Result<()> {
+        registers.cancel_call(self.0)?;
+        registers.set_result(result);
+        self.set_registers(registers)
+    }
+
     /// Drops the error of an access to this thread if the thread was killed meanwhile. Its exit is then a
     /// later event. A kill can surface as almost any error, but it is the only way out of a ptrace stop.
     pub(crate) fn unless_killed(self, result: io::Result<()>) -> io::Result<()> {

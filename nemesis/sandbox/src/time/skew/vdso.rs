@@ -10,7 +10,7 @@ use object::elf::{self, FileHeader64, HashHeader, ProgramHeader64, Sym64};
 use object::read::elf::{Dyn, FileHeader, ProgramHeader, Sym};
 use object::{Bytes, LittleEndian};
 
-use super::arch::{ELF_MACHINE, INSTRUCTION_ALIGNMENT, SYSTEM_CALL, VDSO_PREFIX};
+use super::arch::{ELF_MACHINE, INSTRUCTION_ALIGNMENT, SYSTEM_CALL, THUNK, VDSO_PREFIX, near_jump};
 
 /// The byte order of all supported architectures.
 const ENDIAN: LittleEndian = LittleEndian;
@@ -36,8 +36,16 @@ pub(crate) struct Symbol {
     pub(crate) name: String,
     /// The offset of the function in the image.
     pub(crate) offset: u64,
+    /// The length of its code in bytes.
+    length: u64,
     /// The offset in the image at which the value of the symbol is stored.
     value_at: usize,
+}
+
+/// Bytes that replace those at an offset in the image.
+pub(crate) struct Patch {
+    pub(crate) offset: u64,
+    pub(crate) bytes: Vec<u8>,
 }
 
 /// Why an image cannot be used as a vDSO.
@@ -80,6 +88,7 @@ impl Vdso {
             symbols.push(Symbol {
                 name: name.strip_prefix(VDSO_PREFIX).unwrap_or(&name).to_owned(),
                 offset: symbol.st_value(ENDIAN).wrapping_sub(bias),
+                length: symbol.st_size(ENDIAN),
                 value_at: at + offset_of!(Sym64<LittleEndian>, st_value),
             });
         }
@@ -101,6 +110,24 @@ impl Vdso {
     pub(crate) fn redirect(&self, image: &mut [u8], symbol: &Symbol, distance: u64) {
         let value = distance.wrapping_add(self.bias).to_le_bytes();
         image[symbol.value_at..symbol.value_at + 8].copy_from_slice(&value);
+    }
+
+    /// Returns the patches with which a function jumps to `address`, for a process that has already looked up
+    /// the function.
+    ///
+    /// A function may be a stub of one instruction, which is followed at once by the next function. So it
+    /// gets only a near jump, to a [`THUNK`] that overwrites the ELF notes. These are executable like the
+    /// whole image, and a running program does not read them.
+    pub(crate) fn divert(&self, name: &'static str, address: u64) -> Result<[Patch; 2], InvalidImage> {
+        let function = self.symbols.iter().find(|symbol| symbol.name == name);
+        let function = function.ok_or(InvalidImage::Missing(name))?;
+        let thunk = [THUNK, &address.to_le_bytes()].concat();
+        let notes = segments(&self.image)?.iter().find(|segment| {
+            segment.p_type(ENDIAN) == elf::PT_NOTE && segment.p_filesz(ENDIAN) >= thunk.len() as u64
+        });
+        let thunk_at = notes.ok_or(InvalidImage::Missing("PT_NOTE with room for a jump"))?.p_offset(ENDIAN);
+        let jump = near_jump(function.length, thunk_at as i32 - function.offset as i32);
+        Ok([Patch { offset: thunk_at, bytes: thunk }, Patch { offset: function.offset, bytes: jump }])
     }
 }
 
@@ -171,6 +198,18 @@ mod tests {
             assert!((offset as usize) < vdso.image.len(), "{name}");
         }
         assert!(vdso.syscall_instruction().is_some());
+    }
+
+    #[test]
+    fn diverting_a_function_overwrites_no_other() {
+        let vdso = Vdso::parse(own()).expect("the kernel's own library is well formed");
+        let diverted = vdso.find("clock_gettime").expect("it has the clocks");
+        for Patch { offset, bytes } in vdso.divert("clock_gettime", 0).expect("it has notes") {
+            let end = offset + bytes.len() as u64;
+            for other in vdso.symbols.iter().filter(|symbol| symbol.offset != diverted) {
+                assert!(end <= other.offset || other.offset + other.length <= offset, "{other:?}");
+            }
+        }
     }
 
     #[test]

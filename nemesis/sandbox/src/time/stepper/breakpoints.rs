@@ -29,6 +29,7 @@ use serde::{Deserialize, Serialize};
 
 use super::hash;
 use super::symbols::{BREAKPOINT, Symbols};
+use crate::os::MissingCapability;
 use crate::time::skew::arch::legacy;
 use crate::time::skew::tracee::Tracee;
 
@@ -52,6 +53,22 @@ const RARE_HITS_MAX: u64 = 256;
 const PAGE_BYTES: u64 = 4096;
 /// The length to which names are cut in reports. Generic functions have names of several kilobytes.
 const NAME_CHARS: usize = 160;
+
+/// Whether the stepper can set breakpoints on this processor.
+///
+/// # Errors
+///
+/// It is not x86-64. A port needs another instruction than `int3`, and another way to find the code of a Go
+/// program.
+pub fn check_breakpoints() -> Result<(), MissingCapability> {
+    if cfg!(target_arch = "x86_64") {
+        return Ok(());
+    }
+    Err(MissingCapability::new(
+        &"the harness can set breakpoints only on x86-64",
+        "to pause single threads, use an x86-64 machine",
+    ))
+}
 
 /// What the run asks of the stepper for one node. The numbers are random draws of the plan. The same number
 /// chooses the same function, provided that the node executes the same code.
