@@ -67,7 +67,7 @@ jobs:
           path: results/nightly/history
           key: nights-${{ github.run_id }}-${{ github.run_attempt }}
 
-  # The clocks on an emulated ARM machine. The compiler is the oldest that Cargo.toml allows.
+  # Clock faults and stepped runs on an emulated ARM machine. The compiler is the oldest that Cargo.toml allows.
   arm:
     runs-on: ubuntu-24.04
     container: rust:1.94-bookworm
