@@ -36,7 +36,7 @@ pub const CHECKER: Checker = Checker {
 
 fn check(evidence: &Evidence, _budget: Budget) -> Finding {
     let history = &evidence.history;
-    let summary = Summary::of(evidence);
+    let summary = Summary::from_evidence(evidence);
     let exercised = exercised(evidence, &summary);
     let events =
         Opportunities::new(history.operations().len() + history.incidents().len(), "the history is empty");
@@ -71,7 +71,7 @@ pub(crate) fn without_visible_leader(evidence: &Evidence) -> Option<Finding> {
 fn doubts(evidence: &Evidence, summary: &Summary) -> Vec<Doubt> {
     let expected = &evidence.expectations;
     let history = &evidence.history;
-    let mut doubts = Vec::from_iter(undeclared_replies(evidence));
+    let mut doubts: Vec<_> = undeclared_replies(evidence).into_iter().collect();
     doubts.extend(invalid_responses(history));
     // Users accept a doubt by its reason and its tag, so the tags must not change.
     let mut doubt = |reason, tag: &str, text| doubts.push(Doubt::new(reason, text).about(tag));
@@ -135,7 +135,7 @@ fn with_unchecked_parts(evidence: &Evidence, mut finding: Finding) -> Finding {
     let unread = unread_keys(&evidence.history);
     if let Some((key, reads)) = unread.first_key_value() {
         let keys = count(unread.len(), "key");
-        let nodes = names(&Vec::from_iter(&reads.failed));
+        let nodes = names(&reads.failed.iter().collect::<Vec<_>>());
         let missing = format!("the final reads of {keys} failed on some nodes, such as {key} on {nodes}");
         finding = finding.without("every node has every key", &missing);
     }
@@ -155,7 +155,7 @@ fn with_unchecked_parts(evidence: &Evidence, mut finding: Finding) -> Finding {
     // The tour and random faults do not aim at snapshots, and short runs rarely reach the usual threshold.
     if expected.successor
         && expected.shown.contains(Observable::SnapshotInstalled)
-        && Timeline::of(evidence).counts().get("installed_snapshots", None) == 0
+        && Timeline::from_evidence(evidence).counts().get("installed_snapshots", None) == 0
     {
         let missing = "no node installed a snapshot; lower --snapshot-entries, or run `harness suite raft`";
         finding = finding.without("a node catches up from a snapshot", missing);
@@ -182,7 +182,7 @@ fn unread_replicas(evidence: &Evidence) -> Vec<NodeId> {
         }
         unread.extend(receipt.nodes_of(Source::StateUnread));
     }
-    Vec::from_iter(unread)
+    unread.into_iter().collect()
 }
 
 /// Returns the waits of the scenario that timed out, including the optional ones.
@@ -328,7 +328,7 @@ fn invalid_responses(history: &History) -> Option<Doubt> {
 /// so an error such as `DATA_LOSS` would pass all other checkers.
 fn undeclared_replies(evidence: &Evidence) -> Option<Doubt> {
     let history = &evidence.history;
-    let health = LazyCell::new(|| Health::of(evidence));
+    let health = LazyCell::new(|| Health::from_evidence(evidence));
     let leaders = LazyCell::new(|| leadership_intervals(evidence));
     let mut last_success = BTreeMap::new();
     let short_since = shortage::first(history).map_or(Time::MAX, |(time, _)| time);
@@ -418,7 +418,7 @@ fn unread_keys(history: &History) -> BTreeMap<&str, FinalReads> {
 /// Reports faults that took the leader away, if none of them lasted until a successor had acknowledged a
 /// write.
 fn no_successor(evidence: &Evidence) -> Option<String> {
-    let counts = Timeline::of(evidence).counts();
+    let counts = Timeline::from_evidence(evidence).counts();
     let losses = counts.get("leader_losses", None);
     if losses == 0 || counts.get("successor_writes", None) > 0 {
         return None;

@@ -92,7 +92,7 @@ fn boot_in_sandbox(sandbox: &Sandbox, directory: &Path, seed: u64) -> Result<Dur
     let network = harness::run::network(&plan, sandbox, None)?;
     let cluster = RunningCluster::new(&plan, &run, network)?;
     cluster.specs.ids().into_iter().try_for_each(|node| cluster.nodes.start_first(node))?;
-    first_write(cluster.specs.of(NodeId(1)), began)
+    first_write(cluster.specs.for_node(NodeId(1)), began)
 }
 
 /// Boots the nodes without the sandbox. Each node is a plain process with its own loopback address.

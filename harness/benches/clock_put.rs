@@ -97,7 +97,7 @@ fn puts(
         let admitted = harness::plan::consent::Admitted::plan(plan.clone(), false)?;
         let cluster = harness::run::cluster::RunningCluster::new(&admitted, &run, network)?;
         harness::run::boot::boot(&plan, &cluster, &StopRequest::default()).await?;
-        let node = cluster.specs.of(NodeId(1));
+        let node = cluster.specs.for_node(NodeId(1));
         let mut client = cluster.specs.system().client(node, plan.client_options());
         let mut times = Vec::new();
         for value in 0..WARM_UP + PUTS {

@@ -23,7 +23,7 @@ pub mod capability;
 pub mod cluster;
 pub mod faults;
 pub mod script;
-pub mod target;
+pub mod targets;
 
 /// The random number generator for all choices. The algorithm of this generator is fixed, so a seed always
 /// gives the same choices.

@@ -18,7 +18,7 @@
 //! // An invocation and its completion are one operation.
 //! assert_eq!(history.operations().len(), 1);
 //!
-//! let timeline = Timeline::of(&Evidence::from(history));
+//! let timeline = Timeline::from_evidence(&Evidence::from(history));
 //! assert_eq!(timeline.counts().get("answers", None), 1);
 //! # Ok::<(), evidence::history::json::Malformed>(())
 //! ```

@@ -48,7 +48,7 @@ impl Step {
         }
     }
 
-    fn of(call: &ModelCall<Register>) -> Option<Step> {
+    fn from_call(call: &ModelCall<Register>) -> Option<Step> {
         match (&call.op, &call.ret) {
             (Op::Cas { from, .. }, Some(Reply::NotSwapped { seen })) if *seen == Some(*from) => {
                 Some(Step::Impossible)
@@ -73,7 +73,7 @@ pub struct Returning {
 
 pub fn returning(calls: &[ModelCall<Register>]) -> Vec<Returning> {
     let mut end = calls.iter().map(|call| call.returned.unwrap_or(call.invoked)).max().unwrap_or(0);
-    let steps = calls.iter().filter_map(|call| Some((call, Step::of(call)?)));
+    let steps = calls.iter().filter_map(|call| Some((call, Step::from_call(call)?)));
     steps
         .map(|(call, step)| {
             let returned = call.returned.unwrap_or_else(|| {

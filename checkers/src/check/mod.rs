@@ -129,7 +129,7 @@ pub fn check_history(history: History, budget: Budget) -> Vec<Finding> {
 /// Without a plan, the checkers have no expectations for the run, and can judge only the responses to
 /// clients.
 pub fn check_without_plan(evidence: &Evidence, budget: Budget) -> Vec<Finding> {
-    let checkers = Vec::from_iter(CHECKERS.iter().copied().filter(|checker| !checker.needs_plan));
+    let checkers: Vec<_> = CHECKERS.iter().copied().filter(|checker| !checker.needs_plan).collect();
     let mut findings = check(&checkers, evidence, budget);
     // The history of another program need not record crashes.
     findings.retain(|finding| {
@@ -162,7 +162,7 @@ fn name_workload(finding: &mut Finding, workload: &str) {
 fn sum(mut all: Finding, mut further: Finding) -> Finding {
     // A node that does not serve fails every workload, but that is one violation.
     let stalled = |violation: &Violation| violation.stall.map(|stall| (violation.kind, stall.node));
-    let known = Vec::from_iter(all.violations.iter().filter_map(stalled));
+    let known: Vec<_> = all.violations.iter().filter_map(stalled).collect();
     let is_known = |violation: &mut Violation| stalled(violation).is_some_and(|stall| known.contains(&stall));
     all.total += further.total.saturating_sub(further.violations.extract_if(.., is_known).count());
     all.violations.extend(further.violations);

@@ -29,7 +29,7 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
     let mut delivered = 0;
     let mut repeated = 0;
     for operations in by_key(evidence.history.operations()).values() {
-        let queue = QueueCalls::of(operations);
+        let queue = QueueCalls::from_operations(operations);
         for element in queue.elements.iter().filter(|element| !element.dequeues.is_empty()) {
             delivered += 1;
             repeated += element.dequeues.len().saturating_sub(element.enqueues.len().max(1));
@@ -96,7 +96,7 @@ pub fn unordered_queue(history: &History) -> Finding {
     let mut report = FindingBuilder::new(history);
     let mut dequeued = 0;
     for operations in by_key(history.operations()).values() {
-        let queue = QueueCalls::of(operations);
+        let queue = QueueCalls::from_operations(operations);
         dequeued += queue.elements.iter().map(|element| element.dequeues.len()).sum::<usize>();
         queue.check_sources(Duplicates::Forbidden, &mut report);
     }

@@ -29,7 +29,7 @@ pub fn eventual_set(history: &History) -> Finding {
     let mut additions = 0;
     let mut delays: Vec<(Time, Value)> = Vec::new();
     for operations in by_key(history.operations()).into_values() {
-        let set = Elements::of(history, &operations);
+        let set = Elements::new(history, &operations);
         reads += set.reads.len();
         additions += set.elements.iter().filter(|element| element.attempt.is_some()).count();
         set.check_origins(&mut report);

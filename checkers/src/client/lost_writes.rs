@@ -120,7 +120,7 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
         };
         for write in writes {
             let lacking = last.iter().filter(|(_, shown)| shown.lacks(write));
-            let lacking = Vec::from_iter(lacking.map(|&(read, _)| read));
+            let lacking: Vec<_> = lacking.map(|&(read, _)| read).collect();
             if lacking.iter().any(|read| read.invoked_at - end < settling) {
                 is_unsettled = true;
             } else if lacking.len() == last.len() {
@@ -281,13 +281,13 @@ fn violation(
     for node in lost.iter().filter_map(|(write, _)| write.node) {
         *nodes.entry(node).or_default() += 1;
     }
-    let through = match Vec::from_iter(&nodes)[..] {
+    let through = match nodes.iter().collect::<Vec<_>>()[..] {
         [] => String::new(),
         [(node, _)] => format!(" by {node}"),
         ref several => {
             let shares =
                 several.iter().map(|(node, writes)| format!("{node} ({})", count(**writes, "write")));
-            format!(" by {}", listed(&Vec::from_iter(shares)))
+            format!(" by {}", listed(&shares.into_iter().collect::<Vec<_>>()))
         }
     };
     let seen = match read.reply() {

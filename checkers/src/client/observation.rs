@@ -72,7 +72,7 @@ fn written_keys(operation: &Operation) -> Vec<&str> {
             ops.iter().filter(|op| matches!(op, MicroOp::Append { .. })).map(MicroOp::key).collect()
         }
         op if op.is_read() => Vec::new(),
-        op => Vec::from_iter(op.key()),
+        op => op.key().into_iter().collect::<Vec<_>>(),
     }
 }
 
@@ -83,6 +83,6 @@ fn read_keys(operation: &Operation) -> Vec<&str> {
         Some(Reply::Txn { ops }) => {
             ops.iter().filter(|op| matches!(op, MicroOp::Read { .. })).map(MicroOp::key).collect()
         }
-        Some(_) => Vec::from_iter(operation.op.key()),
+        Some(_) => operation.op.key().into_iter().collect::<Vec<_>>(),
     }
 }

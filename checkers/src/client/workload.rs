@@ -95,13 +95,13 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
         let reason = if has_replies { UnknownReason::CheckerFailed } else { UnknownReason::NotExercised };
         doubts.push(Doubt::new(reason, with_output("has checked nothing", output)));
     }
-    let held = Vec::from_iter(checked.iter().map(|(what, count)| format!("{count} {what}"))).join(", ");
+    let held = checked.iter().map(|(what, count)| format!("{count} {what}")).collect::<Vec<_>>().join(", ");
     let finding = Finding::new(Opportunities::new(total, "it has checked nothing"), violations, held);
     checked.iter().fold(finding, |finding, (what, count)| finding.with_checked(what, *count)).doubting(doubts)
 }
 
 fn violation(history: &History, kind: &str, text: &str, ids: &[usize]) -> Violation {
-    let operations = Vec::from_iter(ids.iter().filter_map(|&id| history.operations().get(id)));
+    let operations: Vec<_> = ids.iter().filter_map(|&id| history.operations().get(id)).collect();
     let mut lines = vec![printable(text, QUOTED_CHARS)];
     for operation in operations.iter().take(LISTED_MAX) {
         let node = operation.node.map(|node| format!(" at {node}")).unwrap_or_default();

@@ -36,7 +36,7 @@ impl Circumstances<'_> {
     pub(super) fn sentences(&self) -> Vec<String> {
         let Some(&node) = self.extent.nodes.first() else { return Vec::new() };
         let error = self.last_error(node);
-        let mut sentences = Vec::from_iter(self.milestones(node));
+        let mut sentences: Vec<_> = self.milestones(node).into_iter().collect();
         // The violation of a crash already quotes its message.
         if self.violation.kind.damage_kind() != DamageKind::Crash
             && let Some((at, text)) = error
@@ -68,9 +68,12 @@ impl Circumstances<'_> {
     pub(super) fn faults(&self) -> Vec<String> {
         let Extent { ref nodes, onset_ns, proven_ns } = *self.extent;
         let near = self.near();
-        let mut faults = Vec::from_iter(
-            self.case.faults.iter().filter(|fault| !fault.is_unexpected_exit() && fault.began <= proven_ns),
-        );
+        let mut faults: Vec<_> = self
+            .case
+            .faults
+            .iter()
+            .filter(|fault| !fault.is_unexpected_exit() && fault.began <= proven_ns)
+            .collect();
         faults.sort_by_key(|fault| {
             let hits = !fault.effect.is_empty() && fault.nodes.iter().any(|node| nodes.contains(node));
             let distance = fault.ended.filter(|ended| *ended < near).unwrap_or(fault.began).abs_diff(near);
@@ -243,7 +246,8 @@ impl Circumstances<'_> {
                 .or_insert_with(Vec::new)
                 .push((evidence.time(place), text));
         }
-        let mut last = Vec::from_iter(kinds.values().filter_map(|all| Some((all.iter().max()?, all.len()))));
+        let mut last: Vec<_> =
+            kinds.values().filter_map(|all| Some((all.iter().max()?, all.len()))).collect();
         last.sort();
         let phrases = last.into_iter().rev().map(|((at, text), times)| match times {
             1 => format!("{text} at {}", seconds(*at)),

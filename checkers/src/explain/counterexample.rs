@@ -63,7 +63,7 @@ pub struct CoreEvent {
 
 impl Counterexample {
     /// Looks up the events of a violation in the evidence.
-    pub fn of(evidence: &Evidence, violation: &Violation) -> Counterexample {
+    pub fn new(evidence: &Evidence, violation: &Violation) -> Counterexample {
         let named: Vec<&EventRef> = violation.events.iter().collect();
         let history = &evidence.history;
         let named_lines = lines_of(history.name(), &named);

@@ -53,8 +53,9 @@ pub struct Moments {
 
 /// Describes the symptoms of each [failure](failures).
 pub fn diagnose(evidence: &Evidence, findings: &[Finding]) -> Vec<Vec<Diagnosis>> {
-    let describe =
-        |failure: Vec<_>| Vec::from_iter(failure.into_iter().map(|symptom| Diagnosis::of(evidence, symptom)));
+    let describe = |failure: Vec<_>| {
+        failure.into_iter().map(|symptom| Diagnosis::new(evidence, symptom)).collect::<Vec<_>>()
+    };
     failures(findings).into_iter().map(describe).collect()
 }
 
@@ -74,7 +75,10 @@ pub fn headline(failure: &[Diagnosis]) -> Vec<&Diagnosis> {
 }
 
 impl Diagnosis {
-    fn of(evidence: &Evidence, ViolationGroup { finding, violation, nodes, .. }: ViolationGroup<'_>) -> Self {
+    fn new(
+        evidence: &Evidence,
+        ViolationGroup { finding, violation, nodes, .. }: ViolationGroup<'_>,
+    ) -> Self {
         let case = ViolationCase::new(evidence, violation);
         let extent = violation.extent.clone().unwrap_or_else(|| case.extent(violation));
         let surroundings = Circumstances { case: &case, violation, extent: &extent };
@@ -192,7 +196,7 @@ pub(crate) fn refine_kinds(evidence: &Evidence, findings: &mut [Finding]) {
 /// Returns the time of the last event of a violation.
 pub fn completed_at(evidence: &Evidence, violation: &Violation) -> Option<Time> {
     let history = &evidence.history;
-    let named = Vec::from_iter(&violation.events);
+    let named: Vec<_> = violation.events.iter().collect();
     let lines = lines_of(history.name(), &named);
     let of_history = history.recorded().filter(|(index, _)| lines.contains(&history.line(*index)));
     let of_traces = evidence.traces.iter().flat_map(|trace| trace.named(&named));

@@ -47,7 +47,7 @@ pub fn to_json(findings: &[Finding], evidence: &Evidence) -> String {
         let Finding { checker, summary, doubts, exceptions, violations, checked, .. } = finding;
         let written = |violation| WrittenViolation {
             violation,
-            counterexample: Counterexample::of(evidence, violation),
+            counterexample: Counterexample::new(evidence, violation),
         };
         let violations = violations.iter().map(written).collect();
         entries.push(WrittenFinding {

@@ -77,8 +77,8 @@ pub fn explain(
         }
     };
     let shown = failures.iter().flatten().nth(shown);
-    let happened =
-        Vec::from_iter(narrative::all(evidence, wordings, &failures, shown).iter().map(ToString::to_string));
+    let happened: Vec<_> =
+        narrative::all(evidence, wordings, &failures, shown).iter().map(ToString::to_string).collect();
     let recorded = recorded::headings(evidence, &failures);
     let Some(diagnosis) = shown else {
         section("Recorded violation", recorded);
@@ -138,7 +138,7 @@ fn result_without_failure(findings: &[Finding]) -> Vec<String> {
 /// The patterns that derived a violation's events from log lines. One that matches too much looks like a bug
 /// of the system.
 fn patterns(evidence: &Evidence, violation: &Violation) -> Vec<String> {
-    let events = Vec::from_iter(&violation.events);
+    let events: Vec<_> = violation.events.iter().collect();
     let mut patterns = BTreeSet::new();
     for trace in &evidence.traces {
         for (place, _) in trace.named(&events) {
@@ -147,7 +147,7 @@ fn patterns(evidence: &Evidence, violation: &Violation) -> Vec<String> {
             }
         }
     }
-    Vec::from_iter(patterns)
+    patterns.into_iter().collect()
 }
 
 /// A violation, with the faults and the leaders of its run.
@@ -211,7 +211,7 @@ fn folded(lines: Vec<TimelineLine>) -> Vec<TimelineLine> {
 
 impl<'a> ViolationCase<'a> {
     pub(crate) fn new(evidence: &'a Evidence, violation: &Violation) -> Self {
-        let core = Counterexample::of(evidence, violation);
+        let core = Counterexample::new(evidence, violation);
         let mut times = core.times();
         let incidents = evidence.history.incidents().iter().filter_map(|(index, event)| {
             let (Event::UnexpectedExit { time, node, .. }
@@ -315,7 +315,7 @@ impl<'a> ViolationCase<'a> {
         let watches = self.core.operations.iter().filter(|operation| operation.op.kind() == OpKind::Watch);
         let last_watch = watches.max_by_key(|watch| watch.completed_ns);
         let reader = self.last_read().or(last_watch).and_then(|read| read.node);
-        Vec::from_iter(of_traces.chain(reader).collect::<BTreeSet<_>>())
+        of_traces.chain(reader).collect::<BTreeSet<_>>().into_iter().collect()
     }
 
     /// Returns the nodes on which a fault can have caused the violation. The nodes that acknowledged the
@@ -368,8 +368,8 @@ impl<'a> ViolationCase<'a> {
 
     /// Returns the leaders between two times, by term.
     fn leaders_between(&self, from: Time, until: Time) -> Vec<&LeadershipInterval> {
-        let mut leaders =
-            Vec::from_iter(self.leaders.iter().filter(|interval| interval.touches(from, until)));
+        let mut leaders: Vec<_> =
+            self.leaders.iter().filter(|interval| interval.touches(from, until)).collect();
         leaders.sort_by_key(|interval| interval.term);
         leaders
     }
@@ -485,7 +485,7 @@ impl<'a> ViolationCase<'a> {
             .evidence
             .events()
             .filter(|&(place, event)| *event == vote && self.evidence.time(place) <= leader.from);
-        let voters = BTreeSet::from_iter(votes.map(|(place, _)| place.node()));
+        let voters: BTreeSet<_> = votes.map(|(place, _)| place.node()).collect();
         let nodes = self.evidence.expectations.nodes.len();
         if nodes > 0 && 2 * voters.len() > nodes { voters.into_iter().collect() } else { Vec::new() }
     }

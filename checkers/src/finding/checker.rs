@@ -111,7 +111,7 @@ impl Checker {
             Event::Complete { time: 1, process, node: None, completion: Completion::Ok(Reply::Write) },
         ];
         let history = History::new(Header::default(), write).expect("this history is well-formed");
-        (self.applies)(&Evidence::of_run(history, Vec::new(), expected.clone()))
+        (self.applies)(&Evidence::from_run(history, Vec::new(), expected.clone()))
     }
 
     /// Checks whether the property holds for a run.

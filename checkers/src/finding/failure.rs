@@ -82,13 +82,13 @@ fn next_lead(symptoms: &[ViolationGroup<'_>]) -> usize {
 fn symptoms(findings: &[Finding]) -> Vec<ViolationGroup<'_>> {
     let mut symptoms = Vec::new();
     for finding in findings {
-        let mut rest =
-            Vec::from_iter(finding.violations.iter().filter(|violation| violation.kind.is_symptom()));
+        let mut rest: Vec<_> =
+            finding.violations.iter().filter(|violation| violation.kind.is_symptom()).collect();
         rest.sort_by_key(|violation| violation.kind);
         while let Some(&first) = rest.first() {
-            let mut same = Vec::from_iter(
-                rest.extract_if(.., |other| other.kind == first.kind && other.identity == first.identity),
-            );
+            let mut same: Vec<_> = rest
+                .extract_if(.., |other| other.kind == first.kind && other.identity == first.identity)
+                .collect();
             same.sort_by_key(|violation| violation.proven());
             let mut symptom = ViolationGroup { finding, violation: same[0], nodes: Vec::new(), until: 0 };
             for extent in same.iter().flat_map(|violation| &violation.extent) {

@@ -51,7 +51,7 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
     // Only the main workload has enough clients to show how long an outage lasted. A dropped request counts
     // in any.
     let main = &evidence.by_workload()[0];
-    let mut service = Service::of(main);
+    let mut service = Service::from_evidence(main);
     let periods = limit.map_or(0, |limit| service.judge_majority(limit));
     // The planned limit is a sum: the time for a failover, and allowances such as a long timeout of the
     // clients.
@@ -66,7 +66,7 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
     // `extended`: outages that were in time only because their period got a longer limit, for example for the
     // boot of a restarted node.
     let mut outages = Vec::new();
-    let mut exceptions = Vec::from_iter(extended.into_iter().map(|exception| (exception, 1)));
+    let mut exceptions: Vec<_> = extended.into_iter().map(|exception| (exception, 1)).collect();
     for (cause, lengths) in ignored {
         let Some(exception) = cause.counted_as() else { continue };
         let longest = seconds(lengths.iter().copied().max().unwrap_or(0));

@@ -31,7 +31,7 @@ pub const CHECKER: Checker = Checker {
 
 /// Returns the counters of a run by name, without those that its evidence cannot show.
 pub fn counters(evidence: &Evidence) -> BTreeMap<String, u64> {
-    let mut counted = Timeline::of(evidence).totals(evidence);
+    let mut counted = Timeline::from_evidence(evidence).totals(evidence);
     // The timeline cannot count lost writes: that needs a comparison of the acknowledged writes with the
     // final reads.
     let main = &evidence.by_workload()[0];
@@ -136,7 +136,7 @@ fn exceeding_events(evidence: &Evidence, bound: &Bound) -> Vec<EventRef> {
     let (true, Some(counter)) = (bound.is_upper, Counter::find(&bound.counter)) else { return Vec::new() };
     let time = Timeline::first_above(evidence, counter, bound.value);
     let event = evidence.events().find(|(place, _)| Some(evidence.time(*place)) == time);
-    Vec::from_iter(event.map(|(place, _)| place.locate()))
+    event.map(|(place, _)| place.locate()).into_iter().collect()
 }
 
 /// Returns whether the whole scenario took place: every planned fault was injected, every injection took

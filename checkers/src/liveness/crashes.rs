@@ -42,7 +42,7 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
     let incidents = evidence.history.incidents();
     let faults = LazyCell::new(|| disturbances(evidence));
     let mut crashes = Vec::new();
-    let mut doubts = Vec::from_iter(shortage::first(&evidence.history).map(|(_, doubt)| doubt));
+    let mut doubts: Vec<_> = shortage::first(&evidence.history).map(|(_, doubt)| doubt).into_iter().collect();
     let mut exits = Vec::new();
     let mut excused = 0;
     let mut retries = BTreeMap::<NodeId, usize>::new();

@@ -276,7 +276,7 @@ impl Outage<'_> {
                 nodes.extend(fault.effect.skewed);
             }
         }
-        Vec::from_iter(nodes)
+        nodes.into_iter().collect()
     }
 
     /// Describes what prevented the connected majority from serving clients, as far as the traces show the

@@ -183,7 +183,7 @@ impl Recovery<'_> {
         let first_fault = disturbances(self.evidence).first().map_or(healed_at, |fault| fault.began);
         let leaders = leadership_intervals(self.evidence);
         let follower_answered = |operations: &[&Operation], period: Range<Time>| {
-            let mut led = Vec::from_iter(&leaders);
+            let mut led: Vec<_> = leaders.iter().collect();
             led.retain(|interval| interval.touches(period.start, period.end));
             let nodes = answering(operations, period);
             // Without logs, one of two nodes must be the follower.
@@ -261,7 +261,7 @@ impl Recovery<'_> {
                 .operations()
                 .iter()
                 .filter(|read| read.invoked_at >= began && read.first_node == Some(node));
-            let failed = Vec::from_iter(reads.rev().take_while(|read| read.reason().is_some()));
+            let failed: Vec<_> = reads.rev().take_while(|read| read.reason().is_some()).collect();
             let (Some(last), Some(first)) = (failed.first(), failed.last()) else { continue };
             let (Some(until), Some(reason)) = (last.completed_at, last.reason()) else { continue };
             let from = first.invoked_at;
@@ -324,12 +324,12 @@ impl Recovery<'_> {
         let extended = self.served.values().filter(|&&at| self.deadline.is_extended_for(at)).count();
         // A node that served and then exited has not recovered for good. The checker `crashes` judges the
         // exit; here, the node is only reported as not checked.
-        let mut exited = Vec::from_iter(self.served.keys().copied());
+        let mut exited: Vec<_> = self.served.keys().copied().collect();
         exited.retain(|&node| stayed_down(history, node, healed_at));
         self.served.retain(|node, _| !exited.contains(node));
         // A node whose clients were served elsewhere, or only from its own copy, may never have rejoined.
         let rejoined = super::rejoined::nodes(self.evidence, healed_at);
-        let mut unproven = Vec::from_iter(self.served.keys().copied());
+        let mut unproven: Vec<_> = self.served.keys().copied().collect();
         unproven
             .retain(|&node| !rejoined.contains(&node) && !has_acknowledged_write(history, node, healed_at));
         self.served.retain(|node, _| !unproven.contains(node));
@@ -424,7 +424,7 @@ fn stayed_down(history: &History, node: NodeId, healed_at: Time) -> bool {
 /// then the cluster was healthy, so those failures show its normal behaviour.
 fn only_writer(evidence: &Evidence, healed_at: Time) -> Option<NodeId> {
     let first_fault = disturbances(evidence).first().map_or(healed_at, |fault| fault.began);
-    let leaders = BTreeSet::from_iter(leadership_intervals(evidence).iter().map(|interval| interval.node));
+    let leaders: BTreeSet<_> = leadership_intervals(evidence).iter().map(|interval| interval.node).collect();
     let mut asked = BTreeSet::new();
     let mut writers = BTreeSet::new();
     for operation in evidence.history.operations() {

@@ -50,7 +50,7 @@ pub(crate) struct Service<'a> {
 }
 
 impl<'a> Service<'a> {
-    pub(crate) fn of(evidence: &'a Evidence) -> Self {
+    pub(crate) fn from_evidence(evidence: &'a Evidence) -> Self {
         let times = match &evidence.expectations.majority_service {
             MajorityService::Required(times) => ClientTimes {
                 answer: times.answer_ms.saturating_mul(MILLISECOND),
@@ -62,7 +62,7 @@ impl<'a> Service<'a> {
         let late = operations.filter(|operation| !times.is_served(operation)).collect();
         Self {
             evidence,
-            health: Health::of(evidence),
+            health: Health::from_evidence(evidence),
             faults: disturbances(evidence),
             leaders: leadership_intervals(evidence),
             times,
@@ -162,7 +162,7 @@ impl<'a> Service<'a> {
         let first = highest_term(&heard, period.from.max(gap.from));
         let reached = highest_term(majority, gap.until);
 
-        let won = BTreeSet::from_iter(self.leaders.iter().map(|leader| leader.term));
+        let won: BTreeSet<_> = self.leaders.iter().map(|leader| leader.term).collect();
         let ending_leader = self.leaders.iter().find(|leader| {
             leader.term >= reached && leader.until >= gap.until && majority.contains(&leader.node)
         });

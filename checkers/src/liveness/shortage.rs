@@ -44,7 +44,7 @@ pub(crate) fn discount_delays(evidence: &Evidence, findings: &mut [Finding]) {
     let Some((began, doubt)) = first(&evidence.history) else { return };
     let recovery_limit = evidence.expectations.recovery_limit_ms.saturating_mul(MILLISECOND);
     // A stall under a fault may have been no violation yet.
-    let health = Health::of(evidence);
+    let health = Health::from_evidence(evidence);
     let faults = health.in_force(Window { from: 0, until: began });
     let last_fault = faults.map(|fault| fault.window.until).max().unwrap_or(0);
     let is_explained = |violation: &mut Violation| {
@@ -55,7 +55,7 @@ pub(crate) fn discount_delays(evidence: &Evidence, findings: &mut [Finding]) {
         violation.kind.is_delay() && !was_proven && !was_overdue
     };
     for finding in findings {
-        let explained = Vec::from_iter(finding.violations.extract_if(.., is_explained));
+        let explained: Vec<_> = finding.violations.extract_if(.., is_explained).collect();
         if let Some(violation) = explained.first() {
             let text = format!("{}, but {}", violation.title, doubt.text);
             finding.total = finding.violations.len();

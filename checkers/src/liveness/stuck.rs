@@ -25,7 +25,7 @@ pub(super) fn nodes(evidence: &Evidence, limit: Time, all_write: bool) -> Vec<Vi
     {
         return Vec::new();
     }
-    let service = Service::of(evidence);
+    let service = Service::from_evidence(evidence);
     let mut violations = Vec::new();
     for node in evidence.expectations.topology().servers() {
         let mut gaps = Vec::new();
@@ -62,9 +62,9 @@ pub(super) fn nodes(evidence: &Evidence, limit: Time, all_write: bool) -> Vec<Vi
 fn without_faults(evidence: &Evidence) -> Vec<Window> {
     let history = &evidence.history;
     let end = history.stage_start(RunStage::FinalReads).unwrap_or(history.last_time());
-    let health = Health::of(evidence);
-    let mut faults =
-        Vec::from_iter(health.in_force(Window { from: 0, until: end }).map(|fault| fault.window));
+    let health = Health::from_evidence(evidence);
+    let mut faults: Vec<_> =
+        health.in_force(Window { from: 0, until: end }).map(|fault| fault.window).collect();
     faults.sort_by_key(|fault| fault.from);
     let mut windows = Vec::new();
     let mut healed = faults.first().map_or(end, |first| first.until);

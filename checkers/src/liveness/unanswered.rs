@@ -63,7 +63,7 @@ pub(super) fn requests(evidence: &Evidence) -> Option<Violation> {
     let leaders = leadership_intervals(evidence);
     // If no log shows a leader, elections cannot be seen, and any of them could explain a lost request.
     leaders.first()?;
-    let health = Health::of(evidence);
+    let health = Health::from_evidence(evidence);
     let operations = history.operations();
     let mut overtaken = Vec::new();
     for (position, operation) in operations.iter().enumerate() {

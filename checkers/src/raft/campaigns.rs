@@ -24,7 +24,7 @@ pub(super) struct Campaigns {
 }
 
 impl Campaigns {
-    pub(super) fn of(run: &Conditions<'_>) -> Self {
+    pub(super) fn from_run(run: &Conditions<'_>) -> Self {
         let mut transfers = BTreeSet::new();
         let mut requests = Vec::new();
         for event in run.events().all() {

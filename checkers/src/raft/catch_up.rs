@@ -49,7 +49,7 @@ pub(super) fn judge<'a>(evidence: &'a Evidence, violations: &mut Violations<'a>)
         return 0;
     }
     let limit = limit(evidence);
-    let mut periods = Health::of(evidence).periods(limit);
+    let mut periods = Health::from_evidence(evidence).periods(limit);
     periods.retain(|period| period.settled && began <= period.from && period.until <= healed);
     if periods.is_empty() {
         return 0;

@@ -60,7 +60,7 @@ impl<'a> Conditions<'a> {
             election,
             slack,
             events: OnceCell::new(),
-            health: Health::of(evidence),
+            health: Health::from_evidence(evidence),
         })
     }
 

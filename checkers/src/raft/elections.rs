@@ -196,7 +196,7 @@ fn invented_votes(evidence: &Evidence, violations: &mut Violations<'_>) {
         TraceEvent::Vote { term, candidate } => Some((place.node(), term, candidate)),
         _ => None,
     });
-    let votes = BTreeSet::from_iter(votes);
+    let votes: BTreeSet<_> = votes.into_iter().collect();
     let shows_own_votes = evidence.events().any(|(_, event)| matches!(event, TraceEvent::VoteShown { .. }));
     for (place, event) in evidence.events().filter(|(place, _)| evidence.time(*place) > booted_at(evidence)) {
         match *event {
@@ -283,15 +283,23 @@ fn received_majorities(evidence: &Evidence, violations: &mut Violations<'_>) -> 
         }
         let results = possible.iter().map(|voters| {
             let named = if possible.len() > 1 {
-                format!(" ({})", names(&Vec::from_iter(voters.iter().copied())))
+                format!(" ({})", names(&voters.iter().copied().collect::<Vec<_>>()))
             } else {
                 String::new()
             };
             format!("{} of {}{named}", count(counted(voters), "vote"), voters.len())
         });
-        let what = format!("became leader of term {term} with {}", Vec::from_iter(results).join(", or "));
+        let what = format!(
+            "became leader of term {term} with {}",
+            results.into_iter().collect::<Vec<_>>().join(", or ")
+        );
         let proof = votes.iter().map(|(voter, (_, place))| (*place, format!("received the vote of {voter}")));
-        violations.add(ViolationKind::LeaderWithoutAMajority, won, &what, &Vec::from_iter(proof));
+        violations.add(
+            ViolationKind::LeaderWithoutAMajority,
+            won,
+            &what,
+            &proof.into_iter().collect::<Vec<_>>(),
+        );
     }
     (leaders, unjudged)
 }

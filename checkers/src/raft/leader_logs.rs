@@ -52,7 +52,7 @@ struct Branch<'a> {
 }
 
 impl<'a> LeaderLogs<'a> {
-    pub(super) fn of(evidence: &'a Evidence) -> Self {
+    pub(super) fn from_evidence(evidence: &'a Evidence) -> Self {
         let mut leader_logs = Self::read(evidence).unwrap_or_default();
         // A parent has a lower term, so its branch is complete before it is needed.
         for (term, mut branch) in std::mem::take(&mut leader_logs.branches) {

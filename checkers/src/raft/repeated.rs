@@ -38,7 +38,7 @@ impl<K> RepeatedViolations<'_, K> {
     /// counts them as `excuse`.
     pub(super) fn report(self, kind: ViolationKind, excuse: Exception, violations: &mut Violations<'_>) {
         let threshold = self.threshold();
-        let mut wrong = Vec::from_iter(self.wrong.into_values());
+        let mut wrong: Vec<_> = self.wrong.into_values().collect();
         wrong.sort_by_key(|(place, _)| place.at_ns());
         if wrong.len() >= threshold {
             let shown = wrong.len().min(REPETITIONS);

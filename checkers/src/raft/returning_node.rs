@@ -54,7 +54,7 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
     let mut has_deposal = false;
     let faults = disturbances(evidence);
     for fault in &faults {
-        let Some(absence) = Absence::of(run, fault, &faults) else { continue };
+        let Some(absence) = Absence::new(run, fault, &faults) else { continue };
         absence.judge_terms(&mut violations);
         let Some(leader) = absence.leader_at_return() else { continue };
         match absence.deposal(leader) {
@@ -90,7 +90,7 @@ struct Absence<'a> {
 
 impl<'a> Absence<'a> {
     /// Returns `None` if the fault is no such partition, or if another one could explain an election.
-    fn of(run: &'a Conditions<'a>, fault: &'a Disturbance, all: &[Disturbance]) -> Option<Self> {
+    fn new(run: &'a Conditions<'a>, fault: &'a Disturbance, all: &[Disturbance]) -> Option<Self> {
         let period = fault.certain_period()?;
         let nodes = &fault.nodes[..];
         let events = run.events();
@@ -162,7 +162,8 @@ impl<'a> Absence<'a> {
     /// term. A leader that hands over its role is not deposed.
     fn deposal(&self, leader: &Tenure<'a>) -> Option<NodeEvent<'a>> {
         let term = leader.elected.term;
-        let mut ends = Vec::from_iter(leader.ended.filter(|event| event.kind != ElectionEvent::Exit));
+        let mut ends: Vec<_> =
+            leader.ended.filter(|event| event.kind != ElectionEvent::Exit).into_iter().collect();
         for event in self.run.events().all() {
             if event.term == term
                 && matches!(event.kind, ElectionEvent::TransferSent { .. })

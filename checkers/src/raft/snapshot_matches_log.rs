@@ -139,7 +139,7 @@ impl<'a> SnapshotCheck<'a> {
 
     fn members(&mut self, place: Place<'a>, index: LogIndex, term: Term, members: &Members) {
         let found = KnownMembers { index, voters: &members.voters, learners: &members.learners, place };
-        let leader_logs = self.leader_logs.get_or_init(|| LeaderLogs::of(self.evidence));
+        let leader_logs = self.leader_logs.get_or_init(|| LeaderLogs::from_evidence(self.evidence));
         let Some(latest) = leader_logs.contradiction((index, term), &found) else { return };
         let what = format!("stored a snapshot up to index {index} with {found} instead of {latest}");
         let proof = [(latest.place, format!("used {}, which applies at index {index}", latest.source()))];

@@ -58,7 +58,7 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
     }
     let mut campaigns = 0;
     let mut doubts = Vec::new();
-    let unrequested = Campaigns::of(run);
+    let unrequested = Campaigns::from_run(run);
     for event in run.events().all() {
         if let ElectionEvent::Term { previous, reason: Reason::Campaign } = event.kind {
             if !run.is_exact() && (!unrequested.contains(event) || unrequested.exception(event).is_some()) {
@@ -172,7 +172,7 @@ fn repeated_challenges(run: &Conditions<'_>) -> Finding {
         );
     }
     let events = run.events();
-    let campaigns = Campaigns::of(run);
+    let campaigns = Campaigns::from_run(run);
     let mut violations = Violations::new(evidence);
     let mut deposed = RepeatedViolations::default();
     let mut challenges = 0;

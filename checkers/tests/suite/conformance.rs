@@ -59,7 +59,7 @@ fn the_checkers_depend_on_no_crate_of_the_harness() {
     let mut members = BTreeMap::new();
     for package in lock.split("[[package]]").skip(1).filter(|package| !package.contains("\nsource = ")) {
         let mut quoted = package.split('"').skip(1).step_by(2);
-        members.insert(quoted.next().expect("a name"), Vec::from_iter(quoted));
+        members.insert(quoted.next().expect("a name"), quoted.collect::<Vec<_>>());
     }
     for (name, allowed) in [
         ("history-evidence", &[][..]),

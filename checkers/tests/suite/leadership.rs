@@ -47,7 +47,7 @@ fn read(run: &Path) -> Evidence {
         let name = format!("nodes/{node}/trace.jsonl");
         Trace::parse(&text(&name), &name, node).expect("a trace").0
     };
-    let nodes = Vec::from_iter((1..=3).map(NodeId));
+    let nodes: Vec<_> = (1..=3).map(NodeId).collect();
     let traces = nodes.iter().copied().map(trace).collect();
-    Evidence::of_run(history, traces, Expectations { nodes, ..Expectations::default() })
+    Evidence::from_run(history, traces, Expectations { nodes, ..Expectations::default() })
 }

@@ -90,11 +90,11 @@ fn checkers_without_the_necessary_events_are_left_out() {
             && finding::not_checked(&findings).iter().any(|item| item.checker == checker)
     };
     for checker in ["log-matching", "durable-votes"] {
-        assert!(lacks(Observables::of_raft_log(), checker) && lacks(only_leaders(), checker), "{checker}");
+        assert!(lacks(Observables::from_raft_log(), checker) && lacks(only_leaders(), checker), "{checker}");
     }
     for checker in ["election-safety", "monotone"] {
         assert!(
-            !lacks(Observables::of_raft_log(), checker) && lacks(Observables::NONE, checker),
+            !lacks(Observables::from_raft_log(), checker) && lacks(Observables::NONE, checker),
             "{checker}"
         );
     }
@@ -103,7 +103,7 @@ fn checkers_without_the_necessary_events_are_left_out() {
 #[test]
 fn counters_with_candidates_are_left_out_if_traces_contain_only_leaders() {
     let seen = |shown| checkers::counters(&evidence(shown, &[(Role::Leader, 2)]));
-    let mut with_refusals = Observables::of_raft_log();
+    let mut with_refusals = Observables::from_raft_log();
     with_refusals.0.insert(Observable::PreVoteRefused);
     let of_leaders = seen(only_leaders());
     let of_roles = seen(with_refusals);
@@ -124,7 +124,7 @@ fn counters_with_candidates_are_left_out_if_traces_contain_only_leaders() {
 fn the_mode_of_a_disk_fault_is_reported_as_the_cause() {
     let cause = |lost_by_strict_mode: &[NodeId]| {
         let mut evidence = evidence(
-            Observables::of_raft_log(),
+            Observables::from_raft_log(),
             &[(Role::Leader, 2), (Role::Follower, 2), (Role::Leader, 2)],
         );
         let nodes = vec![NODE];
@@ -155,7 +155,7 @@ fn roles_and_terms_of_a_log_are_judged() {
     let judged: &[&Checker] =
         &[&raft::election_safety::CHECKER, &raft::monotone::CHECKER, &raft::log_matching::CHECKER];
     let verdicts = |roles: &[(Role, u64)]| {
-        let findings = check(judged, &evidence(Observables::of_raft_log(), roles), Budget::default());
+        let findings = check(judged, &evidence(Observables::from_raft_log(), roles), Budget::default());
         findings.into_iter().map(|finding| (finding.checker.clone(), finding.verdict())).collect::<Vec<_>>()
     };
     let of =

@@ -103,7 +103,7 @@ fn a_stale_read_is_drawn_with_its_leaders_and_its_fault() {
         assert!(picture.contains(label), "no `{label}` in\n{picture}");
     }
     assert!(!picture.contains("<script"));
-    let red = Vec::from_iter(picture.lines().filter(|line| line.contains(r#"class="violation""#)));
+    let red: Vec<_> = picture.lines().filter(|line| line.contains(r#"class="violation""#)).collect();
     assert!(matches!(red[..], [read, _legend] if read.contains("read → 1  @n1")), "{red:?}");
     // The read of process 3 is not part of the core, so the picture shows this read without a label.
     assert!(picture.contains("<title>read → 2  @n2</title>"));

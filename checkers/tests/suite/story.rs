@@ -155,7 +155,7 @@ impl Story {
             .collect();
         let checker_output =
             checker_output.map(|output| CheckerOutput { operations: history.operations().len(), ..output });
-        let evidence = Evidence { checker_output, ..Evidence::of_run(history, traces, expectations) };
+        let evidence = Evidence { checker_output, ..Evidence::from_run(history, traces, expectations) };
         Story { name: name.to_owned(), subject, evidence, budget }
     }
 }
@@ -327,9 +327,9 @@ impl<'a> StoryLine<'a> {
 
     fn observables(&mut self) -> Observables {
         let mut shown = if self.accept("trace") {
-            Observables::of_trace()
+            Observables::from_trace()
         } else if self.accept("raft-log") {
-            Observables::of_raft_log()
+            Observables::from_raft_log()
         } else {
             Observables::NONE
         };
@@ -354,7 +354,7 @@ impl<'a> StoryLine<'a> {
                     receipt.evidence.push(source.saw("the story says so").on(self.node()));
                 }
                 while self.accept("damages") {
-                    receipt.evidence.push(Source::DiskLoss.saw("emptied").on(self.node()).of(self.next()));
+                    receipt.evidence.push(Source::DiskLoss.saw("emptied").on(self.node()).about(self.next()));
                 }
                 let began = if self.accept("since") { self.time() } else { time };
                 let delay_ms = self.accept("delay").then(|| self.number());
@@ -696,7 +696,7 @@ impl<'a> StoryLine<'a> {
 
 /// Returns the effect that the name of a fault stands for in a story.
 fn effect_of(fault: &str, nodes: &[NodeId]) -> FaultEffect {
-    let nodes = BTreeSet::from_iter(nodes.iter().copied());
+    let nodes: BTreeSet<_> = nodes.iter().copied().collect();
     let none = FaultEffect::default();
     match fault.split('-').next().unwrap_or(fault) {
         _ if fault == "partition-clients" => FaultEffect { unreachable: nodes, ..none },

@@ -36,4 +36,4 @@ pub use node::{NodeSpec, parameters, program};
 pub use protocol::etcd::{Posted, simulated_client};
 
 pub use protocol::{BoxFuture, Client, ClientOptions, Guard, Lease, Padding, RequestError};
-pub use system::{System, all, find, find_version, of};
+pub use system::{System, all, find, find_version, resolve};

@@ -55,7 +55,7 @@ pub fn find<'a, T: ?Sized>(
 /// Returns the error for an unknown name. `shown_by` is the command that lists all names.
 pub fn unknown<'a>(kind: &str, wanted: &str, names: impl Iterator<Item = &'a str>, shown_by: &str) -> Error {
     let error = Error::usage(format!("there is no {kind} `{wanted}`"));
-    match nearest(wanted, &Vec::from_iter(names)) {
+    match nearest(wanted, &names.into_iter().collect::<Vec<_>>()) {
         Some(name) => error.help(format!("did you mean `{name}`? `{shown_by}` shows all")),
         None => error.help(format!("`{shown_by}` shows all")),
     }

@@ -173,7 +173,7 @@ impl Row {
 
 /// Returns the text of a suite that searches for these bugs on real processes. It may miss the `survivors`.
 pub fn suite(bugs: &[&'static Bug], search: Search, survivors: &[String]) -> String {
-    let mut entries = Vec::from_iter(bugs.iter().map(|&bug| Row { bug, search }.suite_entry(survivors)));
+    let mut entries: Vec<_> = bugs.iter().map(|&bug| Row { bug, search }.suite_entry(survivors)).collect();
     let mut defaults = json!({});
     if search == Search::BlackBox {
         defaults["budget"] = json!("3m");

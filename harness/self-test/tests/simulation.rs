@@ -219,7 +219,7 @@ fn the_search_causes_no_alarm_and_covers_every_phase_and_aim() {
         assert_eq!(run.judge().into_iter().find(is_alarm), None, "seed {seed}");
         let mut reached = checkers::counters(&run.evidence);
         let Plan { search, schedule, .. } = &simulation.plan;
-        for (name, visits) in Coverage::of_run(search, schedule, &run.evidence, 0.0).combinations {
+        for (name, visits) in Coverage::from_run(search, schedule, &run.evidence, 0.0).combinations {
             *reached.entry(name.split('+').next().expect("a name").to_owned()).or_default() += visits.covered;
         }
         reached
@@ -237,9 +237,9 @@ fn check_story(evidence: &Evidence, findings: &[Finding]) {
     let failures = checkers::diagnose(evidence, findings);
     let shown = failures.iter().flatten().next();
     let all = narrative::all(evidence, nemesis::faults::wording, &failures, shown);
-    let text = Vec::from_iter(all.iter().map(ToString::to_string)).join("\n");
+    let text = all.iter().map(ToString::to_string).collect::<Vec<_>>().join("\n");
     // Between two notes about omitted lines, a story has no hole.
-    let whole = Vec::from_iter(all.iter().map(StoryLine::from));
+    let whole: Vec<_> = all.iter().map(StoryLine::from).collect();
     for piece in narrative::story(evidence, nemesis::faults::wording, &failures, shown)
         .split(|line| matches!(line, StoryLine::Note(_)))
     {

@@ -70,7 +70,7 @@ impl Check<'_> {
         let options =
             CheckOptions { model: self.model, level: self.level, initial: self.initial.clone(), budget };
         let mut record = match growing {
-            Some(history) => Record::of_history(history, &options)?,
+            Some(history) => Record::from_history(history, &options)?,
             None => Record::open(self.path, &options)?,
         };
         if !record.is_imported() {

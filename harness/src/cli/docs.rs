@@ -46,10 +46,12 @@ fn commands(page: &str) -> Vec<Vec<&str>> {
         let arguments = ["harness ", "cargo run -- "].iter().find_map(|start| command.strip_prefix(start))?;
         // Every second part is in quotes, and is one word.
         let parts = arguments.split('\'').enumerate();
-        let words = Vec::from_iter(parts.flat_map(|(position, part)| match position % 2 {
-            0 => part.split_whitespace().collect(),
-            _ => vec![part],
-        }));
+        let words: Vec<_> = parts
+            .flat_map(|(position, part)| match position % 2 {
+                0 => part.split_whitespace().collect(),
+                _ => vec![part],
+            })
+            .collect();
         let is_placeholder = |word: &&str| {
             word.contains('…') || word.chars().all(|c| c.is_ascii_uppercase() || "_@|".contains(c))
         };
@@ -77,7 +79,7 @@ fn check(words: &[&str]) -> Result<()> {
         Command::Suite(_) if words.get(1).is_some_and(|file| is_ours(file)) => {
             let mut suite = Suite::find(&in_repository(words[1]))?;
             let entries = words[2..].iter().take_while(|word| !word.starts_with("--"));
-            return suite.select(&Vec::from_iter(entries.map(ToString::to_string)));
+            return suite.select(&entries.map(ToString::to_string).collect::<Vec<_>>());
         }
         Command::Suite(_) if words.iter().any(|word| word.ends_with(".toml")) => return Ok(()),
         Command::Suite(args) => args.suite()?,

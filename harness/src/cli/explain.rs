@@ -50,7 +50,7 @@ pub(super) fn run(args: &ExplainArgs) -> Result<ExitCode> {
         format!("{}\n", one_line(&super::short_path(&record.path)))
     };
     let Record { evidence, plan, run, .. } = record;
-    let settings = Vec::from_iter(plan.iter().flat_map(Plan::notable_settings));
+    let settings: Vec<_> = plan.iter().flat_map(Plan::notable_settings).collect();
     if !settings.is_empty() {
         opened += &format!("with {}\n", one_line(&settings.join(", ")));
     }
@@ -91,9 +91,9 @@ fn both_sides(comparison: &Comparison) -> String {
     for side in &comparison.sides {
         text += &format!("\nWhat happened with {} (seed {})\n", one_line(&side.label), side.seed);
         // The journal has only the story, which may be shortened. It must do if the run has been deleted.
-        let mut lines = Vec::from_iter(side.story.iter().map(ToString::to_string));
+        let mut lines: Vec<_> = side.story.iter().map(ToString::to_string).collect();
         if let Some(run) = &side.run
-            && let Ok(record) = RunDir::open(run).and_then(|run| Record::of_run(&run))
+            && let Ok(record) = RunDir::open(run).and_then(|run| Record::from_run(&run))
         {
             let judgement = record.judge(Budget::default());
             let all = narrative::all(

@@ -39,7 +39,7 @@ pub(super) fn correct(error: &mut Error, mut program: Command) {
         let tip = format!("if this file describes your system, use '--system {wanted}'");
         error.insert(ContextKind::Suggested, ContextValue::StyledStrs(vec![tip.into()]));
     }
-    match nearest(&wanted, &Vec::from_iter(names.iter().map(String::as_str))) {
+    match nearest(&wanted, &names.iter().map(String::as_str).collect::<Vec<_>>()) {
         Some(name) => error.insert(suggested, ContextValue::String(name.to_owned())),
         None => error.remove(suggested),
     };

@@ -135,7 +135,7 @@ fn items(kind: ListKind, system: &System) -> Vec<(String, String)> {
     match kind {
         ListKind::Faults => faults(system),
         ListKind::Groups => GROUPS.iter().map(|(name, about)| item(name, about)).collect(),
-        ListKind::Targets => nemesis::target::ABOUT.iter().map(|(name, about)| item(name, about)).collect(),
+        ListKind::Targets => nemesis::targets::ABOUT.iter().map(|(name, about)| item(name, about)).collect(),
         ListKind::Checkers => {
             checkers::CHECKERS.iter().map(|checker| item(checker.name, checker.about)).collect()
         }
@@ -188,7 +188,7 @@ fn parameters(system: &System) -> Vec<(String, String)> {
     }
     let mut rows = Vec::new();
     for (name, Parameter { about, values, default, tries }) in &system.parameters {
-        let tried = Vec::from_iter(tries.iter().map(|value| &*value.0)).join(", ");
+        let tried = tries.iter().map(|value| &*value.0).collect::<Vec<_>>().join(", ");
         let tried = if tried.is_empty() { tried } else { format!("; a search tries {tried}") };
         rows.push(item(name, &format!("{about} ({values}; default: {}{tried})", default.0)));
     }

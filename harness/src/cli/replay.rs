@@ -233,8 +233,8 @@ fn print_result(
             ),
         }
     }
-    let recurred =
-        Vec::from_iter(replays.0.iter().filter(|replay| replay.outcome == ReplayOutcome::Recurred));
+    let recurred: Vec<_> =
+        replays.0.iter().filter(|replay| replay.outcome == ReplayOutcome::Recurred).collect();
     let first = recurred.first().and_then(|replay| replay.run.as_deref());
     if let Some(run) = first.or(failed.as_ref().map(RunDir::path)) {
         // `replay` and `close` find a shrunk scenario by its failure, and the new run would be another one.

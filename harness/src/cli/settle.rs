@@ -96,7 +96,7 @@ pub(super) fn accept(args: &AcceptArgs) -> Result<ExitCode> {
             .help("use `harness close`, which settles only this one"));
     }
     let (file, rules) = failures::accept(&saved, &occurrences, &args.common.reason, args.whole_kind)?;
-    let mut text = labelled("rule", 9, &Vec::from_iter(rules.lines().map(str::to_owned)));
+    let mut text = labelled("rule", 9, &rules.lines().map(str::to_owned).collect::<Vec<_>>());
     let names_faults =
         example.violations.iter().any(|violation| !violation.is_named_by_message && !violation.is_doubt);
     if names_faults && !example.is_shrunk() {

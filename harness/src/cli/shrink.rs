@@ -189,8 +189,9 @@ fn failure_in(named: &Named, path: &Path, args: &ShrinkArgs) -> Result<RunOccurr
     if scenario::is_stepped(&stored.reproduction) && !plan.stepped {
         print_labelled("mode", &fallback_notice("it was stepped, but runs", &plan)?);
     }
-    let is_meant =
-        |symptom: &Symptom| symptom.is_of_system() && stored.symptoms().contains(&SymptomKey::of(symptom));
+    let is_meant = |symptom: &Symptom| {
+        symptom.is_of_system() && stored.symptoms().contains(&SymptomKey::from_symptom(symptom))
+    };
     let deadline = Instant::now() + Duration::from(args.budget);
     let plans = (0..=REPLAYS).map(|nth| ((), nth_replay(&plan, nth)));
     let mut failed = None;

@@ -54,14 +54,14 @@ pub(crate) fn accept(
         file.text += &format!("\n{}", rule.to_toml());
     }
     crate::os::write(&path, file.text.trim_start())?;
-    Ok((path, Vec::from_iter(rules.iter().map(Acceptance::to_toml)).join("\n")))
+    Ok((path, rules.iter().map(Acceptance::to_toml).collect::<Vec<_>>().join("\n")))
 }
 
 /// Writes the regression scenario that closes the failure with this example, and returns its file.
 pub(crate) fn close(directory: &Path, example: &Occurrence, reason: &str) -> Result<PathBuf> {
     let mut regression = Regression {
         failure: example.name(),
-        signature: Signature::of(example),
+        signature: Signature::from_example(example),
         reason: reason.to_owned(),
         reproduction: example.reproduction.clone(),
     };

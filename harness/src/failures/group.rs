@@ -167,7 +167,7 @@ fn rank_as_example(occurrence: &Occurrence) -> impl Ord + use<> {
 
 /// Gives each group that is not closed a name that no other has, and that is not `taken`.
 fn assign_names(groups: &mut [Group], mut taken: BTreeSet<String>) {
-    let mut unclosed = Vec::from_iter(groups.iter_mut().filter(|group| group.state != State::Closed));
+    let mut unclosed: Vec<_> = groups.iter_mut().filter(|group| group.state != State::Closed).collect();
     // Rule 3. After a split, two groups have the same name, and the one that comes first here keeps it.
     unclosed.sort_by_cached_key(|group| (group.name.is_none(), !group.has_source_of_name()));
     for group in unclosed {
@@ -203,7 +203,8 @@ impl Group {
 
     /// Whether a violation has one of the symptoms of this group, and meets its conditions.
     fn matches(&self, occurrence: &Occurrence, violation: &SavedViolation) -> bool {
-        Signature::of(&self.example).matches(occurrence, violation) && !self.would_hide_regression(violation)
+        Signature::from_example(&self.example).matches(occurrence, violation)
+            && !self.would_hide_regression(violation)
     }
 
     /// Rule 4.
@@ -215,7 +216,7 @@ impl Group {
     /// Whether a violation has the same name as this group, or both have none, and meets its conditions.
     fn may_contain(&self, occurrence: &Occurrence, violation: &SavedViolation) -> bool {
         violation.failure == self.name
-            && Signature::of(&self.example).has_conditions_met(occurrence, violation)
+            && Signature::from_example(&self.example).has_conditions_met(occurrence, violation)
     }
 
     /// Whether the lead of an occurrence belongs here.

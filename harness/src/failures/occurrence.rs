@@ -122,7 +122,7 @@ impl Occurrence {
 
     /// Its kinds of violation in words, the most harmful first.
     pub(crate) fn harms(&self) -> Vec<String> {
-        let mut symptoms = Vec::from_iter(self.violations.iter().map(|violation| &violation.symptom));
+        let mut symptoms: Vec<_> = self.violations.iter().map(|violation| &violation.symptom).collect();
         symptoms.sort_by_key(|symptom| symptom.kind.parse().map_or(Harm::Doubt, ViolationKind::harm));
         let mut seen = BTreeSet::new();
         symptoms.iter().map(|symptom| symptom.title()).filter(|title| seen.insert(title.clone())).collect()
@@ -184,7 +184,7 @@ impl Occurrence {
     /// A name for the failure that begins with this violation. Each `attempt` gives another.
     pub(super) fn name_for(&self, SavedViolation { symptom, .. }: &SavedViolation, attempt: u32) -> String {
         let words = symptom.kind.split(|character: char| !character.is_ascii_alphanumeric());
-        let kind = Vec::from_iter(words.filter(|word| !word.is_empty())).join("-");
+        let kind = words.filter(|word| !word.is_empty()).collect::<Vec<_>>().join("-");
         let kind = if kind.is_empty() { "failure" } else { &kind };
         format!("{kind:.40}-{:.6}", sha256_of(format!("{} {symptom} {attempt}", self.id).as_bytes()))
     }

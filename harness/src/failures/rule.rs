@@ -112,7 +112,7 @@ impl Acceptance {
     /// The kinds, faults and settings that this build does not know.
     pub(super) fn unknown_names(&self) -> Vec<&String> {
         let kinds = SymptomKey::kinds();
-        let mut unknown = Vec::from_iter(self.kinds.iter().filter(|kind| !kinds.contains(kind)));
+        let mut unknown: Vec<_> = self.kinds.iter().filter(|kind| !kinds.contains(kind)).collect();
         unknown.extend(self.faults.iter().filter(|name| FAULTS.iter().all(|fault| fault.name != *name)));
         unknown.extend(self.settings.iter().filter(|setting| !is_setting(setting)));
         unknown

@@ -25,7 +25,7 @@ pub(crate) struct Signature {
 
 impl Signature {
     /// Returns the signature of the failure that has this example.
-    pub(crate) fn of(example: &Occurrence) -> Self {
+    pub(crate) fn from_example(example: &Occurrence) -> Self {
         Self {
             system: example.system.clone(),
             symptoms: example.symptoms(),

@@ -43,7 +43,7 @@ pub(crate) struct SymptomKey {
 }
 
 impl SymptomKey {
-    pub(crate) fn of(Symptom { checker, kind, identity }: &Symptom) -> Self {
+    pub(crate) fn from_symptom(Symptom { checker, kind, identity }: &Symptom) -> Self {
         let (kind, message) = match kind {
             // Whether the harness kills a node before its panic does is a matter of timing.
             SymptomKind::Violation(ViolationKind::NodePanicked) => {
@@ -58,7 +58,7 @@ impl SymptomKey {
     }
 
     /// The symptom of a run that an error has ended.
-    pub(crate) fn of_error(has_booted: bool) -> Self {
+    pub(crate) fn from_error(has_booted: bool) -> Self {
         Self::from(if has_booted { FAILED_RUN } else { FAILED_BOOT }.to_owned())
     }
 

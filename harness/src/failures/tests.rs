@@ -10,7 +10,7 @@ const TONIGHT: &str = "2027-01-05";
 
 /// An occurrence of the system `mykv` in the case `a`, after these faults.
 pub(crate) fn occurrence(night: &str, symptoms: &[&str], faults: &[&str]) -> Occurrence {
-    let faults = FaultNames::from_iter(faults.iter().map(ToString::to_string));
+    let faults: FaultNames = faults.iter().map(ToString::to_string).collect();
     let violation = |text: &&str| {
         let symptom = SymptomKey::from(text.to_string());
         let is_named_by_message = !symptom.message.is_empty();
@@ -80,9 +80,8 @@ fn stored(failures: &[Failure]) -> Vec<Occurrence> {
 }
 
 fn exit_status(saved: &Saved, earlier: &[Occurrence], new: &[Occurrence]) -> u8 {
-    let new = Vec::from_iter(
-        new.iter().map(|occurrence| Occurrence { despite: saved.closed(), ..occurrence.clone() }),
-    );
+    let new: Vec<_> =
+        new.iter().map(|occurrence| Occurrence { despite: saved.closed(), ..occurrence.clone() }).collect();
     let failures = &failures(saved, earlier.iter(), new.iter(), TONIGHT);
     status(&Facts { failures, ..Facts::default() }).1 as u8
 }
@@ -103,7 +102,10 @@ fn the_rule_for_a_recorded_run_accepts_it_but_not_without_any_one_of_its_kinds()
 
 #[test]
 fn a_recorded_power_loss_counts_as_a_kill_and_not_as_a_partition() {
-    assert_eq!(Vec::from_iter(&recorded("power-loss-without-fsync").lead().faults), ["kill", "power-loss"]);
+    assert_eq!(
+        recorded("power-loss-without-fsync").lead().faults.iter().collect::<Vec<_>>(),
+        ["kill", "power-loss"]
+    );
 }
 
 #[test]
@@ -137,7 +139,10 @@ fn each_condition_of_a_rule_is_reported_when_it_is_not_met() {
         ("expires = '2027-01-04'", Some(Mismatch::Expired("2027-01-04".to_owned()))),
     ] {
         let saved = rule(&format!("kinds = ['lost-write']\n{fields}")).expect(fields);
-        assert_eq!(saved.rules[0].1.mismatches(&lost, lost.lead(), TONIGHT), Vec::from_iter(expected));
+        assert_eq!(
+            saved.rules[0].1.mismatches(&lost, lost.lead(), TONIGHT),
+            expected.into_iter().collect::<Vec<_>>()
+        );
     }
 }
 
@@ -227,7 +232,12 @@ fn a_name_never_grows_by_another_symptom_other_settings_or_a_regression() {
         let after = listed(&[stored(&before), vec![later.clone()]].concat());
         let same = after.iter().find(|failure| failure.name == before[0].name).expect("the name stays");
         assert_eq!(after.len(), 2, "{}", later.id);
-        assert_eq!(Signature::of(&same.example), Signature::of(&before[0].example), "{}", later.id);
+        assert_eq!(
+            Signature::from_example(&same.example),
+            Signature::from_example(&before[0].example),
+            "{}",
+            later.id
+        );
     }
 }
 

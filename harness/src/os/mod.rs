@@ -78,7 +78,7 @@ pub(crate) fn sudo_command() -> Option<String> {
     if nix::unistd::geteuid().is_root() {
         return None;
     }
-    let words = Vec::from_iter(std::env::args_os().map(systems::shell::quoted));
+    let words: Vec<_> = std::env::args_os().map(systems::shell::quoted).collect();
     Some(format!("{SUDO} {}", words.join(" ")))
 }
 

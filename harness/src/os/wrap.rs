@@ -18,7 +18,9 @@ pub(crate) fn width(stream: impl AsFd) -> Option<usize> {
 /// Wraps the text at the [`width`] of this stream.
 pub(crate) fn for_stream(text: &str, stream: impl AsFd) -> String {
     match width(stream) {
-        Some(width) => Vec::from_iter(text.split('\n').map(|line| wrap(line, width, TEXT_COLUMN))).join("\n"),
+        Some(width) => {
+            text.split('\n').map(|line| wrap(line, width, TEXT_COLUMN)).collect::<Vec<_>>().join("\n")
+        }
         None => text.to_owned(),
     }
 }
@@ -27,7 +29,7 @@ pub(crate) fn for_stream(text: &str, stream: impl AsFd) -> String {
 pub(crate) fn prose_for_stream(text: &str, stream: impl AsFd) -> String {
     let Some(width) = width(stream) else { return text.to_owned() };
     let wrapped = text.split('\n').map(|line| wrap(line, width, line.len() - line.trim_start().len() + 2));
-    Vec::from_iter(wrapped).join("\n")
+    wrapped.into_iter().collect::<Vec<_>>().join("\n")
 }
 
 /// Continuations are indented, so quoted text cannot look like a verdict. A long word, such as a path, stays

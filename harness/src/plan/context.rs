@@ -8,7 +8,7 @@
 use evidence::{NodeGroup, Observable};
 use nemesis::faults::{Fault, Needs, Params};
 use nemesis::script::{Condition, Injection, Instruction, alternatives};
-use nemesis::target::Target;
+use nemesis::targets::Target;
 use rand::RngExt;
 use rand::seq::IndexedRandom;
 use systems::error::{Error, Result};

@@ -8,7 +8,7 @@
 //! a point, more often an early one.
 
 use nemesis::script::{Line, alternatives};
-use nemesis::target::Target;
+use nemesis::targets::Target;
 use rand::RngExt;
 
 /// A list of crash points. Each element has three settings of `disk-crash`:

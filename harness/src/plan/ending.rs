@@ -13,7 +13,7 @@
 
 use evidence::Observable;
 use nemesis::script::{Condition, Instruction, Script};
-use nemesis::target::Target;
+use nemesis::targets::Target;
 
 use super::context::ScheduleContext;
 
@@ -79,8 +79,8 @@ impl ScheduleContext<'_> {
         script.steps.push(self.read_back());
         for winner in 1..=members {
             let before_winner = |back: usize| role((winner + members - back) % members);
-            let deposed = Vec::from_iter((1..=minority).map(before_winner));
-            let behind = Vec::from_iter((minority + 1..=2 * minority).map(before_winner));
+            let deposed: Vec<_> = (1..=minority).map(before_winner).collect();
+            let behind: Vec<_> = (minority + 1..=2 * minority).map(before_winner).collect();
             let behind_cut = script.injections().count() + 1;
             script.steps.extend([
                 self.isolate(&behind)?,
@@ -103,7 +103,7 @@ impl ScheduleContext<'_> {
         if let [only] = roles {
             return self.step(&format!("partition @{only}"));
         }
-        let links = Vec::from_iter(roles.iter().map(|role| format!("@{role}<->all")));
+        let links: Vec<_> = roles.iter().map(|role| format!("@{role}<->all")).collect();
         self.step(&format!("partition {}", links.join(", ")))
     }
 

@@ -65,7 +65,7 @@ impl Plan {
                 self.expect_scripts(|name, times| if BASIC_FAULTS.contains(&name) { times } else { 1 });
                 self.expectations.successor = self.nodes >= 3;
                 // A longer time limit repeats the tour.
-                let names = BTreeSet::from_iter(self.schedule.0.iter().map(|script| &script.name));
+                let names: BTreeSet<_> = self.schedule.0.iter().map(|script| &script.name).collect();
                 self.expectations.is_told_in_full = names.len() == self.schedule.0.len();
             }
             FaultSource::Random(_) => {

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 
 use nemesis::faults::Needs;
 use nemesis::script::{Injection, Instruction, Schedule};
-use nemesis::target::Target;
+use nemesis::targets::Target;
 use systems::System;
 use systems::error::{Error, Result};
 

@@ -57,7 +57,7 @@ impl Planner {
         if !system.download.is_empty() && given.cluster.binary.is_none() {
             Self::check_offline(given, source.clone(), support)?;
         }
-        Self::of(&given.programs(fetch::program)?, given, source, support)
+        Self::for_programs(&given.programs(fetch::program)?, given, source, support)
     }
 
     /// Checks the options without a download.
@@ -66,7 +66,7 @@ impl Planner {
         source: FaultSource,
         support: FaultSupport,
     ) -> Result<()> {
-        Self::of(&given.programs(fetch::placeholder)?, given, source, support)?.plan(1).map(drop)
+        Self::for_programs(&given.programs(fetch::placeholder)?, given, source, support)?.plan(1).map(drop)
     }
 
     /// Like [`new`](Self::new), for a run without faults.
@@ -85,10 +85,10 @@ impl Planner {
         given: &RunSpec,
         source: FaultSource,
     ) -> Result<Self> {
-        Self::of(programs, given, source, this_machine)
+        Self::for_programs(programs, given, source, this_machine)
     }
 
-    pub(crate) fn of(
+    pub(crate) fn for_programs(
         programs: &Admitted<Plan>,
         given: &RunSpec,
         source: FaultSource,
@@ -324,7 +324,7 @@ impl Planner {
         let mut plan = Plan { seed, ..Plan::clone(&self.base) };
         if let FaultSource::Named(scenarios) = &self.source {
             plan.scenario =
-                Some(joined(&Vec::from_iter(scenarios.iter().map(|scenario| &scenario.name)), ","));
+                Some(joined(&scenarios.iter().map(|scenario| &scenario.name).collect::<Vec<_>>(), ","));
         }
         plan.with_raft_settings()
     }

@@ -7,7 +7,7 @@
 use evidence::Observable;
 use nemesis::faults::{FAULTS, Fault, PAUSE, Params};
 use nemesis::script::{Condition, Injection, Instruction, Line, Schedule, Script};
-use nemesis::target::{ANY_GROUP, Target};
+use nemesis::targets::{ANY_GROUP, Target};
 use systems::error::{Error, Result};
 
 use super::context::{ChosenBy, ScheduleContext};

@@ -18,7 +18,7 @@ use std::collections::VecDeque;
 use nemesis::faults::selection::Choice;
 use nemesis::faults::{BASIC_FAULTS, Fault, Needs};
 use nemesis::script::{Condition, Instruction, Schedule, Script};
-use nemesis::target::Target;
+use nemesis::targets::Target;
 use rand::RngExt;
 use rand::seq::{IndexedRandom, SliceRandom};
 use systems::error::{Error, Result};

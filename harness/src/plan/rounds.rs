@@ -14,7 +14,7 @@
 
 use evidence::history::NodeId;
 use nemesis::script::{DeliveryGoal, Instruction, Script, StepCommand};
-use nemesis::target::Target;
+use nemesis::targets::Target;
 use rand::RngExt;
 use rand::seq::SliceRandom;
 

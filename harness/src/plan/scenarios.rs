@@ -11,7 +11,7 @@ use evidence::history::OpKind;
 use evidence::timeline::Counter;
 use nemesis::faults::{FAULTS, Fault, Needs, Params};
 use nemesis::script::{Condition, Injection, Instruction, Line, Schedule, Script, StepCommand};
-use nemesis::target::Target;
+use nemesis::targets::Target;
 use rand::seq::{IndexedRandom, SliceRandom};
 use systems::error::{Error, Result};
 

@@ -48,8 +48,8 @@ impl Plan {
             unavailable_max: chosen.unavailable_max,
             ..RunSpec::default()
         };
-        let mut names =
-            BTreeSet::from_iter(promises.to_settings().iter().map(|setting| name_of(setting).to_owned()));
+        let mut names: BTreeSet<_> =
+            promises.to_settings().iter().map(|setting| name_of(setting).to_owned()).collect();
         if chosen.cluster.system.as_ref().is_some_and(|system| system.contains('@')) {
             names.insert(VERSION.to_owned());
         }

@@ -54,7 +54,7 @@ fn a_plain_run_is_the_tour_without_what_is_impossible() {
         ("--reads lease", &all[..5]),
     ] {
         let plan = plan(options, 1).expect(options);
-        let scripts = Vec::from_iter(plan.schedule.0.iter().map(|script| &*script.name));
+        let scripts: Vec<_> = plan.schedule.0.iter().map(|script| &*script.name).collect();
         assert_eq!(scripts, parts, "{options}");
         assert!(all.iter().all(|part| parts.contains(part) || plan.left_out.to_text().contains(part)));
         // Where no failover can be seen, each fault lasts for a fixed time.
@@ -128,7 +128,7 @@ fn a_search_keeps_within_its_calibration_and_gives_a_seed_and_its_visits_the_sam
         let obstacles = Trial::ALL.map(|trial| (trial, (trial == refused).then(|| "it fails".to_owned())));
         let calibration = Calibration { obstacles: obstacles.into() };
         let first = rng.random_range(0..u64::MAX / 2);
-        let mut seeds = Vec::from_iter(first..first + 16);
+        let mut seeds: Vec<_> = (first..first + 16).collect();
         let [one, other] = [(); 2].map(|()| {
             let admitted = Admitted::spec(spec.clone(), false).expect("raft-kv");
             let mut planner =
@@ -137,10 +137,13 @@ fn a_search_keeps_within_its_calibration_and_gives_a_seed_and_its_visits_the_sam
             let search = Search::new(planner).expect("a search");
             let batches = search.first_batches(seeds.len(), first);
             seeds.shuffle(rng);
-            let mut plans = Vec::from_iter(seeds.iter().map(|&seed| Plan {
-                date: 0,
-                ..search.plan_batch(&batches[(seed - first) as usize], seed).expect("a plan")
-            }));
+            let mut plans: Vec<_> = seeds
+                .iter()
+                .map(|&seed| Plan {
+                    date: 0,
+                    ..search.plan_batch(&batches[(seed - first) as usize], seed).expect("a plan")
+                })
+                .collect();
             plans.sort_by_key(|plan| plan.seed);
             plans
         });
@@ -161,9 +164,11 @@ fn a_search_draws_only_the_options_that_the_user_has_left_open() {
         .and_then(Search::new)
         .expect("valid options");
     let batches = search.first_batches(20, 1);
-    let plans = Vec::from_iter(
-        batches.iter().zip(0..).map(|(batch, seed)| search.plan_batch(batch, seed).expect("a plan")),
-    );
+    let plans: Vec<_> = batches
+        .iter()
+        .zip(0..)
+        .map(|(batch, seed)| search.plan_batch(batch, seed).expect("a plan"))
+        .collect();
     assert!(plans.iter().all(|plan| plan.rate == 7));
     assert!(plans.iter().any(|plan| plan.nodes != plans[0].nodes));
 }

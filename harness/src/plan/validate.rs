@@ -8,7 +8,7 @@ use evidence::history::{Object, OpKind};
 use evidence::{Consistency, Topology};
 use nemesis::faults::{BEFORE, Fault, NAMED_PROCESS, Needs, Params};
 use nemesis::script::{Injection, Instruction, Script};
-use nemesis::target::{Target, TargetError};
+use nemesis::targets::{Target, TargetError};
 use raft_kv::bugs::BUGS;
 use raft_kv::raft::rules::{PAPER, Rules};
 use systems::error::{Error, Result};
@@ -62,7 +62,7 @@ impl Plan {
         }
         // The names of the system and of the bug must be known, because they are used as names of
         // directories.
-        let name = &systems::of(&self.system, self.described.as_ref())?.name;
+        let name = &systems::resolve(&self.system, self.described.as_ref())?.name;
         raft_kv_rules(self.settings.bug.as_deref())?;
         self.check_ranges()?;
         if *name != self.system {

@@ -26,7 +26,7 @@ use crate::results::run_dir::RunDir;
 /// Fails if the plan, the history or a trace is damaged. The error reports the file, line and field, and no
 /// file is overwritten.
 pub fn judge_run(run: &RunDir) -> Result<Judgement> {
-    Ok(judge_record(&Record::of_run(run)?, false))
+    Ok(judge_record(&Record::from_run(run)?, false))
 }
 
 /// Writes the page of a record, and returns its path. The page of a history is beside that file, and has its

@@ -35,7 +35,7 @@ pub(crate) fn object(judgement: &Judgement, run: Option<&JudgedRun<'_>>) -> Json
         "reported": judgement.reported,
         "title": judgement.diagnosis().map(|diagnosis| &diagnosis.title),
         "failures": judgement.failures,
-        "story": Vec::from_iter(judgement.narrative.iter().map(|line| line.to_string().trim_start().to_owned())),
+        "story": judgement.narrative.iter().map(|line| line.to_string().trim_start().to_owned()).collect::<Vec<_>>(),
         "run": run.map(|run| run.path),
         "seed": run.map(|run| run.plan.seed),
         "system": run.map(|run| &run.plan.system),

@@ -162,8 +162,8 @@ impl Display {
     }
 
     fn redraw(&mut self) {
-        let mut lines =
-            Vec::from_iter(self.tasks.iter().map(TaskState::line).chain(self.jobs.values().cloned()));
+        let mut lines: Vec<_> =
+            self.tasks.iter().map(TaskState::line).chain(self.jobs.values().cloned()).collect();
         lines.extend(self.own.iter().flat_map(describe).map(|(label, text)| format!("{label:<8} {text}")));
         if !is_live() {
             let silence = self.printed_at.get_or_insert_with(SystemTime::now).elapsed().unwrap_or_default();
@@ -242,7 +242,7 @@ fn describe(stage: &Stage) -> Vec<(String, String)> {
                 state.in_force.iter().map(|(fault, nodes)| format!(" · {fault} {}", joined(nodes, " ")));
             line(
                 "running",
-                &format!("{} · {}{}", driven(state), leads(state.leader), String::from_iter(faults)),
+                &format!("{} · {}{}", driven(state), leads(state.leader), faults.collect::<String>()),
             )
         }
         Stage::Frozen(frozen) => return super::replay::frozen(frozen),
@@ -280,7 +280,7 @@ fn node_table(state: &DriveState) -> Vec<String> {
         vec![format!("running  {}{} · {changes}", bar(state.elapsed, state.time_limit), driven(state))];
     for (node, role) in &state.roles {
         let faults = state.in_force.iter().filter(|(_, nodes)| nodes.contains(node));
-        let faults = Vec::from_iter(faults.map(|(fault, _)| fault.as_str())).join(", ");
+        let faults = faults.map(|(fault, _)| fault.as_str()).collect::<Vec<_>>().join(", ");
         let (role, term) = match role {
             Some((role, term)) if state.has_terms => (role.as_str(), format!("term {term}")),
             Some((role, _)) => (role.as_str(), String::new()),

@@ -100,7 +100,7 @@ fn excerpts(recorded: &str, replayed: &str) -> [String; 2] {
     let skipped = equal.saturating_sub(CONTEXT_CHARS);
     let ellipsis = if skipped > 0 { "…" } else { "" };
     [("record", recorded), ("replay", replayed)].map(|(name, text)| {
-        let rest = String::from_iter(text.chars().skip(skipped));
+        let rest: String = text.chars().skip(skipped).collect();
         format!("{name}: {ellipsis}{}", printable(&rest, 2 * CONTEXT_CHARS))
     })
 }

@@ -125,7 +125,7 @@ mod tests {
     #[test]
     fn the_interval_of_a_rate_covers_the_truth_as_often_as_stated() {
         for tries in [1, 5, 20, 100] {
-            let rates = Vec::from_iter((0..=tries).map(|hits| rate(hits, tries)));
+            let rates: Vec<_> = (0..=tries).map(|hits| rate(hits, tries)).collect();
             for percent in 1..100 {
                 let truth = f64::from(percent) / 100.0;
                 let outcomes = Binomial::new(truth, tries as u64).expect("a probability");

@@ -182,7 +182,7 @@ pub(super) fn excused(findings: &[Finding]) -> Option<String> {
 
 /// Says what has held in a valid run, with its evidence.
 pub(super) fn promises_held(findings: &[Finding]) -> Vec<String> {
-    let checked = Vec::from_iter(findings.iter().filter(|finding| finding.opportunities > 0));
+    let checked: Vec<_> = findings.iter().filter(|finding| finding.opportunities > 0).collect();
     let with_evidence = |(checker, promise, unit)| {
         checked
             .iter()
@@ -209,7 +209,7 @@ fn held(text: &mut String, findings: &[Finding]) {
     let mut lacks = checkers::finding::not_checked(findings);
     // What this run has tried and missed comes before what no run of its system can show.
     lacks.sort_by_key(|lack| lack.checker != checkers::COVERAGE.name);
-    let mut promises = Vec::from_iter(lacks.iter().map(|lack| format!("\"{}\"", lack.promise)));
+    let mut promises: Vec<_> = lacks.iter().map(|lack| format!("\"{}\"", lack.promise)).collect();
     let more = promises.split_off(promises.len().min(NOT_CHECKED_SHOWN)).len();
     if more > 0 {
         promises.push(format!("and {more} more"));
@@ -227,7 +227,7 @@ fn held(text: &mut String, findings: &[Finding]) {
 fn headline(text: &mut String, symptoms: &[Diagnosis]) {
     let headline = checkers::headline(symptoms);
     let label = if headline[0].violation().kind.is_violation() { "INVALID" } else { "UNKNOWN" };
-    line(text, label, &Vec::from_iter(headline.iter().map(|symptom| symptom.heading())).join(", and "));
+    line(text, label, &headline.iter().map(|symptom| symptom.heading()).collect::<Vec<_>>().join(", and "));
 }
 
 /// Appends the rest of a failure: its worst harm in full, then the first broken rule, and the name of another
@@ -253,10 +253,10 @@ fn failure(text: &mut String, symptoms: &[Diagnosis], next: &NextSteps) {
     for sentence in &origin.circumstances {
         line(text, "", sentence);
     }
-    let mut others = Vec::from_iter(symptoms[1..].iter().filter(|symptom| !headline.contains(symptom)));
+    let mut others: Vec<_> = symptoms[1..].iter().filter(|symptom| !headline.contains(symptom)).collect();
     others.sort_by_key(|symptom| symptom.violation().kind.harm());
     let more = others.split_off(others.len().min(SYMPTOMS_SHOWN)).len();
-    let mut names = Vec::from_iter(others.iter().map(|symptom| symptom.heading()));
+    let mut names: Vec<_> = others.iter().map(|symptom| symptom.heading()).collect();
     if more > 0 {
         names.push(format!("{more} more, which `explain` lists"));
     }
@@ -275,7 +275,7 @@ fn details(text: &mut String, judgement: &Judgement) {
     if !counters.is_empty() {
         line(text, "counters", &counters.join(" · "));
     }
-    line(text, "checked", &Vec::from_iter(judgement.findings.iter().map(mark)).join(" · "));
+    line(text, "checked", &judgement.findings.iter().map(mark).collect::<Vec<_>>().join(" · "));
     for NotChecked { checker, promise, missing } in checkers::finding::not_checked(&judgement.findings) {
         line(text, "", &format!("{checker} could not check: {promise} ({missing})"));
     }

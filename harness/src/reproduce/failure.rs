@@ -12,7 +12,7 @@ use evidence::timeline::leadership_intervals;
 use evidence::{Evidence, Topology};
 use nemesis::faults::Fault;
 use nemesis::script::{Injection, Instruction, Schedule, Script};
-use nemesis::target::Target;
+use nemesis::targets::Target;
 use systems::error::{Error, Result};
 use systems::program::sha256_of;
 
@@ -58,14 +58,15 @@ impl RunOccurrence {
         if !consequence_groups(findings).iter().flatten().any(|observed| counts(&observed.symptom)) {
             return Ok(Vec::new());
         }
-        Self::in_record(&Record::of_run(run)?, findings, counts)
+        Self::in_record(&Record::from_run(run)?, findings, counts)
     }
 
     /// Returns the failure of a run that consists of the violation or unexpected exit with a symptom like
     /// `sought`.
     pub(crate) fn find(run: &RunDir, sought: &SymptomKey) -> Result<Option<Self>> {
-        let counts =
-            |symptom: &Symptom| symptom.is_of_system() && sought.is_same_damage(&SymptomKey::of(symptom));
+        let counts = |symptom: &Symptom| {
+            symptom.is_of_system() && sought.is_same_damage(&SymptomKey::from_symptom(symptom))
+        };
         Ok(Self::all(run, &read_findings(run.path())?.findings, &counts)?.into_iter().next())
     }
 
@@ -100,13 +101,13 @@ impl RunOccurrence {
             recent.retain(|number, _| script_of(number) >= first_script);
             let goals = recent.keys().filter_map(|number| recorded.search.get(script_of(number)?));
             let combinations = goals.map(|goal| goal.combination.clone()).collect();
-            let mut faults = &FaultNames::from_iter(recent.into_values()) & &violations[0].faults;
+            let mut faults = &recent.into_values().collect::<FaultNames>() & &violations[0].faults;
             if faults.is_empty() {
                 faults.clone_from(&violations[0].faults);
             }
 
             let plan = targeted(recorded, evidence, injection);
-            let mut candidate = Candidate::of(&plan, symptom.is_assertion());
+            let mut candidate = Candidate::new(&plan, symptom.is_assertion());
             // A search goes on if a step fails, and with its settings, that step may never succeed.
             if !plan.expectations.every_step {
                 candidate.waive(&FailedSteps::new(&evidence.history));
@@ -130,7 +131,7 @@ impl RunOccurrence {
 /// Returns the occurrences of a run that has ended with an error, and so has no verdict. `plan` serves if it
 /// left no record.
 pub(crate) fn of_error(error: &Error, plan: &Plan) -> Vec<Occurrence> {
-    let record = error.run.as_ref().and_then(|run| Record::of_run(&RunDir::open(run).ok()?).ok());
+    let record = error.run.as_ref().and_then(|run| Record::from_run(&RunDir::open(run).ok()?).ok());
     let mut all = Vec::new();
     let mut has_booted = true;
     if let Some(record) = &record {
@@ -141,7 +142,7 @@ pub(crate) fn of_error(error: &Error, plan: &Plan) -> Vec<Occurrence> {
     }
     // If a node has exited, its message says why the boot has failed.
     if has_booted || all.is_empty() {
-        let symptom = SymptomKey::of_error(has_booted);
+        let symptom = SymptomKey::from_error(has_booted);
         let violation =
             SavedViolation { title: symptom.title(), symptom, is_doubt: true, ..SavedViolation::default() };
         let plan = record.as_ref().and_then(|record| record.plan.as_ref()).unwrap_or(plan);
@@ -150,7 +151,7 @@ pub(crate) fn of_error(error: &Error, plan: &Plan) -> Vec<Occurrence> {
             &format!("{:?}", SystemTime::now()),
             vec![violation],
             FaultNames::new(),
-            &Candidate::of(plan, false),
+            &Candidate::new(plan, false),
         ));
     }
     let last = &mut all.last_mut().expect("the error or an exit was added").violations[0];
@@ -191,7 +192,7 @@ fn violations(
 ) -> Vec<SavedViolation> {
     let mut violations = Vec::<SavedViolation>::new();
     for ObservedSymptom { symptom, text, nodes, period } in symptoms {
-        let saved = SymptomKey::of(&symptom);
+        let saved = SymptomKey::from_symptom(&symptom);
         let faults = faults_before(evidence, period.map_or(Time::MAX, |(_, proof)| proof));
         // Two checkers can report one kind. A rule must match the earlier report too.
         if let Some(known) = violations.iter_mut().find(|known| known.symptom == saved) {
@@ -377,7 +378,7 @@ mod tests {
 
     #[test]
     fn a_random_target_is_narrowed_to_the_group_and_the_role_that_it_hit() {
-        let nodes = |numbers: &[u16]| Vec::from_iter(numbers.iter().copied().map(NodeId));
+        let nodes = |numbers: &[u16]| numbers.iter().copied().map(NodeId).collect::<Vec<_>>();
         let group = |name: &str, numbers: &[u16], is_member| NodeGroup {
             name: name.to_owned(),
             nodes: nodes(numbers),

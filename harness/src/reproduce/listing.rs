@@ -38,7 +38,7 @@ pub(crate) struct Listed {
 }
 
 impl Listed {
-    pub(crate) fn of(failure: &Failure) -> Self {
+    pub(crate) fn from_failure(failure: &Failure) -> Self {
         let brief = |whole: &Occurrence| Occurrence {
             log: Vec::new(),
             reproduction: Reproduction::default(),

@@ -276,7 +276,7 @@ pub(crate) fn build_of(plan: &Plan) -> String {
     static HARNESS: LazyLock<Option<String>> = LazyLock::new(|| sha256(Path::new("/proc/self/exe")).ok());
     // A built-in system has no program of its own, because it is part of the harness.
     let built_in = plan.program.is_none().then(|| &*HARNESS);
-    let files = BTreeSet::from_iter(digests(plan).into_values());
+    let files: BTreeSet<_> = digests(plan).into_values().collect();
     sha256_of(json!([plan.system().file.description, files, built_in]).to_string().as_bytes())
 }
 
@@ -316,7 +316,7 @@ fn find_system(recorded: &Plan, record: &Path, allows_programs: bool) -> Result<
         );
         return Err(Error::usage(message).help(HELP));
     }
-    systems::of(&recorded.system, Some(file))
+    systems::resolve(&recorded.system, Some(file))
 }
 
 fn find_program(recorded: &Path, record: &Path) -> Result<PathBuf> {
@@ -416,7 +416,7 @@ impl LocalSystem {
         }
         // Every other checkout has another path.
         let matters = |difference: &&Difference| !matches!(difference, Difference::Moved { .. });
-        let differences = Vec::from_iter(self.differences.iter().filter(matters));
+        let differences: Vec<_> = self.differences.iter().filter(matters).collect();
         if !differences.is_empty() {
             lines.push(format!("program  {} ({})", shell::quoted(&self.program), self.system));
         }

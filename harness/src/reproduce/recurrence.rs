@@ -249,7 +249,7 @@ impl RecurrenceTest<'_> {
         // The runner handles signals itself, and then still reports a violation that a run has recorded.
         runner.run_each(recorded, queue, &|| self.is_out_of_time(), &mut |is_varied, ran| {
             if !is_varied && let (Some(record), Ok(ran)) = (self.record, &ran) {
-                sample.exactness = Some(Exactness::of(record, &Record::of_run(&ran.run)?)?);
+                sample.exactness = Some(Exactness::from_records(record, &Record::from_run(&ran.run)?)?);
             }
             task.count(ran.as_ref().is_ok_and(|ran| ran.found.has_failure()));
             sample.add(sought.replay(targeted, is_varied, &ran), ran.ok());

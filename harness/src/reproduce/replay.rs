@@ -122,7 +122,7 @@ impl Sought {
     }
 
     fn outcome(&self, RunResult { found, run, .. }: &RunResult) -> Result<ReplayOutcome> {
-        if symptoms(&found.findings).iter().any(|(symptom, _)| self.has(&SymptomKey::of(symptom))) {
+        if symptoms(&found.findings).iter().any(|(symptom, _)| self.has(&SymptomKey::from_symptom(symptom))) {
             return Ok(ReplayOutcome::Recurred);
         }
         let (mut evidence, _) = read_evidence(run)?;
@@ -213,7 +213,7 @@ impl Replays {
 
     pub(crate) fn lines(&self) -> Vec<String> {
         let recorded = self.0.iter().filter(|replay| !replay.is_varied).map(Replay::to_text);
-        let mut lines = Vec::from_iter(BTreeSet::from_iter(recorded));
+        let mut lines: Vec<_> = recorded.into_iter().collect::<BTreeSet<_>>().into_iter().collect();
         let rate = self.rate();
         if let Some(interval) = crate::report::statistics::rate(rate.hits as usize, rate.runs as usize) {
             lines.push(format!("with new randomness: recurred in {rate}, a rate of {interval}"));

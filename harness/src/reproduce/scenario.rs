@@ -64,7 +64,7 @@ impl FailedSteps {
 
 impl Candidate {
     /// Returns the scenario of a plan. Its `assert` lines stay only if the failure `is_assertion`.
-    pub(super) fn of(plan: &Plan, is_assertion: bool) -> Self {
+    pub(super) fn new(plan: &Plan, is_assertion: bool) -> Self {
         let mut schedule = plan.schedule.clone();
         // Assertions do not count the ending, but a scenario file cannot say which script that is.
         if is_assertion {
@@ -208,7 +208,7 @@ pub(crate) fn plan(reproduction: &Reproduction, programs: &Admitted<Plan>) -> Re
     let mode = is_stepped(reproduction).then_some(Mode::Stepped);
     let given = RunSpec { other_version: None, mode, ..programs_of(programs) };
     // The planner would leave out what the machine lacks. Instead, the complete plan is checked below.
-    let planner = Planner::of(programs, &given, source, |_, _| Ok(()))?;
+    let planner = Planner::for_programs(programs, &given, source, |_, _| Ok(()))?;
     // An ordinary scenario only prefers its options. Without one of them, this run would pass for the wrong
     // reason.
     if let Some(option) = planner.base.left_out.lines().first() {

@@ -40,7 +40,7 @@ pub(crate) fn adopt(named: &mut Named, path: &Path, results: &Path) -> Result<Ch
     }
     let Some(own) = named.occurrence() else { return Ok(Choice::Own) };
     let prefix = format!("{}-", own.name());
-    let mut directories = Vec::from_iter(folders(results.join(DIRECTORY)));
+    let mut directories: Vec<_> = folders(results.join(DIRECTORY)).collect();
     directories.retain(|path| path.file_name().unwrap_or_default().to_string_lossy().starts_with(&prefix));
     if directories.is_empty() {
         return Ok(Choice::Own);

@@ -64,19 +64,19 @@ impl Record {
         let path = &locate(path)?;
         let may_be_history = !is_run(path) && (path.exists() || path == Path::new(STDIN));
         match may_be_history.then(|| HistorySource::find(path)).flatten() {
-            Some(source) => Self::of_history(&source, options),
-            None => Self::of_run(&RunDir::open(path)?),
+            Some(source) => Self::from_history(&source, options),
+            None => Self::from_run(&RunDir::open(path)?),
         }
     }
 
     /// Reads only the history at a path, even if it belongs to a run. A run in progress has incomplete
     /// traces.
-    pub(crate) fn of_history(source: &HistorySource, options: &CheckOptions) -> Result<Self> {
+    pub(crate) fn from_history(source: &HistorySource, options: &CheckOptions) -> Result<Self> {
         history_file::read(source, options)
     }
 
     /// Reads the files of a run.
-    pub(crate) fn of_run(run: &RunDir) -> Result<Self> {
+    pub(crate) fn from_run(run: &RunDir) -> Result<Self> {
         let (evidence, warnings) = read_evidence(run)?;
         Ok(Self::with_evidence(run, run.read_plan()?, evidence, warnings))
     }

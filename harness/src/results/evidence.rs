@@ -61,7 +61,7 @@ pub(crate) fn with_traces(
             warnings.extend(trace_warnings);
         }
     }
-    let mut evidence = Evidence::of_run(history, traces, plan.expectations.clone());
+    let mut evidence = Evidence::from_run(history, traces, plan.expectations.clone());
     evidence.checker_output = read_checker_output(run)?;
     Ok((evidence, warnings))
 }

@@ -33,7 +33,7 @@ pub(super) fn read(source: &HistorySource, options: &CheckOptions) -> Result<Rec
     match read_first(&source.files)? {
         (HistoryContent::Own(history, plan), warnings) => {
             let evidence = match &plan {
-                Some(plan) => Evidence::of_lone_history(*history, plan.expectations.clone()),
+                Some(plan) => Evidence::from_lone_history(*history, plan.expectations.clone()),
                 None => Evidence::from(*history),
             };
             Ok(Record { path, run: None, plan: plan.map(|plan| *plan), evidence, warnings, imported: None })
@@ -81,7 +81,7 @@ fn read_file(path: &Path) -> Result<(HistoryContent, Vec<Warning>)> {
     let name =
         if path == Path::new(STDIN) { "standard input".to_owned() } else { path.display().to_string() };
     let mut input = BufReader::new(HistoryInput::open(path)?);
-    let (content, mut warnings) = if Format::of(&String::from_utf8_lossy(&input.get_ref().start))
+    let (content, mut warnings) = if Format::from_text(&String::from_utf8_lossy(&input.get_ref().start))
         == Format::JsonLines
     {
         read_own(&mut input, path, &name)?

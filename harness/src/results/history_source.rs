@@ -73,7 +73,7 @@ impl HistoryInput {
         } else {
             Box::new(File::open(path).map_err(fail)?)
         };
-        let input = HistoryInput::of(file).map_err(fail)?;
+        let input = HistoryInput::from_content(file).map_err(fail)?;
         let content: Box<dyn Read> = match input.start[..] {
             [0x1f, 0x8b, ..] => Box::new(flate2::read::MultiGzDecoder::new(input.content)),
             [0x28, 0xb5, 0x2f, 0xfd, ..] => Box::new(
@@ -89,10 +89,10 @@ impl HistoryInput {
             }
             _ => return Ok(input),
         };
-        HistoryInput::of(content).map_err(fail)
+        HistoryInput::from_content(content).map_err(fail)
     }
 
-    fn of(mut content: Box<dyn Read>) -> io::Result<HistoryInput> {
+    fn from_content(mut content: Box<dyn Read>) -> io::Result<HistoryInput> {
         let mut start = Vec::new();
         match content.by_ref().take(512).read_to_end(&mut start) {
             Err(error) if start.is_empty() => Err(error),

@@ -79,7 +79,7 @@ impl Judgement {
         let Some(meant) = example_of(run.path()) else { return };
         let mut symptoms = self.failures.iter().flatten();
         self.shown = symptoms
-            .position(|found| Symptom::of(&found.finding, found.violation()) == meant)
+            .position(|found| Symptom::new(&found.finding, found.violation()) == meant)
             .unwrap_or(self.shown);
         self.picture = self.diagnosis().and_then(|shown| picture::draw(evidence, &shown.finding));
         self.narrative =
@@ -117,7 +117,7 @@ pub(super) fn judgement(
     let shown = failures.iter().flatten().position(|symptom| Some(symptom) == worst).unwrap_or(0);
     let picture = worst.and_then(|worst| picture::draw(evidence, &worst.finding));
     let narrative = narrative::story(evidence, nemesis::faults::wording, &failures, worst);
-    let summary = Summary::of(evidence);
+    let summary = Summary::from_evidence(evidence);
     let levels = transactions::boundary(evidence, &findings, budget);
     Judgement {
         verdict,

@@ -48,7 +48,7 @@ pub(crate) fn symptoms(findings: &[Finding]) -> Vec<(Symptom, String)> {
     };
     for finding in findings {
         for violation in finding.proven_violations() {
-            add(Symptom::of(finding, violation), violation.headline());
+            add(Symptom::new(finding, violation), violation.headline());
         }
     }
     for finding in findings {
@@ -72,7 +72,7 @@ pub(crate) fn symptoms(findings: &[Finding]) -> Vec<(Symptom, String)> {
     // the same run.
     let ended_early =
         all.iter().any(|(symptom, _)| symptom.kind == SymptomKind::Unknown(UnknownReason::Incomplete));
-    let mut causes = Vec::from_iter(all.iter().map(|(symptom, _)| symptom.clone()));
+    let mut causes: Vec<_> = all.iter().map(|(symptom, _)| symptom.clone()).collect();
     causes.retain(|symptom| symptom.is_of_system() || symptom.is_shortage());
     all.retain(|(symptom, _)| !causes.iter().any(|cause| cause.explains(symptom, ended_early)));
     all
@@ -94,7 +94,7 @@ pub(crate) struct ObservedSymptom {
 /// lead and its possible consequences. The most harmful group comes first.
 pub(crate) fn consequence_groups(findings: &[Finding]) -> Vec<Vec<ObservedSymptom>> {
     let owned = |found: checkers::finding::ViolationGroup<'_>| ObservedSymptom {
-        symptom: Symptom::of(found.finding, found.violation),
+        symptom: Symptom::new(found.finding, found.violation),
         // Reports put this line under a heading that names its kind.
         text: match found.violation.text.first() {
             Some(line) if found.violation.title == found.violation.kind.title() => line.clone(),
@@ -103,11 +103,10 @@ pub(crate) fn consequence_groups(findings: &[Finding]) -> Vec<Vec<ObservedSympto
         period: found.period(),
         nodes: found.nodes,
     };
-    let mut all = Vec::from_iter(
-        checkers::finding::failures(findings)
-            .into_iter()
-            .map(|failure| Vec::from_iter(failure.into_iter().map(owned))),
-    );
+    let mut all: Vec<_> = checkers::finding::failures(findings)
+        .into_iter()
+        .map(|failure| failure.into_iter().map(owned).collect::<Vec<_>>())
+        .collect();
     // Doubts have no time, so each stands alone.
     for (symptom, text) in symptoms(findings) {
         if !symptom.is_noise() && all.iter().flatten().all(|known| known.symptom != symptom) {
@@ -141,14 +140,14 @@ pub(crate) fn backgrounds(evidence: &Evidence, findings: &[Finding]) -> BTreeMap
             hint: diagnosis.hint.clone(),
             is_in_ending: narrative::is_in_ending(evidence, diagnosis),
         };
-        all.insert(Symptom::of(&diagnosis.finding, diagnosis.violation()), background);
+        all.insert(Symptom::new(&diagnosis.finding, diagnosis.violation()), background);
     }
     all
 }
 
 impl Symptom {
     /// Returns the symptom of one violation or unexpected exit in a finding.
-    pub(crate) fn of(finding: &Finding, violation: &Violation) -> Self {
+    pub(crate) fn new(finding: &Finding, violation: &Violation) -> Self {
         Self {
             checker: finding.checker.clone(),
             kind: match violation.kind {

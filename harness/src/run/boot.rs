@@ -55,7 +55,7 @@ const USUAL_BOOT: Duration = Duration::from_secs(3);
 /// and excerpts of the nodes' logs.
 pub async fn boot(plan: &Plan, cluster: &RunningCluster, stop: &StopRequest) -> Result<()> {
     check_client_port(cluster)?;
-    let probe = Probe::of(plan)?;
+    let probe = Probe::from_plan(plan)?;
     let began = Instant::now();
     // The servers may need the other nodes, so they come last.
     let servers = cluster.specs.servers();
@@ -191,14 +191,14 @@ async fn wait_until_serving(
         cluster.specs.system().of_each_group().map(|group| group.node.boot_limit_s).max().unwrap_or(0);
     let mut options = first_probe_options(plan);
     let mut client = cluster.specs.client(node, options);
-    let mut marker = Marker::of(plan, cluster, node);
+    let mut marker = Marker::new(plan, cluster, node);
     let mut last_exit = None::<UnexpectedExit>;
     let mut exits = BTreeMap::<NodeId, usize>::new();
     event::enter(Stage::Booting { node, obstacle: None });
     for attempt in 1.. {
         let sent = Instant::now();
         let obstacle = match cluster.nodes.pending_step(node) {
-            Some(step) => Err(format!("{step} (see {})", cluster.specs.of(node).steps_log().display())),
+            Some(step) => Err(format!("{step} (see {})", cluster.specs.for_node(node).steps_log().display())),
             None if !cluster.specs.servers().contains(&node) => Ok(()),
             None => match (probe.send(&mut *client, &format!("boot-{node}-{attempt}")).await, &mut marker) {
                 (Err(error), _) => Err(format!("its client's last error: {error}")),
@@ -357,7 +357,7 @@ enum Probe {
 }
 
 impl Probe {
-    fn of(plan: &Plan) -> Result<Self> {
+    fn from_plan(plan: &Plan) -> Result<Self> {
         let workload = plan.main_workload();
         if workload.object != Object::Custom {
             return Ok(Self::BuiltIn(workload));
@@ -401,7 +401,7 @@ struct Marker<'a> {
 impl<'a> Marker<'a> {
     /// Returns `None` if the workload cannot read a key, or if a read and the list of members prove as much.
     /// Writes would only change the indexes that scenarios count on.
-    fn of(plan: &'a Plan, cluster: &'a RunningCluster, node: NodeId) -> Option<Self> {
+    fn new(plan: &'a Plan, cluster: &'a RunningCluster, node: NodeId) -> Option<Self> {
         let has_proof = cluster.specs.system().file.has(Action::Members)
             && !cluster.specs.system().starts_in_order()
             && plan.expectations.consistency == Consistency::Linearizable;

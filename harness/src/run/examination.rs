@@ -66,7 +66,8 @@ impl<'a> Examination<'a> {
         let first = runner.run(&plan)?;
         let second = runner.run(&plan)?;
         self.verdict = self.verdict.max(first.found.verdict).max(second.found.verdict);
-        let exactness = Exactness::of(&Record::of_run(&first.run)?, &Record::of_run(&second.run)?)?;
+        let exactness =
+            Exactness::from_records(&Record::from_run(&first.run)?, &Record::from_run(&second.run)?)?;
         Ok(([first, second], exactness))
     }
 }

@@ -68,6 +68,6 @@ impl FreezeRequest {
 
     fn compare(&self, run: &RunDir, time: Time) -> Result<Option<Exactness>> {
         let Some(record) = &self.record else { return Ok(None) };
-        Exactness::of_frozen(record, &Record::of_run(run)?, &stepping::circumstances(), time).map(Some)
+        Exactness::from_frozen(record, &Record::from_run(run)?, &stepping::circumstances(), time).map(Some)
     }
 }

@@ -115,7 +115,7 @@ fn corrected(mut plan: Plan, system: &System) -> Result<Plan> {
     if file.description != system.file.description {
         event::warn("only `library`, [leader] and [elections] are applied; the other changes need a new run");
     }
-    plan.expectations.shown = systems::of(&plan.system, Some(file))?.shown.clone();
+    plan.expectations.shown = systems::resolve(&plan.system, Some(file))?.shown.clone();
     Ok(plan)
 }
 

@@ -54,7 +54,7 @@ impl Until {
             Self::Unexpected { allowed, accepted } => (allowed, accepted),
         };
         // The rest of the run may turn the symptom into a tolerated one, as a stale read into a lost write.
-        let key = SymptomKey::of(symptom);
+        let key = SymptomKey::from_symptom(symptom);
         let may_become =
             |kind: &str| key.is_same_damage(&SymptomKey { kind: kind.to_owned(), ..key.clone() });
         let mut kinds = allowed

@@ -70,7 +70,7 @@ impl Search {
     /// Fails if no combination is possible.
     pub fn new(planner: Planner) -> Result<Self> {
         Ok(Self {
-            capabilities: Arc::new(Capabilities::of(planner)?),
+            capabilities: Arc::new(Capabilities::from_planner(planner)?),
             omitted: Vec::new(),
             known: Mutex::default(),
         })
@@ -96,7 +96,7 @@ impl Search {
 
     /// The grid of the possible combinations.
     pub(crate) fn grid(&self) -> Grid {
-        Grid::of(&self.capabilities.space.possible)
+        Grid::new(&self.capabilities.space.possible)
     }
 
     /// Creates the queue of a search that continues the `earlier` nights. `shard` counts from 0.
@@ -107,7 +107,14 @@ impl Search {
             .possible
             .iter()
             .map(|(combination, lacks)| (combination.clone(), lacks.is_none()));
-        Queue::new(&self.capabilities.all, &Vec::from_iter(possible), earlier, shard, shards, seed)
+        Queue::new(
+            &self.capabilities.all,
+            &possible.into_iter().collect::<Vec<_>>(),
+            earlier,
+            shard,
+            shards,
+            seed,
+        )
     }
 
     /// Returns the visits of the next run of a queue.
@@ -125,9 +132,9 @@ impl Search {
         let mut queue = self.queue(&Coverage::default(), 0, 1, seed);
         let next = |_| {
             let batch = self.next_batch(&queue);
-            queue.start(&Vec::from_iter(
-                batch.visits.iter().map(|visit| self.goal_of(visit, &Script::default())),
-            ));
+            queue.start(
+                &batch.visits.iter().map(|visit| self.goal_of(visit, &Script::default())).collect::<Vec<_>>(),
+            );
             batch
         };
         (0..runs).map(next).collect()
@@ -180,7 +187,7 @@ impl Search {
     pub fn plan_batch(&self, batch: &Batch, seed: u64) -> Result<Plan> {
         let visits = &batch.visits;
         let first = visits.first().ok_or_else(|| Error::usage("no scenario is possible in this shard"))?;
-        let scenarios = Vec::from_iter(visits.iter().map(Visit::scenario));
+        let scenarios: Vec<_> = visits.iter().map(Visit::scenario).collect();
         if let Some(scenario) = scenarios[0].clone().filter(|scenario| scenario.has_assertions()) {
             // Such a scenario is alone in its batch, and runs as if the user had named it. `--time-limit` and
             // `--other-version` are meant for the other runs of the search, and could make this plan invalid.
@@ -291,7 +298,7 @@ impl Search {
             }
         }
         drawn.retain(|option| *option != RunSpec::default() && self.capabilities.is_promised(option));
-        let drawn = Vec::from_iter(drawn.iter().map(|option| wanted.over(option)));
+        let drawn: Vec<_> = drawn.iter().map(|option| wanted.over(option)).collect();
         let needed = wanted.over(&RunSpec::with(|spec| spec.cluster.nodes = Some(USUAL_NODES)));
         let (mut chosen, _) = self.planner().allowed(needed, &drawn, allows_all);
 

@@ -72,7 +72,7 @@ pub(super) struct Placement<'a> {
 
 impl Capabilities {
     /// Fails if no combination is possible.
-    pub(super) fn of(planner: Planner) -> Result<Self> {
+    pub(super) fn from_planner(planner: Planner) -> Result<Self> {
         let parse = |text: &String| {
             RunSpec::from_settings(text).map_err(|error| error.within(format!("defaults.vary: {text}")))
         };

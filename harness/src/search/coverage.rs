@@ -92,7 +92,7 @@ struct ScriptRecord<'a> {
 
 impl Coverage {
     /// Compares the `goals` of a run with its `evidence`. `cpu_s` is the CPU time of the whole run.
-    pub fn of_run(goals: &[CoverageGoal], schedule: &Schedule, evidence: &Evidence, cpu_s: f64) -> Self {
+    pub fn from_run(goals: &[CoverageGoal], schedule: &Schedule, evidence: &Evidence, cpu_s: f64) -> Self {
         let mut coverage = Self::default();
         if goals.is_empty() {
             return coverage;
@@ -121,7 +121,7 @@ impl Coverage {
         }
         let counts = Timeline::counts_at(
             evidence,
-            &BTreeSet::from_iter(windows.iter().flat_map(|&(from, until)| [from, until])),
+            &windows.iter().flat_map(|&(from, until)| [from, until]).collect::<BTreeSet<_>>(),
         );
 
         // Then compare each goal with the receipts of its script, and with the counters at both ends of its
@@ -161,7 +161,7 @@ impl Coverage {
 
     /// Counts the goals of a run that failed before its first script as attempted. Otherwise they would stay
     /// due, and the search would repeat the same failing run.
-    pub(crate) fn of_prevented(goals: &[CoverageGoal]) -> Self {
+    pub(crate) fn from_prevented(goals: &[CoverageGoal]) -> Self {
         let mut coverage = Self::default();
         for goal in goals {
             coverage.count(&goal.combination, false, false);
@@ -190,7 +190,7 @@ impl Coverage {
     /// A correct system may refuse an action during a fault. So a failure counts only if no other fault of
     /// the script can have been in force before the request ended.
     fn count_action(&mut self, script: &Script, receipts: &[(usize, &Receipt)]) {
-        let injections = Vec::from_iter(script.injections());
+        let injections: Vec<_> = script.injections().collect();
         // A background compaction leaves the cluster healthy.
         let first_disturbing =
             injections.iter().position(|injection| injection.fault.needs != Needs::Compaction);
@@ -300,7 +300,7 @@ fn script_records<'a>(schedule: &Schedule, evidence: &'a Evidence) -> Vec<Script
     for (position, script) in schedule.0.iter().enumerate() {
         places.extend((0..script.injections().count()).map(|nth| (position, nth)));
     }
-    let mut records = Vec::from_iter(schedule.0.iter().map(|_| ScriptRecord::default()));
+    let mut records: Vec<_> = schedule.0.iter().map(|_| ScriptRecord::default()).collect();
     for (_, event) in evidence.history.incidents() {
         let Event::Fault { time, began, injection: Some(number), action, receipt, .. } = event else {
             continue;

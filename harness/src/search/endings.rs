@@ -17,7 +17,7 @@
 //! The endings are ordinary script lines, so the shrinker removes those that a failure does not need.
 
 use nemesis::script::{Condition, Instruction, Script};
-use nemesis::target::Target;
+use nemesis::targets::Target;
 use rand::RngExt;
 
 use crate::plan::ScheduleContext;

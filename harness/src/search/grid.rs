@@ -72,7 +72,7 @@ impl Row {
 impl Grid {
     /// Builds the grid from combinations that are grouped by row. Each comes with the fields that the
     /// description must add before the logs can show its phase.
-    pub(crate) fn of(possible: &[(Combination, Option<String>)]) -> Self {
+    pub(crate) fn new(possible: &[(Combination, Option<String>)]) -> Self {
         let row = |same: &[(Combination, Option<String>)]| Row {
             name: same[0].0.row.clone(),
             kind: same[0].0.kind(),
@@ -110,7 +110,7 @@ impl Grid {
             };
             gaps.entry(reason).or_default().push(row);
         }
-        let mut gaps = Vec::from_iter(gaps);
+        let mut gaps: Vec<_> = gaps.into_iter().collect();
         gaps.sort_by_key(|(_, rows)| std::cmp::Reverse(rows.len()));
         gaps
     }

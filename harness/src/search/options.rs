@@ -91,7 +91,7 @@ pub(crate) fn draw_main_workload(rng: &mut Pcg64Mcg) -> [RunSpec; 4] {
 /// Draws the workloads that run beside the main one, in random order. A special one runs only this way, and
 /// so is drawn more often.
 pub(crate) fn draw_further_workloads(rng: &mut Pcg64Mcg) -> Vec<&'static str> {
-    let mut names = Vec::from_iter(workloads().map(|workload| workload.name));
+    let mut names: Vec<_> = workloads().map(|workload| workload.name).collect();
     names.retain(|name| rng.random_bool(if is_special(name) { 0.3 } else { 0.1 }));
     names.shuffle(rng);
     names

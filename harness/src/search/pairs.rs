@@ -37,9 +37,14 @@ fn search(system: &str, root: &TempDir) -> Search {
     let program = Program { version: "3.7.4".into(), path: root.path().join("server"), ..Program::default() };
     let described = systems::find(system).expect("it is bundled").recorded().cloned();
     let programs = Plan { system: system.into(), described, program: Some(program), ..Plan::default() };
-    Planner::of(&Admitted::for_test(programs), &RunSpec::default(), FaultSource::Supplied, |_, _| Ok(()))
-        .and_then(Search::new)
-        .expect("a search")
+    Planner::for_programs(
+        &Admitted::for_test(programs),
+        &RunSpec::default(),
+        FaultSource::Supplied,
+        |_, _| Ok(()),
+    )
+    .and_then(Search::new)
+    .expect("a search")
 }
 
 /// The plans of one shard, with the seeds that a series gives it.
@@ -118,7 +123,7 @@ fn a_search_has_all_possible_pairs_however_it_is_sharded() {
     for count in [1, 2, 7, 8] {
         let mut missing = possible_pairs();
         let possible = missing.len();
-        let mut shards = Vec::from_iter((0..count).map(|shard| plans(&search, shard, count, RUNS_MAX)));
+        let mut shards: Vec<_> = (0..count).map(|shard| plans(&search, shard, count, RUNS_MAX)).collect();
         let mut runs = 0;
         while !missing.is_empty()
             && let Some(plan) = shards[runs % count].next()
@@ -140,10 +145,9 @@ fn each_shard_has_both_endings_and_both_modes() {
     let root = fake_download();
     let search = search("etcd", &root);
     for shards in [2, 7] {
-        let plans = Vec::from_iter(plans(&search, 1, shards, 20 * shards as u64));
-        let endings = BTreeSet::from_iter(
-            plans[..2].iter().map(|plan| &plan.schedule.0.last().expect("a script").name),
-        );
+        let plans: Vec<_> = plans(&search, 1, shards, 20 * shards as u64).collect();
+        let endings: BTreeSet<_> =
+            plans[..2].iter().map(|plan| &plan.schedule.0.last().expect("a script").name).collect();
         assert_eq!(endings.len(), 2, "{endings:?}");
         assert!(plans.iter().any(|plan| plan.stepped) && plans.iter().any(|plan| !plan.stepped));
     }

@@ -169,9 +169,9 @@ impl Queue {
         // may support different faults, so the division uses `all` and not `possible`. The combinations that
         // a lost shard has missed have fewer visits. Sorting by visits makes them adjacent, so the next night
         // deals them evenly to its shards.
-        let mut names = Vec::from_iter(all.iter().map(|combination| &combination.name));
+        let mut names: Vec<_> = all.iter().map(|combination| &combination.name).collect();
         names.sort_by_key(|name| earlier.attempts(name));
-        let own_part = BTreeSet::from_iter(names.into_iter().skip(shard).step_by(shards));
+        let own_part: BTreeSet<_> = names.into_iter().skip(shard).step_by(shards).collect();
         // A shard whose part has no possible combination keeps all of them instead of idling.
         if entries.iter().any(|entry| own_part.contains(&entry.combination.name)) {
             entries.retain(|entry| own_part.contains(&entry.combination.name));
@@ -196,7 +196,7 @@ impl Queue {
         rounds: f64,
         requirements: &dyn Fn(&Visit) -> Option<RunRequirements<T>>,
     ) -> Batch {
-        let mut waiting = Vec::from_iter(self.entries.iter().map(|entry| self.visit(entry, 0)));
+        let mut waiting: Vec<_> = self.entries.iter().map(|entry| self.visit(entry, 0)).collect();
         let mut batch = Vec::<Visit>::new();
         // The first visit of the batch fixes the setup of the run, and the round before which all others must
         // be due.
@@ -322,11 +322,10 @@ impl Queue {
             tracing::debug!(combination = %goal.combination, visit = goal.visit, ?counts, "run of the visit ends");
         }
         let loaded = planned.iter().filter(|goal| goal.load_level.is_some());
-        let levels = BTreeMap::from_iter(
-            loaded
-                .filter_map(|goal| goal.counters.first())
-                .map(|name| (name, self.coverage.load_level(name))),
-        );
+        let levels: BTreeMap<_, _> = loaded
+            .filter_map(|goal| goal.counters.first())
+            .map(|name| (name, self.coverage.load_level(name)))
+            .collect();
         self.coverage.add(shown);
         for (counter, before) in levels {
             let after = self.coverage.load_level(counter);
@@ -353,7 +352,7 @@ fn is_drawn_in_pair(seed: u64, nth: u64) -> bool {
 fn limit_backlog(entries: &mut [Entry]) {
     // The queue stores no current round. Estimate it as the median of the rounds in which the latest visits
     // were due.
-    let mut served = Vec::from_iter(entries.iter().map(|entry| entry.due(entry.earlier) - entry.stride));
+    let mut served: Vec<_> = entries.iter().map(|entry| entry.due(entry.earlier) - entry.stride).collect();
     served.sort_by(f64::total_cmp);
     let present = served.get(served.len() / 2).copied().unwrap_or(0.0);
     for entry in entries {

@@ -15,7 +15,7 @@ use std::sync::{Arc, LazyLock};
 
 use nemesis::faults::selection::{self, Choice};
 use nemesis::faults::{self, Fault};
-use nemesis::target::Target;
+use nemesis::targets::Target;
 use rand::seq::IndexedRandom;
 use serde::{Deserialize, Serialize};
 use systems::error::Result;
@@ -187,7 +187,7 @@ fn named(scenario: Arc<Scenario>, position: f64) -> Combination {
 fn all(has_groups: bool) -> Vec<Combination> {
     let fraction = |nth: usize, of: usize| nth as f64 / of as f64;
     let mut all = Vec::new();
-    let phases = Vec::from_iter(SPACE.phases.iter().filter(|phase| has_groups || !phase.needs_groups));
+    let phases: Vec<_> = SPACE.phases.iter().filter(|phase| has_groups || !phase.needs_groups).collect();
     for (nth, phase) in phases.iter().enumerate() {
         all.extend(row(phase, fraction(nth, phases.len())));
     }
@@ -319,7 +319,7 @@ impl Combination {
     /// middle of a run.
     pub(crate) fn counters(&self) -> Vec<String> {
         let Source::Named(scenario) = &self.source else {
-            return Vec::from_iter(self.phase().and_then(|phase| phase.counter.clone()));
+            return self.phase().and_then(|phase| phase.counter.clone()).into_iter().collect();
         };
         let is_live = |name: &String| {
             evidence::timeline::Counter::find(name).is_some_and(evidence::timeline::Counter::is_live)
@@ -384,7 +384,7 @@ impl Combination {
     pub(crate) fn scenario(&self, seed: Option<u64>, load_level: usize) -> Option<Arc<Scenario>> {
         let Source::Generated { phase, family, fault } = self.source else { return self.named().cloned() };
         let rng = &mut seed.map(|seed| nemesis::Rng::new(seed, 0));
-        let victims = Vec::from_iter(victims(phase, fault));
+        let victims: Vec<_> = victims(phase, fault).collect();
         let victim = *draw(&victims, rng).expect("a combination has a victim");
         let load_level = &SPACE.load_levels[load_level];
 
@@ -410,7 +410,7 @@ impl Combination {
             "LOAD" => &load_level.load,
             _ => line,
         };
-        let mut steps = Vec::from_iter(phase.steps.lines().map(fill)).join("\n");
+        let mut steps = phase.steps.lines().map(fill).collect::<Vec<_>>().join("\n");
         steps.extend(phase.counter.iter().map(|counter| format!("\nexpect {counter}")));
 
         let mut roles = phase.roles.clone();

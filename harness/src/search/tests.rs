@@ -26,7 +26,7 @@ impl Search {
     fn new(earlier: &Coverage, shard: usize, shards: usize) -> Self {
         let queue = Queue::new(
             &all(),
-            &Vec::from_iter(all().into_iter().map(|combination| (combination, true))),
+            &all().into_iter().map(|combination| (combination, true)).collect::<Vec<_>>(),
             earlier,
             shard,
             shards,
@@ -75,14 +75,14 @@ fn every_fault_is_in_the_space_and_every_script_can_be_generated() {
             fault.name
         );
     }
-    assert_eq!(BTreeSet::from_iter(all.iter().map(|combination| &combination.name)).len(), all.len());
+    assert_eq!(all.iter().map(|combination| &combination.name).collect::<BTreeSet<_>>().len(), all.len());
 }
 
 #[test]
 fn there_are_few_built_in_scenarios_and_no_two_have_one_name() {
     assert!(SCENARIOS.len() - RAFT_RULES.len() <= 30, "generate it, or put it beside its bug");
-    let names = Vec::from_iter(SCENARIOS.iter().chain(&*REPRODUCTIONS).map(|scenario| &scenario.name));
-    assert_eq!(BTreeSet::from_iter(&names).len(), names.len());
+    let names: Vec<_> = SCENARIOS.iter().chain(&*REPRODUCTIONS).map(|scenario| &scenario.name).collect();
+    assert_eq!(names.iter().collect::<BTreeSet<_>>().len(), names.len());
 }
 
 #[test]
@@ -114,15 +114,17 @@ fn three_short_nights_visit_what_one_long_night_visits() {
         all().iter().any(|combination| combination.name == *name && combination.basic_rank().is_none())
     };
     let long = Search::new(&Coverage::default(), 0, 1).run(BASIC_RUNS + 28);
-    let missed = Vec::from_iter(long.into_iter().filter(|visit| !nights.contains(visit)).filter(is_compared));
+    let missed: Vec<_> =
+        long.into_iter().filter(|visit| !nights.contains(visit)).filter(is_compared).collect();
     assert_eq!(missed, []);
-    assert_eq!(BTreeSet::from_iter(&nights).len(), nights.len(), "a night has repeated a visit");
+    assert_eq!(nights.iter().collect::<BTreeSet<_>>().len(), nights.len(), "a night has repeated a visit");
 }
 
 #[test]
 fn shards_share_no_visit_and_the_part_of_a_lost_one_comes_first_in_the_next_night() {
     let mut shards = [0, 1, 2].map(|shard| Search::new(&Coverage::default(), shard, 3));
-    let [first, second, lost] = shards.each_mut().map(|shard| BTreeSet::from_iter(shard.run(12)));
+    let [first, second, lost] =
+        shards.each_mut().map(|shard| shard.run(12).into_iter().collect::<BTreeSet<_>>());
     assert!(first.is_disjoint(&second) && first.is_disjoint(&lost) && second.is_disjoint(&lost));
     let mut earlier = shards[0].coverage.clone();
     earlier.add(&shards[1].coverage);
@@ -137,14 +139,15 @@ fn shards_share_no_visit_and_the_part_of_a_lost_one_comes_first_in_the_next_nigh
 fn a_run_in_progress_keeps_its_visits_and_returns_those_that_did_not_begin() {
     let mut search = Search::new(&Coverage::default(), 0, 1);
     let names =
-        |search: &Search| Vec::from_iter(search.next().into_iter().map(|visit| visit.combination.name));
+        |search: &Search| search.next().into_iter().map(|visit| visit.combination.name).collect::<Vec<_>>();
     let first = names(&search);
-    let planned = Vec::from_iter(
-        first.iter().map(|name| CoverageGoal { combination: name.clone(), ..CoverageGoal::default() }),
-    );
+    let planned: Vec<_> = first
+        .iter()
+        .map(|name| CoverageGoal { combination: name.clone(), ..CoverageGoal::default() })
+        .collect();
     search.queue.start(&planned);
     assert!(names(&search).iter().all(|name| !first.contains(name)));
-    search.queue.finish(&planned, &Coverage::of_prevented(&planned[..2]));
+    search.queue.finish(&planned, &Coverage::from_prevented(&planned[..2]));
     assert!(names(&search).starts_with(&first[2..]));
 }
 

@@ -126,7 +126,7 @@ impl<'a> Series<'a> {
         let budget = self.budget();
         let (journal, done) = SeriesJournal::open(&self.directory, header, budget, self.policy.inheritance)?;
         crate::run::warn(make_latest(&self.options.results, &self.directory));
-        if let Some(missing) = MissingFaults::of(machine()?) {
+        if let Some(missing) = MissingFaults::new(machine()?) {
             print_labelled("left out", &missing.to_string());
             journal.append(&JournalLine::MissingFaults(missing))?;
         }
@@ -279,7 +279,7 @@ fn queues(
 
 /// The version of the code of all these systems. Many cases have the same one.
 fn code_version(cases: &[PreparedCase], results: &Path) -> Option<CodeVersion> {
-    let mut plans = Vec::from_iter(cases.iter().filter_map(PreparedCase::config));
+    let mut plans: Vec<_> = cases.iter().filter_map(PreparedCase::config).collect();
     plans.dedup_by(|one, other| (&one.described, &one.program) == (&other.described, &other.program));
     CodeVersion::new(&plans.iter().flat_map(|plan| plan.code_files(results)).collect())
 }

@@ -52,7 +52,7 @@ pub(super) struct PairCounts {
 }
 
 impl PairCounts {
-    pub(super) fn of(tallies: &[Tally]) -> Self {
+    pub(super) fn from_tallies(tallies: &[Tally]) -> Self {
         let mut counts = Self::default();
         for pair @ (a, b) in samples(tallies, u64::MAX) {
             if is_judged(&pair) {
@@ -76,7 +76,7 @@ pub(super) fn replacements(entry: &SuiteEntry, tallies: &[Tally]) -> u64 {
     if !entry.replaces_pairs() {
         return 0;
     }
-    PairCounts::of(tallies).replaced.min(entry.runs.unwrap_or(0) + SPARE_PAIRS)
+    PairCounts::from_tallies(tallies).replaced.min(entry.runs.unwrap_or(0) + SPARE_PAIRS)
 }
 
 /// The complete pairs with a seed below `end`, in the order of their seeds.
@@ -160,7 +160,7 @@ pub(super) fn answer(labels: [&str; 2], rows: &[CounterRow]) -> String {
             sentences.push(format!(
                 "{} was better in {pairs} of {all} pairs of runs; per run, it avoided {}",
                 labels[side],
-                listed(&Vec::from_iter(avoided))
+                listed(&avoided.into_iter().collect::<Vec<_>>())
             ));
         }
         for row in others {

@@ -38,7 +38,7 @@ pub(super) fn write(shards: &[PathBuf], failure: &Failure, series: &Path) -> Res
     if !failure.example.reproduction.scenario.is_empty() {
         scenario::write(&place, &failure.example.reproduction)?;
     }
-    let mut occurrences = Vec::from_iter(failure.occurrences());
+    let mut occurrences: Vec<_> = failure.occurrences().collect();
     occurrences.sort_by_key(|occurrence| occurrence.is_cut_short);
     for occurrence in occurrences {
         // Prefer the original run. A shard that was copied from another machine may have only its examples.
@@ -67,7 +67,9 @@ pub(super) fn gather(shards: &[PathBuf], source: &Path, sought: &SymptomKey, pla
 pub(super) fn copy(run: &RunDir, sought: &SymptomKey, place: &Path) -> Result<()> {
     let mut files = run.diagnostics(&run.read_plan()?);
     let symptoms = symptoms(&read_findings(run.path())?.findings);
-    if let Some((symptom, _)) = symptoms.iter().find(|(symptom, _)| SymptomKey::of(symptom) == *sought) {
+    if let Some((symptom, _)) =
+        symptoms.iter().find(|(symptom, _)| SymptomKey::from_symptom(symptom) == *sought)
+    {
         crate::os::write(&place.join(EXAMPLE_OF), &super::encode::json(symptom))?;
         if symptom.is_of_system() {
             files.push(run.pcap());

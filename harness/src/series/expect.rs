@@ -76,7 +76,7 @@ impl Expect {
 
     /// The expectation for a planted bug. It counts as found only by a violation of a kind that the bug lists
     /// in `breaks`. Other violations are allowed, but do not count as finding it.
-    pub(super) fn of_bug(bug: &Bug) -> Self {
+    pub(super) fn from_bug(bug: &Bug) -> Self {
         let violations = bug.breaks.iter().map(ToString::to_string).collect();
         Self { violations, allowed: vec!["any".to_owned()], ..Self::default() }
     }
@@ -143,7 +143,7 @@ impl Expect {
         let mut shown_at = Time::MAX;
         for finding in findings {
             for violation in finding.proven_violations() {
-                if Symptom::of(finding, violation).is_of_kind(&self.violations)
+                if Symptom::new(finding, violation).is_of_kind(&self.violations)
                     && let Some(time) = checkers::completed_at(evidence, violation)
                 {
                     shown_at = shown_at.min(time);

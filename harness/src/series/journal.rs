@@ -58,7 +58,7 @@ pub(crate) struct Shard {
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub(super) enum JournalLine {
-    Header(SeriesHeader),
+    Header(Box<SeriesHeader>),
     /// The index of a case that is a search, and the combinations of phase and fault that are possible on
     /// this machine.
     Grid(usize, Grid),
@@ -192,7 +192,7 @@ impl SeriesJournal {
             observations: Mutex::default(),
         };
         if journal.file.metadata().map_err(failed)?.len() == 0 {
-            journal.append(&JournalLine::Header(journal.header.clone()))?;
+            journal.append(&JournalLine::Header(journal.header.clone().into()))?;
             return Ok((journal, Vec::new()));
         }
         // Whether the present budget exceeds the one that has ended the earlier attempt.
@@ -283,9 +283,8 @@ impl SeriesJournal {
         // The journal may be damaged or come from another build of the harness, so use whichever lines can be
         // parsed.
         let bytes = untrusted::read(replaced, &replaced.join(FILE)).unwrap_or_default();
-        let lines = Vec::from_iter(
-            bytes.split(|byte| *byte == b'\n').flat_map(serde_json::from_slice::<JournalLine>),
-        );
+        let lines: Vec<_> =
+            bytes.split(|byte| *byte == b'\n').flat_map(serde_json::from_slice::<JournalLine>).collect();
         self.unchecked_in(&lines).iter().try_for_each(|directory| self.take_over(directory))?;
         let mut earlier = Observations::default();
         for line in lines {
@@ -428,7 +427,7 @@ pub(super) fn read(directory: &Path) -> Result<(SeriesHeader, Vec<JournalLine>, 
     {
         return Err(refuse("this is not a shard that the harness has written".to_owned()));
     }
-    Ok((header, lines.collect(), end))
+    Ok((*header, lines.collect(), end))
 }
 
 /// Whether a line is a second header, or refers to an unknown case or to a path outside its shard.

@@ -17,7 +17,7 @@ const LINE_CHARS_MAX: usize = 300;
 /// Returns a matching line for each of tonight's rules that has one. For rules that are written later, it
 /// adds the first line of each form, up to a limit. A line that is missing can only keep a failure open.
 pub(super) fn of_run(run: &RunDir, saved: &Saved) -> Vec<String> {
-    let mut unmatched = Vec::from_iter(saved.rules.iter().filter_map(|(_, rule)| rule.log.as_ref()));
+    let mut unmatched: Vec<_> = saved.rules.iter().filter_map(|(_, rule)| rule.log.as_ref()).collect();
     let mut forms = BTreeSet::new();
     let mut sample = Vec::new();
     for node in run.read_plan().map(|plan| plan.node_ids()).unwrap_or_default() {

@@ -20,7 +20,7 @@ pub(super) struct MissingFaults {
 
 impl MissingFaults {
     /// Returns `None` if the machine has all faults.
-    pub(super) fn of(machine: &Capabilities) -> Option<Self> {
+    pub(super) fn new(machine: &Capabilities) -> Option<Self> {
         let count = FAULTS.iter().filter(|fault| machine.missing(fault.needs).is_some()).count();
         let mut faults = Self { count, of: FAULTS.len(), ..Self::default() };
         // Without stepped runs, their faults are not listed one by one.

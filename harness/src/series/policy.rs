@@ -67,7 +67,7 @@ pub(super) const NIGHT: Policy = Policy {
 
 impl Policy {
     /// Returns the policy under which a journal was written, for a report that has only the journal.
-    pub(super) fn of(header: &SeriesHeader) -> &'static Self {
+    pub(super) fn from_header(header: &SeriesHeader) -> &'static Self {
         if header.is_night() { &NIGHT } else { &SINGLE }
     }
 }

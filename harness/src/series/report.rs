@@ -38,7 +38,7 @@ pub(crate) fn write(
     results: &Path,
     nightly: &NightlyOptions,
 ) -> Result<SeriesOutput> {
-    let mut summary = SeriesSummary::of(shards, own.is_none(), results, nightly)?;
+    let mut summary = SeriesSummary::new(shards, own.is_none(), results, nightly)?;
     let header = &summary.header;
     let directory = &own.map_or_else(|| results.join(&header.suite).join(&header.label), Path::to_owned);
     if header.is_night()

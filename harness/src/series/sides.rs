@@ -38,7 +38,7 @@ impl Comparison {
             return None;
         }
         let summary =
-            SeriesSummary::of(&[directory.to_owned()], false, directory, &NightlyOptions::default()).ok()?;
+            SeriesSummary::new(&[directory.to_owned()], false, directory, &NightlyOptions::default()).ok()?;
         let answer = summary.answer(0)?;
         let mut sides = Vec::new();
         for case in &summary.cases {

@@ -322,7 +322,7 @@ impl SuiteEntry {
         let mut expect = if is_control {
             Expect::default()
         } else {
-            self.expect.clone().or(bug.map(Expect::of_bug)).unwrap_or_default()
+            self.expect.clone().or(bug.map(Expect::from_bug)).unwrap_or_default()
         };
         expect.allow_unrelated(&self.unrelated)?;
         let name =

@@ -282,7 +282,7 @@ impl Journals {
 impl SeriesSummary {
     /// Reads the journals and derives the result. With `is_merged`, any shard of the series that is not among
     /// them is reported as missing.
-    pub(super) fn of(
+    pub(super) fn new(
         directories: &[PathBuf],
         is_merged: bool,
         results: &Path,
@@ -323,7 +323,7 @@ impl SeriesSummary {
             crate::spec::refuse_unused("for a series that is not a night", &[("--history", has_history)])?;
             NightlyState::default()
         };
-        if Policy::of(&header).tolerates_noise {
+        if Policy::from_header(&header).tolerates_noise {
             // Among hundreds of runs, some are noise. A night limits only their share.
             for Tally { failures, allowed, .. } in &mut tallies {
                 allowed.extend(failures.extract_if(.., |group| group.id.symptom.is_noise()));
@@ -380,7 +380,7 @@ impl SeriesSummary {
                 // A comparison has exactly two cases, which are adjacent. This is the first.
                 let sides = &tallies[position..position + 2];
                 self.comparisons.insert(entry.name.clone(), compare::rows(entry, sides));
-                pairs = PairCounts::of(sides);
+                pairs = PairCounts::from_tallies(sides);
             }
             // Whether some counter is significantly higher on the second side, which `expect.higher` asks
             // for.
@@ -397,7 +397,7 @@ impl SeriesSummary {
                 outcome = outcome_of_tests(&tests, unfinished.is_some(), self.header.shard);
             }
             let has_planted_cause = case.expects_planted_bug() && tally.runs > 0;
-            if !Policy::of(&self.header).errors_are_failures && !has_planted_cause {
+            if !Policy::from_header(&self.header).errors_are_failures && !has_planted_cause {
                 self.errors.extend(tally.errors.iter().map(|error| format!("{}: {error}", case.name)));
             }
             self.night.runs.insert(case.name.clone(), tally.runs.saturating_sub(tally.inconclusive));
@@ -489,7 +489,7 @@ impl SeriesSummary {
         }
         self.overlooked.extend(saved.ignored.iter().map(|file| (file.clone(), Overlooked::File)));
         // The nightly state may have kinds and faults from another version of the harness.
-        let violations = Vec::from_iter(earlier.values().flat_map(|occurrence| &occurrence.violations));
+        let violations: Vec<_> = earlier.values().flat_map(|occurrence| &occurrence.violations).collect();
         for (file, name) in saved.unknown_names() {
             if !violations
                 .iter()
@@ -523,7 +523,7 @@ impl SeriesSummary {
                 }
             }
         }
-        if Policy::of(&self.header).tolerates_noise && self.header.shard == Shard::WHOLE {
+        if Policy::from_header(&self.header).tolerates_noise && self.header.shard == Shard::WHOLE {
             let tallies = self.cases.iter().map(|case| &case.tally);
             self.noise = Some((
                 tallies.clone().map(|tally| tally.inconclusive).sum(),
@@ -563,7 +563,7 @@ impl SeriesSummary {
 
 /// The number of runs from which some occurrences come.
 pub(super) fn count_runs<'a>(occurrences: impl Iterator<Item = &'a Occurrence>) -> usize {
-    BTreeSet::from_iter(occurrences.map(|occurrence| (&occurrence.case, occurrence.seed))).len()
+    occurrences.map(|occurrence| (&occurrence.case, occurrence.seed)).collect::<BTreeSet<_>>().len()
 }
 
 /// The number of ordinary runs of this series that have a failure.
@@ -575,7 +575,7 @@ pub(super) fn hits(failure: &Failure) -> usize {
 fn without_logs<S: serde::Serializer>(failures: &[Failure], serializer: S) -> Result<S::Ok, S::Error> {
     serializer.collect_seq(failures.iter().map(|failure| {
         let mut object = json!(Occurrence { log: Vec::new(), ..failure.example.clone() });
-        merge(&mut object, json!(Listed::of(failure)));
+        merge(&mut object, json!(Listed::from_failure(failure)));
         object["hits"] = hits(failure).into();
         object
     }))
@@ -629,7 +629,7 @@ fn outcome(
     let is_enough = match pairs {
         Some(pairs) => pairs.are_enough(),
         // A night limits the share of its inconclusive runs as a whole, when all shards are merged.
-        None if Policy::of(header).tolerates_noise => tally.inconclusive < tally.runs || !is_whole,
+        None if Policy::from_header(header).tolerates_noise => tally.inconclusive < tally.runs || !is_whole,
         None if case.may_be_unexercised && !case.is_search() => tally.inconclusive < tally.runs,
         None => 2 * tally.inconclusive < tally.runs,
     };

@@ -119,7 +119,7 @@ pub(super) struct SymptomTally {
 
 impl SymptomTally {
     pub(super) fn symptom_key(&self) -> SymptomKey {
-        SymptomKey::of(&self.id.symptom)
+        SymptomKey::from_symptom(&self.id.symptom)
     }
 
     pub(super) fn is_violation(&self) -> bool {
@@ -131,7 +131,7 @@ impl Tally {
     /// Returns the tally of one run, in which each symptom either counts against the case or is allowed.
     ///
     /// `fits` says whether the run meets the conditions of the expected violation.
-    pub(super) fn of_run(
+    pub(super) fn from_run(
         case: &SuiteCase,
         seed: u64,
         found: &SavedFindings,

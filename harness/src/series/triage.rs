@@ -118,7 +118,7 @@ impl<'a> Triage<'a> {
         }
         for Failure { state, example, new, .. } in failures {
             if state == State::Open && new.is_empty() {
-                let signature = Signature::of(&example);
+                let signature = Signature::from_example(&example);
                 triage.add(example.own_name(), example.title(), None, signature, &example.reproduction)?;
             } else {
                 triage.note_if_retired(&example.system, &example.reproduction)?;
@@ -337,14 +337,14 @@ impl<'a> Triage<'a> {
     /// failure.
     fn compare(&self, occurrence: &Occurrence) -> Result<String> {
         let (case, run) = self.origin(occurrence)?;
-        let record = Record::of_run(&run)?;
+        let record = Record::from_run(&run)?;
         let plan = self.worker.cases[case].planner()?.base.admit(record.plan_to_run()?.clone())?;
         if !plan.stepped {
             return Ok("its run was in real time, so it cannot repeat exactly".to_owned());
         }
         let runner = self.worker.runner();
         let ran = runner.like(&record).unwrap_or(runner).run(&plan)?;
-        let exactness = Exactness::of(&record, &Record::of_run(&ran.run)?)?;
+        let exactness = Exactness::from_records(&record, &Record::from_run(&ran.run)?)?;
         // The same run does not count as another occurrence. But if the record was cut short, its replay is
         // the better example.
         if exactness.divergence.is_none() && exactness.until.is_none() {

@@ -56,7 +56,7 @@ impl LeftOut {
             Some(bare) if kind == Omitted::Fault => bare,
             _ => &error.message,
         };
-        self.add(kind, name, reason.clone() + &String::from_iter(help));
+        self.add(kind, name, reason.clone() + &help.into_iter().collect::<String>());
     }
 
     /// Adds everything that `other` contains.

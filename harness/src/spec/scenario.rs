@@ -11,7 +11,7 @@ use std::sync::{Arc, LazyLock};
 
 use nemesis::faults::{BEFORE, KILL, Needs, POWER_LOSS, Params};
 use nemesis::script::{Expectation, Injection, Line, Script, alternatives};
-use nemesis::target::{Target, TargetError};
+use nemesis::targets::{Target, TargetError};
 use serde::Deserialize;
 use systems::error::{Error, Result};
 use systems::names;
@@ -205,7 +205,7 @@ impl Scenario {
                     *line = Line::Inject(kill, Vec::new());
                 }
                 Line::Inject(Injection { fault, .. }, _) if fault.needs == Needs::Disks => {
-                    *line = Line::Nothing
+                    *line = Line::Nothing;
                 }
                 _ => {}
             }

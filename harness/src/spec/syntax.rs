@@ -106,7 +106,9 @@ impl RunSpec {
         let spec = Self::from_fields(fields.clone()).map_err(|error| {
             // Serde does not name the invalid field. An invalid field is also invalid by itself, so parse
             // each field separately to find the invalid field.
-            let parse = |(name, value): (String, Json)| Self::from_fields(Map::from_iter([(name, value)]));
+            let parse = |(name, value): (String, Json)| {
+                Self::from_fields([(name, value)].into_iter().collect::<Map<_, _>>())
+            };
             let invalid = fields.into_iter().find(|field| parse(field.clone()).is_err());
             let name = invalid.map(|(name, _)| format!("--{name}: ")).unwrap_or_default();
             Error::usage(format!("{name}{error}"))
@@ -151,8 +153,10 @@ impl RunSpec {
 
     /// One specification for each option that is set.
     pub(crate) fn split(&self) -> Vec<Self> {
-        let single =
-            |field| Self::from_fields(Map::from_iter([field])).expect("it comes from a specification");
+        let single = |field| {
+            Self::from_fields([field].into_iter().collect::<Map<_, _>>())
+                .expect("it comes from a specification")
+        };
         self.options().into_iter().map(single).collect()
     }
 

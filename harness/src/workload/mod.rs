@@ -166,7 +166,7 @@ impl TimeoutPolicy {
     }
 
     /// The policy of the client with this number. The first three clients of each node differ.
-    pub fn of(number: u32, nodes: usize) -> Self {
+    pub fn new(number: u32, nodes: usize) -> Self {
         [Self::Waits, Self::AsksAgain, Self::Leaves, Self::AsksAgain, Self::AsksAgain]
             [number as usize / nodes % 5]
     }
@@ -199,7 +199,7 @@ pub struct ClientSlot {
 impl ClientSlot {
     /// A slot for the drive stage, in which clients send requests and the nemesis injects faults. At every
     /// node, slots that send all kinds of operations alternate with slots that only read.
-    pub fn of(number: u32, nodes: usize) -> Self {
+    pub fn new(number: u32, nodes: usize) -> Self {
         let is_mixed = (number as usize / nodes).is_multiple_of(2);
         Self { number, part: if is_mixed { Part::Mixed } else { Part::Reader } }
     }

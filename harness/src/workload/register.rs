@@ -224,7 +224,7 @@ mod tests {
     #[test]
     fn a_compare_and_set_expects_the_last_known_value() {
         let mut registers = (REGISTER.generator)();
-        let slot = ClientSlot::of(0, 1);
+        let slot = ClientSlot::new(0, 1);
         let mut rng = Pcg64Mcg::seed_from_u64(3);
         let first = loop {
             match registers.next(slot, &mut rng) {

@@ -20,7 +20,7 @@ fn generate(workload: &Workload, seed: u64, fail_every: usize, info_every: usize
     let mut rng = Pcg64Mcg::seed_from_u64(seed);
     let mut operations = Vec::new();
     for turn in 0..2000 {
-        let slot = ClientSlot::of(turn as u32 % SLOTS, NODES);
+        let slot = ClientSlot::new(turn as u32 % SLOTS, NODES);
         let op = generator.next(slot, &mut rng);
         let reason = || "injected by the test".to_owned();
         let completion = if turn % fail_every == fail_every - 1 {
@@ -159,7 +159,7 @@ fn the_final_reads_include_every_used_key() {
     for workload in built_in() {
         let mut generator = (workload.generator)();
         let mut rng = Pcg64Mcg::seed_from_u64(1);
-        let ops = (0..500).map(|turn| generator.next(ClientSlot::of(turn % SLOTS, NODES), &mut rng));
+        let ops = (0..500).map(|turn| generator.next(ClientSlot::new(turn % SLOTS, NODES), &mut rng));
         let used: BTreeSet<String> = ops.flat_map(|op| keys(&op)).collect();
         let read: BTreeSet<String> = generator.final_reads().iter().flat_map(keys).collect();
         // There is no read operation for locks and elections.
@@ -171,7 +171,7 @@ fn the_final_reads_include_every_used_key() {
 #[test]
 fn the_final_reads_empty_every_queue() {
     let mut generator = (queue::QUEUE.generator)();
-    let slot = ClientSlot::of(0, 1);
+    let slot = ClientSlot::new(0, 1);
     let mut rng = Pcg64Mcg::seed_from_u64(1);
     let mut waiting = HashMap::<String, usize>::new();
     for turn in 0..200 {
@@ -192,8 +192,8 @@ fn the_final_reads_empty_every_queue() {
 #[test]
 fn a_lock_is_released_by_its_owner_and_dropped_after_an_unknown_outcome() {
     let mut generator = (lock::LOCK.generator)();
-    let owner = ClientSlot::of(0, 1);
-    let other = ClientSlot::of(1, 1);
+    let owner = ClientSlot::new(0, 1);
+    let other = ClientSlot::new(1, 1);
     let mut rng = Pcg64Mcg::seed_from_u64(1);
     let acquire = generator.next(owner, &mut rng);
     generator.completed(owner, &acquire, &Completion::Ok(Reply::Acquire));
@@ -208,7 +208,7 @@ fn a_lock_is_released_by_its_owner_and_dropped_after_an_unknown_outcome() {
 #[test]
 fn a_candidate_stays_in_its_election_until_it_has_been_leader() {
     let mut generator = (election::ELECTION.generator)();
-    let slot = ClientSlot::of(0, 1);
+    let slot = ClientSlot::new(0, 1);
     let mut rng = Pcg64Mcg::seed_from_u64(1);
     let fail = || Completion::Fail { reason: "other candidates are first".into() };
     let mut silent = 0;
@@ -231,7 +231,7 @@ fn a_candidate_stays_in_its_election_until_it_has_been_leader() {
 
 #[test]
 fn half_of_the_slots_of_each_node_only_read() {
-    let parts: Vec<Part> = (0..12).map(|number| ClientSlot::of(number, NODES).part).collect();
+    let parts: Vec<Part> = (0..12).map(|number| ClientSlot::new(number, NODES).part).collect();
     for node in 0..NODES {
         let of_node = parts.iter().skip(node).step_by(NODES).collect::<Vec<_>>();
         assert_eq!(of_node, [&Part::Mixed, &Part::Reader, &Part::Mixed, &Part::Reader]);
@@ -241,7 +241,7 @@ fn half_of_the_slots_of_each_node_only_read() {
 #[test]
 fn the_owner_of_a_leased_lock_releases_it_once_and_sends_nothing_else() {
     let mut generator = (leased_lock::LEASED_LOCK.generator)();
-    let slot = ClientSlot::of(0, 1);
+    let slot = ClientSlot::new(0, 1);
     let mut rng = Pcg64Mcg::seed_from_u64(1);
     let completions = [Completion::Ok(Reply::Release), Completion::Info { reason: "timeout".into() }];
     for completion in completions {
@@ -276,7 +276,7 @@ fn judge_with_many_timeouts(workload: &Workload, copies: usize) -> Verdict {
     let mut rng = Pcg64Mcg::seed_from_u64(1);
     let mut store = HashMap::<String, Vec<Value>>::new();
     let mut events = Vec::new();
-    let slot = ClientSlot::of(0, NODES);
+    let slot = ClientSlot::new(0, NODES);
     for round in 0..60 {
         let processes = (0..SLOTS).map(|number| ProcessId(round * SLOTS + number));
         let open = processes.map(|process| (process, generator.next(slot, &mut rng))).collect::<Vec<_>>();
@@ -328,9 +328,9 @@ fn a_guarded_counter_is_decided_despite_many_timeouts() {
 #[test]
 fn fresh_registers_keep_many_values_until_the_end_and_are_read_where_they_were_written() {
     let kept_share = |workload| {
-        let updates =
-            Vec::from_iter(generate(workload, 1, 9999, 9999).iter().flat_map(|(_, op)| written(op)));
-        BTreeSet::from_iter(updates.iter().map(|(key, _)| key)).len() as f64 / updates.len() as f64
+        let updates: Vec<_> =
+            generate(workload, 1, 9999, 9999).iter().flat_map(|(_, op)| written(op)).collect();
+        updates.iter().map(|(key, _)| key).collect::<BTreeSet<_>>().len() as f64 / updates.len() as f64
     };
     assert!((0.05..0.1).contains(&kept_share(&register::REGISTER)));
     assert!(kept_share(&register::FRESH_REGISTER) > 0.3);
@@ -351,7 +351,7 @@ fn built_in() -> impl Iterator<Item = &'static Workload> {
 fn workloads_that_can_share_a_run_share_no_key() {
     let mut owners = std::collections::BTreeMap::new();
     for workload in WORKLOADS.iter().filter(|workload| workload.can_share_a_run()) {
-        let op = (workload.generator)().next(ClientSlot::of(0, 1), &mut Pcg64Mcg::new(1));
+        let op = (workload.generator)().next(ClientSlot::new(0, 1), &mut Pcg64Mcg::new(1));
         let key = if let Op::Txn { ops } = &op { ops[0].key() } else { op.key().expect("it is not a watch") };
         let prefix = key.split(char::is_numeric).next().unwrap_or_default().to_owned();
         assert_eq!(prefix.starts_with('w'), workload.name == "watch", "the watchers follow this prefix");

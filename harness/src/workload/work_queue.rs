@@ -80,7 +80,7 @@ mod tests {
     #[test]
     fn final_reads_continue_until_every_acknowledged_element_was_dequeued() {
         let mut generator = (WORK_QUEUE.generator)();
-        let slot = ClientSlot::of(0, 3);
+        let slot = ClientSlot::new(0, 3);
         let enqueue = generator.next(slot, &mut Pcg64Mcg::seed_from_u64(1));
         assert_eq!(generator.pending_read(), None);
         generator.completed(slot, &enqueue, &Completion::Ok(Reply::Enqueue));

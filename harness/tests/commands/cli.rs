@@ -114,7 +114,7 @@ fn the_lists_have_all_kinds_the_scenarios_of_all_files_and_every_counter() {
     }
     let scenarios = ["old leaders:\n  returning-leader ", "lease-outlives-pause", "leader-hands-over"];
     assert_contains(&checkout.run(0, "list scenarios"), &scenarios);
-    let counters = Vec::from_iter(COUNTERS.iter().map(|counter| counter.name));
+    let counters: Vec<_> = COUNTERS.iter().map(|counter| counter.name).collect();
     assert_contains(&checkout.run(0, "list counters"), &counters);
 }
 

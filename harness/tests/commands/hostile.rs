@@ -245,7 +245,7 @@ fn call(checkout: &Checkout, arguments: &[&str], status: i32, expected: &str) {
     let mut command = checkout.command("");
     for argument in arguments {
         // Each character becomes the byte with the same number, so `\u{ff}` becomes 0xff.
-        let bytes = Vec::from_iter(argument.chars().map(|character| character as u8));
+        let bytes: Vec<_> = argument.chars().map(|character| character as u8).collect();
         command.arg(OsStr::from_bytes(&bytes));
     }
     let text = run_command(status, &mut command);

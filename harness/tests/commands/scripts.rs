@@ -38,9 +38,9 @@ fn a_sweep_crashes_at_successive_operations_and_then_needs_the_crashed_node() {
     checkout.simulate(0, "--scenario steps.toml --rate 50 --concurrency 10 --operation-timeout 2s");
     let history = checkout.read("results/latest/history.jsonl");
     let events = checkout.events("fault").into_iter();
-    let injected = Vec::from_iter(
-        events.filter(|event| event["action"] == "inject" && event["receipt"]["outcome"] == "installed"),
-    );
+    let injected: Vec<_> = events
+        .filter(|event| event["action"] == "inject" && event["receipt"]["outcome"] == "installed")
+        .collect();
     assert_eq!(injected.len(), 8, "{injected:?}");
     for (pair, nth) in injected.chunks(2).zip(2..) {
         assert!(pair[0].to_string().contains(&format!("nth={nth}")), "{}", pair[0]);
@@ -54,7 +54,7 @@ fn the_rest_are_the_nodes_without_a_role_even_after_a_heal() {
     let checkout = Checkout::new();
     checkout.simulate(0, "--scenario rest.toml --rate 20");
     let injected = checkout.events("fault").into_iter().filter(|event| event["action"] == "inject");
-    let mut nodes = Vec::from_iter(injected.map(|event| event["nodes"].to_string()));
+    let mut nodes: Vec<_> = injected.map(|event| event["nodes"].to_string()).collect();
     nodes.sort();
     assert_eq!(nodes, [r#"["n1"]"#, r#"["n2"]"#, r#"["n3"]"#]);
 }
@@ -87,8 +87,8 @@ fn a_run_is_unknown_unless_its_history_proves_each_injection_and_each_heal() {
     checkout.write_steps(3, "wait 1; kill n3; heal");
     checkout.simulate(0, "--rate 20 --scenario steps.toml");
     let history = checkout.read(HISTORY);
-    let kills =
-        Vec::from_iter(history.split_inclusive('\n').filter(|line| line.contains(r#""fault":"kill""#)));
+    let kills: Vec<_> =
+        history.split_inclusive('\n').filter(|line| line.contains(r#""fault":"kill""#)).collect();
     let [injection, heal] = kills[..] else { panic!("{kills:?}") };
 
     checkout.edit(HISTORY, injection, &injection.replace("installed", "indeterminate"));

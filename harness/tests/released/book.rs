@@ -43,7 +43,7 @@ fn the_chapter_on_reproducing_leads_from_a_red_night_to_the_wrong_variable_and_a
     assert_contains(&text, &["acknowledged writes were lost", "replay: restoring "]);
 
     let lines_after =
-        |prompt| Vec::from_iter(page[freeze..fix].lines().filter_map(|line| line.strip_prefix(prompt)));
+        |prompt| page[freeze..fix].lines().filter_map(|line| line.strip_prefix(prompt)).collect::<Vec<_>>();
     let [replay, attach] = lines_after("$ ")[..] else { panic!("the chapter uses two terminals") };
     let frozen = Frozen::start(shell(&format!("exec {replay}")));
     let attach = attach.replace("PID", &frozen.pid("n1").to_string());

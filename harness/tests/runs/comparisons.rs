@@ -69,12 +69,15 @@ fn each_side_of_a_comparison_runs_its_own_scenario() {
         let plan = checkout.read_json(&file);
         sides.insert(format!("{} {}", plan["spec"]["scenario"], plan["schedule"][0]["steps"][1]));
     }
-    assert_eq!(Vec::from_iter(sides), [r#""./kill.toml" "kill n1""#, r#""./pause.toml" "pause n1""#]);
+    assert_eq!(
+        sides.into_iter().collect::<Vec<_>>(),
+        [r#""./kill.toml" "kill n1""#, r#""./pause.toml" "pause n1""#]
+    );
     assert_contains(&checkout.run(0, "clean --keep 1"), &["1 run deleted"]);
     assert_eq!(checkout.plans("results").len(), 1);
     // The story of one side now comes from its run, and the other from the journal.
     let explained = checkout.output("explain");
-    let [_, killed, paused] = Vec::from_iter(explained.split("What happened with"))[..] else {
+    let [_, killed, paused] = explained.split("What happened with").collect::<Vec<_>>()[..] else {
         panic!("{explained}")
     };
     assert_contains(killed, &["kill.toml", "n1 was killed"]);

@@ -105,8 +105,11 @@ fn init_writes_a_description_and_a_suite_and_overwrites_nothing() {
 fn doctor_names_what_a_description_lacks() {
     let checkout = Checkout::new();
     checkout.edit("node.toml", "library = \"etcd-raft\"", "");
-    let report =
-        Vec::from_iter(checkout.output("doctor --system node.toml --verbose").split_whitespace()).join(" ");
+    let report = checkout
+        .output("doctor --system node.toml --verbose")
+        .split_whitespace()
+        .collect::<Vec<_>>()
+        .join(" ");
     assert_contains(
         &report,
         &[

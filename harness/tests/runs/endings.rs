@@ -36,10 +36,10 @@ fn the_tour_shows_that_each_node_has_rejoined_and_reads_each_replica() {
     // One follows each of the six parts, and each of the three turns of the ending.
     assert_eq!(observations(&checkout, "rejoined").len(), 9);
     assert_eq!(observations(&checkout, "waived"), [] as [Json; 0]);
-    let read =
-        Vec::from_iter(observations(&checkout, "state-read").iter().map(|seen| seen["node"].to_string()));
+    let read: Vec<_> =
+        observations(&checkout, "state-read").iter().map(|seen| seen["node"].to_string()).collect();
     let [_before_the_kill, turns @ .., last] = &read[..] else { panic!("{read:?}") };
-    assert_eq!((BTreeSet::from_iter(turns).len(), &turns[0]), (3, last), "{read:?}");
+    assert_eq!((turns.iter().collect::<BTreeSet<_>>().len(), &turns[0]), (3, last), "{read:?}");
 }
 
 /// Bugs that keep a returned node out until the next election, each with the form of the description.
@@ -115,8 +115,8 @@ fn a_scripted_write_has_a_key_of_its_own() {
     let checkout = with_ordinary("correct");
     checkout.write_steps(3, "wait 1; hold all; write 3 at leader; heal; wait 2");
     checkout.run(0, &format!("{TEST} --scenario ./steps.toml --rate 4"));
-    let mut keys =
-        Vec::from_iter(checkout.events("invoke").into_iter().filter(|invoke| invoke["f"] == "write"));
+    let mut keys: Vec<_> =
+        checkout.events("invoke").into_iter().filter(|invoke| invoke["f"] == "write").collect();
     keys.retain(|write| write["key"].as_str().is_some_and(|key| key.starts_with("ro")));
     assert!(keys.len() >= 3, "{keys:?}");
 }

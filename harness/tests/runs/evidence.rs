@@ -70,7 +70,7 @@ impl Kind {
 fn logged(plan: &Plan, trace: &Trace) -> Trace {
     let node = NodeSpec::new(trace.node(), Vec::new(), "n".as_ref());
     let mut observe =
-        systems::of(&plan.system, plan.described.as_ref()).expect("a system").file.observe(&node);
+        systems::resolve(&plan.system, plan.described.as_ref()).expect("a system").file.observe(&node);
     let mut lines = Vec::new();
     for TraceLine { at_ns, event } in trace.lines() {
         let events = match (event, &mut observe) {

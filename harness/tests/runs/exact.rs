@@ -165,7 +165,7 @@ fn the_seed_draws_the_order_of_threads() {
     let order = |seed: &str| {
         checkout.run(0, &STEPPED_ALONE.replace("--seed 1", seed));
         let log = checkout.read("results/latest/nodes/n1/stdout.log");
-        String::from_iter(log.lines().filter(|line| line.len() == 1))
+        log.lines().filter(|line| line.len() == 1).collect::<String>()
     };
     let orders = ["--seed 1", "--seed 2"].map(order);
     assert_eq!(orders[0].len(), 6);

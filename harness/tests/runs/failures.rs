@@ -141,7 +141,7 @@ fn a_regression_scenario_gets_new_seeds_and_only_a_rule_that_names_it_accepts_it
         checkout.nightly(day, "", "--budget 0 --keep-files", 2, &["closed"]);
     }
     let plans = [2, 3].map(|day| checkout.plans(&format!("results/nightly/2027-01-0{day}-1of1")));
-    let seeds = BTreeSet::from_iter(plans.iter().flatten().map(|plan| plan.seed));
+    let seeds: BTreeSet<_> = plans.iter().flatten().map(|plan| plan.seed).collect();
     assert_eq!(seeds.len(), 3, "the recorded seed, and a new one in each night");
 
     checkout.nightly(4, "loss-at-restart", ONE_RUN, 1, &["open", "accepted", "closed"]);

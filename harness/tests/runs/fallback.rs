@@ -25,8 +25,8 @@ fn faults(checkout: &Checkout, outcome: &str) -> String {
     let events = checkout.events("fault");
     let matching =
         events.iter().filter(|event| event["receipt"]["outcome"] == outcome && event["fault"] != "heal");
-    let names = BTreeSet::from_iter(matching.filter_map(|event| event["fault"].as_str()));
-    Vec::from_iter(names).join(",")
+    let names: BTreeSet<_> = matching.filter_map(|event| event["fault"].as_str()).collect();
+    names.into_iter().collect::<Vec<_>>().join(",")
 }
 
 #[apply(case)]

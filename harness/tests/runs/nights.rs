@@ -127,7 +127,7 @@ fn an_unrecorded_run_counts_although_the_next_night_was_killed_too(day: &str) {
     let second = "results/nightly/2027-01-02-1of1";
     let journal = checkout.read(&format!("{second}/journal.jsonl"));
     let is_later = |line: &&str| line.starts_with("{\"failures\"");
-    let beginning = String::from_iter(journal.split_inclusive('\n').take_while(|line| !is_later(line)));
+    let beginning: String = journal.split_inclusive('\n').take_while(|line| !is_later(line)).collect();
     for directory in [second, "results/nightly/history"] {
         std::fs::remove_dir_all(checkout.path(directory)).expect(directory);
     }

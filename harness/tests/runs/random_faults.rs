@@ -76,7 +76,7 @@ fn night_with(checkout: &Checkout, faults: &[&str]) -> String {
     assert_eq!(summary["cases"][0]["covered"]["faults"], json!(installed));
     assert_eq!(summary["cases"][0]["leader_changes"], changes);
 
-    let counts = Vec::from_iter(installed.iter().map(|(fault, times)| format!("{fault} ×{times}")));
+    let counts: Vec<_> = installed.iter().map(|(fault, times)| format!("{fault} ×{times}")).collect();
     for report in reports_of_night(checkout) {
         assert_contains(
             &report,

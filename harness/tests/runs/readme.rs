@@ -50,7 +50,7 @@ fn the_story_of_the_tour_is_complete_and_names_its_parts() {
     assert_in_order(&text, &parts.concat());
     let explained = checkout.run(0, "explain");
     let (_, happened) = explained.split_once("What happened\n").expect("it has that section");
-    assert_in_order(&text, &Vec::from_iter(happened.lines().take_while(|line| !line.is_empty())));
+    assert_in_order(&text, &happened.lines().take_while(|line| !line.is_empty()).collect::<Vec<_>>());
 }
 
 #[apply(case)]

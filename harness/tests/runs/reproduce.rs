@@ -17,7 +17,7 @@ fn a_shrunk_scenario_keeps_its_parameters_and_its_replay_has_the_statuses_of_git
     assert!(text.contains("sync=on") && text.contains("needs a kill\n"), "{text}");
     let command = |label: &str| {
         let line = text.lines().find(|line| line.starts_with(label)).expect(label);
-        Vec::from_iter(line.split_whitespace().skip(2)).join(" ")
+        line.split_whitespace().skip(2).collect::<Vec<_>>().join(" ")
     };
     for (bugs, status) in [("loss-at-restart", 1), ("does-not-boot", 125), ("", 0)] {
         checkout.write("build", bugs);

@@ -19,7 +19,7 @@ fn interrupt_resume_shard_and_merge(checkout: &Checkout, command: &str, cases: u
     let done = checkout.finished_runs();
     assert_contains(&checkout.run(0, &shard(2)), &["  VALID"]);
     let journals = checkout.find("results", "journal.jsonl");
-    let shards = Vec::from_iter(journals.iter().map(|path| path.trim_end_matches("/journal.jsonl")));
+    let shards: Vec<_> = journals.iter().map(|path| path.trim_end_matches("/journal.jsonl")).collect();
     let merge = format!("report {} --results merged", shards.join(" "));
     assert_contains(&checkout.run(255, &merge), &["shard 1of2 has not ended"]);
 
@@ -103,9 +103,9 @@ fn shards_have_the_result_of_the_whole_night_and_the_next_night_knows_its_failur
         let failures = summary["failures"].as_array().expect("a list").iter();
         (
             column(&summary["cases"], "invalid"),
-            Vec::from_iter(
-                failures.map(|failure| json!([failure["violations"][0]["symptom"], failure["hits"]])),
-            ),
+            failures
+                .map(|failure| json!([failure["violations"][0]["symptom"], failure["hits"]]))
+                .collect::<Vec<_>>(),
         )
     };
     let whole = result(checkout.json(1, &format!("{NIGHT} --results whole")));

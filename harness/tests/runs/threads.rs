@@ -66,7 +66,7 @@ fn a_child_that_has_inherited_breakpoints_survives_them() {
     let checkout = with_toy("processes.forks.command = ['{here}/forks']", "");
     // The child is forked during the first survey. It has the most threads in the second, and only then calls
     // the other functions.
-    let functions = String::from_iter((0..12).map(|nth| format!("void f{nth}(void) {{ usleep(1000); }}\n")));
+    let functions: String = (0..12).map(|nth| format!("void f{nth}(void) {{ usleep(1000); }}\n")).collect();
     let main = "void *idle(void *_) { for (;;) usleep(100000); }
         void threads(int count) { pthread_t thread; while (count--) pthread_create(&thread, 0, idle, 0); }
         int main(void) {

@@ -31,8 +31,8 @@ use super::time_source::TimeSource;
 use crate::Rng;
 use crate::faults::{Fault, FaultError, InjectionParams, Needs, PAUSE, Params};
 use crate::script::{Injection, Script};
-use crate::target::roles::{Assigned, Resolver};
-use crate::target::{Roles, Target, TargetError};
+use crate::targets::roles::{Assigned, Resolver};
+use crate::targets::{Roles, Target, TargetError};
 
 /// The real time between two attempts of an injection.
 const RETRY_PERIOD: Duration = Duration::from_millis(20);
@@ -559,7 +559,7 @@ impl<'a, I: Injector> Injections<'a, I> {
     /// Resumes the nodes, and records that if the pause has a record.
     pub(super) fn end_pause(&mut self, mut pause: Pause<I>) -> Result<(), NemesisError> {
         let began = self.time_source.now();
-        let others = Vec::from_iter(self.open.values().map(|(other, _)| &other.changes));
+        let others: Vec<_> = self.open.values().map(|(other, _)| &other.changes).collect();
         let state = self.injector.heal(std::mem::take(&mut pause.changes), &others);
         let (result, _) = self.finish(state);
         if !pause.is_recorded {

@@ -15,7 +15,7 @@ use evidence::text::joined;
 
 use super::time_source::TimeSource;
 use crate::faults::FaultError;
-use crate::target::Target;
+use crate::targets::Target;
 
 /// The record of an injection or a heal. The nemesis passes each record to the recorder as soon as the
 /// evidence is complete, and the recorder adds the timestamp.
@@ -103,7 +103,7 @@ impl Records<'_> {
         self.changed_at = now;
         if let Some(target) = target {
             let seen = if nodes.is_empty() { "no node".to_owned() } else { joined(nodes, "+") };
-            receipt.evidence.insert(0, Source::Target.saw(seen).of(target));
+            receipt.evidence.insert(0, Source::Target.saw(seen).about(target));
         }
         (self.write)(FaultRecord { took: self.time_source.now().saturating_sub(began), ..record });
         error

@@ -41,7 +41,7 @@ impl<I: Injector> Nemesis<'_, I> {
             return Ok(false);
         }
         let members = self.faults.injector.topology().members();
-        let mut unproven = BTreeSet::from_iter(members.iter().copied());
+        let mut unproven: BTreeSet<_> = members.iter().copied().collect();
         let mut fastest_write = None::<Duration>;
         let mut rng = crate::Rng::new(self.execution.seed, u64::MAX - self.faults.begun as u64);
         while !unproven.is_empty() {

@@ -11,7 +11,7 @@ use super::injections::Injections;
 use super::{Awaited, Injector, Nemesis, ScheduleAbort};
 use crate::cluster::ReadBack;
 use crate::script::Condition;
-use crate::target::Target;
+use crate::targets::Target;
 
 impl<'a, I: Injector> Nemesis<'a, I> {
     /// Executes `until`, with events counted since `before`. A failure is recorded with the source

@@ -144,7 +144,7 @@ impl<T: Send + 'static> Answer<T> {
     }
 
     /// Runs `request` on a new thread. The answer is the value that `request` returns.
-    pub fn of(request: impl FnOnce() -> Result<T, ClusterError> + Send + 'static) -> Self {
+    pub fn from_request(request: impl FnOnce() -> Result<T, ClusterError> + Send + 'static) -> Self {
         let (sender, answered) = channel();
         // The result of `send` is ignored, because sending fails only if the fault no longer waits for the
         // answer.

@@ -19,7 +19,7 @@ use super::port::PORT;
 use super::{Fault, FaultModel, InjectionParams, Mechanism, Needs, Param};
 use crate::Rng;
 use crate::cluster::{ActiveFault, ClusterError};
-use crate::target::Target;
+use crate::targets::Target;
 
 pub(crate) const PARTITION_REFUSE: Fault = Fault {
     name: "partition-refuse",
@@ -77,7 +77,7 @@ fn refuse(cx: &mut FaultContext<'_>, injection: &InjectionParams<'_>, rng: &mut 
         } else {
             "a connection was not refused"
         };
-        cx.proof.require(is_refused, TcpInfo.saw(seen).of(link));
+        cx.proof.require(is_refused, TcpInfo.saw(seen).about(link));
     }
     Ok(())
 }
@@ -93,7 +93,7 @@ fn begin_resets(cx: &mut FaultContext<'_>, injection: &InjectionParams<'_>, rng:
 
 /// Resets both ends of the connections. Returns whether there were any.
 fn reset(cx: &mut FaultContext<'_>) -> FaultResult<bool> {
-    let links = Vec::from_iter(cx.active.reset.iter().copied());
+    let links: Vec<_> = cx.active.reset.iter().copied().collect();
     let tcp = cx.cluster.links().and_then(|links| links.tcp());
     let Some((tcp, &first)) = tcp.zip(links.first()) else { return Ok(false) };
     let Resets { found, left } = tcp.reset(&links).map_err(failed(first))?;
@@ -107,7 +107,7 @@ fn report(cx: &mut FaultContext<'_>) {
     cx.proof.require(
         left == 0,
         File.saw(format!("sockets that were reset: {}, still open: {left}", found - left))
-            .of("/proc/net/tcp"),
+            .about("/proc/net/tcp"),
     );
 }
 

@@ -17,7 +17,7 @@ use super::process::running_target;
 use super::{Fault, InjectionParams, Mechanism, Needs, Param};
 use crate::Rng;
 use crate::cluster::{ActiveFault, Answer, Cluster, ClusterError, Compacted, Maintenance, VersionChange};
-use crate::target::Target;
+use crate::targets::Target;
 
 /// Discards the old revisions of all keys, again and again.
 ///
@@ -118,7 +118,7 @@ fn compact(cx: &mut FaultContext<'_>, injection: &InjectionParams<'_>, _rng: &mu
         cx.active.compacting.insert(node);
         let is_confirmed = matches!(response, Compacted::Confirmed(_));
         let (Compacted::Confirmed(seen) | Compacted::Contradicted(seen)) = response;
-        cx.proof.require(is_confirmed, Response.saw(seen).of("to the compaction").on(node));
+        cx.proof.require(is_confirmed, Response.saw(seen).about("to the compaction").on(node));
         return Ok(());
     }
     Ok(())
@@ -189,8 +189,8 @@ pub(super) fn restore(cx: &mut FaultContext<'_>, others: &ActiveFault) -> FaultR
             Ok(cluster.processes().pids(node)?.into_iter().find_map(|pid| uses(pid, &location)))
         })?;
         let observation = match &found {
-            Some((source, path)) => File.saw(format!("version {to}: {path}")).of(source),
-            None => File.saw(format!("no process uses {}", location.display())).of("/proc"),
+            Some((source, path)) => File.saw(format!("version {to}: {path}")).about(source),
+            None => File.saw(format!("no process uses {}", location.display())).about("/proc"),
         };
         cx.proof.require(found.is_some(), observation.on(node));
     }

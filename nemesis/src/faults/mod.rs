@@ -36,7 +36,7 @@ use sandbox::time::{Clock, ClockChange};
 
 use crate::Rng;
 use crate::cluster::{ActiveFault, Cluster};
-use crate::target::{Target, TargetError};
+use crate::targets::{Target, TargetError};
 use context::FaultContext;
 pub use disk::power::POWER_LOSS;
 use disk::power::PowerCut;
@@ -462,7 +462,7 @@ pub struct Unknown {
 
 /// Returns the end of a message about a mistyped name; empty if no name is similar.
 pub(crate) fn suggestion<'a>(wanted: &str, names: impl Iterator<Item = &'a str>) -> String {
-    nearest(wanted, &Vec::from_iter(names), SYNONYMS)
+    nearest(wanted, &names.into_iter().collect::<Vec<_>>(), SYNONYMS)
         .map(|near| format!(", did you mean `{near}`?"))
         .unwrap_or_default()
 }
@@ -500,7 +500,7 @@ pub fn nearest<'a>(wanted: &str, names: &[&'a str], synonyms: &[(&str, &[&str])]
     if errors <= ((word.len() + 2) / 5).min(2) {
         return Some(closest);
     }
-    let longer = Vec::from_iter(names.filter(|name| format!("-{name}").contains(&format!("-{word}"))));
+    let longer: Vec<_> = names.filter(|name| format!("-{name}").contains(&format!("-{word}"))).collect();
     (word.len() >= 3 && longer.len() == 1).then(|| longer[0])
 }
 

@@ -6,7 +6,7 @@
 
 use super::{FAULTS, Fault, ParamError, Unknown, find};
 use crate::faults::Params;
-use crate::target::{Target, TargetError};
+use crate::targets::{Target, TargetError};
 
 /// The groups of faults and their descriptions, in the order in which `harness list` shows them.
 ///

@@ -11,7 +11,7 @@ use rand::RngExt;
 
 use crate::Rng;
 use crate::faults::{Fault, Params};
-use crate::target::Target;
+use crate::targets::Target;
 
 /// One line of a script. Its times are in milliseconds.
 #[derive(Clone, Debug, PartialEq)]

@@ -29,7 +29,7 @@ use super::line::{
     Amount, Condition, ConditionSetting, DeliveryGoal, Expectation, Injection, Line, StepCommand,
 };
 use crate::faults::{self, Params};
-use crate::target::Target;
+use crate::targets::Target;
 
 /// The default limit of `until`, in minimum election timeouts: four elections, each after a randomized
 /// timeout of twice that.

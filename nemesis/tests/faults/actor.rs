@@ -39,7 +39,7 @@ impl TimeSource for SimulatedPace {
 fn schedule(text: &str) -> Schedule {
     let roles = json!({"a": "n2", "b": "one", "c": "one"});
     let script =
-        |steps: &str| json!({"name": "test", "roles": roles, "steps": Vec::from_iter(steps.split("; "))});
+        |steps: &str| json!({"name": "test", "roles": roles, "steps": steps.split("; ").collect::<Vec<_>>()});
     serde_json::from_value(text.split(" | ").map(script).collect()).expect("a schedule")
 }
 
@@ -326,7 +326,7 @@ fn a_fault_is_recorded_with_the_time_at_which_it_took_effect() {
 fn an_expired_wait_does_not_hide_the_reason_for_an_outcome() {
     let steps = "kill n2; until successor within 10ms; pause n2; heal 2";
     let receipt = run(&mut TestCluster::new(3), steps, NEVER).records.remove(1).receipt;
-    let sources = Vec::from_iter(receipt.evidence.iter().map(|seen| seen.source));
+    let sources: Vec<_> = receipt.evidence.iter().map(|seen| seen.source).collect();
     assert_eq!(receipt.outcome, Outcome::Skipped);
     assert!(sources.contains(&Source::Expired) && sources.last() != Some(&Source::Expired), "{sources:?}");
 }

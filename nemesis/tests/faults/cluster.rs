@@ -479,7 +479,7 @@ impl Membership for TestCluster {
         match self.flaw {
             Flaw::LeaderDoesNotRespond if self.leader.get() == Some(NodeId(1)) => {
                 self.leader_after_polls.set(Some((5, NodeId(2))));
-                return Answer::of(|| {
+                return Answer::from_request(|| {
                     loop {
                         std::thread::park();
                     }

@@ -266,7 +266,7 @@ impl Op {
     pub fn keys(&self) -> Vec<&str> {
         match self {
             Op::Txn { ops } => ops.iter().map(MicroOp::key).collect(),
-            _ => Vec::from_iter(self.key()),
+            _ => self.key().into_iter().collect::<Vec<_>>(),
         }
     }
 

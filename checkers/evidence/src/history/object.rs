@@ -29,7 +29,7 @@ pub enum Object {
 impl Object {
     /// Returns the object that has the name of the workload, or else the one that the first specific
     /// operation shows.
-    pub(super) fn of(workload: &str, operations: &[Operation]) -> Object {
+    pub(super) fn from_workload(workload: &str, operations: &[Operation]) -> Object {
         use Object::{Counter, Election, List, Lock, Queue, Register, Set};
         let named = [Register, List, Set, Counter, Queue, Lock, Election, Object::Custom]
             .into_iter()

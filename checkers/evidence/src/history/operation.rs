@@ -164,7 +164,7 @@ impl History {
                 completions.extend(operation.complete_event.and(Some(index as u32)));
             }
             completions.sort_by_key(|&index| operations[index as usize].complete_event);
-            view.object = Object::of(name, operations);
+            view.object = Object::from_workload(name, operations);
             name.clone_into(&mut view.header.workload);
             views.push(view);
         }
@@ -394,7 +394,7 @@ impl HistoryBuilder {
     /// Returns the history. `values` contains the recorded values for which numbers of the events stand.
     pub fn finish(self, header: Header, values: Values) -> History {
         let HistoryBuilder { name, events, lines, .. } = self;
-        let object = Object::of(&header.workload, &events.operations);
+        let object = Object::from_workload(&header.workload, &events.operations);
         let lines = Some(lines).filter(|lines| !lines.is_empty());
         History {
             name,

@@ -151,7 +151,7 @@ impl Source {
 impl Observation {
     /// Sets the subject.
     #[must_use]
-    pub fn of(self, subject: impl Display) -> Self {
+    pub fn about(self, subject: impl Display) -> Self {
         Self { subject: subject.to_string(), ..self }
     }
 

@@ -37,7 +37,7 @@ pub fn in_logs(evidence: &Evidence) -> Option<String> {
             .events()
             .any(|(place, event)| is_about_election(event) && evidence.time(place) > first.began)
     });
-    for period in &Health::of(evidence).periods(0) {
+    for period in &Health::from_evidence(evidence).periods(0) {
         let is_uncertain =
             faults.iter().any(|fault| !fault.shown && fault.touches(period.from, period.until));
         if !period.settled || is_uncertain {

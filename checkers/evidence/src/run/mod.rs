@@ -59,21 +59,21 @@ pub struct CheckerOutput {
 
 impl Evidence {
     /// Combines the records of a run with the expectations of its plan.
-    pub fn of_run(history: History, traces: Vec<Trace>, expectations: Expectations) -> Evidence {
+    pub fn from_run(history: History, traces: Vec<Trace>, expectations: Expectations) -> Evidence {
         Evidence { history, traces, expectations, checker_output: None }
     }
 
     /// Returns the evidence of a history that was separated from its run. Of the traces, it has only the
     /// events in its [appendix](crate::history::Appendix), so no checker may conclude anything from the
     /// absence of another event.
-    pub fn of_lone_history(history: History, mut expectations: Expectations) -> Evidence {
+    pub fn from_lone_history(history: History, mut expectations: Expectations) -> Evidence {
         use Observable::{Candidate, DurableTerm, Leader, Role, StepDown, Term};
         let traces = history.appendix().map(|appendix| appendix.traces.clone()).unwrap_or_default();
         let is_copied =
             |shown: &Observable| matches!(shown, Leader | StepDown | Term | Role | DurableTerm | Candidate);
         expectations.shown.0.retain(|shown| !traces.is_empty() && is_copied(shown));
         expectations.lacks_logs = true;
-        Evidence::of_run(history, traces, expectations)
+        Evidence::from_run(history, traces, expectations)
     }
 
     /// Returns the evidence of each workload, the main one first.
@@ -246,7 +246,7 @@ pub struct Expectations {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub raft: Option<RaftSettings>,
     /// Whether the history was separated from the logs and traces of its run: see
-    /// [`Evidence::of_lone_history`].
+    /// [`Evidence::from_lone_history`].
     #[serde(skip)]
     pub lacks_logs: bool,
 }

@@ -101,14 +101,14 @@ impl Observables {
     pub const NONE: Self = Self(BTreeSet::new());
 
     /// Returns what the log of any Raft node shows, with patterns only for its roles and terms.
-    pub fn of_raft_log() -> Self {
+    pub fn from_raft_log() -> Self {
         use Observable::{DurableTerm, Leader, Role, StepDown, Term};
         Self([Leader, StepDown, Term, Role, DurableTerm].into())
     }
 
     /// Returns what a complete trace shows.
-    pub fn of_trace() -> Self {
-        let mut shown = Self::of_raft_log();
+    pub fn from_trace() -> Self {
+        let mut shown = Self::from_raft_log();
         shown.0.extend([
             Observable::Entry,
             Observable::Candidate,
@@ -153,6 +153,6 @@ impl Observables {
 
 impl Default for Observables {
     fn default() -> Self {
-        Self::of_trace()
+        Self::from_trace()
     }
 }

@@ -50,7 +50,7 @@ pub struct FaultCounts {
 
 impl Summary {
     /// Counts the operations, leader changes, terms and faults of a run.
-    pub fn of(evidence: &Evidence) -> Summary {
+    pub fn from_evidence(evidence: &Evidence) -> Summary {
         let timeline = crate::timeline::Timeline::with_ending(evidence);
         Summary {
             operations: count_operations(&evidence.history),

@@ -40,7 +40,7 @@ fn without_numbers(text: &str) -> String {
     let mut result = String::new();
     let mut after_number = None;
     for token in characters.chunk_by(|one, other| one.is_alphanumeric() == other.is_alphanumeric()) {
-        let token = String::from_iter(token);
+        let token: String = token.iter().collect();
         let name = token.trim_end_matches(|character: char| character.is_ascii_digit());
         let is_hexadecimal = name.chars().all(|character| character.is_ascii_hexdigit());
         // A group of a UUID may happen to have no digit.

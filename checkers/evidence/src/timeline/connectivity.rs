@@ -91,7 +91,7 @@ impl Health<'_> {
     pub fn periods(&self, length: Time) -> Vec<StablePeriod> {
         let evidence = self.evidence;
         let faults: Vec<_> = self.fault_periods.iter().map(|acting| &acting.fault).collect();
-        let traced = Traced::of(evidence);
+        let traced = Traced::from_evidence(evidence);
         let changing = changing(evidence, &faults);
         let mut edges = BTreeSet::from([0, evidence.history.last_time()]);
         let stages =
@@ -138,15 +138,17 @@ impl StablePeriod {
     /// Returns the state of a cluster under faults with these effects. `election` is the election timeout.
     pub fn under(topology: &Topology, effects: &[FaultEffect], election: Time) -> Self {
         let mut period = Self {
-            running: BTreeSet::from_iter(topology.all()),
+            running: topology.all().into_iter().collect(),
             topology: topology.clone(),
             ..Self::default()
         };
         for effect in effects {
-            period.add(effect, &Impact::of(effect, period.slight_delay, election));
+            period.add(effect, &Impact::new(effect, period.slight_delay, election));
             period.removed.extend(&effect.removed);
         }
-        period.configurations.insert(&BTreeSet::from_iter(topology.voters()) - &period.removed);
+        period
+            .configurations
+            .insert(&topology.voters().into_iter().collect::<BTreeSet<_>>() - &period.removed);
         period
     }
 
@@ -177,7 +179,7 @@ impl StablePeriod {
         traced: &Traced,
     ) -> Self {
         self.topology = evidence.expectations.topology();
-        self.running = BTreeSet::from_iter(self.topology.all());
+        self.running = self.topology.all().into_iter().collect();
         for FaultPeriod { fault, impact, .. } in fault_periods.clone() {
             let effect = &fault.effect;
             if fault.healing.is_none_or(|(_, healed)| self.from < healed) {
@@ -197,7 +199,7 @@ impl StablePeriod {
             self.until,
         );
         let known = self.running.iter().filter_map(|node| traced.configuration(*node, self.from));
-        let known = BTreeSet::from_iter(known.cloned());
+        let known: BTreeSet<_> = known.cloned().collect();
         self.configurations = if known.is_empty() { possible } else { known };
         self
     }
@@ -308,7 +310,7 @@ impl StablePeriod {
     /// Like [`Self::serving_majority`], but with all voters, if one of them is a [centre](Self::centre).
     pub fn star(&self) -> Option<BTreeSet<NodeId>> {
         self.centre()?;
-        self.with_other_groups(&self.running & &BTreeSet::from_iter(self.topology.voters()))
+        self.with_other_groups(&self.running & &self.topology.voters().into_iter().collect::<BTreeSet<_>>())
     }
 
     /// Returns a connected majority, and the nodes of other groups that it can use; `None` if they cannot
@@ -412,7 +414,7 @@ struct Traced {
 }
 
 impl Traced {
-    fn of(evidence: &Evidence) -> Self {
+    fn from_evidence(evidence: &Evidence) -> Self {
         let mut traced = Self { boots: BTreeMap::new(), configurations: BTreeMap::new() };
         for (place, event) in evidence.events() {
             let at = evidence.time(place);
@@ -448,7 +450,7 @@ mod tests {
         let both_ways =
             |&(one, other): &(u16, u16)| [(NodeId(one), NodeId(other)), (NodeId(other), NodeId(one))];
         StablePeriod {
-            topology: Topology::alike(&Vec::from_iter(nodes.clone())),
+            topology: Topology::alike(&nodes.clone().into_iter().collect::<Vec<_>>()),
             running: nodes.clone(),
             configurations: BTreeSet::from([nodes]),
             cut: pairs.iter().flat_map(both_ways).collect(),

@@ -77,7 +77,7 @@ pub struct Impact {
 impl Impact {
     /// Classifies the effect of a fault. `slight_delays` is the sum of the slight delays that are already in
     /// force, and `election` is the election timeout.
-    pub(super) fn of(effect: &FaultEffect, slight_delays: Time, election: Time) -> Self {
+    pub(super) fn new(effect: &FaultEffect, slight_delays: Time, election: Time) -> Self {
         // Raft works if a round trip takes an order of magnitude less than the election timeout (Raft paper,
         // §5.6). That is a twentieth for each direction. Delays add up, so several slight ones can exceed it
         // together.
@@ -149,7 +149,7 @@ pub struct Health<'a> {
 impl<'a> Health<'a> {
     /// Derives the health from the recorded effects of the faults, and never from their names. So a new fault
     /// needs no change here.
-    pub fn of(evidence: &'a Evidence) -> Self {
+    pub fn from_evidence(evidence: &'a Evidence) -> Self {
         let expected = &evidence.expectations;
         let election_ms = match &expected.majority_service {
             MajorityService::Required(times) => times.answer_ms,
@@ -163,7 +163,7 @@ impl<'a> Health<'a> {
             let earlier = fault_periods.iter().filter(|acting| acting.window.until >= fault.began);
             let slight_delays = earlier.map(|acting| acting.impact.slight_delay).sum();
             let mut impact =
-                Impact::of(&fault.effect, slight_delays, election_ms.saturating_mul(MILLISECOND));
+                Impact::new(&fault.effect, slight_delays, election_ms.saturating_mul(MILLISECOND));
             // A request without a lasting effect, such as a transfer, acts on the nodes that receive it.
             if fault.effect.is_empty() {
                 impact.dismissed.extend(&fault.nodes);

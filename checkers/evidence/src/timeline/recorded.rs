@@ -24,11 +24,11 @@ impl Timeline {
     /// Follows a run, and counts from its first request until its final reads. The elections of an
     /// [ending](crate::Expectations::ending) are not part of the scenario whose counters are asserted or
     /// compared, so it ends the count too.
-    pub fn of(evidence: &Evidence) -> Self {
+    pub fn from_evidence(evidence: &Evidence) -> Self {
         Self::until(evidence, start_of_ending(evidence).map(|began| began.saturating_sub(1)))
     }
 
-    /// Like [`of`](Self::of), but includes the ending.
+    /// Like [`of`](Self::from_evidence), but includes the ending.
     pub fn with_ending(evidence: &Evidence) -> Self {
         Self::until(evidence, None)
     }

@@ -84,9 +84,9 @@ pub struct InvalidCheckOptions(String);
 ///
 /// Fails if an option would have no effect on the model.
 pub fn judge(mut recording: Recording, options: &CheckOptions) -> Result<CheckOutcome, InvalidCheckOptions> {
-    let stats = OperationStats::of(&recording);
+    let stats = OperationStats::from_recording(&recording);
     let model = options.model.unwrap_or_else(|| suggested(&recording, &stats, options));
-    let foreign = ForeignWorkload::of(&stats);
+    let foreign = ForeignWorkload::from_stats(&stats);
     if foreign.is_none() {
         validate_options(model, options).map_err(InvalidCheckOptions)?;
     }
@@ -159,7 +159,7 @@ pub fn judge(mut recording: Recording, options: &CheckOptions) -> Result<CheckOu
 /// Returns the model that fits the operations of a recording, and the options.
 fn suggested(recording: &Recording, stats: &OperationStats<'_>, options: &CheckOptions) -> ModelName {
     let has_options = options.level.is_some() || options.initial.is_some();
-    match ModelName::of(stats, recording.workload.as_deref()) {
+    match ModelName::from_stats(stats, recording.workload.as_deref()) {
         // Reads alone also fit registers, which have any initial value.
         ModelName::Counter if has_options && stats.has_only_reads() => ModelName::Register,
         model => model,

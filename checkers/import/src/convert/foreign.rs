@@ -44,7 +44,7 @@ pub(crate) const REGISTER_TRANSACTIONS: ForeignWorkload = ForeignWorkload {
 
 impl ForeignWorkload {
     /// Returns the workload that the operations show, including those that failed.
-    pub(crate) fn of(stats: &OperationStats<'_>) -> Option<ForeignWorkload> {
+    pub(crate) fn from_stats(stats: &OperationStats<'_>) -> Option<ForeignWorkload> {
         let has_micro_op = |names: &[&str]| names.iter().any(|name| stats.micro_ops.contains(*name));
         let has_lists =
             stats.has_micro_op_with_collection || has_micro_op(&["append"]) || stats.has(&["append"]);

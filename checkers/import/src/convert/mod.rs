@@ -40,8 +40,8 @@ impl Recording {
     /// support becomes an [`Op::Other`]. To get a verdict, use [`judge`](crate::judge), which also looks for
     /// doubtful events.
     pub fn to_history(&self) -> History {
-        let stats = OperationStats::of(self);
-        let model = ModelName::of(&stats, self.workload.as_deref());
+        let stats = OperationStats::from_recording(self);
+        let model = ModelName::from_stats(&stats, self.workload.as_deref());
         convert(self, &stats, model, !stats.micro_ops.is_empty()).history
     }
 }
@@ -65,7 +65,7 @@ pub(crate) fn convert(
     };
     let mut misfit = recording.contradiction.clone();
     let mut has_versions = false;
-    let is_foreign = ForeignWorkload::of(stats).is_some();
+    let is_foreign = ForeignWorkload::from_stats(stats).is_some();
     // The completions of the open operations by time, with their lines.
     let mut open = BTreeMap::new();
     recording.for_each_operation(&mut |operation| {
@@ -245,10 +245,10 @@ impl Converter<'_> {
                 // A store without lists appends to strings.
                 let text = reply.word()?;
                 let pieces = self.stats.pieces.get(&operation.key);
-                let pieces = pieces
-                    .map_or(Some(Vec::from_iter(Some(text).filter(|text| !text.is_empty()))), |all| {
-                        all.split(text)
-                    })?;
+                let pieces = pieces.map_or(
+                    Some(Some(text).filter(|text| !text.is_empty()).into_iter().collect::<Vec<_>>()),
+                    |all| all.split(text),
+                )?;
                 Reply::ReadList {
                     values: pieces
                         .into_iter()

@@ -77,7 +77,7 @@ impl ModelName {
     /// Returns the model that the operations of a recording show. The functions and the shape of the values
     /// determine the model. If several models fit, the function returns the one that promises the least about
     /// their order, because a correct system must not cause an alarm.
-    pub(crate) fn of(stats: &OperationStats<'_>, workload: Option<&str>) -> ModelName {
+    pub(crate) fn from_stats(stats: &OperationStats<'_>, workload: Option<&str>) -> ModelName {
         // In the workloads of the harness, queues keep their order.
         if workload == Some("queue") {
             return ModelName::FifoQueue;

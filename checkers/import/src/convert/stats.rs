@@ -45,7 +45,7 @@ pub(crate) enum Shape {
 }
 
 impl<'a> OperationStats<'a> {
-    pub(crate) fn of(recording: &'a Recording) -> OperationStats<'a> {
+    pub(crate) fn from_recording(recording: &'a Recording) -> OperationStats<'a> {
         let mut stats = OperationStats::default();
         recording.for_each_operation(&mut |operation| stats.add(operation));
         stats

@@ -36,7 +36,7 @@ pub enum Format {
 impl Format {
     /// Returns the format of a text. If no format fits, returns [`Format::Edn`], whose reader then reports
     /// what is wrong with the file.
-    pub fn of(text: &str) -> Format {
+    pub fn from_text(text: &str) -> Format {
         let start = text.trim_start_matches('\u{feff}').trim_start();
         // The plan at the end of a header may contain any word.
         let first_line =
@@ -129,11 +129,12 @@ impl Recording {
                 ));
             }
             // The first event of a log can come after a long setup.
-            if begun.is_none() && !is_last && Format::of(text) == Format::Edn && !begins_with_map(text) {
+            if begun.is_none() && !is_last && Format::from_text(text) == Format::Edn && !begins_with_map(text)
+            {
                 continue;
             }
             // Porcupine's operations are in no order, so they are read at once.
-            if begun.is_none() && Format::of(text) == Format::Porcupine {
+            if begun.is_none() && Format::from_text(text) == Format::Porcupine {
                 if is_last {
                     return Ok(pairing::pair(porcupine::read(text, name)?));
                 }
@@ -142,7 +143,7 @@ impl Recording {
             let (format, mut rows) = begun.take().unwrap_or_else(|| {
                 workload =
                     text.strip_prefix(WORKLOAD).and_then(|rest| rest.lines().next()).map(str::to_owned);
-                let format = Format::of(text);
+                let format = Format::from_text(text);
                 let is_json = matches!(format, Format::Json | Format::JsonLines);
                 (format, RowList::new(name, if is_json { Notation::Json } else { Notation::Edn }))
             });

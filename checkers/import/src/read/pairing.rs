@@ -29,7 +29,8 @@ pub(super) fn pair(rows: RowList) -> Recording {
         }
     }
     let Pairing { store, mut pairs, notes, mismatch, lacks_invocations, .. } = pairing;
-    let mut unchecked = Vec::from_iter(has_nemesis_results.then_some("the results of the process :nemesis"));
+    let mut unchecked: Vec<_> =
+        has_nemesis_results.then_some("the results of the process :nemesis").into_iter().collect();
     if lacks_invocations {
         unchecked.push("the real-time order of operations without an invocation");
         pairs.sort_by_key(|pair| pair.invoked);

@@ -57,7 +57,7 @@ pub(super) enum Stamp {
 }
 
 impl Stamp {
-    fn of(form: &Edn) -> Option<Stamp> {
+    fn from_form(form: &Edn) -> Option<Stamp> {
         let number = form.word().and_then(|word| word.trim_end_matches('M').parse::<f64>().ok());
         Some(match (form, number) {
             (Edn::Nil, _) => return None,
@@ -86,7 +86,7 @@ pub(super) enum RowKind {
 }
 
 impl RowKind {
-    fn of(word: &str) -> Option<RowKind> {
+    fn from_word(word: &str) -> Option<RowKind> {
         match word {
             "invoke" => Some(RowKind::Invoke),
             "ok" => Some(RowKind::Ok),
@@ -241,7 +241,7 @@ impl RowList {
             }
             match (&*name, reader.inner_form()?) {
                 ("type", (form, _)) => {
-                    kind = form.word().and_then(RowKind::of);
+                    kind = form.word().and_then(RowKind::from_word);
                     let problem =
                         || format!("`{}` is not a type; expected :invoke, :ok, :fail or :info", form.shown());
                     wrong = wrong.or(kind.is_none().then(|| (":type", problem())));
@@ -249,7 +249,7 @@ impl RowList {
                 ("process", (form, _)) => process = form,
                 ("f", (form, _)) => function = form.word().map(|word| self.store.function(word)),
                 ("index", (Edn::Integer(number), _)) => index = i64::try_from(number).ok(),
-                ("time", (form, _)) => time = Stamp::of(&form),
+                ("time", (form, _)) => time = Stamp::from_form(&form),
                 (_, (Edn::Nil, _)) => {}
                 ("error" | "exception", (_, text)) => error = error.or(Some(text)),
                 ("key", (_, text)) => key = Some(text),
@@ -346,7 +346,7 @@ fn event_of_log(line: &str) -> Option<LogEvent<'_>> {
     let mut words = LineWords { rest: line };
     let mut before = None;
     while let Some(word) = words.next() {
-        if let (Some(kind), Some(process)) = (word.strip_prefix(':').and_then(RowKind::of), before) {
+        if let (Some(kind), Some(process)) = (word.strip_prefix(':').and_then(RowKind::from_word), before) {
             let function = words.next()?.strip_prefix(':')?;
             return Some(LogEvent { process, kind, function, rest: words.rest });
         }

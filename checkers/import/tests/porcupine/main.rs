@@ -22,7 +22,7 @@ fn the_histories_of_porcupine_and_their_exports_have_their_known_verdicts() {
     assert_eq!(histories.len(), 108);
     for KnownHistory { name, text, is_linearizable } in histories {
         let format = if name.starts_with("etcd") { Format::Log } else { Format::Edn };
-        assert_eq!(Format::of(&text), format, "{name}");
+        assert_eq!(Format::from_text(&text), format, "{name}");
         let recording = Recording::parse(&text, &name).unwrap_or_else(|error| panic!("{error}"));
         assert!(recording.warnings.len() <= 1, "{:?}", recording.warnings);
         let history = recording.to_history();

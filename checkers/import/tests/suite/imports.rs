@@ -71,7 +71,7 @@ fn jepsen_edn_with_independent_keys() {
         "0 7: cas 3 4 -> fail no-leader",
         "0 7: write 1 -> info [:timeout 5]",
     ];
-    assert_eq!(Format::of(text), Format::Edn);
+    assert_eq!(Format::from_text(text), Format::Edn);
     let history = read(text);
     assert_eq!(operations(&history), expected);
     // The events keep the order of the file. The import replaces equal times by increasing times.
@@ -147,7 +147,7 @@ INFO  jepsen.util - 1\t:info\t:write\t4\tconnection refused
 INFO  jepsen.util - 2\t:invoke\t:cas\t[4 2]
 INFO  jepsen.util - 2\t:fail\t:cas\t:timed-out
 ";
-    assert_eq!(Format::of(text), Format::Log);
+    assert_eq!(Format::from_text(text), Format::Log);
     assert_eq!(
         operations(&read(text)),
         [
@@ -174,7 +174,7 @@ fn porcupine_strings_are_split_into_the_written_values() {
             + &row("invoke", "get", "nil")
             + &row("ok", "get", read)
     };
-    assert_eq!(Format::of(&text("\"\"")), Format::Edn);
+    assert_eq!(Format::from_text(&text("\"\"")), Format::Edn);
     for (read, expected) in [
         ("\"cab\"", Verdict::Valid),
         ("\"abcab\"", Verdict::Invalid),

@@ -65,7 +65,7 @@ type Position = (usize, usize, bool);
 /// Judges the operations of one key. `operations` must be in the order of invocation and must not contain
 /// failed operations.
 pub(super) fn judge(operations: &[&Operation]) -> Blocks {
-    let Some(register) = Stages::of(operations) else { return Blocks::NotUnique };
+    let Some(register) = Stages::from_operations(operations) else { return Blocks::NotUnique };
     match register.order(operations) {
         Ok(order) => Blocks::Ordered(order),
         Err(argument) => Blocks::Impossible(argument),
@@ -79,7 +79,7 @@ struct Stages {
 }
 
 impl Stages {
-    fn of(operations: &[&Operation]) -> Option<Stages> {
+    fn from_operations(operations: &[&Operation]) -> Option<Stages> {
         let mut views = Vec::with_capacity(operations.len());
         for operation in operations {
             let reply = operation.reply();

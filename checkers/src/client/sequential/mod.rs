@@ -197,7 +197,7 @@ impl blocks::BlockReason {
         Violation::new(
             self.kind(),
             text,
-            history.places(&Vec::from_iter(shown.iter().map(|&id| operations[id]))),
+            history.places(&shown.iter().map(|&id| operations[id]).collect::<Vec<_>>()),
         )
     }
 }

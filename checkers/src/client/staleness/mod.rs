@@ -71,7 +71,7 @@ fn check(evidence: &Evidence, budget: Budget) -> Finding {
             Ok(violation) => violations.extend(violation),
             Err(reason) => undecided.push(reason),
         }
-        let Some(values) = Overwrites::of(operations) else {
+        let Some(values) = Overwrites::from_operations(operations) else {
             undecided.push(format!("values of {key} repeat, so the age of its reads is unknown"));
             continue;
         };
@@ -188,7 +188,7 @@ enum ReadAge<'a> {
 
 impl<'a> Overwrites<'a> {
     /// Evaluates the operations of a key. Returns `None` if a value was written more than once.
-    fn of(operations: &[&'a Operation]) -> Option<Overwrites<'a>> {
+    fn from_operations(operations: &[&'a Operation]) -> Option<Overwrites<'a>> {
         let mut writers = BTreeMap::new();
         let mut replaced: BTreeMap<u64, Vec<u64>> = BTreeMap::new();
         let mut shown: BTreeMap<u64, Time> = BTreeMap::new();

@@ -26,7 +26,7 @@ pub struct Boundary {
 impl Boundary {
     /// Determines the boundary for transactions that violate the level `violated`. The verdict is already
     /// known, so this search gets only a small share of the work.
-    pub(super) fn of(transactions: &Transactions, violated: Level, budget: Budget) -> Boundary {
+    pub(super) fn new(transactions: &Transactions, violated: Level, budget: Budget) -> Boundary {
         let mut satisfied = Vec::new();
         let mut refuted = vec![violated];
         let mut undecided = Vec::new();
@@ -79,11 +79,11 @@ fn is_satisfied(transactions: &Transactions, level: Level, budget: Budget, work:
     if budget.is_stopped() || *work < 10 * transactions.list.len() as u64 {
         return None;
     }
-    let observed = Observations::of(transactions, level.isolation);
+    let observed = Observations::new(transactions, level.isolation);
     if !observed.violations.is_empty() {
         return Some(false);
     }
-    match decide(transactions, &observed, LevelRules::of(level), budget, work) {
+    match decide(transactions, &observed, LevelRules::from_level(level), budget, work) {
         Decision::Allowed => observed.repeated.is_empty().then_some(true),
         Decision::Forbidden(_) => Some(false),
         Decision::Undecided => None,

@@ -30,7 +30,7 @@ pub(super) fn forbidden(
     rules: LevelRules,
     work: &mut u64,
 ) -> Vec<Cycle> {
-    let dependencies = Dependencies::of(transactions, observed, pairs, rules);
+    let dependencies = Dependencies::new(transactions, observed, pairs, rules);
     let cycles = in_graph(&dependencies, work);
     if !cycles.is_empty() || rules.sees == Visibility::Nothing {
         return cycles;

@@ -40,7 +40,8 @@ pub(super) fn decide(
     // The levels in which transactions see others are expensive to check, and strong snapshot isolation
     // implies them all.
     if rules.sees != Visibility::Nothing {
-        let stronger = LevelRules::of(Level { isolation: Isolation::Snapshot, order: Order::RealTime });
+        let stronger =
+            LevelRules::from_level(Level { isolation: Isolation::Snapshot, order: Order::RealTime });
         let mut share = *work / 2;
         *work -= share;
         let decision = decide(transactions, observed, stronger, budget, &mut share);
@@ -66,7 +67,7 @@ pub(super) fn decide(
             return Decision::Forbidden(mildest.unwrap_or(cycle).clone());
         }
         if rules.separate_writers && observed.keys.iter().any(|versions| versions.unordered.len() > 1) {
-            pairs.extend(guess(observed, &Dependencies::of(transactions, observed, &pairs, rules)));
+            pairs.extend(guess(observed, &Dependencies::new(transactions, observed, &pairs, rules)));
             cycles = forbidden(transactions, observed, &pairs, rules, work);
         }
         if cycles.is_empty() && (*work > 0 || rules.sees == Visibility::Nothing) {

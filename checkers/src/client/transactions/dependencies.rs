@@ -59,7 +59,7 @@ pub(super) struct Dependencies {
 
 impl Dependencies {
     /// Builds the graph of a level. `pairs` orders appends that no read returned.
-    pub(super) fn of(
+    pub(super) fn new(
         transactions: &Transactions,
         observed: &Observations,
         pairs: &[VersionPair],

@@ -146,8 +146,8 @@ fn every_level_agrees_with_the_oracle() {
         for seed in first..first + count {
             let transactions = history(seed);
             let expected = oracle::satisfies(&transactions, level);
-            let observed = Observations::of(&transactions, level.isolation);
-            let found = is_allowed(&transactions, &observed, LevelRules::of(level));
+            let observed = Observations::new(&transactions, level.isolation);
+            let found = is_allowed(&transactions, &observed, LevelRules::from_level(level));
             assert_eq!(found, expected, "{level}, seed {seed}: {}", shown(&transactions));
             let is_serial =
                 matches!(serial::find(&transactions, &observed, Budget::default()), Serial::Found);
@@ -212,8 +212,8 @@ fn a_long_history_without_final_reads_is_decided() {
     transactions.list.sort_by_key(|transaction| transaction.invoked);
     assign_processes(&mut transactions, &mut rng);
     for level in Level::all() {
-        let observed = Observations::of(&transactions, level.isolation);
-        assert!(is_allowed(&transactions, &observed, LevelRules::of(level)), "{level}");
+        let observed = Observations::new(&transactions, level.isolation);
+        assert!(is_allowed(&transactions, &observed, LevelRules::from_level(level)), "{level}");
     }
 }
 
@@ -225,10 +225,10 @@ fn broken_rules_are_detected() {
         let level: Level = level.parse().expect("the level exists");
         (0..20_000).any(|seed| {
             let transactions = history(seed);
-            let mut rules = LevelRules::of(level);
+            let mut rules = LevelRules::from_level(level);
             let mut isolation = level.isolation;
             breaks(&mut rules, &mut isolation, &mut Observations::default());
-            let mut observed = Observations::of(&transactions, isolation);
+            let mut observed = Observations::new(&transactions, isolation);
             breaks(&mut rules, &mut isolation, &mut observed);
             is_allowed(&transactions, &observed, rules) != oracle::satisfies(&transactions, level)
         })

@@ -132,7 +132,7 @@ fn suspicious(
         sessions: SessionRule { own_writes, ..SessionRule::default() },
         ..rules
     };
-    let dependencies = Dependencies::of(transactions, observed, pairs, serializable);
+    let dependencies = Dependencies::new(transactions, observed, pairs, serializable);
     let components = dependencies.graph.components().into_iter();
     components.map(|nodes| nodes.into_iter().filter_map(|node| dependencies.owners[node]).collect()).collect()
 }

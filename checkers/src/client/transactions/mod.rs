@@ -57,7 +57,7 @@ pub const CHECKER: Checker = Checker {
 };
 
 fn check(evidence: &Evidence, budget: Budget) -> Finding {
-    let transactions = match Transactions::of(&evidence.history) {
+    let transactions = match Transactions::from_history(&evidence.history) {
         Ok(transactions) => transactions,
         Err(problem) => return Finding::unknown(UnknownReason::CheckerFailed, problem),
     };
@@ -117,7 +117,7 @@ pub fn boundary(evidence: &Evidence, findings: &[Finding], budget: Budget) -> Op
             || ((CHECKER.applies)(workload) && check(workload, budget).verdict() == Verdict::Invalid)
     };
     let violated = workloads.iter().find(is_violated)?;
-    Some(Boundary::of(&Transactions::of(&violated.history).ok()?, level(evidence), budget))
+    Some(Boundary::new(&Transactions::from_history(&violated.history).ok()?, level(evidence), budget))
 }
 
 /// Returns the number of edges that a search may examine. A search examines the whole history for each order

@@ -36,7 +36,7 @@ pub(super) fn find_violations(
     level: Level,
     budget: Budget,
 ) -> Result<(Vec<Violation>, usize), String> {
-    let observed = Observations::of(transactions, level.isolation);
+    let observed = Observations::new(transactions, level.isolation);
     let explainer = Explainer { history, transactions, observed: &observed };
     let decision = match observed.violations.is_empty().then(|| serial::find(transactions, &observed, budget))
     {
@@ -57,7 +57,7 @@ pub(super) fn find_violations(
             Some(decide(
                 transactions,
                 &observed,
-                LevelRules::of(level),
+                LevelRules::from_level(level),
                 budget,
                 &mut work(budget, transactions),
             ))
@@ -106,7 +106,7 @@ fn certain_cycles(
             if !level.implies(weaker) {
                 continue;
             }
-            let rules = LevelRules::of(weaker);
+            let rules = LevelRules::from_level(weaker);
             for cycle in forbidden(transactions, observed, &[], rules, &mut work) {
                 let is_known = |other: &Cycle| {
                     let mut members = other.edges.iter().map(|edge| edge.from);

@@ -64,7 +64,7 @@ pub(super) struct SessionRule {
 }
 
 impl LevelRules {
-    pub(super) fn of(level: Level) -> LevelRules {
+    pub(super) fn from_level(level: Level) -> LevelRules {
         use Isolation as I;
         let sees = match level.isolation {
             I::MonotonicAtomicView => Visibility::EarlierReads,

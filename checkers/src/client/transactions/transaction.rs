@@ -75,7 +75,7 @@ impl Transactions {
     /// # Errors
     ///
     /// Fails with the reason if the history is not about lists.
-    pub(super) fn of(history: &History) -> Result<Transactions, String> {
+    pub(super) fn from_history(history: &History) -> Result<Transactions, String> {
         let list = Vec::with_capacity(history.operations().len());
         let mut found = Transactions { list, keys: Vec::new() };
         let mut numbers: FxHashMap<&str, Key> = FxHashMap::default();

@@ -42,7 +42,7 @@ pub(crate) const CHECKER: Checker = Checker {
 
 fn check(evidence: &Evidence, _budget: Budget) -> Finding {
     let history = &evidence.history;
-    let watched = Watched::of(history);
+    let watched = Watched::from_history(history);
     if watched.batches.is_empty() {
         return Finding::unknown(UnknownReason::MissingEvidence, "not checked: no watch delivered an event");
     }
@@ -89,7 +89,7 @@ struct Watched<'h> {
 }
 
 impl<'h> Watched<'h> {
-    fn of(history: &'h History) -> Self {
+    fn from_history(history: &'h History) -> Self {
         let mut operations = history.operations().iter().collect::<Vec<_>>();
         operations.sort_by_key(|operation| operation.complete_event);
         let mut watched = Self::default();

@@ -24,7 +24,7 @@ type Located<'h> = (Revision, &'h Operation);
 /// be at a revision that no watch covered.
 pub(super) fn check(history: &History, watched: &Watched<'_>, violations: &mut Vec<WatchViolation>) -> usize {
     let located = locate(history, watched, violations);
-    let order = RevisionOrder::of(located.values().copied().collect());
+    let order = RevisionOrder::from_writes(located.values().copied().collect());
     let covered = covered(watched);
     let mut unchecked = 0;
     for update in history.operations() {
@@ -153,7 +153,7 @@ struct RevisionOrder<'h> {
 }
 
 impl<'h> RevisionOrder<'h> {
-    fn of(mut writes: Vec<Located<'h>>) -> Self {
+    fn from_writes(mut writes: Vec<Located<'h>>) -> Self {
         writes.sort_by_key(|(revision, _)| *revision);
         let mut acknowledged = BTreeMap::new();
         let mut invoked = BTreeMap::new();

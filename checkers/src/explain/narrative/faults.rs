@@ -294,7 +294,7 @@ fn targets(evidence: &Evidence, nodes: &[NodeId], role: &dyn Fn(NodeId) -> Optio
 fn cut_links(cut: &BTreeSet<(NodeId, NodeId)>) -> String {
     // A cut between two groups is easier to read than its links.
     let senders_to =
-        |node| BTreeSet::from_iter(cut.iter().filter(|&&(_, to)| to == node).map(|&(from, _)| from));
+        |node| cut.iter().filter(|&&(_, to)| to == node).map(|&(from, _)| from).collect::<BTreeSet<_>>();
     if let Some(&(one, other)) = cut.first() {
         let near = senders_to(other);
         let far = senders_to(one);
@@ -306,8 +306,8 @@ fn cut_links(cut: &BTreeSet<(NodeId, NodeId)>) -> String {
             let was = if near.len() == 1 { "was" } else { "were" };
             return format!(
                 "{} {was} cut off from {}",
-                listed(&Vec::from_iter(near)),
-                listed(&Vec::from_iter(far))
+                listed(&near.into_iter().collect::<Vec<_>>()),
+                listed(&far.into_iter().collect::<Vec<_>>())
             );
         }
     }

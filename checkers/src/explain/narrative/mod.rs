@@ -275,7 +275,7 @@ fn timed_faults(evidence: &Evidence, wordings: Wordings) -> Vec<TimedFault> {
 /// Returns the lines about faults, nodes and clients. Only those with the same time are in their final order.
 fn events(evidence: &Evidence, faults: &[TimedFault]) -> Vec<Line> {
     let history = &evidence.history;
-    let nodes = Nodes::of(evidence, faults);
+    let nodes = Nodes::new(evidence, faults);
     // After the clients, the harness only reads the final state and stops the nodes.
     let start = history.stage_start(RunStage::Drive).unwrap_or(0);
     let end = history.stage_start(RunStage::FinalReads).unwrap_or(history.last_time()).max(start);
@@ -289,7 +289,7 @@ fn events(evidence: &Evidence, faults: &[TimedFault]) -> Vec<Line> {
     cuts.extend(faults.iter().flat_map(|fault| [Some(fault.from), fault.healed]).flatten());
     cuts.sort_unstable();
     cuts.dedup();
-    let stretches = Vec::from_iter(cuts.windows(2).map(|pair| pair[0]..pair[1]));
+    let stretches: Vec<_> = cuts.windows(2).map(|pair| pair[0]..pair[1]).collect();
     for stretch in &stretches {
         if !nodes.are_observed() && faults.iter().any(|fault| fault.is_in_force(stretch.start)) {
             lines.extend(service::operations(history, stretch));

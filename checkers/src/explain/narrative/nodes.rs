@@ -27,7 +27,7 @@ pub(super) struct Nodes<'a> {
 }
 
 impl<'a> Nodes<'a> {
-    pub(super) fn of(evidence: &'a Evidence, faults: &'a [TimedFault]) -> Self {
+    pub(super) fn new(evidence: &'a Evidence, faults: &'a [TimedFault]) -> Self {
         let mut nodes =
             Self { evidence, faults, events: Vec::new(), leaders: Vec::new(), is_complete: false };
         if !evidence.shows_leaders() {
@@ -184,7 +184,7 @@ impl<'a> Nodes<'a> {
                 }
             }
         }
-        let (topic, text) = match Vec::from_iter(candidates)[..] {
+        let (topic, text) = match candidates.into_iter().collect::<Vec<_>>()[..] {
             [successor] if self.hands_over(leader) => {
                 (Topic::Election, format!("{node} handed over to {successor}"))
             }
@@ -260,7 +260,7 @@ impl<'a> Nodes<'a> {
             }
         }
         if !refusers.is_empty() {
-            text += &format!(", with refusals from {}", listed(&Vec::from_iter(refusers)));
+            text += &format!(", with refusals from {}", listed(&refusers.into_iter().collect::<Vec<_>>()));
         }
         Some(Line::new(at, Topic::Detail, text))
     }

@@ -21,12 +21,12 @@ pub(super) fn outages(evidence: &Evidence, start: Time, end: Time) -> Vec<Line> 
     let timeout = election_ms.max(1000).saturating_mul(MILLISECOND);
     let long = timeout.saturating_mul(LONG_OUTAGE);
     let writes = operations.iter().filter(|operation| is_write(operation));
-    let mut times =
-        Vec::from_iter(writes.filter_map(Operation::returned).filter(|at| (start..end).contains(at)));
+    let mut times: Vec<_> =
+        writes.filter_map(Operation::returned).filter(|at| (start..end).contains(at)).collect();
     times.extend([start, end]);
     times.sort_unstable();
 
-    let mut gaps = Vec::from_iter(times.windows(2).map(|pair| (pair[0], pair[1])));
+    let mut gaps: Vec<_> = times.windows(2).map(|pair| (pair[0], pair[1])).collect();
     gaps.retain(|&(from, until)| {
         // Clients that send no update, as while the harness orders the messages, notice no outage.
         let has_waited = |operation: &Operation| {
@@ -36,7 +36,7 @@ pub(super) fn outages(evidence: &Evidence, start: Time, end: Time) -> Vec<Line> 
         };
         until - from >= timeout && operations.iter().any(has_waited)
     });
-    let mut without_majority = Health::of(evidence).periods(timeout);
+    let mut without_majority = Health::from_evidence(evidence).periods(timeout);
     without_majority.retain(|period| period.disturbed && period.could_lead().next().is_none());
     let lacks_majority = |from: Time, until: Time| {
         without_majority.iter().any(|period| (from..until).contains(&period.from.midpoint(period.until)))
@@ -59,9 +59,8 @@ pub(super) fn outages(evidence: &Evidence, start: Time, end: Time) -> Vec<Line> 
 
 /// Counts the operations that began in a stretch of time, and those of them that succeeded in it.
 pub(super) fn operations(history: &History, stretch: &Range<Time>) -> Option<Line> {
-    let sent = Vec::from_iter(
-        history.operations().iter().filter(|operation| stretch.contains(&operation.invoked_at)),
-    );
+    let sent: Vec<_> =
+        history.operations().iter().filter(|operation| stretch.contains(&operation.invoked_at)).collect();
     let succeeded =
         sent.iter().filter_map(|operation| operation.returned()).filter(|at| stretch.contains(at)).count();
     let operations = count(sent.len(), "operation");

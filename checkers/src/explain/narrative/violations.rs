@@ -59,7 +59,7 @@ fn line(at: Time, label: &str, title: &str, nodes: &[NodeId]) -> Line {
 
 /// Describes the answers and the trace events that prove a symptom, except for the elections in `story`.
 pub(super) fn proof(evidence: &Evidence, symptom: &Diagnosis, story: &[Line]) -> Vec<Line> {
-    let core = Counterexample::of(evidence, symptom.violation());
+    let core = Counterexample::new(evidence, symptom.violation());
     let mut lines = Vec::new();
     for operation in &core.operations {
         let recorded = &evidence.history.operations()[operation.index];
@@ -95,7 +95,7 @@ pub(super) fn period(evidence: &Evidence, shown: Option<&Diagnosis>) -> Option<(
     // A proof may begin with a value that was written long before. Nothing was wrong until its last write,
     // which is the one that was lost or not seen.
     let mut onset = extent.onset_ns;
-    for operation in Counterexample::of(evidence, symptom.violation()).operations {
+    for operation in Counterexample::new(evidence, symptom.violation()).operations {
         let operation = &evidence.history.operations()[operation.index];
         if let Some(at) = operation.returned()
             && is_write(operation)

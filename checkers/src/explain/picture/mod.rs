@@ -58,7 +58,7 @@ const LINES_MAX: usize = 15;
 /// to trace events.
 pub fn draw(evidence: &Evidence, finding: &Finding) -> Option<String> {
     let violation = finding.violations.first()?;
-    let mut picture = Picture::of(evidence, violation)?;
+    let mut picture = Picture::new(evidence, violation)?;
     picture.title(finding, violation);
     picture.rows();
     picture.explanation(violation);
@@ -67,7 +67,7 @@ pub fn draw(evidence: &Evidence, finding: &Finding) -> Option<String> {
 
 /// Like [`draw`], but without the title and the explanation, for a page that has those as text.
 pub fn draw_without_text(evidence: &Evidence, violation: &Violation) -> Option<String> {
-    let mut picture = Picture::of(evidence, violation)?;
+    let mut picture = Picture::new(evidence, violation)?;
     picture.rows();
     Some(picture.finish())
 }
@@ -82,8 +82,8 @@ struct Picture<'a> {
 }
 
 impl<'a> Picture<'a> {
-    fn of(evidence: &'a Evidence, violation: &Violation) -> Option<Self> {
-        let mut core = Counterexample::of(evidence, violation);
+    fn new(evidence: &'a Evidence, violation: &Violation) -> Option<Self> {
+        let mut core = Counterexample::new(evidence, violation);
         // In a long counterexample, the last operations and events matter most.
         core.operations.drain(..core.operations.len().saturating_sub(CORE_MAX));
         core.trace.drain(..core.trace.len().saturating_sub(EVENTS_MAX));
@@ -275,7 +275,7 @@ impl<'a> Picture<'a> {
                 self.svg.shade("fault", (left, top), ((right - left).max(2.0), bottom - top));
             }
         }
-        let mut moments = Vec::from_iter(self.core.trace.iter().map(|event| event.time_ns));
+        let mut moments: Vec<_> = self.core.trace.iter().map(|event| event.time_ns).collect();
         for operation in &self.core.operations {
             moments.push(operation.invoked_ns);
             if !never_returned(operation.completion.as_ref()) {

@@ -113,7 +113,7 @@ impl<'d, 'a, M: Model> Sets<'d, 'a, M> {
             updates: Vec::new(),
             pure: Vec::new(),
             unreturned: Vec::new(),
-            future: FutureNeeds::of(dense),
+            future: FutureNeeds::new(dense),
             configurations: 0,
             current,
             visited: Layer::default(),

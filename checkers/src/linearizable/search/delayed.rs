@@ -127,7 +127,7 @@ impl<'d, 'a, M: Model> Delayed<'d, 'a, M> {
             reads: vec![Vec::new(); dense.values],
             differs: Vec::new(),
             masks: Vec::new(),
-            future: FutureNeeds::of(dense),
+            future: FutureNeeds::new(dense),
         };
         Some(Delayed {
             dense,

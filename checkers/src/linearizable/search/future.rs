@@ -30,7 +30,7 @@ pub(super) struct FutureNeeds {
 
 impl FutureNeeds {
     /// Determines the needed values before the first invocation, when all calls are future calls.
-    pub(super) fn of<M: Model>(dense: &Dense<'_, M>) -> FutureNeeds {
+    pub(super) fn new<M: Model>(dense: &Dense<'_, M>) -> FutureNeeds {
         let mut future = FutureNeeds {
             needed_by: vec![0; dense.values],
             due: vec![NEVER; dense.values],

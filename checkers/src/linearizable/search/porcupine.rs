@@ -78,9 +78,9 @@ impl<'d, 'a, M: Model> DepthFirst<'d, 'a, M> {
             memo: Memo::new(dense.calls.len(), reductions),
             pending_reads: reductions
                 .has(Reduction::LastWriter)
-                .then(|| PendingReads::of(dense, reductions))
+                .then(|| PendingReads::new(dense, reductions))
                 .flatten(),
-            identical_calls: IdenticalCalls::of(dense, reductions),
+            identical_calls: IdenticalCalls::new(dense, reductions),
             stack: Vec::new(),
             longest: Vec::new(),
             state: INITIAL,
@@ -360,7 +360,7 @@ struct IdenticalCalls {
 }
 
 impl IdenticalCalls {
-    fn of<M: Model>(dense: &Dense<'_, M>, reductions: Reductions) -> IdenticalCalls {
+    fn new<M: Model>(dense: &Dense<'_, M>, reductions: Reductions) -> IdenticalCalls {
         if dense.values == 0 || !reductions.has(Reduction::Identical) {
             return IdenticalCalls { positions: Vec::new(), used: Vec::new() };
         }
@@ -422,7 +422,7 @@ struct PendingReads {
 }
 
 impl PendingReads {
-    fn of<M: Model>(dense: &Dense<'_, M>, reductions: Reductions) -> Option<PendingReads> {
+    fn new<M: Model>(dense: &Dense<'_, M>, reductions: Reductions) -> Option<PendingReads> {
         if dense.values == 0 {
             return None;
         }

@@ -34,7 +34,7 @@ pub(super) struct Commits<'a> {
 }
 
 impl<'a> Commits<'a> {
-    pub(super) fn of(evidence: &'a Evidence) -> Self {
+    pub(super) fn from_evidence(evidence: &'a Evidence) -> Self {
         let mut of_leaders: BTreeMap<Term, Vec<Commit<'a>>> = BTreeMap::new();
         let mut of_followers = Vec::new();
         for trace in &evidence.traces {
@@ -107,7 +107,7 @@ impl<'a> Commits<'a> {
 
     /// Checks the commits of followers. All nodes must have left a trace.
     pub(super) fn judge_followers(&self, evidence: &Evidence, violations: &mut Violations<'_>) {
-        let leader_logs = LazyCell::new(|| LeaderLogs::of(evidence));
+        let leader_logs = LazyCell::new(|| LeaderLogs::from_evidence(evidence));
         for &Commit { entry: (index, entry_term), place, term, at_ns, .. } in &self.of_followers {
             let Some(of_leader) = self.of_leaders.get(&term) else { continue };
             let includes = |known: &Commit<'_>| {

@@ -43,14 +43,14 @@ pub(crate) const CHECKER: Checker = Checker {
 };
 
 fn check(evidence: &Evidence, _budget: Budget) -> Finding {
-    let disks: Vec<StoredEntries<'_>> = evidence.traces.iter().map(StoredEntries::of).collect();
+    let disks: Vec<StoredEntries<'_>> = evidence.traces.iter().map(StoredEntries::from_trace).collect();
     if disks.iter().all(|disk| disk.durable_events == 0) {
         return Finding::unknown(
             UnknownReason::MissingEvidence,
             "not checked: no node recorded what it has on disk",
         );
     }
-    let all_commits = Commits::of(evidence);
+    let all_commits = Commits::from_evidence(evidence);
     let commits = all_commits.earliest();
     if commits.is_empty() {
         return Finding::unknown(UnknownReason::MissingEvidence, "not checked: no entry was committed");
@@ -80,7 +80,7 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
             vec![format!("{} committed entry {index} of term {term} with {copies}", when(evidence, place))];
         text.extend(disks.map(|disk| disk.describe(evidence, index, term)));
         let at = evidence.time(place);
-        let places = Vec::from_iter([place].into_iter().chain(stored));
+        let places: Vec<_> = [place].into_iter().chain(stored).collect();
         violations.add_text(ViolationKind::CommittedBeforeAMajorityHadItOnDisk, Some(at), &places, text);
     }
     let valid =
@@ -109,7 +109,7 @@ struct StoredEntries<'a> {
 }
 
 impl<'a> StoredEntries<'a> {
-    fn of(trace: &'a Trace) -> Self {
+    fn from_trace(trace: &'a Trace) -> Self {
         let mut disk = StoredEntries {
             node: trace.node(),
             durable_events: 0,

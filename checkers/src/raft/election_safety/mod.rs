@@ -28,7 +28,7 @@ pub const CHECKER: Checker = Checker {
 };
 
 fn check(evidence: &Evidence, _budget: Budget) -> Finding {
-    let winners = match Winners::of(evidence) {
+    let winners = match Winners::from_evidence(evidence) {
         Ok(winners) => winners,
         Err(unchecked) => return *unchecked,
     };

@@ -31,7 +31,7 @@ pub(super) struct Winners<'a> {
 
 impl<'a> Winners<'a> {
     /// Fails with a finding that says why the evidence shows no election.
-    pub(super) fn of(evidence: &'a Evidence) -> Result<Self, Box<Finding>> {
+    pub(super) fn from_evidence(evidence: &'a Evidence) -> Result<Self, Box<Finding>> {
         let skipped = |missing| Err(Finding::skipped(missing).into());
         if evidence.events().any(|(_, event)| *event == TraceEvent::SharedTerms) {
             return skipped("this variant of Raft allows several leaders in a term");
@@ -119,7 +119,7 @@ fn has_served(evidence: &Evidence, elected: &Place<'_>) -> bool {
     let later = evidence.of_node(elected.node()).skip_while(|(at, _)| *at <= from);
     let tenure =
         later.take_while(|(_, event)| matches!(event, TraceEvent::StillLeads | TraceEvent::Progress(_)));
-    let responses = Vec::from_iter(tenure.filter(|(_, event)| **event == TraceEvent::StillLeads));
+    let responses: Vec<_> = tenure.filter(|(_, event)| **event == TraceEvent::StillLeads).collect();
     // The last request was sent after the response before it.
     let [.., (until, _), _] = responses[..] else { return false };
     evidence.history.operations().iter().any(|write| {

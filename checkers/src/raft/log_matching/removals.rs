@@ -51,7 +51,7 @@ impl<'a, 'l> Removals<'a, 'l> {
             violations.add(ViolationKind::CommittedEntryRemoved, place, &what, &proof);
             return;
         }
-        let leader_logs = self.leader_logs.get_or_init(|| LeaderLogs::of(violations.evidence));
+        let leader_logs = self.leader_logs.get_or_init(|| LeaderLogs::from_evidence(violations.evidence));
         if let (Some(held), Some((elected, end))) = (log.term(index), leader_logs.leader(term))
             && leader_logs.term(end, index) == Some(held)
         {

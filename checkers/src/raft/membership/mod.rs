@@ -36,7 +36,7 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
         changes += MemberView::default().judge(trace, &mut violations);
     }
     if changes > 0 {
-        let leader_logs = LeaderLogs::of(evidence);
+        let leader_logs = LeaderLogs::from_evidence(evidence);
         for trace in &evidence.traces {
             latest::judge(&leader_logs, trace, &mut violations);
         }

@@ -48,7 +48,7 @@ pub(super) fn judge_by_sent_grants(run: &Conditions<'_>, violations: &mut Violat
 
 /// Judges the campaigns that certainly follow an election timeout, and returns their number.
 pub(super) fn judge_by_received_grants(run: &Conditions<'_>, violations: &mut Violations<'_>) -> usize {
-    let unrequested = Campaigns::of(run);
+    let unrequested = Campaigns::from_run(run);
     let mut campaigns = 0;
     for node in &run.events().nodes {
         for event in &node.events {
@@ -168,7 +168,7 @@ fn received_grants(
         if may_lack_lines(run, campaign) {
             return violations.excuse(Exception::Quirk, 1);
         }
-        let granted = names(&Vec::from_iter(granted));
+        let granted = names(&granted.into_iter().collect::<Vec<_>>());
         let what = format!(
             "campaigned in term {term}, although only {granted} had granted a PreVote in its last round"
         );

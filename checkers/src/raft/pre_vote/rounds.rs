@@ -77,7 +77,7 @@ fn outdated_round(
     violations: &mut Violations<'_>,
 ) {
     let same = earlier.iter().rev().take_while(|other| other.role == event.role && other.term == event.term);
-    let rounds = Vec::from_iter(same.filter(|other| other.kind == ElectionEvent::PreVote));
+    let rounds: Vec<_> = same.filter(|other| other.kind == ElectionEvent::PreVote).collect();
     let Some(three_back) = rounds.get(2) else { return };
     let history = &run.evidence.history;
     let start = overload::before(history, event.at, event.at.saturating_sub(three_back.at));

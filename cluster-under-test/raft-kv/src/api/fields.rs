@@ -24,7 +24,7 @@ pub(super) struct Fields {
 
 impl Fields {
     /// Returns the fields of the body of a request.
-    pub(super) fn of(body: Value) -> Result<Self, Invalid> {
+    pub(super) fn from_body(body: Value) -> Result<Self, Invalid> {
         Self::object_at(String::new(), body)
     }
 

@@ -115,7 +115,7 @@ impl Gateway {
     pub fn begin(&self, path: &str, body: Value) -> Result<(ApiRequest, PendingReply), Response> {
         let (_, endpoint) =
             ENDPOINTS.iter().find(|(known, _)| *known == path).ok_or(ApiFailure::UnknownPath)?;
-        Fields::of(body)
+        Fields::from_body(body)
             .and_then(|fields| endpoint(self, fields))
             .map_err(|invalid| ApiFailure::Invalid(invalid).into())
     }

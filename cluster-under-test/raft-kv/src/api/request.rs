@@ -162,7 +162,7 @@ mod tests {
     use super::*;
 
     fn fields(body: &str) -> Fields {
-        Fields::of(serde_json::from_str(body).unwrap()).unwrap()
+        Fields::from_body(serde_json::from_str(body).unwrap()).unwrap()
     }
 
     fn error<T: std::fmt::Debug>(outcome: Result<T, Invalid>) -> String {
@@ -226,7 +226,10 @@ mod tests {
             error(txn(fields(r#"{"compare":[{"key":"YQ==","target":"AGE"}]}"#))),
             "compare[0].target: expected one of VERSION, CREATE, MOD, VALUE, LEASE, found \"AGE\""
         );
-        assert_eq!(error(Fields::of(7.into()).map(|_| ())), "the request: expected an object, found 7");
+        assert_eq!(
+            error(Fields::from_body(7.into()).map(|_| ())),
+            "the request: expected an object, found 7"
+        );
     }
 
     #[test]

@@ -234,8 +234,12 @@ impl DescriptionFile {
     /// Performs an action that has no result: a defragmentation, a backup to `file`, or what precedes a
     /// change of version.
     pub fn maintain(&self, action: Action, node: &NodeSpec, file: Option<&Path>) -> Result<(), ActionError> {
-        self.perform(action, node, Vec::from_iter(file.map(|file| ("backup".to_owned(), absolute(file)))))
-            .map(drop)
+        self.perform(
+            action,
+            node,
+            file.map(|file| ("backup".to_owned(), absolute(file))).into_iter().collect::<Vec<_>>(),
+        )
+        .map(drop)
     }
 
     /// Asks the node for the stacks of its threads, and returns the output. `pid` is its main process.
@@ -246,7 +250,7 @@ impl DescriptionFile {
     /// Performs an action that changes nothing, only to see whether the node answers it.
     pub fn query(&self, action: Action, node: &NodeSpec) -> Result<(), ActionError> {
         let index = (action == Action::Digest).then(|| ("index".to_owned(), "0".to_owned()));
-        self.perform(action, node, Vec::from_iter(index)).map(drop)
+        self.perform(action, node, index.into_iter().collect::<Vec<_>>()).map(drop)
     }
 
     /// Returns the indexes that the node reports.

@@ -16,7 +16,9 @@ impl DescriptionFile {
             return Err(GrpcError::Schema("write an HTTP method and a path, such as `GET /status`; gRPC needs `proto` in the client's table".to_owned()));
         };
         let directory = self.directory().map_err(|error| GrpcError::Schema(error.message))?;
-        Schema::of(names.all().iter().map(|name| directory.join(fill(name, &|name| self.value(name, None)))))
+        Schema::from_paths(
+            names.all().iter().map(|name| directory.join(fill(name, &|name| self.value(name, None)))),
+        )
     }
 
     /// Returns the method that a request calls; `None` for a plain HTTP request.
@@ -34,7 +36,7 @@ impl DescriptionFile {
             // A placeholder outside of quotes can have any type, so only the names are checked.
             call.parse(&example(&spec.body)).map_err(FieldError::at(&field))?;
             let own = spec.expect.iter().chain(spec.save.values()).flat_map(Pattern::pointers);
-            let mut pointers = Vec::from_iter(own.chain(&spec.list).cloned());
+            let mut pointers: Vec<_> = own.chain(&spec.list).cloned().collect();
             if let Some(list) = &spec.list {
                 let of_item = spec.id.iter().chain(&spec.learner).flat_map(Pattern::pointers);
                 pointers.extend(of_item.map(|pointer| format!("{list}/0{pointer}")));
@@ -88,7 +90,7 @@ impl DescriptionFile {
             ("not_leader", store.not_leader.as_ref(), &calls),
             ("redirect", store.redirect.as_ref(), &calls),
         ] {
-            let calls = Vec::from_iter(calls.iter().flatten());
+            let calls: Vec<_> = calls.iter().flatten().collect();
             pattern.map_or(Ok(()), |pattern| check_pointers(pattern, &calls)).map_err(at(field))?;
         }
         Ok(())
@@ -102,7 +104,7 @@ fn example(body: &str) -> String {
 /// Each pointer must fit the response to one of the calls.
 fn check_pointers(pattern: &Pattern, calls: &[&Call]) -> Result<(), GrpcError> {
     for pointer in pattern.pointers() {
-        let errors = Vec::from_iter(calls.iter().filter_map(|call| call.check_pointer(pointer).err()));
+        let errors: Vec<_> = calls.iter().filter_map(|call| call.check_pointer(pointer).err()).collect();
         if !errors.is_empty() && errors.len() == calls.len() {
             return Err(GrpcError::Name(joined(&errors, ". ")));
         }

@@ -132,7 +132,7 @@ impl DescriptionFile {
         if self.path.is_relative() || (is_known && named.is_empty()) {
             return CodeFiles::new();
         }
-        let mut roots = Vec::from_iter(self.checkout());
+        let mut roots: Vec<_> = self.checkout().into_iter().collect();
         for path in named.iter().filter_map(|path| path.canonicalize().ok()) {
             let directory = if path.is_dir() { &path } else { path.parent().unwrap_or(&path) };
             let root = work_tree(directory).unwrap_or(directory);
@@ -140,7 +140,7 @@ impl DescriptionFile {
                 roots.push(root.to_owned());
             }
         }
-        let ignored = Vec::from_iter(ignored.iter().filter_map(|path| path.canonicalize().ok()));
+        let ignored: Vec<_> = ignored.iter().filter_map(|path| path.canonicalize().ok()).collect();
         files_in(roots.iter().filter_map(|root| root.canonicalize().ok()).collect(), &ignored)
     }
 }

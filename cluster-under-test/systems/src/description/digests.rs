@@ -157,7 +157,7 @@ impl DescriptionFile {
             let output = self.perform(Action::Digest, node, vec![("index".to_owned(), index.to_string())]);
             let output = output.map_err(|reason| ActionError::Failed(format!("{}: {reason}", node.id)))?;
             let index = if index > 0 { index } else { output.number("index")?.unwrap_or(0) };
-            let mut further = BTreeMap::from_iter(output.saved);
+            let mut further: BTreeMap<_, _> = output.saved.into_iter().collect();
             further.remove("index");
             let Some(text) = further.remove("digest").filter(|text| !text.trim().is_empty()) else {
                 return Err(ActionError::Output(format!("{}: `save.digest` is empty", node.id)));

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use evidence::history::NodeId;
 use evidence::{MAIN_GROUP, NodeGroup, Topology};
-use nemesis::target::ANY_GROUP;
+use nemesis::targets::ANY_GROUP;
 use serde::{Deserialize, Serialize};
 
 use super::command_spec::CommandSpec;
@@ -55,7 +55,7 @@ impl Description {
     /// Numbers the nodes of a cluster with this many members. The main group gets the members that no other
     /// group provides.
     pub fn topology(&self, members: u16) -> Topology {
-        let mut further = Vec::from_iter(self.further_groups());
+        let mut further: Vec<_> = self.further_groups().collect();
         further.sort_by_key(|(_, table)| !self.is_member(table));
         let provided =
             further.iter().filter(|(_, table)| self.is_member(table)).map(|(_, table)| table.count).sum();

@@ -146,7 +146,7 @@ struct Preset {
 }
 
 impl Preset {
-    fn of(library: &str) -> Option<Self> {
+    fn from_library(library: &str) -> Option<Self> {
         static PARSED: parking_lot::Mutex<BTreeMap<&str, Preset>> = parking_lot::Mutex::new(BTreeMap::new());
         let (name, text) = PRESETS.iter().find(|(name, _)| *name == library)?;
         let (leader, quirks) = text.split_once("\n[exceptions]\n").unwrap_or((text, ""));
@@ -161,7 +161,7 @@ impl Preset {
 impl LeaderTable {
     /// Returns the table of a library, if there is a preset for it.
     pub(super) fn preset(library: &str) -> Option<Self> {
-        Some(Preset::of(library)?.leader)
+        Some(Preset::from_library(library)?.leader)
     }
 
     pub(super) fn status_spec(&self) -> Option<&CommandSpec> {
@@ -174,7 +174,7 @@ impl LeaderTable {
         match self.terms {
             Some(Terms::None) if self.status.is_some() => BTreeSet::new(),
             _ if self.status.is_some() => [Leader, Term].into(),
-            Some(Terms::Durable) | None => Observables::of_raft_log().0,
+            Some(Terms::Durable) | None => Observables::from_raft_log().0,
             Some(Terms::Volatile) if self.candidate.is_some() => [Leader, StepDown, Term, Role].into(),
             Some(Terms::Volatile) => [Leader, StepDown, Term].into(),
             Some(Terms::None) => [Leader, StepDown].into(),
@@ -185,8 +185,12 @@ impl LeaderTable {
 impl Description {
     /// Returns the quirks of the system and of its library, each with its reason.
     pub fn quirks(&self) -> BTreeMap<Quirk, String> {
-        let of_library =
-            self.library.as_deref().and_then(Preset::of).into_iter().flat_map(|preset| preset.quirks);
+        let of_library = self
+            .library
+            .as_deref()
+            .and_then(Preset::from_library)
+            .into_iter()
+            .flat_map(|preset| preset.quirks);
         of_library.chain(self.exceptions.clone()).collect()
     }
 
@@ -211,7 +215,7 @@ impl Description {
     pub(crate) fn observables(&self, has_trace: bool) -> Observables {
         let mut shown = match self.leader_table() {
             Some(table) => table.roles_and_terms(),
-            None if has_trace => self.node.trace.clone().unwrap_or_else(Observables::of_trace).0,
+            None if has_trace => self.node.trace.clone().unwrap_or_else(Observables::from_trace).0,
             None => BTreeSet::new(),
         };
         // A leader that other nodes appoint need not keep the rules of Raft's elections.

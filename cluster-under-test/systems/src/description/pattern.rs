@@ -148,12 +148,11 @@ impl Pattern {
         let mut nearest = None;
         let mut most = 0;
         for alternative in &self.alternatives {
-            let words = Vec::from_iter(
-                syntax
-                    .split(alternative.parts[0].1.as_str())
-                    .filter(|word| word.len() > 2)
-                    .map(str::to_lowercase),
-            );
+            let words: Vec<_> = syntax
+                .split(alternative.parts[0].1.as_str())
+                .filter(|word| word.len() > 2)
+                .map(str::to_lowercase)
+                .collect();
             for line in log.lines() {
                 let lowercase = line.to_lowercase();
                 let found = words.iter().filter(|word| lowercase.contains(*word)).count();

@@ -74,7 +74,7 @@ impl DescriptionFile {
         if node.image.is_some() {
             return None;
         }
-        let script = Vec::from_iter(words(&node.command).flat_map(|text| text.split_whitespace()));
+        let script: Vec<_> = words(&node.command).flat_map(|text| text.split_whitespace()).collect();
         let name = script.windows(2).rfind(|pair| pair[0] == "exec")?[1];
         self.find("", &[CommandArgument::One(name.to_owned())], None).ok()
     }

@@ -268,7 +268,7 @@ impl GroupState {
         let entered = match logged {
             Some(term) if term < self.last && role.is_none() && self.term != Some(term) => {
                 let is_new = self.older.replace(term) != Some(term);
-                return Vec::from_iter(is_new.then_some(TraceEvent::OlderTerm { term }));
+                return is_new.then_some(TraceEvent::OlderTerm { term }).into_iter().collect();
             }
             Some(term) => Some(term),
             None if has_won => self.older,

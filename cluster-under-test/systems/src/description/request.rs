@@ -179,7 +179,7 @@ impl Session {
             return Ok(own);
         }
         let servers = values.node.topology.servers();
-        let members = Vec::from_iter(values.node.members.iter().filter(|(id, _)| servers.contains(id)));
+        let members: Vec<_> = values.node.members.iter().filter(|(id, _)| servers.contains(id)).collect();
         for _ in &members {
             let to = (members[self.guess % members.len()].1, request.port).into();
             self.guess += 1;

@@ -167,9 +167,8 @@ fn neither_a_shell_nor_an_interpreter_gives_a_store_its_version() {
 
 /// Three nodes of one run, at these addresses.
 fn nodes(network: [u8; 3]) -> [NodeSpec; 3] {
-    let members = Vec::from_iter(
-        (1..=3).map(|id| (NodeId(id.into()), [network[0], network[1], network[2], id].into())),
-    );
+    let members: Vec<_> =
+        (1..=3).map(|id| (NodeId(id.into()), [network[0], network[1], network[2], id].into())).collect();
     let first = NodeSpec::new(NodeId(1), members.clone(), Path::new("n1"));
     [1, 2, 3].map(|id| NodeSpec {
         run: first.run.clone(),
@@ -315,7 +314,7 @@ fn each_preset_recognizes_its_library_and_reads_its_log() {
 fn the_preset_plain_reads_the_lines_that_the_book_lists() {
     let book = std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/own-system.md"))
         .expect("the book");
-    let lines = Vec::from_iter(book.lines().filter(|line| line.starts_with("raft: ")));
+    let lines: Vec<_> = book.lines().filter(|line| line.starts_with("raft: ")).collect();
     assert_eq!(crate::recognize_library(&[lines.join("\n")]), Some("plain"));
     let table = super::leader::LeaderTable::preset("plain").expect("it is built in");
     for (field, pattern) in table.patterns() {
@@ -414,7 +413,8 @@ async fn complete(file: &DescriptionFile, ops: &[Op]) -> String {
         lease: None,
         padding: crate::Padding::default(),
     };
-    let mut client = crate::of("", Some(file)).expect("it is valid").client(&nodes([127, 0, 0])[0], options);
+    let mut client =
+        crate::resolve("", Some(file)).expect("it is valid").client(&nodes([127, 0, 0])[0], options);
     let mut completions = Vec::new();
     for op in ops {
         completions.push(match client.invoke(op).await {

@@ -446,9 +446,9 @@ impl Description {
             )?;
         }
         known.extend(FURTHER);
-        known.extend(Vec::from_iter(
-            self.saved_names().map(String::as_str).filter(|name| !known.contains(name)),
-        ));
+        known.extend(
+            self.saved_names().map(String::as_str).filter(|name| !known.contains(name)).collect::<Vec<_>>(),
+        );
         self.check_templates(&known)?;
         Ok(known)
     }
@@ -481,9 +481,8 @@ impl Description {
         // Each round removes the values that depend on no remaining one. The lists of nodes depend on
         // `node.member`.
         let lists = NODE_LISTS.map(|list| (list, "node.member".to_owned()));
-        let mut open = Vec::from_iter(
-            self.values.keys().map(|name| (name.as_str(), format!("values.{name}"))).chain(lists),
-        );
+        let mut open: Vec<_> =
+            self.values.keys().map(|name| (name.as_str(), format!("values.{name}"))).chain(lists).collect();
         while let Some(first) = open.first() {
             let is_open = |name: &str| open.iter().any(|(other, _)| *other == name);
             let is_free = |(_, field): &(_, String)| {
@@ -709,10 +708,11 @@ impl Description {
 /// Checks that the commands of an action save the values that the harness reads.
 fn check_saved(action: Action, specs: &CommandSpecs) -> Checked {
     let field = action.to_string();
-    let saved = Vec::from_iter(specs.0.iter().flat_map(|spec| spec.save.keys()));
+    let saved: Vec<_> = specs.0.iter().flat_map(|spec| spec.save.keys()).collect();
     let saves = |name: &str| saved.iter().any(|known| *known == name);
     require(!specs.0.is_empty(), &field, "the list of commands is empty")?;
-    let used = Vec::from_iter(specs.0.iter().flat_map(CommandSpec::texts).flat_map(|text| text::names(text)));
+    let used: Vec<_> =
+        specs.0.iter().flat_map(CommandSpec::texts).flat_map(|text| text::names(text)).collect();
     let is_used = |name: &&&String| {
         ["commit", "applied", "last"].contains(&name.as_str()) || used.contains(&name.as_str())
     };

@@ -78,7 +78,7 @@ impl Defined {
     /// The lists that `of` names.
     pub(super) fn lists(&self) -> Vec<&str> {
         match self {
-            Self::Each { of, .. } => Vec::from_iter(of.as_deref()),
+            Self::Each { of, .. } => of.as_deref().into_iter().collect::<Vec<_>>(),
             Self::First(all) => all.iter().flat_map(Self::lists).collect(),
             Self::Text(_) | Self::If { .. } => Vec::new(),
         }

@@ -63,7 +63,7 @@ pub(super) fn has_other_users() -> bool {
 impl Entry {
     fn execute(self, arguments: Vec<OsString>) -> io::Result<std::convert::Infallible> {
         let image = Image::read(&self.container).ok_or_else(|| io::Error::other("it is not mounted"))?;
-        let volume = match (&self.volume, &Vec::from_iter(image.volumes())[..]) {
+        let volume = match (&self.volume, &image.volumes().into_iter().collect::<Vec<_>>()[..]) {
             (Some(volume), _) | (None, &[volume]) => Some(volume),
             (None, []) => None,
             (None, several) => {
@@ -148,7 +148,8 @@ impl Entry {
         let mut user = User::find(named.unwrap_or("0"))?;
         // Many entry points begin as root, and switch to the owner of the volume unless they already are
         // another user. If no process can switch, they begin as that owner.
-        if let Some((id, group)) = volume.and_then(|volume| image.owners.get(&PathBuf::from_iter(volume)))
+        if let Some((id, group)) =
+            volume.and_then(|volume| image.owners.get(&volume.iter().collect::<PathBuf>()))
             && user.id == 0
             && self.user.is_none()
             && !has_other_users()
@@ -212,7 +213,8 @@ impl User {
         // Both files begin a line with the name, the password and the number: see passwd(5) and group(5).
         let look_up = |file: &str, name: &str| {
             let lines = fs::read_to_string(file).unwrap_or_default();
-            let mut entries = lines.lines().map(|line| Vec::from_iter(line.split(':').map(str::to_owned)));
+            let mut entries =
+                lines.lines().map(|line| line.split(':').map(str::to_owned).collect::<Vec<_>>());
             let fields = entries.find(|fields| fields.len() > 2 && (fields[0] == name || fields[2] == name));
             let number = fields.as_ref().map_or(name, |fields| &fields[2]).parse::<u32>();
             let number = number.map_err(|_| io::Error::other(format!("its {file} has no `{name}`")))?;

@@ -149,8 +149,8 @@ fn for_each_entry(
     for entry in Archive::new(decompress(path)?).entries()? {
         let mut entry = entry?;
         let written = entry.path()?.into_owned();
-        let name =
-            PathBuf::from_iter(written.components().filter(|part| matches!(part, Component::Normal(_))));
+        let name: PathBuf =
+            written.components().filter(|part| matches!(part, Component::Normal(_))).collect();
         let result = if written.components().any(|part| part == Component::ParentDir) {
             Err(outside())
         } else if name.as_os_str().is_empty() {
@@ -219,7 +219,7 @@ pub(super) fn resolve(root: &Path, path: &Path) -> io::Result<PathBuf> {
     let mut resolved = PathBuf::new();
     let mut links = 0;
     // The parts that are still to be resolved, with the next one last.
-    let reversed = |path: &Path| Vec::from_iter(path.iter().rev().map(PathBuf::from));
+    let reversed = |path: &Path| path.iter().rev().map(PathBuf::from).collect::<Vec<_>>();
     let mut pending = reversed(path);
     while let Some(part) = pending.pop() {
         match part.components().next() {

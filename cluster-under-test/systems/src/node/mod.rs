@@ -82,7 +82,7 @@ impl NodeSpec {
             id,
             address,
             listen_address: address,
-            topology: Topology::alike(&Vec::from_iter(members.iter().map(|(member, _)| *member))),
+            topology: Topology::alike(&members.iter().map(|(member, _)| *member).collect::<Vec<_>>()),
             members,
             data_dir: directory.join("data"),
             trace: directory.join("trace.jsonl"),

@@ -104,7 +104,9 @@ impl Package {
 
     /// Returns the sources and the packages, as text for the user.
     pub fn source(&self) -> String {
-        Vec::from_iter(self.sources().map(|(field, _, names)| format!("{field}: {}", names.join(", "))))
+        self.sources()
+            .map(|(field, _, names)| format!("{field}: {}", names.join(", ")))
+            .collect::<Vec<_>>()
             .join("; ")
     }
 

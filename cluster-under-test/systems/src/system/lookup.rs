@@ -29,7 +29,7 @@ pub fn find(name: &str) -> Result<&'static System> {
 /// # Errors
 ///
 /// Fails if no system has this name, or if the description is invalid.
-pub fn of(name: &str, file: Option<&DescriptionFile>) -> Result<&'static System> {
+pub fn resolve(name: &str, file: Option<&DescriptionFile>) -> Result<&'static System> {
     file.map_or_else(|| find(name), described)
 }
 

@@ -10,7 +10,7 @@ use evidence::{NodeGroup, Observable, Observables};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Deref;
 
-pub use lookup::{all, find, find_version, of};
+pub use lookup::{all, find, find_version, resolve};
 
 /// The default time for a failover, in election timeouts: six for the election, and six for the nodes to
 /// reconnect.

@@ -172,13 +172,15 @@ fn client_command(
 #[cfg(test)]
 mod tests {
     use crate::description::bundled;
-    use crate::of;
+    use crate::resolve;
 
     #[test]
     fn a_description_cannot_have_the_name_of_a_built_in_system() {
         let mut file = bundled::all().next().expect("an example").clone();
         file.description.name = "raft-kv".to_owned();
         file.path = "/mine.toml".into();
-        assert!(of("raft-kv", Some(&file)).is_err_and(|error| error.message.contains("built-in system")));
+        assert!(
+            resolve("raft-kv", Some(&file)).is_err_and(|error| error.message.contains("built-in system"))
+        );
     }
 }

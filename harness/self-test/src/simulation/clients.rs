@@ -103,7 +103,7 @@ struct OpenRequest {
 impl SimClient {
     pub(super) fn new(number: u32, node: NodeId, job: Job, plan: &Plan, shared: &mut SimContext) -> Self {
         let (requests, posted) = mpsc::unbounded_channel();
-        let patience = TimeoutPolicy::of(number, plan.nodes.into());
+        let patience = TimeoutPolicy::new(number, plan.nodes.into());
         let is_impatient = matches!(job, Job::Work(_)) && patience != TimeoutPolicy::Waits;
         let short_ms = if is_impatient { plan.short_timeout_ms } else { None };
         let leaves = short_ms.is_some() && patience == TimeoutPolicy::Leaves;

@@ -412,7 +412,7 @@ impl World {
 
     fn update_scripted_links(&mut self) {
         let links = self.faults.iter().flatten().filter_map(Active::scripted_links).flatten();
-        let links = BTreeSet::from_iter(links.copied());
+        let links: BTreeSet<_> = links.copied().collect();
         self.shared.is_scripted = !links.is_empty();
         for envelope in self.shared.network.set_scripted(&links) {
             let machine = &mut self.machines[envelope.to as usize - 1];

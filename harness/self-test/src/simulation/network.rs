@@ -158,7 +158,7 @@ impl SimNetwork {
     /// Leaves the deliveries on these links to step commands. Returns the messages that have waited on
     /// others.
     pub(super) fn set_scripted(&mut self, links: &BTreeSet<Link>) -> Vec<Envelope> {
-        let scripted = Vec::from_iter(links.iter().filter_map(|&link| self.number(link)));
+        let scripted: Vec<_> = links.iter().filter_map(|&link| self.number(link)).collect();
         let mut released = Vec::new();
         for (number, link) in self.links.iter_mut().enumerate() {
             link.is_scripted = scripted.contains(&number);

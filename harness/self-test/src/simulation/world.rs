@@ -112,7 +112,7 @@ pub(super) fn run(
 
     world.stage(RunStage::Drive);
     for (number, &node) in (0..plan.concurrency).zip(nodes.iter().cycle()) {
-        world.add_client(plan, node, Job::Work(ClientSlot::of(number, nodes.len())));
+        world.add_client(plan, node, Job::Work(ClientSlot::new(number, nodes.len())));
     }
     let end = world.shared.agenda.now + plan.time_limit_ms * MILLISECOND;
     let mut world = inject_faults(plan, world)?;

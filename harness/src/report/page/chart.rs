@@ -111,7 +111,7 @@ impl Placed {
     pub(super) fn at(time: Time, nodes: impl IntoIterator<Item = NodeId>, title: &str) -> Self {
         Self {
             title: short(title),
-            nodes: Vec::from_iter(nodes),
+            nodes: nodes.into_iter().collect(),
             from: ms(time),
             until: None,
             text: String::new(),
@@ -140,7 +140,7 @@ impl Chart {
             Some((shown, period)) => focus(period, &shown.nodes, &disturbances, last),
             None => (history.stage_start(RunStage::Drive).unwrap_or(0), last),
         };
-        let events = Timeline::of(evidence).marks.into_iter().map(|(time, counter)| Placed {
+        let events = Timeline::from_evidence(evidence).marks.into_iter().map(|(time, counter)| Placed {
             text: short(counter.about),
             ..Placed::at(time, [], counter.phrase.unwrap_or(counter.name))
         });
@@ -170,7 +170,7 @@ impl Chart {
     }
 
     /// The chart of one side of a comparison.
-    pub(crate) fn of_side(title: &str, evidence: &Evidence) -> Self {
+    pub(crate) fn from_side(title: &str, evidence: &Evidence) -> Self {
         let chart = Self::new(evidence, &[], None);
         Self { title: short(title), traces: Vec::new(), commits: BTreeMap::new(), ..chart }
     }
@@ -191,7 +191,7 @@ impl Chart {
             self.onset = self.onset.min(ms(at));
             self.marks.push(Mark { span: Placed::at(at, node, &title), tint });
         }
-        let core = Counterexample::of(evidence, shown.violation());
+        let core = Counterexample::new(evidence, shown.violation());
         self.proof = core.operations.iter().map(|operation| operation.lines[0]).collect();
         self.culprit = match core.guilty_operation() {
             Some(operation) if is_violation => Some(operation.lines[0]),
@@ -221,7 +221,7 @@ impl Chart {
         let line = |index: usize| history.line(all[index].invoke_event);
         let unsuccessful = (0..all.len()).filter(|index| !near.contains(index) && outcome(&all[*index]) != 0);
         let of_proof = (0..all.len()).filter(|&index| self.proof.contains(&line(index))).take(limit);
-        let listed = BTreeSet::from_iter(unsuccessful.take(limit / 5).chain(of_proof).chain(near.clone()));
+        let listed: BTreeSet<_> = unsuccessful.take(limit / 5).chain(of_proof).chain(near.clone()).collect();
         let shown = |index: usize| {
             let own = &all[index];
             let node = own.node.and_then(|node| self.nodes.iter().position(|name| *name == node.to_string()));
@@ -301,7 +301,7 @@ fn finding(symptom: &Diagnosis) -> Placed {
     let lines = violation.text.iter().chain(story).chain(&symptom.faults);
     let onset = violation.extent.as_ref().map_or(0, |extent| extent.onset_ns);
     Placed {
-        text: Vec::from_iter(lines.map(|line| short(line))).join("\n"),
+        text: lines.map(|line| short(line)).collect::<Vec<_>>().join("\n"),
         until: violation.proven().map(ms),
         ..Placed::at(onset, symptom.nodes.clone(), &symptom.title)
     }
@@ -512,7 +512,7 @@ fn drop_distant_evidence(faults: &mut [ShownFault], focus: (Time, Time)) {
     let distance = |Placed { from, until, .. }: &Placed| {
         focus.0.saturating_sub(ns(until.unwrap_or(*from))).max(ns(*from).saturating_sub(focus.1))
     };
-    let mut by_distance = Vec::from_iter(faults.iter_mut().map(|fault| &mut fault.span));
+    let mut by_distance: Vec<_> = faults.iter_mut().map(|fault| &mut fault.span).collect();
     by_distance.sort_by_key(|span| distance(span));
     for span in by_distance.into_iter().skip(EVIDENCE_MAX) {
         span.text.clear();
@@ -524,10 +524,10 @@ fn labels(name: &str, targets: &[NodeId], fault: Option<&Disturbance>) -> BTreeM
     let effect = fault.map(|fault| fault.effect.clone()).unwrap_or_default();
     let senders = effect.cut.iter().filter(|(_, to)| !targets.contains(to)).map(|(from, _)| from);
     let label = |node: &NodeId| {
-        let unreached =
-            BTreeSet::from_iter(effect.cut.iter().filter(|link| link.0 == *node).map(|link| link.1));
-        let unheard =
-            BTreeSet::from_iter(effect.cut.iter().filter(|link| link.1 == *node).map(|link| link.0));
+        let unreached: BTreeSet<_> =
+            effect.cut.iter().filter(|link| link.0 == *node).map(|link| link.1).collect();
+        let unheard: BTreeSet<_> =
+            effect.cut.iter().filter(|link| link.1 == *node).map(|link| link.0).collect();
         let mut parts = vec![short(name)];
         for (words, peers) in [
             ("cut off from", &unreached & &unheard),
@@ -535,7 +535,7 @@ fn labels(name: &str, targets: &[NodeId], fault: Option<&Disturbance>) -> BTreeM
             ("cannot hear", &unheard - &unreached),
         ] {
             if !peers.is_empty() {
-                parts.push(format!("{words} {}", joined(&Vec::from_iter(peers), ", ")));
+                parts.push(format!("{words} {}", joined(&peers.into_iter().collect::<Vec<_>>(), ", ")));
             }
         }
         parts.extend(effect.clock_rate_percent.map(|percent| format!("runs at {percent} % of normal speed")));

@@ -15,7 +15,7 @@ const STYLE: &str = include_str!("page.css");
 /// A complete page. `styles` are the contents of the style elements in its body.
 pub(crate) fn page(title: &str, styles: &[&str], script: &str, body: &Markup) -> String {
     let hash = |text: &str| format!("'sha256-{}'", BASE64_STANDARD.encode(Sha256::digest(text)));
-    let styles = Vec::from_iter([STYLE].iter().chain(styles).map(|style| hash(style))).join(" ");
+    let styles = [STYLE].iter().chain(styles).map(|style| hash(style)).collect::<Vec<_>>().join(" ");
     let policy = format!(
         "default-src 'none'; script-src {}; style-src {styles}; base-uri 'none'; form-action 'none'",
         hash(script)

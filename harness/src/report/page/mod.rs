@@ -18,7 +18,7 @@ use evidence::text::plain::one_line;
 use evidence::text::{count, joined};
 use maud::{Markup, PreEscaped, html};
 use nemesis::script::Injection;
-use nemesis::target::Target;
+use nemesis::targets::Target;
 use serde_json::Value as Json;
 use systems::shell::quoted;
 
@@ -164,7 +164,7 @@ impl<'a> RunPage<'a> {
                             p { "Also: " a href={ "#finding=" (number) } { (one_line(&symptom.heading())) } }
                         }
                         @if verdict == Verdict::Valid && !not_checked.is_empty() {
-                            p { "Not checked: " (Vec::from_iter(not_checked.iter().map(|item| &*item.promise)).join(", ")) "." }
+                            p { "Not checked: " (not_checked.iter().map(|item| &*item.promise).collect::<Vec<_>>().join(", ")) "." }
                         }
                         @if self.evidence.expectations.lacks_logs { p { "Logs: " (super::WITHOUT_LOGS) } }
                     }
@@ -244,9 +244,12 @@ impl<'a> RunPage<'a> {
             Verdict::Valid | Verdict::Unknown => &["check"],
         };
         let list = |argument: &str| {
-            frame::commands(&Vec::from_iter(
-                commands.iter().map(|&command| (command, format!("harness {command} {}", quoted(argument)))),
-            ))
+            frame::commands(
+                &commands
+                    .iter()
+                    .map(|&command| (command, format!("harness {command} {}", quoted(argument))))
+                    .collect::<Vec<_>>(),
+            )
         };
         if let Some(name) = name_of_example(&self.record.path) {
             return list(name);
@@ -302,7 +305,7 @@ impl<'a> RunPage<'a> {
 
 /// The evidence for the symptom at which the page opens, without the lines that the summary has.
 fn proof(shown: &Diagnosis, picture: Option<&str>) -> Markup {
-    let mut lines = Vec::from_iter(shown.violation().text.iter().skip(1));
+    let mut lines: Vec<_> = shown.violation().text.iter().skip(1).collect();
     lines.retain(|line| !shown.circumstances.contains(line));
     if lines.is_empty() && picture.is_none() {
         return html!();

@@ -91,9 +91,8 @@ pub(super) fn group(dump: &str) -> Vec<StackGroup> {
     let mut threads = BTreeMap::<_, usize>::new();
     let mut lines = dump.lines().peekable();
     while let Some(head) = lines.find_map(|line| HEAD.captures(line)) {
-        let body = Vec::from_iter(std::iter::from_fn(|| {
-            lines.next_if(|line| !line.is_empty() && !HEAD.is_match(line))
-        }));
+        let body: Vec<_> =
+            std::iter::from_fn(|| lines.next_if(|line| !line.is_empty() && !HEAD.is_match(line))).collect();
         let stack = match head.get(1) {
             Some(state) => (state.as_str(), goroutine(&body)),
             None => thread(&body),

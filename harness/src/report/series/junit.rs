@@ -12,7 +12,7 @@ impl SeriesReport<'_> {
     /// The XML has a failure or an error if and only if the exit status is not 0. A case with only accepted
     /// failures is skipped, and so is a test without a result.
     pub(crate) fn to_junit(&self) -> String {
-        let mut tests = Vec::from_iter(&self.tests);
+        let mut tests: Vec<_> = self.tests.iter().collect();
         tests.sort_by_key(|test| Reverse(test.verdict));
         let with = |verdict| tests.iter().filter(|test| test.verdict == verdict).count();
         let xml = html! {
@@ -38,7 +38,7 @@ impl SeriesReport<'_> {
         // The message must explain the verdict, which accepted failures do not.
         let position = if test.verdict == Unknown { 0 } else { lines.len() };
         lines.splice(position..position, test.reasons.iter().cloned());
-        let text = |lines: &[String]| Vec::from_iter(lines.iter().map(|line| one_line(line))).join("\n");
+        let text = |lines: &[String]| lines.iter().map(|line| one_line(line)).collect::<Vec<_>>().join("\n");
         let message = lines.first().map(|line| one_line(line));
         html! {
             testcase name=(one_line(&test.name)) classname=(self.suite) time=(format!("{:.3}", test.seconds)) {

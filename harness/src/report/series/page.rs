@@ -19,8 +19,8 @@ const WAITING: (&str, &str) = ("waiting", "not tried yet");
 
 impl SeriesReport<'_> {
     pub(crate) fn to_page(&self) -> String {
-        let charts =
-            Vec::from_iter(self.timelines.iter().map(|run| Chart::of_side(&run.title, &run.evidence)));
+        let charts: Vec<_> =
+            self.timelines.iter().map(|run| Chart::from_side(&run.title, &run.evidence)).collect();
         let body = html! {
             header class=(self.verdict) {
                 p.run { (one_line(self.suite)) @if !self.part.is_empty() { " · " (one_line(&self.part)) } }
@@ -120,8 +120,8 @@ impl SearchGrid<'_> {
 
     fn cell(&self, name: &str) -> Markup {
         let visits = self.covered.visits(name);
-        let found =
-            Vec::from_iter(self.found.iter().filter(|occurrence| occurrence.combinations.contains(name)));
+        let found: Vec<_> =
+            self.found.iter().filter(|occurrence| occurrence.combinations.contains(name)).collect();
         // A violation may end its run before the combination counts as covered.
         let (class, state) = match visits {
             _ if found.iter().any(|occurrence| occurrence.combinations.len() == 1) => FAILED,

@@ -115,7 +115,7 @@ impl Item {
     fn to_markdown(&self) -> String {
         let label = self.verdict.map(|_| format!("{}: ", self.label())).unwrap_or_default();
         let mut text = format!("**{label}{}**\n\n", escaped(&self.title));
-        let story = Vec::from_iter(self.story.iter().map(ToString::to_string));
+        let story: Vec<_> = self.story.iter().map(ToString::to_string).collect();
         text.extend(
             self.lines.iter().chain(&story).chain(&self.more).map(|line| format!("- {}\n", escaped(line))),
         );
@@ -152,14 +152,14 @@ impl Table {
         }
         lines.extend(part.into_iter().chain(self.note.map(|note| format!("  {note}"))));
         let lines = lines.iter().map(|line| format!("  {}", one_line(line)).trim_end().to_owned() + "\n");
-        wrap::for_stream(&String::from_iter(lines), stdout())
+        wrap::for_stream(&lines.into_iter().collect::<String>(), stdout())
     }
 
     fn to_markdown(&self) -> String {
         let line = |row: &Vec<String>| {
-            format!("| {} |\n", Vec::from_iter(row.iter().map(|cell| escaped(cell))).join(" | "))
+            format!("| {} |\n", row.iter().map(|cell| escaped(cell)).collect::<Vec<_>>().join(" | "))
         };
-        let mut lines = Vec::from_iter(self.all_rows().map(line));
+        let mut lines: Vec<_> = self.all_rows().map(line).collect();
         lines.insert(1, format!("|{}\n", "---|".repeat(self.head.len())));
         lines.extend(self.note.map(|note| format!("\n{note}\n")));
         lines.concat()

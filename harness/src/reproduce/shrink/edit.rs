@@ -7,7 +7,7 @@
 use evidence::text::joined;
 use nemesis::faults::FAULTS;
 use nemesis::script::{Condition, Injection, Instruction, Schedule, Script, StepCommand};
-use nemesis::target::Target;
+use nemesis::targets::Target;
 use serde::{Deserialize, Serialize};
 use systems::System;
 
@@ -40,7 +40,7 @@ impl Candidate {
         if !self.assertions.is_empty() {
             return Vec::new();
         }
-        let limits = Vec::from_iter(self.options.iter().filter(|option| is_small_limit(option, system)));
+        let limits: Vec<_> = self.options.iter().filter(|option| is_small_limit(option, system)).collect();
         // An edit applies to all repetitions of its script.
         let mut scripts = self.schedule.0.clone();
         scripts.dedup();
@@ -117,7 +117,7 @@ impl EditList<'_> {
         }
         // Most failures need only one kind of fault, probably a late one. Duplicates are harmless, because
         // the shrinker identifies edits by `about` and does not retry a refused one.
-        let injections = Vec::from_iter(original.schedule.injections());
+        let injections: Vec<_> = original.schedule.injections().collect();
         for name in injections.iter().rev().map(|injection| injection.fault.name) {
             self.add(format!("with only {name}"), None, &|edited| {
                 remove_faults(&mut edited.schedule, &|other| other != name);
@@ -129,7 +129,7 @@ impl EditList<'_> {
         let original = self.original;
         for (position, option) in original.options.iter().enumerate() {
             let Some(list) = option.strip_prefix("workload=") else { continue };
-            let workloads = Vec::from_iter(list.split('+'));
+            let workloads: Vec<_> = list.split('+').collect();
             let with = |names: &[&str]| format!("workload={}", names.join("+"));
             if let [main, _, _, ..] = workloads[..] {
                 self.add(format!("with only the workload {main}"), None, &|edited| {
@@ -137,7 +137,7 @@ impl EditList<'_> {
                 });
             }
             for name in workloads.iter().skip(1) {
-                let others = Vec::from_iter(workloads.iter().copied().filter(|other| other != name));
+                let others: Vec<_> = workloads.iter().copied().filter(|other| other != name).collect();
                 self.add(format!("without the workload {name}"), None, &|edited| {
                     edited.options[position] = with(&others);
                 });

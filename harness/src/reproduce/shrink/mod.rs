@@ -240,7 +240,7 @@ impl Shrinker<'_> {
             deadline: self.deadline,
             run_time_max,
         };
-        let attempts = Vec::from_iter(trials.iter().map(|trial| trial.attempts));
+        let attempts: Vec<_> = trials.iter().map(|trial| trial.attempts).collect();
         let trials = round.run(trials)?;
         for (trial, before) in trials.iter().zip(attempts) {
             let result = match trial.rate {

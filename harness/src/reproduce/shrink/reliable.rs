@@ -59,8 +59,8 @@ impl Shrinker<'_> {
         let scripts = &smallest.schedule.0;
         if smallest.assertions.is_empty() && smallest.schedule.late_founder().is_none() {
             for times in REPETITIONS {
-                let repeated =
-                    Vec::<Script>::from_iter(scripts.iter().cycle().take(times * scripts.len()).cloned());
+                let repeated: Vec<Script> =
+                    scripts.iter().cycle().take(times * scripts.len()).cloned().collect();
                 let candidate = Candidate { schedule: Schedule(repeated), ..smallest.clone() };
                 if self.task.plan_of(&candidate).is_ok() {
                     edits.push(edit(format!("that scenario, {times} times"), candidate));

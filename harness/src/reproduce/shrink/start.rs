@@ -78,7 +78,7 @@ impl ShrinkOptions<'_> {
     /// Returns a plan as a candidate. Fails if a scenario file cannot give a run on this machine the same
     /// options.
     fn candidate(&self, plan: &Plan) -> Result<Candidate> {
-        let candidate = Candidate::of(plan, self.failure.symptom.is_assertion());
+        let candidate = Candidate::new(plan, self.failure.symptom.is_assertion());
         let idle = Script { name: "no-faults".to_owned(), ..Script::default() };
         if self.plan_of(&Candidate { schedule: Schedule(vec![idle]), ..candidate.clone() })?.options()
             != plan.options()
@@ -100,7 +100,7 @@ impl ShrinkOptions<'_> {
     /// the failure must take effect; later ones are left over from incomplete shrinking.
     pub(super) fn reproduction(&self, candidate: &Candidate, hit: &Hit) -> Reproduction {
         let mut candidate = candidate.clone();
-        let source = Candidate::of(self.plan, self.failure.symptom.is_assertion());
+        let source = Candidate::new(self.plan, self.failure.symptom.is_assertion());
         if candidate.schedule != source.schedule || !self.plan.expectations.every_step {
             candidate.waive(&hit.failed_steps);
         }

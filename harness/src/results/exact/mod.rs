@@ -86,7 +86,7 @@ impl Exactness {
     /// # Errors
     ///
     /// A file with steps is damaged.
-    pub(crate) fn of(recorded: &Record, replayed: &Record) -> Result<Self> {
+    pub(crate) fn from_records(recorded: &Record, replayed: &Record) -> Result<Self> {
         let recorded_end = recorded.early_end();
         let replayed_end = replayed.early_end();
         let ends = if recorded_end.map(whole_ms) == replayed_end.map(whole_ms) {
@@ -99,7 +99,7 @@ impl Exactness {
 
     /// Compares a replay that is frozen at this time. A freeze after a step holds back the rest of its
     /// millisecond, so that one is left out.
-    pub(crate) fn of_frozen(
+    pub(crate) fn from_frozen(
         recorded: &Record,
         replayed: &Record,
         stepping: &Stepping,

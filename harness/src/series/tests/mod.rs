@@ -58,7 +58,7 @@ fn draw(added: &Symptom, rng: &mut Pcg64Mcg) -> GreenSeries {
     // The usual failure is as similar to the addition as it can be, or anything else.
     let mut usual = Symptom { identity: "usual".to_owned(), ..added.clone() };
     if !usual.is_of_system() || rng.random() {
-        let kinds = Vec::from_iter(violations().filter(|kind| *kind != added.kind));
+        let kinds: Vec<_> = violations().filter(|kind| *kind != added.kind).collect();
         usual = Symptom {
             checker: CHECKERS.choose(rng).expect("a checker").to_string(),
             kind: *kinds.choose(rng).expect("a kind"),
@@ -66,10 +66,10 @@ fn draw(added: &Symptom, rng: &mut Pcg64Mcg) -> GreenSeries {
         };
     }
     let mut entry = SuiteEntry { name: "a".to_owned(), ..SuiteEntry::default() };
-    let kinds = Vec::from_iter(
-        (usual.verdict() == Verdict::Invalid)
-            .then(|| format!("{}: {}", usual.checker, failures::SymptomKey::of(&usual))),
-    );
+    let kinds: Vec<_> = (usual.verdict() == Verdict::Invalid)
+        .then(|| format!("{}: {}", usual.checker, failures::SymptomKey::from_symptom(&usual)))
+        .into_iter()
+        .collect();
     let mut has_usual = true;
     match rng.random_range(0..5) {
         0 => entry.expect = Some(Expect { allowed: kinds, ..Expect::default() }),
@@ -137,7 +137,8 @@ impl GreenSeries {
                 _ => None,
             };
             // A finding lists only ten violations of a kind.
-            let mut symptoms = Vec::from_iter(usual.map(|usual| (usual, "as usual"))).repeat(11);
+            let mut symptoms =
+                usual.map(|usual| (usual, "as usual")).into_iter().collect::<Vec<_>>().repeat(11);
             if let Some((at, added)) = addition
                 && at == seed
                 && position + 1 == cases.len()
@@ -145,7 +146,7 @@ impl GreenSeries {
                 symptoms.push((added, ADDITION));
             }
             let found = findings(&symptoms);
-            let mut tally = Tally::of_run(case, seed, &found, true, "mykv");
+            let mut tally = Tally::from_run(case, seed, &found, true, "mykv");
             for group in tally.failures.iter().filter(|group| !group.id.symptom.is_noise()) {
                 let mut occurrence =
                     failures::tests::occurrence(date, &[&group.symptom_key().to_string()], &["kill"]);
@@ -193,7 +194,7 @@ impl GreenSeries {
                 }
                 journal
             };
-            let seeds = Vec::from_iter((0..RUNS).filter(|seed| shard.has(0, *seed)));
+            let seeds: Vec<_> = (0..RUNS).filter(|seed| shard.has(0, *seed)).collect();
             let journal = match self.interruption {
                 Interruption::None => attempt("old", &seeds, addition),
                 Interruption::Resumed => {
@@ -331,8 +332,8 @@ fn half_of_the_runs_of_a_search_omit_a_fault_of_each_rule() {
     let rules = ["['kill', 'pause']", "['partition']"].map(|faults| (String::new(), rule(faults)));
     let saved = Saved { rules: rules.into(), ..Saved::default() };
     // These are the seeds of one of two shards.
-    let mut omissions =
-        Vec::from_iter((0..400).step_by(2).map(|seed| omitted_faults(&saved, "raft-kv", "2027-01-01", seed)));
+    let mut omissions: Vec<_> =
+        (0..400).step_by(2).map(|seed| omitted_faults(&saved, "raft-kv", "2027-01-01", seed)).collect();
     omissions.retain(|omitted| !omitted.is_empty());
     assert!((80..120).contains(&omissions.len()), "{}", omissions.len());
 

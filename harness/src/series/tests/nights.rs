@@ -196,7 +196,7 @@ impl World {
             }
             _ => {}
         }
-        for (file, commit) in Vec::from_iter(self.pending.extract_if(.., |_, _| self.rng.random())) {
+        for (file, commit) in self.pending.extract_if(.., |_, _| self.rng.random()).collect::<Vec<_>>() {
             let name = format!("{date}-{}", file.file_name().expect("a name").display());
             let merged = self.results.join("saved").join(name);
             crate::os::write(&merged, &fs::read_to_string(file).expect("our own file")).expect("a new file");
@@ -224,8 +224,8 @@ impl World {
         let of = self.rng.random_range(1..=3);
         let arrived = if of > 1 && self.rng.random_bool(0.15) { of - 1 } else { of };
         let mut seen = Witnessed::default();
-        let shards =
-            Vec::from_iter((1..=arrived).map(|number| self.shard(date, Shard { number, of }, &mut seen)));
+        let shards: Vec<_> =
+            (1..=arrived).map(|number| self.shard(date, Shard { number, of }, &mut seen)).collect();
         let report = || {
             let finished = write_report(&shards, None, &self.results, &self.options).expect("a report");
             (finished, self.last_open())
@@ -292,5 +292,5 @@ fn a_night_passes_only_if_a_commit_has_dealt_with_every_failure_that_was_ever_li
             statuses.insert(world.night(&date));
         }
     }
-    assert_eq!(Vec::from_iter(statuses), [0, 1, 2, 255], "the sequences reach every status");
+    assert_eq!(statuses.into_iter().collect::<Vec<_>>(), [0, 1, 2, 255], "the sequences reach every status");
 }

@@ -95,7 +95,8 @@ impl SeriesSummary {
         let is_usable = |seed| {
             sides.iter().all(|side| side.tally.samples.get(seed).is_some_and(|sample| sample.is_usable))
         };
-        let mut samples = Vec::from_iter(sides[0].tally.samples.iter().filter(|(seed, _)| is_usable(*seed)));
+        let mut samples: Vec<_> =
+            sides[0].tally.samples.iter().filter(|(seed, _)| is_usable(*seed)).collect();
         samples.sort_by_key(|(_, sample)| sample.values.get(TIMELINE_COUNTER).map(|&ms| ms as u64));
         let (&seed, _) = *samples.get(samples.len() / 2)?;
         Some((seed, &case.tally.samples[&seed]))
@@ -169,8 +170,8 @@ impl SeriesSummary {
                 cells.push(median(&values.collect::<Vec<_>>()).map_or("–".to_owned(), interval));
             }
             let violations = failures.iter().chain(allowed).filter(|group| group.is_violation());
-            let checkers = BTreeSet::from_iter(violations.map(|group| &*group.id.symptom.checker));
-            cells.push(Vec::from_iter(checkers).join(", "));
+            let checkers: BTreeSet<_> = violations.map(|group| &*group.id.symptom.checker).collect();
+            cells.push(checkers.into_iter().collect::<Vec<_>>().join(", "));
             (case.has_verdict().then(|| case.outcome.verdict()), cells)
         };
         let head =

@@ -130,7 +130,7 @@ impl SeriesSummary {
             item.title += " · new tonight";
         }
         let replays = self.observations.replays_of_failure(failure).lines();
-        let replays = Vec::from_iter(replays.iter().map(|line| format!("replay {line}")));
+        let replays: Vec<_> = replays.iter().map(|line| format!("replay {line}")).collect();
         if failure.new.is_empty() {
             let without_replay = if failure.example.reproduction.retired {
                 format!("not replayed: no entry runs {}", failure.example.system)
@@ -147,9 +147,8 @@ impl SeriesSummary {
         );
         item.more.extend(replays.into_iter().filter(|line| !item.lines.contains(line)));
         item.lines.extend(self.near_misses(failure));
-        let mut nights = BTreeSet::from_iter(
-            self.nightly_state.nights.iter().chain([&self.night]).map(|summary| &summary.night),
-        );
+        let mut nights: BTreeSet<_> =
+            self.nightly_state.nights.iter().chain([&self.night]).map(|summary| &summary.night).collect();
         nights.extend(failure.occurrences().map(|occurrence| &occurrence.night));
         for &night in nights.iter().skip(nights.len().saturating_sub(NIGHTS_SHOWN)) {
             let then = || failure.occurrences().filter(|occurrence| occurrence.night == *night);
@@ -248,10 +247,13 @@ impl SeriesSummary {
                         [Mismatch::Log, ..] => "none of the saved log lines matches its pattern".to_owned(),
                         [Mismatch::Faults(missing), ..] => format!(
                             "{} had not taken effect before",
-                            joined(&Vec::from_iter(missing), " and ")
+                            joined(&missing.iter().collect::<Vec<_>>(), " and ")
                         ),
                         [Mismatch::Settings(missing), ..] => {
-                            format!("the run did not have {}", joined(&Vec::from_iter(missing), " and "))
+                            format!(
+                                "the run did not have {}",
+                                joined(&missing.iter().collect::<Vec<_>>(), " and ")
+                            )
                         }
                         [Mismatch::Regression(name), ..] => format!("its `regressions` do not list {name}"),
                         [Mismatch::Expired(date), ..] => format!("it expired on {date}"),

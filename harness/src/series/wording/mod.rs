@@ -57,7 +57,7 @@ impl SeriesSummary {
         SeriesReport {
             is_of_tests,
             suite: &header.suite,
-            part: Vec::from_iter([night, shard, scenario].into_iter().flatten()).join(" · "),
+            part: [night, shard, scenario].into_iter().flatten().collect::<Vec<_>>().join(" · "),
             verdict: self.verdict,
             headline: format!("{}: {}{}", self.systems(), self.result(), self.test_counts()),
             // Closed failures come last, so the others keep their positions.
@@ -102,12 +102,12 @@ impl SeriesSummary {
     /// The systems with an open failure, or those on which a known violation was reproduced, or else all that
     /// were tested.
     fn systems(&self) -> String {
-        let mut names =
-            BTreeSet::from_iter(self.with_state(State::Open).iter().map(|failure| &*failure.example.system));
+        let mut names: BTreeSet<_> =
+            self.with_state(State::Open).iter().map(|failure| &*failure.example.system).collect();
         if names.is_empty() {
             let mut cases = self.subjects();
             if self.verdict == SeriesVerdict::Valid && self.reproduced().is_some() {
-                cases = Vec::from_iter(self.reproductions().into_iter().map(|(case, _)| case));
+                cases = self.reproductions().into_iter().map(|(case, _)| case).collect();
             }
             names.extend(
                 cases
@@ -118,7 +118,7 @@ impl SeriesSummary {
         }
         match names.len() {
             0 => self.header.suite.clone(),
-            1..=SYSTEMS_NAMED => Vec::from_iter(names).join(", "),
+            1..=SYSTEMS_NAMED => names.into_iter().collect::<Vec<_>>().join(", "),
             number => count(number, "system"),
         }
     }
@@ -189,7 +189,7 @@ impl SeriesSummary {
     fn only_pair(&self, entry: usize) -> Option<String> {
         let cases = self.cases_of(entry);
         cases[0].pairs.filter(|pairs| pairs.used == 1)?;
-        let tallies = Vec::from_iter(cases.iter().map(|case| case.tally.clone()));
+        let tallies: Vec<_> = cases.iter().map(|case| case.tally.clone()).collect();
         compare::one_pair(self.labels(entry), compare::first_pair(&tallies)?)
     }
 
@@ -320,7 +320,7 @@ impl SeriesSummary {
             );
         }
         if !self.lost_faults.is_empty() {
-            let faults = joined(&Vec::from_iter(&self.lost_faults), ", ");
+            let faults = joined(&self.lost_faults.iter().collect::<Vec<_>>(), ", ");
             lines.push(format!(
                 "earlier nights could inject {faults}; `harness doctor` says why this machine cannot"
             ));
@@ -367,9 +367,8 @@ impl CaseResult {
     /// Why it has not passed, apart from its failures.
     fn reasons(&self) -> Vec<String> {
         let tally = &self.tally;
-        let mut lines = Vec::from_iter(
-            tally.doubts().map(|group| format!("{}: {}", group.id.symptom.phrase(), group.summary)),
-        );
+        let mut lines: Vec<_> =
+            tally.doubts().map(|group| format!("{}: {}", group.id.symptom.phrase(), group.summary)).collect();
         for line in tally.search.broken_actions() {
             lines.push(format!("{line}; either the system or this action in its description is broken"));
         }

@@ -104,8 +104,8 @@ impl SeriesSummary {
         let mut lines = Vec::new();
         let is_expecting =
             |case: &&CaseResult| case.case.expect.is_violation_expected() && !case.case.expect.higher;
-        let expecting =
-            Vec::from_iter(self.cases.iter().filter(is_expecting).filter(|case| case.has_verdict()));
+        let expecting: Vec<_> =
+            self.cases.iter().filter(is_expecting).filter(|case| case.has_verdict()).collect();
         // An expected violation counts as found even if another run makes the outcome of its case unknown.
         let found = expecting
             .iter()
@@ -123,9 +123,8 @@ impl SeriesSummary {
         }
         let allowed =
             self.cases.iter().filter(|case| !is_expecting(case)).flat_map(|case| &case.tally.allowed);
-        let allowed = BTreeSet::from_iter(
-            allowed.filter(|group| group.is_violation()).map(|group| group.id.symptom.phrase()),
-        );
+        let allowed: BTreeSet<_> =
+            allowed.filter(|group| group.is_violation()).map(|group| group.id.symptom.phrase()).collect();
         lines.extend(allowed.first().map(|first| {
             format!("{} of violation that the suite allows, such as {first}", count(allowed.len(), "kind"))
         }));
@@ -134,7 +133,7 @@ impl SeriesSummary {
 
     /// How much the runs have done, without those of self-tests.
     fn amount(&self, sum: &Tally) -> String {
-        let faults = Vec::from_iter(sum.covered.items(Dimension::Faults).filter(|(_, times)| *times > 0));
+        let faults: Vec<_> = sum.covered.items(Dimension::Faults).filter(|(_, times)| *times > 0).collect();
         let mut parts = vec![count(sum.runs as usize, "run")];
         if sum.inconclusive > 0 {
             parts[0].push_str(&format!(" ({} inconclusive)", sum.inconclusive));
@@ -143,7 +142,7 @@ impl SeriesSummary {
             1..=KINDS_NAMED => {
                 format!(
                     "({})",
-                    Vec::from_iter(faults.iter().map(|(name, _)| nemesis::faults::noun(name))).join(", ")
+                    faults.iter().map(|(name, _)| nemesis::faults::noun(name)).collect::<Vec<_>>().join(", ")
                 )
             }
             kinds => format!("of {}", count(kinds, "kind")),
@@ -202,7 +201,7 @@ impl SeriesSummary {
         for case in self.searches() {
             let name = if self.cases.len() > 1 { format!(" by {}", case.name) } else { String::new() };
             let title = format!("Tested{name}: {}", coverage(case).unwrap_or_default());
-            let mut found = Vec::from_iter(self.failures.iter().flat_map(|failure| &failure.new));
+            let mut found: Vec<_> = self.failures.iter().flat_map(|failure| &failure.new).collect();
             // Replays and the shrinker's runs have other scripts than the search gave them.
             found.retain(|occurrence| {
                 occurrence.case == case.name
@@ -244,7 +243,7 @@ impl CaseResult {
                 Gap::Missed => format!("the search has no proof that its faults hit {number}"),
                 Gap::Invisible(fields) => format!("the description needs {fields} to show {number}"),
             };
-            let names = Vec::from_iter(rows.iter().map(|row| &*row.name));
+            let names: Vec<_> = rows.iter().map(|row| &*row.name).collect();
             gaps.push(format!("{sentence}: {}", names.join(", ")));
         }
         gaps
@@ -278,13 +277,15 @@ impl CaseResult {
             ("faults that took effect", named(Dimension::Faults)),
             ("counters", named(Dimension::Counters)),
             ("observed", counts(Dimension::Counters, &event)),
-            ("never observed", Vec::from_iter(never).join(" · ")),
+            ("never observed", never.into_iter().collect::<Vec<_>>().join(" · ")),
             ("runs by number of nodes", named(Dimension::Sizes)),
             ("runs by mode", named(Dimension::Modes)),
             ("runs by workload", named(Dimension::Workloads)),
             (
                 "runs by checker",
-                Vec::from_iter(checkers.map(|(name, checker)| format!("{name} ×{}", checker.runs)))
+                checkers
+                    .map(|(name, checker)| format!("{name} ×{}", checker.runs))
+                    .collect::<Vec<_>>()
                     .join(" · "),
             ),
             ("ignored", counts(Dimension::Exceptions, &exception)),

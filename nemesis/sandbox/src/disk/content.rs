@@ -83,7 +83,7 @@ impl Content {
 
     /// The runs of pages that have been written. All other pages are zeros.
     pub(super) fn written_ranges(&self) -> Vec<Range<u64>> {
-        let numbers = Vec::from_iter(self.pages.keys());
+        let numbers: Vec<_> = self.pages.keys().collect();
         let runs = numbers.chunk_by(|one, next| **one + 1 == **next);
         runs.map(|run| run[0] * PAGE..(run[run.len() - 1] + 1) * PAGE).collect()
     }
@@ -149,9 +149,11 @@ impl Content {
 
     /// Replaces a range by zeros. Returns the numbers of the changed pages.
     pub(super) fn punch(&mut self, range: std::ops::Range<u64>) -> Vec<u64> {
-        let touched = Vec::from_iter(
-            self.pages.range(range.start / PAGE..range.end.div_ceil(PAGE)).map(|(&number, _)| number),
-        );
+        let touched: Vec<_> = self
+            .pages
+            .range(range.start / PAGE..range.end.div_ceil(PAGE))
+            .map(|(&number, _)| number)
+            .collect();
         for number in &touched {
             let [start, end] =
                 [range.start, range.end].map(|at| at.saturating_sub(number * PAGE).min(PAGE) as usize);

@@ -325,7 +325,7 @@ impl FaultyDisk for Disk {
 
     fn look(&self, paths: &[String]) -> io::Result<Vec<Option<FileState>>> {
         let written = |path: &String| (self.root.join(path), self.ranges(path, Content::written_ranges));
-        probe::look(&Vec::from_iter(paths.iter().map(written)))
+        probe::look(&paths.iter().map(written).collect::<Vec<_>>())
     }
 
     fn byte(&self, path: &str, offset: u64) -> io::Result<u8> {

@@ -109,7 +109,12 @@ impl fmt::Display for Losses {
             return f.write_str("no unsynced data");
         }
         f.write_str(
-            &Vec::from_iter(self.by_path().iter().map(|(path, loss)| format!("{path}: {loss}"))).join("; "),
+            &self
+                .by_path()
+                .iter()
+                .map(|(path, loss)| format!("{path}: {loss}"))
+                .collect::<Vec<_>>()
+                .join("; "),
         )
     }
 }
@@ -121,7 +126,7 @@ impl Tree {
         let by_number = |(path, number)| (number, path);
         let before: HashMap<u64, String> = self.walk().into_iter().map(by_number).collect();
         let after = self.walk_by(|inode| match &inode.kind {
-            InodeContent::Directory { strict, ext4, .. } => Some(mode.of(strict, ext4)),
+            InodeContent::Directory { strict, ext4, .. } => Some(mode.choose(strict, ext4)),
             _ => None,
         });
         let after: HashMap<u64, String> = after.into_iter().map(by_number).collect();
@@ -156,7 +161,7 @@ impl Tree {
                     let changed = |durable: &Names| {
                         (names_only_in(inode, volatile, durable), names_only_in(inode, durable, volatile))
                     };
-                    let (gone, back) = changed(mode.of(strict, ext4));
+                    let (gone, back) = changed(mode.choose(strict, ext4));
                     let (gone_anyway, back_anyway) = changed(ext4);
                     let by_mode = gone.iter().filter(|name| !gone_anyway.contains(name));
                     let by_mode = by_mode.chain(back.iter().filter(|name| !back_anyway.contains(name)));
@@ -213,7 +218,7 @@ impl Tree {
                     volatile.clone_from(durable);
                 }
                 InodeContent::Directory { volatile, strict, ext4 } => {
-                    volatile.clone_from(mode.of(strict, ext4));
+                    volatile.clone_from(mode.choose(strict, ext4));
                     strict.clone_from(volatile);
                     ext4.clone_from(volatile);
                 }
@@ -223,7 +228,7 @@ impl Tree {
         self.update_paths(ROOT, "".into());
         self.remove_unreachable();
         let names = self.inodes.keys().filter_map(|&number| self.names(number).ok());
-        for number in Vec::from_iter(names.flat_map(Names::values).copied()) {
+        for number in names.flat_map(Names::values).copied().collect::<Vec<_>>() {
             self.inodes.get_mut(&number).expect("names lead to inodes").links += 1;
         }
         losses
@@ -231,7 +236,7 @@ impl Tree {
 }
 
 impl Mode {
-    fn of<'a>(self, strict: &'a Names, ext4: &'a Names) -> &'a Names {
+    fn choose<'a>(self, strict: &'a Names, ext4: &'a Names) -> &'a Names {
         match self {
             Self::Strict => strict,
             Self::Ext4 => ext4,

@@ -590,7 +590,7 @@ impl Filesystem for FuseServer {
         let dots = [(1, OsStr::new("."), number.0), (2, OsStr::new(".."), number.0)];
         let entries =
             dots.into_iter().chain(names.iter().map(|(name, &child)| (position(name), &**name, child)));
-        let mut entries = Vec::from_iter(entries.filter(|(position, ..)| *position > offset));
+        let mut entries: Vec<_> = entries.filter(|(position, ..)| *position > offset).collect();
         entries.sort_unstable();
         for (position, name, child) in entries {
             if reply.add(INodeNo(child), position, state.tree.inodes[&child].file_type(), name) {

@@ -367,7 +367,7 @@ impl Network {
     fn connections(&self, links: &[Link]) -> io::Result<Vec<Connection>> {
         let shared = if self.kind().has_namespaces() { None } else { Some(tcp::connections()?) };
         let mut all = Vec::new();
-        for from in BTreeSet::from_iter(links.iter().map(|link| link.from)) {
+        for from in links.iter().map(|link| link.from).collect::<BTreeSet<_>>() {
             let is_over = |(local, remote): &(SocketAddrV4, SocketAddrV4)| {
                 let has_port =
                     |link: &&Link| link.port.is_none_or(|port| port == local.port() || port == remote.port());
@@ -506,7 +506,7 @@ impl TcpStacks for Network {
                 self.set(*link, Rule { refuse: refuse(nth), ..self.rule(*link) });
             }
         };
-        let before = Vec::from_iter(links.iter().map(|link| self.rule(*link).refuse));
+        let before: Vec<_> = links.iter().map(|link| self.rule(*link).refuse).collect();
         let open = self.connections(links)?;
         refuse(&|_| true);
         let resets = self.challenge(links, open);
@@ -524,7 +524,7 @@ impl TcpStacks for Network {
 
     fn forget(&self, node: NodeId) -> io::Result<Resets> {
         let others = self.inner.hosts.iter().filter(|&&(other, _)| other != node.into());
-        let links = Vec::from_iter(others.map(|&(other, _)| Link::new(node, other)));
+        let links: Vec<_> = others.map(|&(other, _)| Link::new(node, other)).collect();
         self.challenge(&links, self.connections(&links)?)
     }
 }

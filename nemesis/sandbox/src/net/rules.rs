@@ -160,7 +160,7 @@ pub(super) struct Table {
 
 impl Table {
     pub(super) fn new(ports: usize, lanes: &BTreeSet<u16>) -> nix::Result<Self> {
-        let lanes = Vec::from_iter([None].into_iter().chain(lanes.iter().copied().map(Some)));
+        let lanes: Vec<_> = [None].into_iter().chain(lanes.iter().copied().map(Some)).collect();
         let links = lanes.len() * ports * ports;
         Ok(Self {
             ports,

@@ -188,7 +188,7 @@ pub(super) fn connections() -> io::Result<Vec<(SocketAddrV4, SocketAddrV4)>> {
     let ends =
         sockets.iter().filter_map(|socket| ipv4(socket.local_address).zip(ipv4(socket.remote_address)));
     // The kernel lists them by a random hash, which would decide the order of their resets.
-    let mut ends = Vec::from_iter(ends);
+    let mut ends: Vec<_> = ends.into_iter().collect();
     ends.sort();
     Ok(ends)
 }

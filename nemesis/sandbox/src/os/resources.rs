@@ -76,7 +76,8 @@ pub fn free_threads() -> u64 {
 /// The number of files that a new process could open.
 pub fn free_files() -> u64 {
     let own = ulimit(Resource::RLIMIT_NOFILE);
-    let counts = Vec::from_iter(read("/proc/sys/fs/file-nr").split_whitespace().flat_map(str::parse::<u64>));
+    let counts: Vec<_> =
+        read("/proc/sys/fs/file-nr").split_whitespace().flat_map(str::parse::<u64>).collect();
     match counts[..] {
         [open, _, limit] if limit > 0 => own.min(limit.saturating_sub(open)),
         _ => own,
@@ -133,7 +134,7 @@ pub fn used_threads(pid: Pid) -> u64 {
 /// children that they have reaped.
 pub fn used_by_descendants() -> (Duration, u64) {
     let Ok(Some(own)) = proc::parse::<Stat>("/proc/self/stat") else { return (Duration::ZERO, 0) };
-    let mut others = Vec::from_iter(all_processes());
+    let mut others: Vec<_> = all_processes().collect();
     let mut parents = vec![own.pid];
     let mut ticks = 0;
     let mut kib = 0;

@@ -89,7 +89,7 @@ pub(super) fn skew(
         cx.proof
             .note(Nemesis.saw("the time-stamp counter (rdtsc) and raw system calls are not skewed").on(node));
         let seen = format!("{} process maps the control page", if mapped { "every" } else { "not every" });
-        cx.proof.require(mapped, File.saw(seen).of("/proc/*/maps").on(node));
+        cx.proof.require(mapped, File.saw(seen).about("/proc/*/maps").on(node));
         for (&(clock, change), before) in changes.iter().zip(before) {
             let seen = probed(node, require_skewed(&mut probe, clock, change, before, node, &mut cx.proof))?;
             cx.active.skewed.insert((node, clock), SkewedClock { change, seen: Some(seen) });
@@ -99,7 +99,7 @@ pub(super) fn skew(
             let unreached = cx.cluster.clocks().ok_or(Needs::Clocks)?.unreached_timers(node)?;
             if !unreached.is_empty() {
                 let seen = format!("not every timer follows the clock: {}", unreached.join(", "));
-                cx.proof.require(false, File.saw(seen).of("/proc").on(node));
+                cx.proof.require(false, File.saw(seen).about("/proc").on(node));
             }
         }
     }
@@ -169,13 +169,13 @@ fn restore_one(
                 thread::sleep(Duration::from_millis(1));
             };
             let observation =
-                ClockProbe.saw(format!("off by {} after the heal", in_ms(offset))).of(clock).on(node);
+                ClockProbe.saw(format!("off by {} after the heal", in_ms(offset))).about(clock).on(node);
             proof.require(is_correct, observation);
         }
         Clock::Monotonic => {
             let (rate, _) = probed(node, rate(&mut probe, clock))?;
             let seen = format!("runs at {} after the heal", in_percent(rate));
-            let observation = ClockProbe.saw(seen).of(clock).on(node);
+            let observation = ClockProbe.saw(seen).about(clock).on(node);
             proof.require(contains(rate, 100.0) && is_precise(rate, 100.0), observation);
         }
     }
@@ -210,7 +210,7 @@ fn require_still_skewed(
             (states == (true, true), format!("{} until the heal", in_words(states, offset_ns)))
         }
     };
-    proof.require(shows, ClockProbe.saw(seen).of(clock).on(node));
+    proof.require(shows, ClockProbe.saw(seen).about(clock).on(node));
     Ok(())
 }
 
@@ -240,7 +240,7 @@ fn require_skewed(
             (states == (true, true), in_words(states, offset_ns), before)
         }
     };
-    proof.require(shows, ClockProbe.saw(what).of(clock).on(node));
+    proof.require(shows, ClockProbe.saw(what).about(clock).on(node));
     Ok(seen)
 }
 
@@ -257,7 +257,7 @@ fn require_skewed_wait(
             let waits = probe.still_waits(length, STOPPED_WAIT)?;
             let ended = if waits { "had not ended" } else { "had ended" };
             let seen = format!("{length:?} {ended} after {STOPPED_WAIT:?}");
-            proof.require(waits, ClockProbe.saw(seen).of("monotonic, a wait").on(node));
+            proof.require(waits, ClockProbe.saw(seen).about("monotonic, a wait").on(node));
         }
         ClockChange::Rate { percent } => {
             // The wait must not end early. On a fast clock, it must end before the requested duration has
@@ -273,8 +273,10 @@ fn require_skewed_wait(
                 }
                 expected *= 2;
             };
-            let observation =
-                ClockProbe.saw(format!("{requested:.1?} took {took:.1?}")).of("monotonic, a wait").on(node);
+            let observation = ClockProbe
+                .saw(format!("{requested:.1?} took {took:.1?}"))
+                .about("monotonic, a wait")
+                .on(node);
             proof.require(in_time, observation);
         }
         ClockChange::Step { .. } | ClockChange::Strobe { .. } => {}

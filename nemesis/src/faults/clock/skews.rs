@@ -4,7 +4,7 @@ use evidence::text::wording::Wording;
 use sandbox::time::{Clock, ClockChange, ClockLevel};
 
 use crate::faults::{Fault, Mechanism, Needs, Param, Params};
-use crate::target::Target;
+use crate::targets::Target;
 
 /// The defaults of the clock faults. The leader is the first target, because its clock determines when its
 /// lease expires and when it steps down. The clock of a follower determines when the follower campaigns.

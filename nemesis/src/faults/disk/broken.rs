@@ -139,7 +139,7 @@ fn flippable(
         let filled = disk.filled_ranges(&file);
         let end = filled.last().map_or(0, |last| last.end.saturating_sub(spared));
         let ranges = filled.iter().map(|range| range.start..range.end.min(end));
-        let ranges = Vec::from_iter(ranges.filter(|range| !range.is_empty()));
+        let ranges: Vec<_> = ranges.filter(|range| !range.is_empty()).collect();
         if !ranges.is_empty() {
             files.push((file, ranges));
         }

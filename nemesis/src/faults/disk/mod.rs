@@ -28,7 +28,7 @@ use super::process::kill::start;
 use super::process::running;
 use super::{Fault, Needs, Param, Params, Range};
 use crate::cluster::{ActiveFault, Cluster};
-use crate::target::Target;
+use crate::targets::Target;
 
 pub(super) mod broken;
 pub(super) mod power;

@@ -28,7 +28,7 @@ use crate::faults::process::kill::KILL;
 use crate::faults::process::kill::kill;
 use crate::faults::process::running;
 use crate::faults::{Fault, FaultError, Mechanism, Needs, Param, Params};
-use crate::target::Target;
+use crate::targets::Target;
 
 /// The time limit within which the chosen operation must occur. A cluster with clients syncs many times per
 /// second. But files are renamed only with snapshots, which are several seconds apart.
@@ -177,7 +177,7 @@ pub(super) fn switch_off(cx: &mut FaultContext<'_>, nodes: &[NodeId]) -> FaultRe
             "connections that ended without a packet to the peer: {}, still open: {left}",
             found - left
         );
-        cx.proof.require(left == 0, File.saw(seen).of("/proc/net/tcp").on(node));
+        cx.proof.require(left == 0, File.saw(seen).about("/proc/net/tcp").on(node));
     }
     Ok(())
 }
@@ -229,7 +229,7 @@ pub(super) fn lose_power(
     let losses = disk.lose_power(mode, unsynced, rng);
     let after = look(&*disk, node, &before)?;
     for (path, loss) in losses.by_path() {
-        cx.proof.note(DiskLoss.saw(loss).of(path).on(node));
+        cx.proof.note(DiskLoss.saw(loss).about(path).on(node));
     }
     let changed = changes(&before, &after);
     let seen = if changed.is_empty() {

@@ -141,7 +141,7 @@ pub(in crate::faults) fn inject(
     for &node in targets {
         let disk = disk(cx.cluster, node)?;
         let path = rule.path.clone();
-        let mut probe = Answer::of(move || match disk.probe(&path, delay) {
+        let mut probe = Answer::from_request(move || match disk.probe(&path, delay) {
             // When a node ends, all delayed syncs on its disk fail, including that of the probe.
             Ok(ProbeResults { sync: Err(Errno::EIO), .. }) if !delay.is_zero() => {
                 Ok(disk.probe(&path, delay))
@@ -170,7 +170,7 @@ fn hang(cx: &mut FaultContext<'_>, injection: &InjectionParams<'_>, _: &mut Rng)
     for (node, _) in arm(cx, injection.targets, &rule)? {
         let disk = disk(cx.cluster, node)?;
         let path = rule.path.clone();
-        let probe = Answer::of(move || Ok(disk.probe(&path, HANG)));
+        let probe = Answer::from_request(move || Ok(disk.probe(&path, HANG)));
         cx.active.hanging.insert(node, Arc::new(Mutex::new(probe)));
     }
     cx.wait(HANG_MIN);

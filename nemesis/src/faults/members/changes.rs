@@ -85,7 +85,7 @@ impl MemberSurvey {
     /// configuration must also report a configuration for which `wanted` returns true. Returns these voters
     /// and the configuration.
     fn majority(&self, wanted: impl Fn(&Members) -> bool) -> Option<(Vec<NodeId>, &Members)> {
-        let agreeing = Vec::from_iter(self.by_members().filter(|(_, members)| wanted(members)));
+        let agreeing: Vec<_> = self.by_members().filter(|(_, members)| wanted(members)).collect();
         for &(_, members) in &agreeing {
             let mut agreeing_voters = Vec::new();
             for (node, _) in &agreeing {
@@ -297,7 +297,7 @@ fn until(
     Ok(match seen {
         Some((by, members)) => {
             let by = by.iter().map(ToString::to_string).collect::<Vec<_>>().join(" ");
-            let seen = MemberList.saw(in_words(&members)).of(format!("reported by {by}")).on(node);
+            let seen = MemberList.saw(in_words(&members)).about(format!("reported by {by}")).on(node);
             (Some(members), seen)
         }
         None => {

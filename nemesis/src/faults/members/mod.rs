@@ -13,7 +13,7 @@ use super::process::running_target;
 use super::{Fault, FaultModel, InjectionParams, Mechanism, Needs, Param, Range};
 use crate::Rng;
 use crate::cluster::{ActiveFault, ClusterError};
-use crate::target::Target;
+use crate::targets::Target;
 use changes::{Ask, add_learner, is_voter, is_voter_for_majority, make_voter, remove};
 
 pub(super) mod changes;

@@ -24,7 +24,7 @@ use crate::cluster::{Answer, Cluster, ClusterError};
 use crate::faults::context::FaultContext;
 use crate::faults::error::FaultResult;
 use crate::faults::{Fault, FaultModel, InjectionParams, Mechanism, Needs};
-use crate::target::Target;
+use crate::targets::Target;
 
 pub(crate) const TRANSFER_LEADERSHIP: Fault = Fault {
     name: "transfer-leadership",
@@ -111,7 +111,7 @@ fn transfer(cx: &mut FaultContext<'_>, injection: &InjectionParams<'_>, rng: &mu
     cx.active.acts_from.get_or_insert(sent_at);
     if confirmed != Some(true) {
         let (to, seen) = refusal.unwrap_or_else(|| (to, "no answer".to_owned()));
-        cx.proof.require(is_abandoned(injection), Response.saw(seen).of("of the former leader").on(to));
+        cx.proof.require(is_abandoned(injection), Response.saw(seen).about("of the former leader").on(to));
         return Ok(());
     }
     let leads = |cluster: &mut dyn Cluster| Ok(cluster.leader().filter(|leader| *leader == to));

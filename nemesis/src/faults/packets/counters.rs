@@ -41,7 +41,7 @@ pub(super) fn require_impaired(
     for &link in &impaired {
         let rule = links.in_force(link);
         if own.flap.or(rule.flap) != rule.flap || own.bandwidth.or(rule.bandwidth) != rule.bandwidth {
-            cx.proof.require(false, SwitchRules.saw("a stronger fault of this kind is in force").of(link));
+            cx.proof.require(false, SwitchRules.saw("a stronger fault of this kind is in force").about(link));
         }
     }
     let pace = Rule { flap, ..*own };
@@ -54,7 +54,7 @@ pub(super) fn require_impaired(
         }
     }
     for increase in increases {
-        cx.proof.require(increase.is_impaired(), SwitchCounters.saw(increase.text()).of(increase.link));
+        cx.proof.require(increase.is_impaired(), SwitchCounters.saw(increase.text()).about(increase.link));
     }
     Ok(())
 }
@@ -83,7 +83,7 @@ pub(super) fn require_clear(cx: &mut FaultContext<'_>, clear: &[Link], own: &Rul
         let subject = format!("{}, must be unaffected", increase.link);
         // After a heal with a failed probe, the checkers do not blame the system for an outage.
         let seen = format!("the switch {}", increase.text());
-        cx.proof.require(increase.is_clear(), LinkProbe.saw(seen).of(subject));
+        cx.proof.require(increase.is_clear(), LinkProbe.saw(seen).about(subject));
     }
     Ok(())
 }

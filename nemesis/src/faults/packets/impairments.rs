@@ -7,7 +7,7 @@ use super::{DIRECTION, RAMP};
 use crate::faults::partitions::shapes::PARTITION;
 use crate::faults::port::PORT;
 use crate::faults::{Fault, Mechanism, Needs, Param, Params};
-use crate::target::Target;
+use crate::targets::Target;
 
 /// The defaults of the packet faults.
 const PACKETS: Fault = Fault {

@@ -27,7 +27,7 @@ use crate::cluster::ActiveFault;
 use crate::faults::context::FaultContext;
 use crate::faults::error::FaultResult;
 use crate::faults::{Fault, FaultModel, InjectionParams, Mechanism, Needs, Param};
-use crate::target::Target;
+use crate::targets::Target;
 
 pub(crate) const CONSTRAINED_ELECTION: Fault = Fault {
     name: "constrained-election",

@@ -19,7 +19,7 @@ use super::error::FaultResult;
 use super::{Fault, InjectionParams, Needs};
 use crate::Rng;
 use crate::cluster::{ActiveFault, Links};
-use crate::target::Target;
+use crate::targets::Target;
 
 pub(super) mod constrained_election;
 pub(super) mod shapes;
@@ -105,10 +105,9 @@ pub(super) fn require_clients(cx: &mut FaultContext<'_>) {
     let servers = topology.servers();
     let mut others = topology.all();
     others.retain(|node| !servers.contains(node));
-    let unused = BTreeSet::from_iter(client_links(&others));
-    let affected = BTreeSet::from_iter(
-        cx.active.cut.keys().chain(cx.active.impairment.keys()).map(|link| link.on(None)),
-    );
+    let unused: BTreeSet<_> = client_links(&others).collect();
+    let affected: BTreeSet<_> =
+        cx.active.cut.keys().chain(cx.active.impairment.keys()).map(|link| link.on(None)).collect();
     if !affected.is_empty() && affected.is_subset(&unused) {
         cx.proof.require(
             false,
@@ -160,7 +159,7 @@ fn cut(cx: &mut FaultContext<'_>, cuts: &BTreeSet<Link>) -> FaultResult {
 
     let probed = sample(cuts.iter().copied().collect(), SILENT_PROBES_MAX);
     for (link, arrived) in probed.iter().zip(links.burst(&probed, 1, SILENCE)?) {
-        cx.proof.require(!arrived, LinkProbe.saw(outcome(arrived, SILENCE)).of(link));
+        cx.proof.require(!arrived, LinkProbe.saw(outcome(arrived, SILENCE)).about(link));
     }
     let controls = controls(links, &everything, cuts, CONTROL_PROBES_MAX);
     if controls.is_empty() {
@@ -170,7 +169,7 @@ fn cut(cx: &mut FaultContext<'_>, cuts: &BTreeSet<Link>) -> FaultResult {
     for link in controls {
         let arrived = links.probe(link, CONTROL_ARRIVAL)?;
         let observation =
-            LinkProbe.saw(outcome(arrived, CONTROL_ARRIVAL)).of(format!("{link}{rest}, not cut"));
+            LinkProbe.saw(outcome(arrived, CONTROL_ARRIVAL)).about(format!("{link}{rest}, not cut"));
         cx.proof.require(arrived, observation);
         if !arrived {
             break;
@@ -190,7 +189,7 @@ fn cut(cx: &mut FaultContext<'_>, cuts: &BTreeSet<Link>) -> FaultResult {
         }
         let shows = now.blocked > before.blocked || !must_block;
         let seen = format!("blocked {} → {}", before.blocked, now.blocked);
-        cx.proof.require(shows, SwitchCounters.saw(seen).of(link));
+        cx.proof.require(shows, SwitchCounters.saw(seen).about(link));
         // The heal reports how many packets were blocked after the injection, not including the probe.
         cx.active.cut.entry(link).and_modify(|cut| cut.blocked = now.blocked);
     }
@@ -203,7 +202,7 @@ pub(super) fn require_no_bypass(cx: &mut FaultContext<'_>) -> FaultResult {
     let nodes = cx.cluster.nodes();
     let links = cx.cluster.links().ok_or(Needs::Links)?;
     if let Some(link) = all_links(&nodes).find(|&link| links.counters(link).bypassed > 0) {
-        cx.proof.require(false, SwitchCounters.saw("UDP or a Unix socket bypasses the relay").of(link));
+        cx.proof.require(false, SwitchCounters.saw("UDP or a Unix socket bypasses the relay").about(link));
     }
     if sandbox::net::foreign::has_client_bypassed()
         && cx.active.cut.keys().any(|&link| !is_among(&nodes, link.from))
@@ -228,7 +227,7 @@ pub(super) fn restore(cx: &mut FaultContext<'_>, others: &ActiveFault) -> FaultR
         let leaked = now.delivered.saturating_sub(then.delivered);
         let blocked = now.blocked.saturating_sub(then.blocked);
         let seen = format!("blocked {blocked}, delivered {leaked} while cut");
-        cx.proof.require(leaked == 0, SwitchCounters.saw(seen).of(link));
+        cx.proof.require(leaked == 0, SwitchCounters.saw(seen).about(link));
         if !others.cut.contains_key(&link) {
             set_block(links, link, false);
         }
@@ -267,7 +266,8 @@ fn require_open_despite_delay(cx: &mut FaultContext<'_>, opened: &[Link]) -> Fau
         for (link, before) in std::mem::take(&mut silent) {
             let delivered = links.counters(link).delivered - before;
             if delivered > 0 {
-                cx.proof.note(SwitchCounters.saw(format!("delivered {delivered} after the heal")).of(link));
+                cx.proof
+                    .note(SwitchCounters.saw(format!("delivered {delivered} after the heal")).about(link));
             } else if links.in_force(link).block {
                 cx.proof.note(Nemesis.saw(format!("another fault has cut {link} again")));
             } else {
@@ -279,7 +279,7 @@ fn require_open_despite_delay(cx: &mut FaultContext<'_>, opened: &[Link]) -> Fau
         }
     }
     for (link, _) in silent {
-        cx.proof.require(false, LinkProbe.saw(format!("no probe arrived, attempts: {rounds}")).of(link));
+        cx.proof.require(false, LinkProbe.saw(format!("no probe arrived, attempts: {rounds}")).about(link));
     }
     Ok(())
 }
@@ -308,7 +308,7 @@ pub(super) fn require_open(
             probes = 1;
             format!("no probe arrived, attempts: {attempts}")
         };
-        proof.require(arrived && !links.in_force(link).block, LinkProbe.saw(seen).of(link));
+        proof.require(arrived && !links.in_force(link).block, LinkProbe.saw(seen).about(link));
     }
     Ok(())
 }

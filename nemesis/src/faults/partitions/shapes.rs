@@ -13,7 +13,7 @@ use super::{ExpectedService, all_links, both_ways, client_links, is_among};
 use crate::Rng;
 use crate::faults::port::PORT;
 use crate::faults::{Fault, Mechanism, Needs};
-use crate::target::Target;
+use crate::targets::Target;
 
 /// The defaults of the partition faults.
 const SHAPE: Fault = Fault {

@@ -21,7 +21,7 @@ use crate::cluster::{ActiveFault, Cluster, Failpoints};
 use crate::faults::context::FaultContext;
 use crate::faults::error::FaultResult;
 use crate::faults::{Fault, FaultModel, InjectionParams, Mechanism, Needs, Param, Params, Range};
-use crate::target::Target;
+use crate::targets::Target;
 
 pub(crate) const CRASH_AT: Fault = Fault {
     name: "crash-at",

@@ -17,7 +17,7 @@ use crate::cluster::{ActiveFault, ClusterError, Storm};
 use crate::faults::context::FaultContext;
 use crate::faults::error::{FaultError, FaultResult};
 use crate::faults::{Fault, FaultModel, InjectionParams, Mechanism, Param, Range};
-use crate::target::Target;
+use crate::targets::Target;
 
 /// Kills nodes with SIGKILL and restarts them.
 ///
@@ -162,7 +162,7 @@ fn restart(cx: &mut FaultContext<'_>, node: NodeId) -> FaultResult {
 pub(in crate::faults) fn restore(cx: &mut FaultContext<'_>, others: &ActiveFault) -> FaultResult {
     heal_each(cx, |active| &mut active.storms, &others.killed, "down", &|cx, node, storm: Storm| {
         let seen = format!("restarts: {}, not confirmed: {}", storm.restarts, storm.unconfirmed);
-        cx.proof.require(storm.unconfirmed == 0, Waitid.saw(seen).of("and /proc").on(node));
+        cx.proof.require(storm.unconfirmed == 0, Waitid.saw(seen).about("and /proc").on(node));
         start(cx, node, None)
     })?;
     heal_each(cx, |active| &mut active.killed, &others.killed, "down", &|cx, node, killed| {

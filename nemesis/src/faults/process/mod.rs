@@ -12,7 +12,7 @@ use super::context::{FaultContext, ReceiptBuilder};
 use super::error::{FaultError, FaultResult};
 use super::{Fault, Needs};
 use crate::cluster::{ActiveFault, Cluster};
-use crate::target::Target;
+use crate::targets::Target;
 
 pub(super) mod crash_at;
 pub(super) mod kill;
@@ -83,7 +83,7 @@ fn require_ended(node: NodeId, processes: &[Identity], proof: &mut ReceiptBuilde
 
 /// An observation in the `stat` file of a process.
 fn in_stat(node: NodeId, process: Identity, seen: impl Into<String>) -> Observation {
-    File.saw(seen).of(proc::stat_path(process.pid).display()).on(node)
+    File.saw(seen).about(proc::stat_path(process.pid).display()).on(node)
 }
 
 /// Calls `undo` for each node in `affected`. Nodes in `others` are skipped, because other faults still affect

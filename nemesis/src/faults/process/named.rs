@@ -62,7 +62,7 @@ fn control(cx: &mut FaultContext<'_>, node: NodeId, name: &str, signal: Signal) 
         })?;
         let seen =
             state.map_or(format!("{name} has ended"), |stat| format!("{name} is in state {}", stat.state));
-        cx.proof.require(has_effect, File.saw(seen).of(proc::stat_path(pid).display()).on(node));
+        cx.proof.require(has_effect, File.saw(seen).about(proc::stat_path(pid).display()).on(node));
     }
     Ok(!pids.is_empty())
 }

@@ -60,13 +60,13 @@ fn change(cx: &mut FaultContext<'_>, node: NodeId) -> io::Result<()> {
     links.change_address(node)?;
     let new = network.address(node);
 
-    let resolved = Vec::from_iter((node.to_string(), 0).to_socket_addrs()?.map(|found| found.ip()));
+    let resolved: Vec<_> = (node.to_string(), 0).to_socket_addrs()?.map(|found| found.ip()).collect();
     cx.proof
-        .require(resolved == [new], File.saw(format!("{node} resolves to {resolved:?}")).of("/etc/hosts"));
+        .require(resolved == [new], File.saw(format!("{node} resolves to {resolved:?}")).about("/etc/hosts"));
     for (address, is_live) in [(old, false), (new, true)] {
         let has_it = network.has_address(node, address)?;
         let seen = if has_it { "can be bound" } else { "cannot be bound" };
-        cx.proof.require(has_it == is_live, LinkProbe.saw(seen).of(address).on(node));
+        cx.proof.require(has_it == is_live, LinkProbe.saw(seen).about(address).on(node));
     }
 
     let mut all = all_links(&nodes).chain(client_links(&nodes));
@@ -77,7 +77,8 @@ fn change(cx: &mut FaultContext<'_>, node: NodeId) -> io::Result<()> {
     let [at_old, at_new] = network.probe_addresses(link, [old, new], CONTROL_ARRIVAL)?;
     for (address, has_arrived, is_live) in [(old, at_old, false), (new, at_new, true)] {
         let seen = if has_arrived { "arrived" } else { "did not arrive" };
-        cx.proof.require(has_arrived == is_live, LinkProbe.saw(seen).of(format!("{}→{address}", link.from)));
+        cx.proof
+            .require(has_arrived == is_live, LinkProbe.saw(seen).about(format!("{}→{address}", link.from)));
     }
     Ok(())
 }

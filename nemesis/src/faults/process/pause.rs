@@ -20,7 +20,7 @@ use crate::cluster::{ActiveFault, Cluster, Paused};
 use crate::faults::context::FaultContext;
 use crate::faults::error::{FaultError, FaultResult};
 use crate::faults::{Fault, FaultModel, InjectionParams, Mechanism, Needs};
-use crate::target::Target;
+use crate::targets::Target;
 
 /// The fault `pause`, which `until rejoined` uses too.
 pub const PAUSE: Fault = Fault {
@@ -58,7 +58,7 @@ fn pause(cx: &mut FaultContext<'_>, injection: &InjectionParams<'_>, _rng: &mut 
         let is_held = stopped > 0 && waiting > 0 && stopped + waiting == threads.len();
         let others = if is_held { ", the others wait for the disk" } else { "" };
         let seen = format!("{stopped} of {} threads in state T{others}", threads.len());
-        cx.proof.require(all || is_held, File.saw(seen).of(task_source(&pids)).on(node));
+        cx.proof.require(all || is_held, File.saw(seen).about(task_source(&pids)).on(node));
         cx.active.paused.insert(node, Paused { identity, cpu_ticks: cpu_ticks(cx.cluster, node)? });
     }
     Ok(())
@@ -128,7 +128,7 @@ pub(in crate::faults) fn resume(cx: &mut FaultContext<'_>, node: NodeId) -> Faul
         Ok(stopped.is_empty())
     })?;
     let seen = format!("{} of {} threads in state T after SIGCONT", stopped.len(), after.len());
-    cx.proof.require(all, File.saw(seen).of(task_source(&pids)).on(node));
+    cx.proof.require(all, File.saw(seen).about(task_source(&pids)).on(node));
     Ok(())
 }
 

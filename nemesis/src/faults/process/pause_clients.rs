@@ -19,7 +19,7 @@ use crate::cluster::{ActiveFault, Cluster};
 use crate::faults::context::FaultContext;
 use crate::faults::error::{FaultError, FaultResult};
 use crate::faults::{Fault, FaultModel, InjectionParams, Mechanism, Needs};
-use crate::target::Target;
+use crate::targets::Target;
 
 pub(crate) const PAUSE_CLIENTS: Fault = Fault {
     name: "pause-clients",
@@ -61,7 +61,7 @@ fn pause(cx: &mut FaultContext<'_>, injection: &InjectionParams<'_>, _rng: &mut 
             format!("still sending packets after {QUIET_WITHIN:?}")
         };
         let link = Link::new(Endpoint::Harness, node);
-        cx.proof.require(is_quiet, SwitchCounters.saw(seen).of(link).on(node));
+        cx.proof.require(is_quiet, SwitchCounters.saw(seen).about(link).on(node));
     }
     Ok(())
 }

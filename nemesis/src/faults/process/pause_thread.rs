@@ -29,7 +29,7 @@ use crate::cluster::ActiveFault;
 use crate::faults::context::FaultContext;
 use crate::faults::error::FaultResult;
 use crate::faults::{Fault, InjectionParams, Mechanism, Needs, Param, Params, Range};
-use crate::target::Target;
+use crate::targets::Target;
 
 pub(crate) const PAUSE_THREAD: Fault = Fault {
     name: "pause-thread",
@@ -83,7 +83,7 @@ fn inject(cx: &mut FaultContext<'_>, injection: &InjectionParams<'_>, rng: &mut 
         let (pids, all) = threads(cx.cluster, node)?;
         let stopped = all.iter().filter(|thread| thread.is_stopped()).count();
         let seen = format!("{stopped} of {} threads in state t", all.len());
-        cx.proof.require(stopped > 0, File.saw(seen).of(task_source(&pids)).on(node));
+        cx.proof.require(stopped > 0, File.saw(seen).about(task_source(&pids)).on(node));
     }
     let kill_after = injection.params.millis("kill_after_ms");
     if !kill_after.is_zero() && !places.is_empty() {

@@ -101,6 +101,6 @@ fn require_slow(cx: &mut FaultContext<'_>, node: NodeId, percent: u32) -> FaultR
     // Half of the intended time is enough, because samples are inexact and a busy machine sends the signals
     // late.
     let is_slow = stopped < samples && 200 * stopped >= samples * (100 - percent);
-    cx.proof.require(is_slow, File.saw(seen).of("/proc/*/stat").on(node));
+    cx.proof.require(is_slow, File.saw(seen).about("/proc/*/stat").on(node));
     Ok(())
 }

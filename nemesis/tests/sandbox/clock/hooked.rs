@@ -208,7 +208,7 @@ fn through_a_shell(way: &str) -> Command {
 
 fn a_program_that_is_executed_by_another_is_hooked() {
     let clock = clock(ClockLevel::Waits);
-    let mut waiter = Waiter::of(&clock, through_a_shell("park"));
+    let mut waiter = Waiter::new(&clock, through_a_shell("park"));
     assert!(clock.is_mapped_by(waiter.child.pid()).expect("readable"));
     clock.skew(Clock::Monotonic, FAST).expect("the clock can be skewed");
     assert!(waiter.end() >= LENGTH);
@@ -221,7 +221,7 @@ fn a_program_without_inherited_descriptors_is_hooked() {
         r#"for path in /proc/self/fd/*; do fd=${path##*/}; ((fd > 2)) && exec {fd}>&-; done; exec "$@""#;
     let mut command = Command::new("bash");
     command.args(["-c", script, "bash"]).arg(waiter.get_program()).args(waiter.get_args());
-    let waiter = Waiter::of(&clock, command);
+    let waiter = Waiter::new(&clock, command);
     assert!(clock.is_mapped_by(waiter.child.pid()).expect("readable"));
 }
 
@@ -229,7 +229,7 @@ fn an_exec_removes_a_hook_without_traced_waits() {
     let clock = clock(ClockLevel::Reads);
     let direct = Waiter::start(&clock, "read");
     assert!(clock.is_mapped_by(direct.child.pid()).expect("readable"));
-    let executed = Waiter::of(&clock, through_a_shell("read"));
+    let executed = Waiter::new(&clock, through_a_shell("read"));
     assert!(!clock.is_mapped_by(executed.child.pid()).expect("readable"), "the missing mapping is visible");
 }
 

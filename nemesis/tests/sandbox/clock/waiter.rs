@@ -146,7 +146,7 @@ pub(crate) struct Waiter {
 impl Waiter {
     /// Starts a waiter that uses the clocks of a node.
     pub(crate) fn start(clock: &NodeClock, way: &str) -> Self {
-        Self::of(clock, command(way))
+        Self::new(clock, command(way))
     }
 
     /// Starts a waiter and returns as soon as it is waiting.
@@ -157,7 +157,7 @@ impl Waiter {
         waiter
     }
 
-    pub(crate) fn of(clock: &NodeClock, mut command: Command) -> Self {
+    pub(crate) fn new(clock: &NodeClock, mut command: Command) -> Self {
         command.stdin(Stdio::piped()).stdout(Stdio::piped());
         let mut child = clock.spawn(command).expect("the program can be hooked");
         let output = BufReader::new(child.stdout.take().expect("a pipe"));

@@ -345,7 +345,7 @@ fn connections_have_the_tcp_parameters_of_the_network(sandbox: &Sandbox) {
     // The line of a socket has its retransmission timeout in hundredths of a second, and its window.
     let read = || fs::read_to_string("/proc/thread-self/net/tcp");
     let sockets = network.inside(N1, read).flatten().expect("Linux provides it");
-    let fields = Vec::from_iter(sockets.lines().nth(1).expect("one socket").split_whitespace());
+    let fields: Vec<_> = sockets.lines().nth(1).expect("one socket").split_whitespace().collect();
     assert!(fields[12].parse::<u32>().is_ok_and(|timeout| timeout >= 500), "{sockets}");
     assert_eq!(fields[15], "77", "{sockets}");
 }

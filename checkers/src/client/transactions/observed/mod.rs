@@ -99,14 +99,14 @@ pub(super) enum ReadViolationKind {
 }
 
 impl Observations {
-    pub(super) fn of(transactions: &Transactions, isolation: Isolation) -> Observations {
+    pub(super) fn new(transactions: &Transactions, isolation: Isolation) -> Observations {
         let mut observed = Observations {
             keys: vec![Versions::default(); transactions.keys.len()],
             took_effect: transactions.list.iter().map(Transaction::has_committed).collect(),
             ..Observations::default()
         };
-        let writes = Writes::of(transactions);
-        let rules = ReadRules::of(isolation);
+        let writes = Writes::from_transactions(transactions);
+        let rules = ReadRules::from_isolation(isolation);
         lists::observe(&mut observed, transactions, &writes, rules);
         observed.reads.sort_by_key(|read| (read.reader, read.micro_op));
         observed.violations.sort_by_key(|violation| (violation.kind, violation.reader));
@@ -129,7 +129,7 @@ struct ReadRules {
 }
 
 impl ReadRules {
-    fn of(isolation: Isolation) -> ReadRules {
+    fn from_isolation(isolation: Isolation) -> ReadRules {
         let dirty = isolation == Isolation::ReadUncommitted;
         let is_weak = matches!(isolation, Isolation::ReadCommitted | Isolation::MonotonicAtomicView);
         ReadRules { dirty, repeatable: !dirty && !is_weak }
@@ -152,7 +152,7 @@ struct TxnWrite {
 struct Writes(Vec<TxnWrite>);
 
 impl Writes {
-    fn of(transactions: &Transactions) -> Writes {
+    fn from_transactions(transactions: &Transactions) -> Writes {
         use super::transaction::TxnMicroOp;
         let mut writes: Vec<TxnWrite> = Vec::new();
         for (index, transaction) in transactions.list.iter().enumerate() {

@@ -20,7 +20,7 @@ use crate::finding::{Budget, FindingBuilder, ViolationKind};
 
 /// Checks the operations of one counter.
 pub(crate) fn check(operations: &[&Operation], budget: Budget, report: &mut FindingBuilder<'_>) {
-    CounterCalls::of(report.history, operations).check(budget, report);
+    CounterCalls::new(report.history, operations).check(budget, report);
 }
 
 /// An addition that took effect or may have taken effect.
@@ -46,7 +46,7 @@ pub(crate) struct CounterCalls<'a> {
 
 impl<'a> CounterCalls<'a> {
     /// Interprets the operations of one counter of a history. A counter that does not exist has the value 0.
-    pub(crate) fn of(history: &History, operations: &[&'a Operation]) -> CounterCalls<'a> {
+    pub(crate) fn new(history: &History, operations: &[&'a Operation]) -> CounterCalls<'a> {
         let integer = |value: Option<Value>| history.values().form(value).integer().unwrap_or(0);
         let mut counter =
             CounterCalls { initial: integer(history.initial()), additions: Vec::new(), reads: Vec::new() };

@@ -233,9 +233,9 @@ fn reduce(calls: &[ModelCall<List>], proof: &[usize], budget: Budget) -> Vec<Mod
         None => proof.contains(&position),
     };
     let relevant = calls.iter().enumerate().filter(|(position, call)| is_relevant(*position, call));
-    let mut relevant = Relevant::of(relevant.map(|(_, call)| call.clone()).collect());
+    let mut relevant = Relevant::from_calls(relevant.map(|(_, call)| call.clone()).collect());
     if !is_illegal(&relevant.calls) {
-        relevant = Relevant::of(calls.to_vec());
+        relevant = Relevant::from_calls(calls.to_vec());
     }
     let mut kept: Vec<usize> = (0..relevant.calls.len()).collect();
     let mut core = relevant.calls.clone();
@@ -296,7 +296,7 @@ struct Relevant {
 }
 
 impl Relevant {
-    fn of(calls: Vec<ModelCall<List>>) -> Relevant {
+    fn from_calls(calls: Vec<ModelCall<List>>) -> Relevant {
         let writer = |(position, call): (usize, &ModelCall<List>)| Some((element(call)?, position));
         let writers = calls.iter().enumerate().filter_map(writer).collect();
         let written = calls.iter().filter(|call| matches!(call.op, Op::Write { .. })).filter_map(element);

@@ -42,7 +42,7 @@ pub(crate) enum Duplicates {
 }
 
 impl<'a> QueueCalls<'a> {
-    pub(crate) fn of(operations: &[&'a Operation]) -> QueueCalls<'a> {
+    pub(crate) fn from_operations(operations: &[&'a Operation]) -> QueueCalls<'a> {
         let mut queue = QueueCalls::default();
         let mut positions = FxHashMap::default();
         for &operation in operations {

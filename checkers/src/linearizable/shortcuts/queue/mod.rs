@@ -31,7 +31,7 @@ use std::collections::HashMap;
 
 /// Checks the operations of one queue.
 pub(crate) fn check(operations: &[&Operation], budget: Budget, report: &mut FindingBuilder<'_>) {
-    let queue = QueueCalls::of(operations);
+    let queue = QueueCalls::from_operations(operations);
     let before = report.total();
     queue.check_sources(Duplicates::Forbidden, report);
     if report.total() > before {

@@ -59,7 +59,7 @@ pub(crate) struct Elements<'a> {
 
 impl<'a> Elements<'a> {
     /// Interprets the operations of one set of a history.
-    pub(crate) fn of(history: &History, operations: &[&'a Operation]) -> Elements<'a> {
+    pub(crate) fn new(history: &History, operations: &[&'a Operation]) -> Elements<'a> {
         let mut positions = FxHashMap::default();
         let mut set = Elements { elements: Vec::new(), reads: Vec::new() };
         for &value in history.initial_elements() {

@@ -30,7 +30,7 @@ use crate::finding::{Budget, FindingBuilder, ViolationKind};
 pub(crate) use elements::{Elements, SetRead};
 /// Checks the operations of one set.
 pub(crate) fn check(operations: &[&Operation], _: Budget, report: &mut FindingBuilder<'_>) {
-    let set = Elements::of(report.history, operations);
+    let set = Elements::new(report.history, operations);
     set.check_origins(report);
     let before = report.total();
     // Missing elements often cause contradictions between reads. The cause is enough.

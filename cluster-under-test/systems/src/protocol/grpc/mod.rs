@@ -183,7 +183,7 @@ fn item_kind(field: &FieldDescriptor) -> Kind {
 }
 
 fn unknown_field(message: &MessageDescriptor, name: &str) -> GrpcError {
-    let known = Vec::from_iter(message.fields().map(|field| field.name().to_owned())).join(", ");
+    let known = message.fields().map(|field| field.name().to_owned()).collect::<Vec<_>>().join(", ");
     GrpcError::Name(format!(
         "{} has no field `{name}`; it has {}",
         message.name(),

@@ -20,7 +20,7 @@ pub(crate) struct Schema(Vec<MethodDescriptor>);
 
 impl Schema {
     /// Compiles each file once per process.
-    pub(crate) fn of(paths: impl Iterator<Item = PathBuf>) -> Result<Self, GrpcError> {
+    pub(crate) fn from_paths(paths: impl Iterator<Item = PathBuf>) -> Result<Self, GrpcError> {
         static COMPILED: Mutex<BTreeMap<PathBuf, DescriptorPool>> = Mutex::new(BTreeMap::new());
         let mut compiled = COMPILED.lock();
         let mut methods = Vec::new();
@@ -41,8 +41,8 @@ impl Schema {
             |method: &&MethodDescriptor| !method.is_client_streaming() && !method.is_server_streaming();
         let calls = self.0.iter().filter(is_unary).cloned().map(Call);
         let end = format!(".{name}");
-        let mut named =
-            Vec::from_iter(calls.clone().filter(|call| format!(".{}", call.name()).ends_with(&end)));
+        let mut named: Vec<_> =
+            calls.clone().filter(|call| format!(".{}", call.name()).ends_with(&end)).collect();
         named.dedup_by_key(|call| call.name());
         let problem = match named.len() {
             1 => return Ok(named.remove(0)),
@@ -51,7 +51,7 @@ impl Schema {
         };
         Err(GrpcError::Name(format!(
             "{problem} `{name}`; choose one of {}",
-            Vec::from_iter(calls.map(|call| call.name())).join(", ")
+            calls.map(|call| call.name()).collect::<Vec<_>>().join(", ")
         )))
     }
 }

@@ -35,7 +35,7 @@ impl ClockFaults {
     fn is_unhooked(&self, node: NodeId, pid: Pid) -> Result<bool, ClusterError> {
         let is_alive = || proc::stat(pid).map(|stat| stat.is_some_and(Stat::is_alive));
         let is_unhooked =
-            self.clocks.of(node).is_mapped_by(pid).and_then(|mapped| Ok(!mapped && is_alive()?));
+            self.clocks.for_node(node).is_mapped_by(pid).and_then(|mapped| Ok(!mapped && is_alive()?));
         is_unhooked.map_err(|source| os("examine the memory of", node, source))
     }
 }
@@ -44,24 +44,24 @@ impl Clocks for ClockFaults {
     fn skew(&mut self, node: NodeId, clock: Clock, change: ClockChange) -> Result<(), ClusterError> {
         let change =
             if mutant::is("clock-does-nothing") { ClockChange::Step { offset_ns: 0 } } else { change };
-        self.clocks.of(node).skew(clock, change).map_err(|source| os("skew a clock of", node, source))
+        self.clocks.for_node(node).skew(clock, change).map_err(|source| os("skew a clock of", node, source))
     }
 
     fn restore(&mut self, node: NodeId, clock: Clock) -> Result<(), ClusterError> {
-        self.clocks.of(node).restore(clock).map_err(|source| os("heal a clock of", node, source))
+        self.clocks.for_node(node).restore(clock).map_err(|source| os("heal a clock of", node, source))
     }
 
     fn is_skewed(&self, node: NodeId, clock: Clock) -> bool {
-        self.clocks.of(node).is_skewed(clock)
+        self.clocks.for_node(node).is_skewed(clock)
     }
 
     fn probe(&self, node: NodeId) -> Result<ProbeProcess, ClusterError> {
-        ProbeProcess::start(self.clocks.of(node))
+        ProbeProcess::start(self.clocks.for_node(node))
             .map_err(|source| os("start a probe of the clocks of", node, source))
     }
 
     fn unreached_timers(&self, node: NodeId) -> Result<Vec<String>, ClusterError> {
-        Ok(self.clocks.of(node).unreached_by_faults(&self.nodes.pids(node)?).into_iter().collect())
+        Ok(self.clocks.for_node(node).unreached_by_faults(&self.nodes.pids(node)?).into_iter().collect())
     }
 
     fn is_hooked(&self, node: NodeId) -> Result<bool, ClusterError> {

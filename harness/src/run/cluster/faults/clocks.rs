@@ -42,7 +42,7 @@ impl NodeClocks {
     }
 
     /// The clock of a node, in a run that has clocks.
-    pub(crate) fn of(&self, node: NodeId) -> &NodeClock {
+    pub(crate) fn for_node(&self, node: NodeId) -> &NodeClock {
         self.get(node).expect("either all nodes have a clock or none")
     }
 

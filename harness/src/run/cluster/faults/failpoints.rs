@@ -47,7 +47,7 @@ impl FailpointFiles {
 
     fn write_failpoints(&self, node: NodeId, text: &str) -> Result<(), ClusterError> {
         // If the node has no failpoint file, it was started without failpoints.
-        let Some(path) = &self.specs.of(node).failpoints else { return Ok(()) };
+        let Some(path) = &self.specs.for_node(node).failpoints else { return Ok(()) };
         // The file is replaced atomically. Otherwise, the node could read a partly written line as a complete
         // line.
         systems::file::replace(path, text.as_bytes()).map_err(|source| ClusterError::Os {

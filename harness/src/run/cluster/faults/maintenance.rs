@@ -74,8 +74,8 @@ impl MaintenanceRequests {
         procedure: impl FnOnce(&DescriptionFile, &NodeSpec) -> Result<T, ActionError> + Send + 'static,
     ) -> Answer<T> {
         let api = &self.specs.system_of(node).file;
-        let spec = self.specs.of(node).clone();
-        Answer::of(move || {
+        let spec = self.specs.for_node(node).clone();
+        Answer::from_request(move || {
             procedure(api, &spec).map_err(|error| ClusterError::Refused {
                 action,
                 node,

@@ -89,9 +89,9 @@ impl Membership for MemberRequests {
             return Answer::known(Err(ClusterError::Down(asked)));
         }
         let api = self.api();
-        let spec = self.specs.of(asked).clone();
+        let spec = self.specs.for_node(asked).clone();
         let position = ChangeOrder::new(&self.changes, None);
-        Answer::of(move || {
+        Answer::from_request(move || {
             position.wait();
             let refused =
                 |reason| ClusterError::Refused { action: "list the members of", node: asked, reason };
@@ -179,10 +179,10 @@ impl MemberRequests {
             return Answer::known(Err(refused("no leader is known".to_owned())));
         };
         let api = self.api();
-        let leader_spec = self.specs.of(leader).clone();
-        let spec = self.specs.of(node).clone();
+        let leader_spec = self.specs.for_node(leader).clone();
+        let spec = self.specs.for_node(node).clone();
         let position = ChangeOrder::new(&self.changes, Some(leader));
-        Answer::of(move || {
+        Answer::from_request(move || {
             if !overtakes {
                 position.wait();
             }

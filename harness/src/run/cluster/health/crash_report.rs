@@ -262,7 +262,7 @@ fn pattern(text: &str) -> Regex {
 /// Returns the groups of a match, except `line`, joined by spaces.
 fn groups(found: &Captures<'_>) -> String {
     let groups = found.iter().skip(1).flatten().filter(|group| Some(*group) != found.name("line"));
-    Vec::from_iter(groups.map(|group| group.as_str())).join(" ")
+    groups.map(|group| group.as_str()).collect::<Vec<_>>().join(" ")
 }
 
 /// The lines of a report, as far as they have been read.
@@ -286,7 +286,7 @@ impl CrashReport {
     pub(crate) fn after<'a>(mut self, earlier: impl Iterator<Item = &'a str>) -> Self {
         static PLACE: LazyLock<Regex> = LazyLock::new(|| pattern(r"^(/.*|\S+):\d+$"));
         if matches!(FORMS[self.form].stack, StackKind::Node) {
-            let lines = Vec::from_iter(earlier);
+            let lines: Vec<_> = earlier.into_iter().collect();
             let place = lines.iter().rposition(|line| PLACE.is_match(line));
             self.lines = place.map_or(self.lines, |place| lines[place..].join("\n"));
         }
@@ -377,7 +377,7 @@ impl CrashReport {
                 (place, has_ended)
             }
             StackKind::Race => {
-                let mut places = Vec::from_iter(self.lines.splitn(2, "Previous ").filter_map(first));
+                let mut places: Vec<_> = self.lines.splitn(2, "Previous ").filter_map(first).collect();
                 let is_complete = places.len() == 2;
                 places.sort();
                 (places.into_iter().reduce(|one, other| format!("{one} and {other}")), is_complete)
@@ -441,7 +441,7 @@ pub(crate) fn last_message<'a>(lines: impl Iterator<Item = &'a str>) -> Option<S
     static FAREWELL: LazyLock<Regex> = LazyLock::new(|| {
         pattern(r"(?i)^.{0,20}\b(exit|shut|stopp|bye|killed|terminated)[^:]{0,20}(: ?\d+)?$")
     });
-    let lines = Vec::from_iter(lines);
+    let lines: Vec<_> = lines.into_iter().collect();
     let mut messages = lines
         .iter()
         .enumerate()

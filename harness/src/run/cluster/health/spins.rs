@@ -186,7 +186,7 @@ impl CpuMeter {
 
     pub(crate) fn may_spin(&self, node: NodeId) -> bool {
         let computed = match &self.0 {
-            CpuSource::Stepper(clocks) => clocks.of(node).busy(),
+            CpuSource::Stepper(clocks) => clocks.for_node(node).busy(),
             CpuSource::Samples { computed, .. } => computed.lock().get(&node).copied().unwrap_or_default(),
         };
         computed >= LONG_COMPUTATION
@@ -195,7 +195,7 @@ impl CpuMeter {
     /// Returns the CPU time of a node; `None` if all its threads sleep.
     fn cpu_if_busy(&self, node: NodeId) -> Option<Duration> {
         match &self.0 {
-            CpuSource::Stepper(clocks) => Some(clocks.of(node).busy()).filter(|time| !time.is_zero()),
+            CpuSource::Stepper(clocks) => Some(clocks.for_node(node).busy()).filter(|time| !time.is_zero()),
             CpuSource::Samples { nodes, .. } => {
                 let pids = nodes.pids(node).ok()?;
                 let mut threads = pids.iter().flat_map(|&pid| proc::threads(pid).unwrap_or_default());

@@ -71,7 +71,7 @@ impl Supervisor {
         let mut exits = std::mem::take(&mut *self.boot_exits.lock());
         exits.extend(self.unexpected_exits());
         if self.shortages.is_due() || !exits.is_empty() {
-            self.shortages.record(recorder, &Vec::from_iter(exits.iter().map(|exit| exit.node)));
+            self.shortages.record(recorder, &exits.iter().map(|exit| exit.node).collect::<Vec<_>>());
         }
         for &node in &self.ids {
             self.record_errors(node, recorder, is_last);
@@ -168,7 +168,7 @@ impl Supervisor {
         for &node in &self.ids {
             self.errors.refresh(node);
         }
-        let exited = Vec::from_iter(self.boot_exits.lock().iter().map(|exit| exit.node));
+        let exited: Vec<_> = self.boot_exits.lock().iter().map(|exit| exit.node).collect();
         self.shortages.record(&recorder, &exited);
         // Stop all nodes now. A later exit would be recorded like that of a node which had booted.
         self.exits.cancel_restarts();

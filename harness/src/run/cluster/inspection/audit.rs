@@ -28,7 +28,7 @@ impl Audit {
             specs.append_to_trace(node, [TraceEvent::SecondResponse(Box::new(response))])?;
         }
         for node in specs.ids() {
-            match specs.system_of(node).file.logged(specs.of(node)) {
+            match specs.system_of(node).file.logged(specs.for_node(node)) {
                 Ok(log) => {
                     let events =
                         log.into_iter().map(|(index, op)| TraceEvent::Logged { index, op: Box::new(op) });

@@ -48,7 +48,8 @@ impl Queries {
         let file = &self.specs.system().file;
         let mut nodes = self.specs.members();
         nodes.retain(|&node| self.nodes.pid(node).is_some());
-        let is_answered = |query| nodes.iter().all(|&node| file.query(query, self.specs.of(node)).is_ok());
+        let is_answered =
+            |query| nodes.iter().all(|&node| file.query(query, self.specs.for_node(node)).is_ok());
         QUERIES
             .into_iter()
             .filter(|&query| nodes.len() > 1 && file.has(query) && is_answered(query))
@@ -65,7 +66,7 @@ impl Queries {
         let nodes = self.specs.members();
         for &query in queries {
             let began = Instant::now();
-            let mut silent = BTreeMap::from_iter(nodes.iter().map(|&node| (node, String::new())));
+            let mut silent: BTreeMap<_, _> = nodes.iter().map(|&node| (node, String::new())).collect();
             loop {
                 let is_last = overload::elapsed(began) >= self.recovery_limit;
                 silent = self.unanswered(query, silent.into_keys());
@@ -95,7 +96,7 @@ impl Queries {
     fn unanswered(&self, query: Action, nodes: impl Iterator<Item = NodeId>) -> BTreeMap<NodeId, String> {
         let mut silent = BTreeMap::new();
         for node in nodes {
-            if let Err(error) = self.specs.system().file.query(query, self.specs.of(node)) {
+            if let Err(error) = self.specs.system().file.query(query, self.specs.for_node(node)) {
                 silent.insert(node, error.to_string());
             }
         }
@@ -138,11 +139,11 @@ impl Queries {
     /// Returns the members and the settings that a node reports.
     pub(crate) fn configuration(&self, node: NodeId) -> Result<ReportedSettings, ActionError> {
         let api = &self.specs.system_of(node).file;
-        let all = api.members(self.specs.of(node))?;
+        let all = api.members(self.specs.for_node(node))?;
         let (voters, learners) = all.keys().partition(|node| all[*node].0 == Suffrage::Voter);
         Ok(ReportedSettings {
             members: Members { voters, learners },
-            settings: api.settings(self.specs.of(node))?,
+            settings: api.settings(self.specs.for_node(node))?,
         })
     }
 }

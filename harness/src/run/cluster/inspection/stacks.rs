@@ -59,7 +59,7 @@ impl Stacks {
     /// Writes `stacks.txt` for each node that can be asked: the output of `actions.stacks`, and what the node
     /// has logged since. For a node that is `spinning` and cannot be asked, the file lists the threads.
     pub(crate) fn record(&self, intrusion: Intrusion, spinning: &[NodeId]) -> Result<()> {
-        let logs = |node| [self.specs.of(node).stdout(), self.specs.of(node).stderr()];
+        let logs = |node| [self.specs.for_node(node).stdout(), self.specs.for_node(node).stderr()];
         let lengths = |node| logs(node).map(|log| log.metadata().map_or(0, |log| log.len()));
         let mut asked = Vec::new();
         for node in self.specs.ids() {
@@ -126,7 +126,7 @@ impl Stacks {
             return None;
         }
         if let Some(file) = self.specs.system_of(node).action(Action::Stacks) {
-            let output = file.stacks(self.specs.of(node), pids.first()?.as_raw());
+            let output = file.stacks(self.specs.for_node(node), pids.first()?.as_raw());
             return Some(output.unwrap_or_else(|error| format!("actions.stacks failed: {error}\n")));
         }
         let is_allowed = |signal: &Signal| *signal != Signal::SIGABRT || intrusion == Intrusion::Abort;

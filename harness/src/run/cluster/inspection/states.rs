@@ -102,7 +102,7 @@ impl StateDigests {
     }
 
     fn member_specs(&self) -> Vec<&NodeSpec> {
-        self.specs.members().into_iter().map(|node| self.specs.of(node)).collect()
+        self.specs.members().into_iter().map(|node| self.specs.for_node(node)).collect()
     }
 
     fn append_states(&self, comparison: &StateComparison) -> Result<()> {

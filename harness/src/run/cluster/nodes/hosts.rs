@@ -127,8 +127,8 @@ fn private_directories(plan: &Plan, run: &RunDir) -> Vec<PrivateDirectory> {
 /// The paths that the nodes must be able to reach. `here` is the directory of the description.
 fn needed_paths(plan: &Plan, run: &RunDir, here: Option<&Path>) -> Vec<PathBuf> {
     let programs = plan.program.iter().chain(&plan.other_program);
-    let mut paths =
-        Vec::from_iter(programs.flat_map(|program| program.others.keys().chain([&program.path])).cloned());
+    let mut paths: Vec<_> =
+        programs.flat_map(|program| program.others.keys().chain([&program.path])).cloned().collect();
     // The scripts of bundled systems are in the cache.
     paths.extend(systems::fetch::cache().ok());
     paths.extend(std::env::split_paths(&std::env::var_os("PATH").unwrap_or_default()));
@@ -138,6 +138,6 @@ fn needed_paths(plan: &Plan, run: &RunDir, here: Option<&Path>) -> Vec<PathBuf> 
             .chain(std::path::absolute(run.path()))
             .chain(here.map(Into::into)),
     );
-    paths.extend(Vec::from_iter(paths.iter().filter_map(|path| path.canonicalize().ok())));
+    paths.extend(paths.iter().filter_map(|path| path.canonicalize().ok()).collect::<Vec<_>>());
     paths
 }

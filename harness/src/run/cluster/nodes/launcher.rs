@@ -113,7 +113,7 @@ impl Launcher {
     pub(crate) fn wipe(&self, node: NodeId) -> io::Result<()> {
         if let Some(disk) = self.disks.get(node) {
             disk.wipe();
-        } else if let Err(error) = std::fs::remove_dir_all(&self.specs.of(node).data_dir)
+        } else if let Err(error) = std::fs::remove_dir_all(&self.specs.for_node(node).data_dir)
             && error.kind() != io::ErrorKind::NotFound
         {
             return Err(error);

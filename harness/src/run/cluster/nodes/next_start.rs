@@ -42,7 +42,8 @@ impl NextStarts {
 
     /// The specification with which the node starts now.
     pub(crate) fn spec(&self, node: NodeId) -> NodeSpec {
-        let mut spec = NodeSpec { program: self.programs(node)[0].cloned(), ..self.specs.of(node).clone() };
+        let mut spec =
+            NodeSpec { program: self.programs(node)[0].cloned(), ..self.specs.for_node(node).clone() };
         if let Some(others) = self.changes.lock().wiped.get(&node) {
             spec.joins = true;
             let members = self.specs.members();
@@ -53,7 +54,7 @@ impl NextStarts {
 
     /// Returns the program that the node runs, and the program that it does not run.
     pub(crate) fn programs(&self, node: NodeId) -> [Option<&Program>; 2] {
-        let first = self.specs.of(node).program.as_ref();
+        let first = self.specs.for_node(node).program.as_ref();
         let other = self.other_programs.get(&node);
         if self.changes.lock().on_other_program.contains(&node) { [other, first] } else { [first, other] }
     }

@@ -82,7 +82,7 @@ impl NodeSpecs {
     }
 
     /// The specification with which the node was first started.
-    pub fn of(&self, node: NodeId) -> &NodeSpec {
+    pub fn for_node(&self, node: NodeId) -> &NodeSpec {
         &self.specs[&node]
     }
 
@@ -98,12 +98,12 @@ impl NodeSpecs {
 
     /// The system as the group of this node has it.
     pub(crate) fn system_of(&self, node: NodeId) -> &'static System {
-        self.system.of_node(self.of(node))
+        self.system.of_node(self.for_node(node))
     }
 
     /// Creates a client of this node.
     pub(crate) fn client(&self, node: NodeId, options: ClientOptions) -> Box<dyn Client> {
-        self.system_of(node).client(self.of(node), options)
+        self.system_of(node).client(self.for_node(node), options)
     }
 
     /// Adds events that the harness has found out to the trace file of a node.

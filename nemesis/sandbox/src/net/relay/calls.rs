@@ -104,7 +104,7 @@ pub(super) struct AddressArgument {
 impl AddressArgument {
     /// Returns the destination of a message in a vector of `mmsghdr`. Each begins with a `msghdr`, whose
     /// first fields are `msg_name` and `msg_namelen`.
-    pub(super) fn of_message(memory: &File, headers_at: u64, nth: u32) -> Option<Self> {
+    pub(super) fn from_message(memory: &File, headers_at: u64, nth: u32) -> Option<Self> {
         let header_at = headers_at.wrapping_add(u64::from(nth) * size_of::<libc::mmsghdr>() as u64);
         let at = u64::from_ne_bytes(read(memory, header_at)?);
         Some(Self { at, length: u32::from_ne_bytes(read(memory, header_at + 8)?) as usize })

@@ -150,7 +150,7 @@ impl NodeSockets {
             SocketCall::SendTo(address) => self.send(call, &name, &memory, address)?,
             SocketCall::SendMessages { headers_at, count } => {
                 for nth in 0..count {
-                    let address = AddressArgument::of_message(&memory, headers_at, nth).unwrap_or_default();
+                    let address = AddressArgument::from_message(&memory, headers_at, nth).unwrap_or_default();
                     self.send(call, &name, &memory, address)?;
                 }
                 Continue

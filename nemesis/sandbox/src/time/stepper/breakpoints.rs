@@ -156,7 +156,7 @@ impl Breakpoints {
         if let ThreadCommand::Survey = command {
             self.countdown = None;
             let process = process.ok_or_else(|| io::Error::other("the node has no process"))?;
-            let target = self.target.insert(Target::of(process, cache)?);
+            let target = self.target.insert(Target::new(process, cache)?);
             if !self
                 .programs
                 .iter()
@@ -284,7 +284,7 @@ impl Breakpoints {
 }
 
 impl Target {
-    fn of(process: Pid, cache: &mut SymbolCache) -> io::Result<Self> {
+    fn new(process: Pid, cache: &mut SymbolCache) -> io::Result<Self> {
         let program = format!("/proc/{process}/exe");
         let path = std::fs::read_link(&program)?;
         if !cache.contains_key(&path) {
@@ -294,7 +294,7 @@ impl Target {
         // `AT_ENTRY` is the entry point in memory. Its distance from the entry point in the file is the load
         // offset.
         let auxiliary = std::fs::read(format!("/proc/{process}/auxv"))?;
-        let words = Vec::from_iter(auxiliary.as_chunks().0.iter().map(|word| u64::from_ne_bytes(*word)));
+        let words: Vec<_> = auxiliary.as_chunks().0.iter().map(|word| u64::from_ne_bytes(*word)).collect();
         let pair = words.as_chunks().0.iter().find(|[kind, _]| *kind == libc::AT_ENTRY);
         let [_, entry] = pair.ok_or(io::ErrorKind::NotFound)?;
         let count = symbols.functions.len();
@@ -312,7 +312,7 @@ impl Target {
     /// are written at once.
     fn set(&mut self, wanted: impl Fn(usize) -> bool) -> io::Result<()> {
         let address = |nth: &usize| self.symbols.functions[*nth].address.wrapping_add(self.shift);
-        let changed = Vec::from_iter((0..self.is_set.len()).filter(|&nth| self.is_set[nth] != wanted(nth)));
+        let changed: Vec<_> = (0..self.is_set.len()).filter(|&nth| self.is_set[nth] != wanted(nth)).collect();
         for same_page in
             changed.chunk_by(|one, other| address(one) / PAGE_BYTES == address(other) / PAGE_BYTES)
         {

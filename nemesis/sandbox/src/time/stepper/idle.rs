@@ -208,7 +208,7 @@ impl ThreadTable {
             Switch::Blocked(thread) => drop(self.suspects.insert(thread, true)),
             Switch::Runnable(thread) => self.wake(thread),
             Switch::Lost => {
-                for thread in Vec::from_iter(self.threads.keys().copied()) {
+                for thread in self.threads.keys().copied().collect::<Vec<_>>() {
                     self.wake(thread);
                 }
             }

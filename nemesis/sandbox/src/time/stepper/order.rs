@@ -179,9 +179,10 @@ fn watch(shared: &Progress, cpu_time: &CpuTime) {
 fn traced_threads() -> Vec<Pid> {
     let numbers_in = |directory: &str| {
         let entries = fs::read_dir(directory).into_iter().flatten().flatten();
-        Vec::from_iter(
-            entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok()).map(Pid::from_raw),
-        )
+        entries
+            .filter_map(|entry| entry.file_name().to_str()?.parse().ok())
+            .map(Pid::from_raw)
+            .collect::<Vec<_>>()
     };
     let mut threads = Vec::new();
     for process in numbers_in("/proc") {

@@ -288,7 +288,7 @@ impl Target {
 /// Returns the nodes that are not `named`. If none is named, a fault for a part of the cluster would hit all
 /// of it.
 fn rest(all: &[NodeId], named: &BTreeSet<NodeId>) -> Result<Vec<NodeId>, TargetError> {
-    let rest = Vec::from_iter(all.iter().copied().filter(|node| !named.contains(node)));
+    let rest: Vec<_> = all.iter().copied().filter(|node| !named.contains(node)).collect();
     if rest.is_empty() {
         Err(TargetError::NoRest)
     } else if rest.len() == all.len() {
@@ -370,8 +370,8 @@ impl<'de> Deserialize<'de> for Target {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::target::roles::Assigned;
-    use crate::target::roles::Resolver;
+    use crate::targets::roles::Assigned;
+    use crate::targets::roles::Resolver;
 
     fn five() -> Vec<NodeId> {
         (1..=5).map(NodeId).collect()

@@ -125,7 +125,7 @@ impl Resolver<'_> {
 
     /// Resolves `rest`, without the `other` end of its link.
     fn rest(&self, other: &[NodeId]) -> Result<Vec<NodeId>, TargetError> {
-        let mut named = BTreeSet::from_iter(self.assigned.values().flatten().copied());
+        let mut named: BTreeSet<_> = self.assigned.values().flatten().copied().collect();
         if named.is_empty() {
             named.clone_from(&self.affected);
         }
@@ -154,7 +154,7 @@ impl Resolver<'_> {
             Target::Role(name) => {
                 if !self.assigned.contains_key(name) {
                     let definition = &self.roles[name];
-                    let taken = BTreeSet::from_iter(self.assigned.values().flatten().copied());
+                    let taken: BTreeSet<_> = self.assigned.values().flatten().copied().collect();
                     let mut nodes = resolve(definition, &taken)?;
                     // After `kill leader`, the dead node is a follower too, but no further fault could hit
                     // it.
