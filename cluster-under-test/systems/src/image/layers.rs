@@ -12,10 +12,10 @@ use std::path::{Component, Path, PathBuf};
 
 use ruzstd::decoding::errors::{FrameDecoderError, ReadFrameHeaderError};
 use ruzstd::decoding::{BlockDecodingStrategy, FrameDecoder};
-use sha2::{Digest, Sha256};
 use tar::{Archive, Entry, EntryType};
 
 use super::manifest::{Layer, Result};
+use crate::node::program::Sha256Writer;
 
 const WHITEOUT: &str = ".wh.";
 const OPAQUE: &str = ".wh..wh..opq";
@@ -74,9 +74,9 @@ pub(super) fn apply(
     limit: &mut SizeLimit,
 ) -> Result<()> {
     let mut apply = || {
-        let mut hasher = Sha256::new();
+        let mut hasher = Sha256Writer::default();
         limit.count(&layer.path, &mut hasher)?;
-        if format!("sha256:{:x}", hasher.finalize()) != layer.diff_id {
+        if format!("sha256:{}", hasher.finish()) != layer.diff_id {
             return Err(io::Error::other("it is damaged: its content has another digest"));
         }
         // A whiteout concerns only lower layers, wherever it stands in its own. So all of them come first.

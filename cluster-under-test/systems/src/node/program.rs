@@ -114,9 +114,9 @@ fn cached_sha256(path: &Path, hashes: Option<&Path>) -> io::Result<String> {
     {
         return Ok(hash.to_owned());
     }
-    let mut hasher = Sha256::new();
+    let mut hasher = Sha256Writer::default();
     io::copy(&mut file, &mut hasher)?;
-    let hash = format!("{:x}", hasher.finalize());
+    let hash = hasher.finish();
     if let Some(hashes) = hashes
         && fs::create_dir_all(hashes).is_ok()
     {
@@ -128,7 +128,29 @@ fn cached_sha256(path: &Path, hashes: Option<&Path>) -> io::Result<String> {
 
 /// Returns the SHA-256 of a byte slice, in hexadecimal digits.
 pub fn sha256_of(bytes: &[u8]) -> String {
-    format!("{:x}", Sha256::digest(bytes))
+    Sha256Writer(Sha256::new_with_prefix(bytes)).finish()
+}
+
+/// Hashes all that is written to it.
+#[derive(Default)]
+pub(crate) struct Sha256Writer(Sha256);
+
+impl Sha256Writer {
+    /// Returns the hash in hexadecimal digits.
+    pub(crate) fn finish(self) -> String {
+        self.0.finalize().iter().map(|byte| format!("{byte:02x}")).collect()
+    }
+}
+
+impl io::Write for Sha256Writer {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.0.update(bytes);
+        Ok(bytes.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
 }
 
 #[cfg(test)]
