@@ -1,4 +1,6 @@
-"""A store of registers, counters, lists and sets on PySyncObj. Usage: node.py ADDRESS OTHERS DATA SNAPSHOT_ENTRIES
+"""A store of registers, counters, lists and sets on PySyncObj.
+
+Usage: node.py ADDRESS OTHERS DATA SNAPSHOT_ENTRIES RECONNECT_MS
 
 Clients send the lines of `[client.lines]` over TCP. Each operation, also a read, is one call of a replicated method.
 """
@@ -65,10 +67,13 @@ def log_role():
         logged = line
 
 
-address, others, data, snapshot_entries = sys.argv[1:]
+address, others, data, snapshot_entries, reconnect_ms = sys.argv[1:]
 os.makedirs(data, exist_ok=True)
 conf = SyncObjConf(
-    journalFile=f"{data}/journal", fullDumpFile=f"{data}/snapshot", logCompactionMinEntries=int(snapshot_entries)
+    journalFile=f"{data}/journal",
+    fullDumpFile=f"{data}/snapshot",
+    logCompactionMinEntries=int(snapshot_entries),
+    connectionRetryTime=int(reconnect_ms) / 1000,
 )
 store = Store()
 raft = SyncObj(f"{address}:{RAFT_PORT}", [f"{other}:{RAFT_PORT}" for other in others.split(",") if other], conf, [store])
