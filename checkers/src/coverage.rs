@@ -125,7 +125,7 @@ fn failed_step(evidence: &Evidence) -> Option<String> {
     let wait = expired_waits(&evidence.history).into_iter().find(|wait| wait.source == Source::Expired)?;
     let seen = printable(&wait.seen, 400);
     Some(match &*wait.subject {
-        "" => format!("the scenario waited in vain until {seen}"),
+        "" => format!("the step `until {seen}` timed out"),
         command => format!("the step `{}` failed: {seen}", printable(command, 100)),
     })
 }

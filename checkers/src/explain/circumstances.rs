@@ -14,7 +14,7 @@ use evidence::text::{count, names, seconds};
 
 use super::ViolationCase;
 use super::counterexample::describe;
-use super::narrative::settings;
+use super::narrative::{links, settings};
 use crate::finding::{DamageKind, Extent, Violation, ViolationKind};
 
 /// The maximum number of faults, files or nodes that are named. The others are counted.
@@ -143,10 +143,15 @@ impl Circumstances<'_> {
             .ended
             .filter(|ended| *ended < self.extent.proven_ns)
             .map(|ended| format!(" to {}", seconds(ended)));
+        // A partition that involves every node is identified only by its links.
+        let hits_all = fault.nodes.len() == self.case.evidence.expectations.topology().all().len();
+        let target = match links(&fault.effect.cut) {
+            Some(cut) if hits_all => format!("on {cut}"),
+            _ => format!("of {role}{}", names(&fault.nodes)),
+        };
         format!(
-            "{} of {role}{} from {}{}",
+            "{} {target} from {}{}",
             settings(self.case.evidence, fault),
-            names(&fault.nodes),
             seconds(fault.began),
             end.unwrap_or_default()
         )

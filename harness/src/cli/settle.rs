@@ -93,7 +93,7 @@ pub(super) fn accept(args: &AcceptArgs) -> Result<ExitCode> {
     let example = &occurrences[0];
     if example.lead().symptom == SymptomKey::lost_history() {
         return Err(Error::usage("a rule would also accept every future loss of the history")
-            .help("use `harness close`, which settles only this one"));
+            .help("use `harness close`, which closes only this one"));
     }
     let (file, rules) = failures::accept(&saved, &occurrences, &args.common.reason, args.whole_kind)?;
     let mut text = labelled("rule", 9, &rules.lines().map(str::to_owned).collect::<Vec<_>>());
@@ -117,9 +117,9 @@ pub(super) fn close(args: &SettleArgs) -> Result<ExitCode> {
     Saved::read(&saved)?;
     let file = failures::close(&saved, example, &args.reason)?;
     let mut text = labelled("closes", 9, &[format!("{}: {}", example.name(), example.harms().join(", "))]);
-    for (file, heir) in failures::remove_rules(&saved, &example.name(), &others, &example.night)? {
+    for (file, new_owner) in failures::remove_rules(&saved, &example.name(), &others, &example.night)? {
         let file = path_argument(&file);
-        text += &match heir {
+        text += &match new_owner {
             Some(other) => labelled("kept", 9, &[format!("its rule in {file}, because {other} needs it")]),
             None => labelled("removed", 9, &[format!("its rule in {file}")]),
         };

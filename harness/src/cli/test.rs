@@ -119,7 +119,7 @@ pub(super) fn run(args: &TestArgs) -> Result<ExitCode> {
 fn announce(plan: &Plan, is_from_file: bool) {
     print_labelled("plan", &describe(plan));
     if plan.scenario.is_none() {
-        print_labelled("faults", &plan.schedule.to_string());
+        print_labelled("schedule", &plan.schedule.to_string());
     }
     if let Some(other) = &plan.other_program {
         print_labelled("versions", &format!("change-version restarts nodes as {}", other.version));

@@ -102,21 +102,21 @@ pub(crate) fn remove_rules(
                 .iter()
                 .any(|violation| is_open(&saved, violation) && !is_open(&with_rule, violation))
         };
-        let heir = others.iter().find(needs_rule).map(Occurrence::name);
-        let kept = heir.as_ref().map(|_| Acceptance { failure: heir.clone(), ..rule.clone() });
+        let new_owner = others.iter().find(needs_rule).map(Occurrence::name);
+        let kept = new_owner.as_ref().map(|_| Acceptance { failure: new_owner.clone(), ..rule.clone() });
         let path = directory.join(&file);
-        edit_rule(&path, &rule, heir.as_deref())?;
+        edit_rule(&path, &rule, new_owner.as_deref())?;
         saved.rules.extend(kept.map(|rule| (file, rule)));
-        changes.push((path, heir));
+        changes.push((path, new_owner));
     }
     Ok(changes)
 }
 
-/// Passes a rule on to the failure `heir`, or else removes it. The comments of its file stay. Deletes the
+/// Passes a rule on to the failure `new_owner`, or else removes it. The comments of its file stay. Deletes the
 /// file with its last rule.
-fn edit_rule(path: &Path, rule: &Acceptance, heir: Option<&str>) -> Result<()> {
+fn edit_rule(path: &Path, rule: &Acceptance, new_owner: Option<&str>) -> Result<()> {
     let file = SavedFile::read(path)?;
-    if heir.is_none() && file.accept == [rule.clone()] {
+    if new_owner.is_none() && file.accept == [rule.clone()] {
         return fs::remove_file(path).map_err(|error| Error::io("delete", path, &error));
     }
     let mut document: DocumentMut = file.text.parse().map_err(Error::usage)?;
@@ -128,8 +128,8 @@ fn edit_rule(path: &Path, rule: &Acceptance, heir: Option<&str>) -> Result<()> {
         return Err(Error::usage(message).help("delete the rule by hand"));
     };
     let table = rules.get_mut(position).expect("both parsers have read the same text");
-    if let Some(heir) = heir {
-        table["failure"] = toml_edit::value(heir);
+    if let Some(new_owner) = new_owner {
+        table["failure"] = toml_edit::value(new_owner);
     } else {
         // The comments above the rule may be about the whole file, so they pass to whatever follows it.
         let comments = text_above(table);

@@ -15,7 +15,7 @@ pub(crate) fn including_earlier(results: &Path) -> BTreeSet<PathBuf> {
     files.extend(current());
     if files.len() > known {
         let lines: Vec<_> = files.iter().map(|file| file.to_string_lossy()).collect();
-        // Without the list, a later series only starts anew.
+        // Without the list, a later series only starts over.
         let _ = super::write(&list, &lines.join("\n"));
     }
     files

@@ -29,7 +29,7 @@ impl ScheduleContext<'_> {
             return None;
         }
         let mut script = self.by_transfers().or_else(|| self.by_partitions())?;
-        script.steps.retain(|step| self.why_futile(step.unmarked()).is_none());
+        script.steps.retain(|step| self.why_wait_cannot_succeed(step.unmarked()).is_none());
         Some(Script { name: "each-node-leads".to_owned(), is_ending: true, ..script })
     }
 

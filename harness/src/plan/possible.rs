@@ -62,7 +62,7 @@ impl ScheduleContext<'_> {
         if matches!(step, Instruction::Wait(_) | Instruction::Heal(_)) {
             return Ok(());
         }
-        if let Some(reason) = self.why_futile(step)
+        if let Some(reason) = self.why_wait_cannot_succeed(step)
             && let Instruction::Until(condition, _) = step
         {
             return Err(Error::usage(format!("`until {condition}` cannot succeed: {reason}")));
@@ -91,7 +91,7 @@ impl ScheduleContext<'_> {
     }
 
     /// Returns why this step waits for an event that cannot occur in the run, or that nothing would show.
-    pub(super) fn why_futile(&self, step: &Instruction) -> Option<&'static str> {
+    pub(super) fn why_wait_cannot_succeed(&self, step: &Instruction) -> Option<&'static str> {
         let Instruction::Until(condition, _) = step else { return None };
         let expected = &self.plan.expectations;
         match condition {

@@ -182,7 +182,7 @@ impl ScheduleContext<'_> {
             script.forget_fault(number);
         }
         // `choose` has refused the required waits whose events cannot occur.
-        script.steps.retain(|step| self.why_futile(step.unmarked()).is_none());
+        script.steps.retain(|step| self.why_wait_cannot_succeed(step.unmarked()).is_none());
         if !self.shows_leader {
             self.adapt_to_unknown_leader(&mut script, chosen)?;
         }

@@ -204,7 +204,7 @@ impl TaskState {
         };
         let left = by_budget.into_iter().chain(by_runs).min();
         let done = match self.runs_max {
-            Some(all) if all >= self.done => format!("{} of {} done", self.done, count(all as usize, "run")),
+            Some(all) if all >= self.done => format!("{} of up to {}", self.done, count(all as usize, "run")),
             _ => format!("{} done", count(self.done as usize, "run")),
         };
         let time = match left.map(|left| left.as_secs()) {

@@ -111,7 +111,7 @@ pub(super) fn frozen(FrozenRun { time, step, exactness, nodes }: &FrozenRun) -> 
     add(&mut lines, "frozen", [format!("at {}, after step {step}", seconds(*time))]);
     lines.extend(exactness.iter().flat_map(comparison));
     for node in nodes {
-        add(&mut lines, &node.node.to_string(), [whereabouts(node)]);
+        add(&mut lines, &node.node.to_string(), [location(node)]);
     }
     let advice = [
         "in another terminal, as root: `gdb -p PID`, or for Go `dlv attach PID`",
@@ -122,7 +122,7 @@ pub(super) fn frozen(FrozenRun { time, step, exactness, nodes }: &FrozenRun) -> 
     lines
 }
 
-fn whereabouts(FrozenNode { processes, directory, .. }: &FrozenNode) -> String {
+fn location(FrozenNode { processes, directory, .. }: &FrozenNode) -> String {
     let mut parts = Vec::new();
     for process in processes {
         let obstacle =

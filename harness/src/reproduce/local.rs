@@ -93,7 +93,7 @@ pub(crate) fn calibrated_here(plan: &Admitted<Plan>, results: &Path) -> Result<A
     }
     let given = RunSpec { other_version: None, ..programs_of(plan).over(&plan.options()) };
     let planner = Planner::with_programs(plan, &given, FaultSource::NONE)?;
-    let calibrator = Calibrator { results, is_anew: false, is_over: &is_interrupted };
+    let calibrator = Calibrator { results, ignores_cache: false, is_over: &is_interrupted };
     let calibration = calibrator.calibrate(&planner, &[Trial::Stepping])?.calibration;
     plan.admit(Plan { calibration, ..Plan::clone(plan) }.for_this_machine()?)
 }

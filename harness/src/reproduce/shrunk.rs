@@ -87,8 +87,8 @@ fn best_of(
     }
     let measured = results.iter().map(|(_, shrunk)| shrunk).filter(|shrunk| shrunk.rate.is_some());
     let best = results.iter().min_by_key(|(_, shrunk)| {
-        let is_outdone = measured.clone().any(|other| !may_replace(shrunk, other));
-        (!may_replace(shrunk, original), is_outdone, shrunk.scenario.lines().count())
+        let has_better_alternative = measured.clone().any(|other| !may_replace(shrunk, other));
+        (!may_replace(shrunk, original), has_better_alternative, shrunk.scenario.lines().count())
     });
     Ok(best.cloned())
 }

@@ -73,7 +73,7 @@ fn read_checker_output(run: &RunDir) -> Result<Option<CheckerOutput>> {
     }
     serde_json::from_str(&untrusted::read_text(run.path(), &path)?).map_err(|error| {
         Error::usage(format!("{}: {error}", path.display()))
-            .help("remove the file; `harness check` then writes it anew")
+            .help("remove the file; `harness check` then writes it again")
     })
 }
 

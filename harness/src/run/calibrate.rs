@@ -50,8 +50,8 @@ const PEAK_LOAD: f64 = 2.0;
 pub(crate) struct Calibrator<'a> {
     /// The directory of results. The records of the trials are in its subdirectory `calibration`.
     pub results: &'a Path,
-    /// Whether stored results are replaced.
-    pub is_anew: bool,
+    /// Whether the trials are repeated, and their stored results replaced.
+    pub ignores_cache: bool,
     /// Whether the command has no time left.
     pub is_over: &'a dyn Fn() -> bool,
 }
@@ -115,7 +115,7 @@ impl Calibrator<'_> {
         failures: &mut Vec<Result<RunResult>>,
     ) -> Result<TrialResult> {
         let stored = open_stored(&key(trial, plan)?, self.is_over);
-        if !self.is_anew
+        if !self.ignores_cache
             && let Some(file) = &stored
             && let Ok(result) = serde_json::from_reader(file)
         {

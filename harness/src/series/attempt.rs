@@ -194,7 +194,7 @@ impl Attempt<'_, '_> {
     fn calibrate(&mut self) -> Result<Vec<(RunJob, Result<RunResult>)>> {
         let began = Instant::now();
         let Series { directory, entries, options, .. } = &*self.series;
-        let calibrator = Calibrator { results: directory, is_anew: false, is_over: &is_interrupted };
+        let calibrator = Calibrator { results: directory, ignores_cache: false, is_over: &is_interrupted };
         let failed = calibrate(&mut self.cases, entries, &calibrator, options)?;
         for (position, case) in self.cases.iter().enumerate().filter(|(_, case)| !case.skipped.is_empty()) {
             self.journal.append(&JournalLine::Skipped(position, case.skipped.clone()))?;

@@ -214,7 +214,7 @@ impl SeriesJournal {
         };
         let place = move_away(directory)?;
         print_progress(&format!(
-            "{reason}, so the series starts anew; its earlier results are in {}",
+            "{reason}, so the series starts over; its earlier results are in {}",
             place.display()
         ));
         // The directory is gone now, so this call creates an empty journal and does not recurse further.

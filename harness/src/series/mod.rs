@@ -115,7 +115,7 @@ pub(crate) fn run(suite: &Suite, options: &SeriesOptions) -> Result<SeriesOutput
 /// calibrations.
 pub(crate) fn specifications(suite: &Suite, options: &SeriesOptions) -> Result<String> {
     let mut cases = PreparedCase::all(suite, &suite.entries, options)?;
-    let calibrator = Calibrator { results: &options.results, is_anew: false, is_over: &|| true };
+    let calibrator = Calibrator { results: &options.results, ignores_cache: false, is_over: &|| true };
     calibrate(&mut cases, &suite.entries, &calibrator, options)?;
     let text =
         |prepared: &PreparedCase| Ok(format!("# {}\n{}", prepared.case.name, prepared.planner()?.to_toml()));

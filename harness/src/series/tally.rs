@@ -158,13 +158,14 @@ impl Tally {
                 case.spec.cluster.bug.is_some() && case.expect.allows_all() && symptom.is_of_system();
             // Where any violation is allowed, it does not matter that another checker of an invalid run could
             // not decide.
-            let is_moot = verdict == Verdict::Invalid && case.expect.allows_all() && !symptom.always_counts();
+            let is_irrelevant =
+                verdict == Verdict::Invalid && case.expect.allows_all() && !symptom.always_counts();
             let is_allowed = case.expect.allows(&symptom, fits)
                 || is_planted
-                || is_moot
+                || is_irrelevant
                 || (symptom.is_not_exercised() && case.may_be_unexercised);
             // An exit hides no more of a run than a crash does.
-            if !symptom.is_of_system() && !is_moot {
+            if !symptom.is_of_system() && !is_irrelevant {
                 tally.inconclusive = 1;
             }
             let group = SymptomTally {

@@ -333,7 +333,7 @@ pub trait Generator: Send {
     fn enable_deletes(&mut self) {}
     /// The next operation of the process in this slot. Random choices come from `rng`.
     fn next(&mut self, slot: ClientSlot, rng: &mut Pcg64Mcg) -> Op;
-    /// For a kind that [`next`](Self::next) seldom returns: an operation of this kind, or one that prepares
+    /// For a kind that [`next`](Self::next) rarely returns: an operation of this kind, or one that prepares
     /// it.
     fn next_of(&mut self, _kind: OpKind, _rng: &mut Pcg64Mcg) -> Option<Op> {
         None

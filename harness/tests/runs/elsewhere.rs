@@ -123,7 +123,7 @@ fn a_replay_does_not_call_an_edited_module_the_same() {
 #[apply(case)]
 #[ignore = "many runs"]
 #[each(["interrupted", "killed"])]
-fn a_series_starts_anew_after_the_fix_of_a_module(end: &str) {
+fn a_series_starts_over_after_the_fix_of_a_module(end: &str) {
     let checkout = with_journal(RESTART);
     checkout.write("build", "");
     checkout.write("flaws.py", "bugs = ['loss-at-restart']");
@@ -140,11 +140,11 @@ fn a_series_starts_anew_after_the_fix_of_a_module(end: &str) {
     first.wait().expect("it is our child");
 
     checkout.write("flaws.py", "bugs = []");
-    assert_contains(&checkout.run(0, series), &["flaws.py changed, so the series starts anew"]);
+    assert_contains(&checkout.run(0, series), &["flaws.py changed, so the series starts over"]);
 }
 
 #[apply(case)]
-fn a_series_continues_after_tee_and_starts_anew_after_a_module_is_moved() {
+fn a_series_continues_after_tee_and_starts_over_after_a_module_is_moved() {
     require(Needs::Steps);
     let checkout = with_toy("", "");
     checkout.write("lib/module.py", "");

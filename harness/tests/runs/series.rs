@@ -1,4 +1,4 @@
-//! Series of runs: what an entry of a suite expects, when a series starts anew, and that it is green only if
+//! Series of runs: what an entry of a suite expects, when a series starts over, and that it is green only if
 //! it has tested something.
 
 use std::fs;
@@ -18,17 +18,17 @@ pub(crate) const FAILING: &str = "mode = 'stepped', scenario = './short-kill.tom
     election-timeout = '300ms', workload = 'set', rate = 20, bug = 'forget-vote'";
 
 #[apply(case)]
-fn a_series_with_other_entries_or_scenarios_starts_anew() {
+fn a_series_with_other_entries_or_scenarios_starts_over() {
     require(Needs::Steps);
     let checkout = Checkout::new();
     let night = "nightly --night 2026-12-05 --runs 1 --jobs 1";
     checkout.write_suite(PASSING);
     checkout.run(0, night);
     checkout.edit("nightly.toml", "rate = 20", "rate = 21");
-    assert_contains(&checkout.run(0, night), &["the entries changed, so the series starts anew"]);
+    assert_contains(&checkout.run(0, night), &["the entries changed, so the series starts over"]);
     assert!(checkout.path("results/nightly/replaced/2026-12-05-1of1/summary.md").exists());
     checkout.edit("short-kill.toml", "kill n1", "pause n1");
-    assert_contains(&checkout.run(0, night), &["scenario changed, so the series starts anew"]);
+    assert_contains(&checkout.run(0, night), &["scenario changed, so the series starts over"]);
 }
 
 #[apply(case)]

@@ -115,7 +115,7 @@ fn an_election_that_the_chosen_node_loses_is_unknown() {
 }
 
 #[apply(case)]
-fn each_move_draws_its_nodes_anew() {
+fn each_move_draws_its_nodes_again() {
     let checkout = with_moves(&format!("hold all; {}heal; wait 2", "deliver all; elect one; ".repeat(6)));
     checkout.run(0, TEST);
     let wins = |node| {

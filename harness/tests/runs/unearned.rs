@@ -9,7 +9,7 @@ use crate::support::{Checkout, add_switches, assert_contains, column, require_ex
 const TEST: &str = "test --mode stepped --nodes 3 --election-timeout 300ms --rate 20 --seed 1";
 
 /// Steps whose last wait ends without its event.
-const VAIN_WAITS: [(&str, &str); 4] = [
+const EXPIRING_WAITS: [(&str, &str); 4] = [
     ("read-back", "partition-clients all; until read-back within 12"),
     ("served", "partition n1; partition n2; until served"),
     ("stepped-down", "partition follower; until stepped-down"),
@@ -17,16 +17,16 @@ const VAIN_WAITS: [(&str, &str); 4] = [
 ];
 
 #[apply(case)]
-#[each(VAIN_WAITS.map(|(condition, _)| condition))]
+#[each(EXPIRING_WAITS.map(|(condition, _)| condition))]
 fn a_wait_without_its_event_makes_the_run_unknown(condition: &str) {
     require(Needs::Steps);
-    let (_, steps) = VAIN_WAITS.iter().find(|(known, _)| *known == condition).expect(condition);
+    let (_, steps) = EXPIRING_WAITS.iter().find(|(known, _)| *known == condition).expect(condition);
     let checkout = Checkout::new();
     checkout.write_steps(3, &format!("wait 3; {steps}"));
     let text = checkout.run(2, &format!("{TEST} --scenario ./steps.toml --recovery-limit 2s"));
     assert_contains(
         &text.split_whitespace().collect::<Vec<_>>().join(" "),
-        &[&format!("in vain until {condition}")],
+        &[&format!("`until {condition}` timed out")],
     );
 }
 

@@ -311,7 +311,7 @@ pub trait Cluster {
         Duration::ZERO
     }
     /// Whether a node has ended by itself and stays down, so that a wait for the service of all nodes would
-    /// be in vain.
+    /// time out.
     fn has_lost_a_node(&self) -> bool {
         false
     }

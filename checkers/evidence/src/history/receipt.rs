@@ -75,7 +75,7 @@ pub enum Source {
     Opening,
     /// A link on which `hold` could not keep every message, because the nodes use UDP.
     NotHeld,
-    /// A condition for which a scenario has waited in vain. Or why a step command, the subject, has failed.
+    /// The condition of a wait that has timed out. Or why a step command, the subject, has failed.
     Expired,
     /// Like `Expired`, for a wait or a step command that is optional.
     Waived,

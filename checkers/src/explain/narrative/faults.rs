@@ -185,7 +185,7 @@ fn phrases_of_effect(
     } else if !effect.stopped.is_empty() {
         both("NODES WAS paused", "the pause of NODES ended")
     } else if !effect.removed.is_empty() && effect.abandoned {
-        both("the removal of NODES was requested", "that removal was given up")
+        both("the removal of NODES was requested", "that removal was abandoned")
     } else if !effect.removed.is_empty() {
         both("the harness began to remove NODES from the voters", "the harness began to add NODES back")
     } else if !effect.cut.is_empty() {
@@ -194,7 +194,7 @@ fn phrases_of_effect(
             earlier.is_in_force(faults[number].from) && effect.cut.is_subset(&earlier.fault.effect.cut)
         };
         let injection = if effect.unreachable.is_empty() && faults[..number].iter().any(is_cut_by) {
-            format!("a second cut was added at {}", links(&effect.cut).unwrap_or_default())
+            format!("a second partition also cut {}", links(&effect.cut).unwrap_or_default())
         } else if isolates(evidence, fault) {
             format!("NODES WAS cut off from the other nodes{and_clients}")
         } else {
@@ -223,7 +223,7 @@ fn end_of_cut(evidence: &Evidence, faults: &[TimedFault], number: usize, nodes: 
             still_cut.extend(&other.fault.effect.cut);
         }
     }
-    let remaining = links(&still_cut).map(|links| format!(", but {links} stayed cut"));
+    let remaining = links(&still_cut).map(|links| format!(", but another partition still cut {links}"));
     let is_restored = |&(one, other): &(NodeId, NodeId)| {
         !still_cut.contains(&(one, other)) && !still_cut.contains(&(other, one))
     };
@@ -239,7 +239,7 @@ fn end_of_cut(evidence: &Evidence, faults: &[TimedFault], number: usize, nodes: 
         );
     }
     match remaining {
-        Some(remaining) => format!("the cut from {} ended{remaining}", tenths(*from)),
+        Some(remaining) => format!("the partition that began at {} ended{remaining}", tenths(*from)),
         None => "all nodes were connected again".to_owned(),
     }
 }
@@ -311,11 +311,11 @@ fn cut_links(cut: &BTreeSet<(NodeId, NodeId)>) -> String {
             );
         }
     }
-    format!("the network was cut at {}", links(cut).unwrap_or_default())
+    format!("a partition cut {}", links(cut).unwrap_or_default())
 }
 
 /// Names some links, as in `n1↔n2 and n3→n1`; `None` if there are none.
-fn links(pairs: &BTreeSet<(NodeId, NodeId)>) -> Option<String> {
+pub(in crate::explain) fn links(pairs: &BTreeSet<(NodeId, NodeId)>) -> Option<String> {
     let mut links = Vec::new();
     for &(from, to) in pairs {
         if !pairs.contains(&(to, from)) {

@@ -33,7 +33,7 @@ use evidence::{Evidence, Expectations};
 use serde::{Deserialize, Serialize};
 
 use super::diagnosis::Diagnosis;
-pub(super) use faults::settings;
+pub(super) use faults::{links, settings};
 use nodes::Nodes;
 pub use violations::is_in_ending;
 
@@ -80,7 +80,7 @@ pub enum Topic {
     Deposal(NodeId),
     /// The leader has stayed, operations were counted, or no write has succeeded for a long time.
     Result,
-    /// A leader has stepped down, or a node has campaigned in vain or repaired its log.
+    /// A leader has stepped down, or a node has lost an election or repaired its log.
     Detail,
 }
 

@@ -1,4 +1,4 @@
-//! The lines about the nodes: who won and lost the leadership, who campaigned in vain, and who lost state.
+//! The lines about the nodes: which ones won or lost the leadership, lost elections, or lost state.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -221,8 +221,8 @@ impl<'a> Nodes<'a> {
         for series in lost.chunk_by(|one, next| !has_election(one.0, next.0)) {
             let (at, term) = series[series.len() - 1];
             let text = match series.len() {
-                1 => format!("{node} campaigned in vain for term {term}"),
-                number => format!("{node} had campaigned in vain {number} times, up to term {term}"),
+                1 => format!("{node} campaigned for term {term} and lost"),
+                number => format!("{node} had campaigned and lost {number} times, up to term {term}"),
             };
             lines.push(Line::new(at, Topic::Detail, text));
         }

@@ -62,7 +62,7 @@ fn a_put_counts_revision_and_version() {
 }
 
 #[test]
-fn a_deleted_key_begins_anew() {
+fn a_deleted_key_starts_over() {
     let mut kv = store(&[("a", "1"), ("a", "2")]);
     assert_eq!(kv.apply(&Txn::only(delete("a", "")), 0).revision, 4);
     assert_eq!(show(&kv, "a", ""), [""; 0]);

@@ -1,6 +1,6 @@
 //! Translates the log of a node into trace events, with the [patterns](super::leader) of a description.
 //!
-//! A line seldom contains everything that an event needs: "became leader" lacks the term, and "vote granted"
+//! A line rarely contains everything that an event needs: "became leader" lacks the term, and "vote granted"
 //! lacks the candidate. So the reader remembers the last term, role and requester of its node, and completes
 //! each event from them. Checkers then read the same events as from a trace, only fewer kinds of them.
 

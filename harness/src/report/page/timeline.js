@@ -178,7 +178,7 @@ function flagTrack(name, all, lanesMax, style) {
 function roleTrack(terms, leaders, elections) {
   const paint = (top) => {
     for (const term of terms.filter(isVisible)) {
-      // The terms of a node that campaigns in vain are short, and their numbers matter most.
+      // The terms of a node that keeps losing elections are short, and their numbers matter most.
       const hasRoom = c.measureText(term.title).width <= edges(term)[1] - 10;
       bar(term, top, 15, "line", hasRoom ? term.title : term.title.split(" ").at(-1));
     }

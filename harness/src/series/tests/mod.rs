@@ -40,7 +40,7 @@ const ADDITION: &str = "the added symptom";
 enum Interruption {
     None,
     Resumed,
-    /// It is killed, and starts anew with another build, in which the addition does not recur.
+    /// It is killed, and starts over with another build, in which the addition does not recur.
     Rebuilt,
 }
 

@@ -208,8 +208,11 @@ fn stop_before(cx: &mut FaultContext<'_>, targets: &[NodeId], freeze: &DiskRule)
     cx.active.acts_from = frozen_at;
     let operation = evidence::text::joined(&freeze.operations, " or ");
     let nth = freeze.skip + 1;
-    let path = &freeze.path;
-    let missed = format!("{operation} number {nth} of `{path}` did not occur within {OPERATION_WITHIN:?}");
+    let calls =
+        if nth == 1 { format!("no {operation} call") } else { format!("fewer than {nth} {operation} calls") };
+    let path = freeze.path.to_string();
+    let on_path = if path == "*" { String::new() } else { format!(" on `{path}`") };
+    let missed = format!("the node made {calls}{on_path} within {OPERATION_WITHIN:?}");
     for &node in targets {
         cx.proof.note(DiskJournal.saw(reached.get(&node).unwrap_or(&missed)).on(node));
     }

@@ -333,7 +333,7 @@ fn a_crash_stops_the_node_before_the_selected_operation(_: &Sandbox) {
 fn a_crash_is_skipped_if_its_operation_does_not_occur(_: &Sandbox) {
     let mut cluster = TestCluster::new(1, SYNCS, Flaw::None);
     let (receipt, active) = injected(&mut cluster, "disk-crash:operation=rename:path=*:nth=1", &[1]);
-    assert_outcome(&receipt, Outcome::Skipped, "rename number 1 of `*` did not occur within 3s");
+    assert_outcome(&receipt, Outcome::Skipped, "the node made no rename call within 3s");
     assert!(active.is_empty());
     cluster.wait_for_writes();
 }

@@ -438,7 +438,7 @@ pub(crate) fn last_message<'a>(lines: impl Iterator<Item = &'a str>) -> Option<S
             r#"^(\w{3} |\[.*?\]|\S*[\d:]\S*|\W)*(INFO?|DEBUG|TRACE|WARN(ING)?)\b|level"?[=:]"?(info|debug|warn)|^\s|^$|^(Caused by|Stack backtrace):$"#,
         )
     });
-    static FAREWELL: LazyLock<Regex> = LazyLock::new(|| {
+    static EXIT_MESSAGE: LazyLock<Regex> = LazyLock::new(|| {
         pattern(r"(?i)^.{0,20}\b(exit|shut|stopp|bye|killed|terminated)[^:]{0,20}(: ?\d+)?$")
     });
     let lines: Vec<_> = lines.into_iter().collect();
@@ -448,7 +448,7 @@ pub(crate) fn last_message<'a>(lines: impl Iterator<Item = &'a str>) -> Option<S
         .rev()
         .filter(|(_, line)| !ROUTINE.is_match(line))
         .map(|(at, line)| (at, message_of(line)));
-    let (at, message) = messages.find(|(_, message)| is_error(message) || !FAREWELL.is_match(message))?;
+    let (at, message) = messages.find(|(_, message)| is_error(message) || !EXIT_MESSAGE.is_match(message))?;
     // Rust's anyhow lists the causes of an error below it, and the original one last.
     let causes = lines[at..]
         .iter()

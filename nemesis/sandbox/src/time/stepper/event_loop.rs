@@ -176,8 +176,8 @@ impl Stepper {
     /// Continues stopped threads until the run is idle. Returns `false` if the run has ended, or if a busy
     /// machine needs a tick.
     fn wait_until_idle(&mut self, signals: &SignalFd) -> io::Result<bool> {
-        // The number of consecutive naps, and when the first began.
-        let mut naps = None::<(u32, Instant)>;
+        // The number of consecutive sleeps, and when the first began.
+        let mut sleeps = None::<(u32, Instant)>;
         while self.exit_status.is_none() {
             if self.measured_at.elapsed() >= MEASUREMENT_PERIOD {
                 self.scheduler.measure(&mut self.table);
@@ -185,13 +185,13 @@ impl Stepper {
                 self.handle_signal(signals)?;
             }
             // A stopped thread waits for its turn only if that keeps an order.
-            let is_overdue = naps.is_some_and(|(_, since)| since.elapsed() > KERNEL_WAIT_MAX);
+            let is_overdue = sleeps.is_some_and(|(_, since)| since.elapsed() > KERNEL_WAIT_MAX);
             if !self.scheduler.has_fixed_order() || is_overdue {
                 if self.needs_tick() {
                     return Ok(false);
                 }
                 if self.continue_one()? {
-                    naps = None;
+                    sleeps = None;
                     continue;
                 }
             }
@@ -202,10 +202,10 @@ impl Stepper {
                 if !self.continue_one()? {
                     return Ok(true);
                 }
-                naps = None;
+                sleeps = None;
             } else {
-                let (count, _) = naps.get_or_insert_with(|| (0, Instant::now()));
-                nap(*count);
+                let (count, _) = sleeps.get_or_insert_with(|| (0, Instant::now()));
+                back_off(*count);
                 *count += 1;
             }
         }
@@ -277,7 +277,7 @@ impl Stepper {
     fn wake_next(&mut self) -> io::Result<()> {
         // The thread waits for something outside, such as the reader of its output.
         if self.scheduler.is_one_alone() {
-            nap(u32::MAX);
+            back_off(u32::MAX);
             return Ok(());
         }
         if let Some(timer) = self.timers.continue_solo(&self.table, &self.tracers) {
@@ -441,9 +441,9 @@ fn reply(caller: Pid, address: u64, answer: &impl Serialize) -> io::Result<()> {
     Tracee(caller).write(address, postcard::to_slice(answer, &mut message).map_err(io::Error::other)?)
 }
 
-/// Leaves the CPU to the run. SIGCHLD ends the nap at the next stop. But no signal reports that a thread has
-/// blocked, so it also has a timeout, which doubles with each `earlier` nap from 20 µs to 1.28 ms.
-fn nap(earlier: u32) {
+/// Leaves the CPU to the run. SIGCHLD ends the sleep at the next stop. But no signal reports that a thread has
+/// blocked, so it also has a timeout, which doubles with each `earlier` sleep from 20 µs to 1.28 ms.
+fn back_off(earlier: u32) {
     let limit = libc::timespec { tv_sec: 0, tv_nsec: 20_000 << earlier.min(6) };
     // SAFETY: the call only reads the set and the time.
     unsafe {
