@@ -114,9 +114,9 @@ pub fn explain(
         section(&format!("Events around the violation, {from} to {until}"), case.timeline());
         section("Leaders", case.leaders());
     }
-    let rule = checkers.iter().filter(|checker| checker.name == name);
-    let rule = rule.map(|checker| format!("{name}: {}", checker.about));
-    section("Violated rule", rule.chain(case.role_of_reader().unwrap_or_default()).collect());
+    let promise = checkers.iter().filter(|checker| checker.name == name);
+    let promise = promise.map(|checker| format!("{name}: {}", checker.about));
+    section("Violated promise", promise.chain(case.role_of_reader().unwrap_or_default()).collect());
     section("Patterns of the description that match the quoted log lines", patterns(evidence, violation));
     section("Details of the exit", log);
     text

@@ -66,7 +66,7 @@ enum Command {
     Suite(Box<suite::SuiteArgs>),
     /// Test a system with new seeds, and fail until a commit accepts or closes each failure
     Nightly(Box<suite::NightlyArgs>),
-    /// Write a rule, so that nights pass although a failure occurs
+    /// Mark a failure as known, so that nights pass although it occurs
     Accept(settle::AcceptArgs),
     /// Mark a failure as fixed, and write a regression scenario that every night replays
     Close(settle::SettleArgs),

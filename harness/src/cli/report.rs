@@ -33,7 +33,7 @@ pub(super) struct ReportArgs {
     /// Print the result of merged shards as one JSON object
     #[arg(long)]
     json: bool,
-    /// Also print every case, rule and gap of merged shards
+    /// Also print every case, test and gap of merged shards
     #[arg(long)]
     verbose: bool,
 }

@@ -20,7 +20,7 @@ use crate::spec::faults::machine;
 pub(super) struct AcceptArgs {
     #[command(flatten)]
     common: SettleArgs,
-    /// Allow a rule that neither a message nor a fault limits
+    /// Allow an acceptance that neither a message nor a fault limits
     #[arg(long)]
     whole_kind: bool,
 }
@@ -92,11 +92,11 @@ pub(super) fn accept(args: &AcceptArgs) -> Result<ExitCode> {
     let ListedFailure { occurrences, saved, .. } = args.common.subject(Named::open)?;
     let example = &occurrences[0];
     if example.lead().symptom == SymptomKey::lost_history() {
-        return Err(Error::usage("a rule would also accept every future loss of the history")
+        return Err(Error::usage("an acceptance would also accept every future loss of the history")
             .help("use `harness close`, which closes only this one"));
     }
     let (file, rules) = failures::accept(&saved, &occurrences, &args.common.reason, args.whole_kind)?;
-    let mut text = labelled("rule", 9, &rules.lines().map(str::to_owned).collect::<Vec<_>>());
+    let mut text = labelled("added", 9, &rules.lines().map(str::to_owned).collect::<Vec<_>>());
     let names_faults =
         example.violations.iter().any(|violation| !violation.is_named_by_message && !violation.is_doubt);
     if names_faults && !example.is_shrunk() {
@@ -120,8 +120,10 @@ pub(super) fn close(args: &SettleArgs) -> Result<ExitCode> {
     for (file, new_owner) in failures::remove_rules(&saved, &example.name(), &others, &example.night)? {
         let file = path_argument(&file);
         text += &match new_owner {
-            Some(other) => labelled("kept", 9, &[format!("its rule in {file}, because {other} needs it")]),
-            None => labelled("removed", 9, &[format!("its rule in {file}")]),
+            Some(other) => {
+                labelled("kept", 9, &[format!("its acceptance in {file}, because {other} needs it")])
+            }
+            None => labelled("removed", 9, &[format!("its acceptance in {file}")]),
         };
     }
     if is_stepped(&example.reproduction) && machine()?.missing(Needs::Steps).is_some() {
@@ -144,7 +146,7 @@ pub(super) fn close(args: &SettleArgs) -> Result<ExitCode> {
             .iter()
             .any(|violation| rule.mismatches(example, violation, &example.night).is_empty())
         {
-            warnings.push(format!("a rule in {file} still accepts this failure outside its scenario"));
+            warnings.push(format!("an acceptance in {file} still accepts this failure outside its scenario"));
         }
     }
     conclude(&(text + &labelled("warning", 9, &warnings)), &file, &saved)

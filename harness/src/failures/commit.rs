@@ -6,9 +6,9 @@ use std::path::{Path, PathBuf};
 use systems::error::{Error, Result};
 use toml_edit::{DocumentMut, Item, RawString, Table};
 
+use super::acceptance::Acceptance;
 use super::occurrence::Occurrence;
 use super::regression::Regression;
-use super::rule::Acceptance;
 use super::saved::{Saved, SavedFile, State};
 use super::signature::Signature;
 
@@ -35,11 +35,11 @@ pub(crate) fn accept(
                 && !(violation.is_named_by_message || violation.is_doubt || allows_whole_kind)
             {
                 let message = format!(
-                    "this failure is not tied to a fault, so its rule would accept every `{}` of {}",
+                    "this failure is not tied to a fault, so its acceptance would match every `{}` of {}",
                     violation.symptom, occurrence.system
                 );
                 return Err(Error::usage(message).help(
-                    "if you want that, add --whole-kind; `log` or `expires` in the file can then limit the rule",
+                    "if you want that, add --whole-kind; `log` or `expires` in the file can then limit it",
                 ));
             }
             rule.add_to(&mut rules);
@@ -124,8 +124,8 @@ fn edit_rule(path: &Path, rule: &Acceptance, new_owner: Option<&str>) -> Result<
     let rules = document.get_mut("accept").and_then(Item::as_array_of_tables_mut);
     let (Some(position), Some(rules)) = (position, rules) else {
         let message =
-            format!("the failure is closed, but its rule cannot be removed from {}", path.display());
-        return Err(Error::usage(message).help("delete the rule by hand"));
+            format!("the failure is closed, but its acceptance cannot be removed from {}", path.display());
+        return Err(Error::usage(message).help("delete its [[accept]] table by hand"));
     };
     let table = rules.get_mut(position).expect("both parsers have read the same text");
     if let Some(new_owner) = new_owner {

@@ -8,7 +8,7 @@
 //! ```text
 //! occurrences: what runs have shown ───────┐
 //!                                          ├──▶ each violation is open, accepted or closed ──▶ status
-//! saved: rules and regression scenarios ───┘
+//! saved: acceptances and regressions ──────┘
 //! ```
 //!
 //! # The types
@@ -20,9 +20,9 @@
 //! | [`Occurrence`] | a run's *lead* violation, and possible consequences | a lost vote, then a lost write |
 //! | [`Failure`] | the occurrences that a report lists under one name | `lost-write-3fa2c1`, in 4 runs |
 //! | [`Signature`] | a failure's symptoms and its *conditions* | `lost-write` on mykv, needs `kill` |
-//! | [`Acceptance`] | a committed rule | accept `lost-write` after `power-loss` |
+//! | [`Acceptance`] | a committed `[[accept]]` table | accept `lost-write` after `power-loss` |
 //! | [`Regression`] | a committed scenario, which closes one failure | `closed-lost-write-3fa2c1.toml` |
-//! | [`Saved`] | all committed rules and scenarios | `results/saved` |
+//! | [`Saved`] | all committed acceptances and scenarios | `results/saved` |
 //! | [`State`] | what they make of one violation | open |
 //!
 //! The checkers say which violations of one run can be consequences of one another, and
@@ -34,6 +34,7 @@
 //! Closing a failure affects no violation that was listed under another name. No state is stored, and nothing
 //! here starts a run.
 
+mod acceptance;
 mod commit;
 mod failure;
 mod group;
@@ -41,7 +42,6 @@ mod occurrence;
 mod rate;
 mod regression;
 mod reproduction;
-mod rule;
 mod saved;
 mod signature;
 mod status;
@@ -49,6 +49,7 @@ mod symptom;
 #[cfg(test)]
 pub(crate) mod tests;
 
+pub(crate) use acceptance::{Acceptance, Mismatch};
 pub(crate) use commit::{accept, close, remove_rules};
 pub(crate) use failure::Failure;
 pub(crate) use group::failures;
@@ -56,7 +57,6 @@ pub(crate) use occurrence::{FaultNames, Occurrence, RunPurpose, SavedViolation, 
 pub(crate) use rate::Rate;
 pub(crate) use regression::Regression;
 pub(crate) use reproduction::Reproduction;
-pub(crate) use rule::{Acceptance, Mismatch};
 pub(crate) use saved::{DIRECTORY, Saved, State, is_toml};
 pub(crate) use signature::Signature;
 pub(crate) use status::{Facts, SeriesVerdict, is_too_noisy, status};

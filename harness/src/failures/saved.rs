@@ -7,9 +7,9 @@ use std::path::Path;
 use serde::{Deserialize, Serialize};
 use systems::error::{Error, Result};
 
+use super::acceptance::Acceptance;
 use super::occurrence::{Occurrence, SavedViolation};
 use super::regression::{self, Regression};
-use super::rule::Acceptance;
 use crate::os::untrusted;
 
 /// The default directory. It belongs to the checkout, so `--results` does not move it.
@@ -115,10 +115,10 @@ impl SavedFile {
             None => tables.keys().any(|name| name != "accept"),
         };
         if is_mixed {
-            return Err(refuse("a saved file has either [[accept]] rules, or [regression] and a scenario"));
+            return Err(refuse("a saved file has either [[accept]] tables, or [regression] and a scenario"));
         }
         if file.accept.iter().any(|rule| rule.kinds.is_empty() || rule.reason.trim().is_empty()) {
-            return Err(refuse("a rule needs at least one kind, and a reason"));
+            return Err(refuse("an acceptance needs at least one kind, and a reason"));
         }
         if let Some(regression) = &mut file.regression {
             // Serde cannot refuse unknown fields beside flattened ones.
@@ -142,7 +142,7 @@ impl SavedFile {
 impl Regression {
     /// Reads a regression file.
     pub(crate) fn read(path: &Path) -> Result<Self> {
-        let message = format!("{} has rules, and no scenario", path.display());
+        let message = format!("{} has acceptances, and no scenario", path.display());
         SavedFile::read(path)?.regression.ok_or_else(|| Error::usage(message).help("name the failure"))
     }
 }

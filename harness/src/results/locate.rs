@@ -230,8 +230,8 @@ pub fn make_latest(results: &Path, directory: &Path) -> Result<()> {
 /// Makes Git ignore a directory of results, except for the files to commit. A directory that already has
 /// other files may be the user's own, such as `.`, and is left alone.
 pub(crate) fn ignore_in_git(results: &Path) {
-    // A suite may keep its rules in any subdirectory. The TOML files of the harness are all deeper.
-    const PATTERNS: &str = "# Written by harness. Only rules, regression scenarios and saved runs are for Git.\n\
+    // A suite may keep its acceptances in any subdirectory. The TOML files of the harness are all deeper.
+    const PATTERNS: &str = "# Written by harness. Only acceptances, regression scenarios and saved runs are for Git.\n\
         /*\n!/*/\n/*/*\n!/*/*.toml\n!/*/.gitkeep\n!/saved/*\n/saved/*/report.html\n";
     // CI restores the history into a fresh checkout.
     let is_ours = |path: &PathBuf| {

@@ -270,7 +270,7 @@ impl Journals {
         }
         if !self.headers.is_empty() && self.observations.saved != saved_by_others {
             self.errors.push(format!(
-                "shard {} has other rules or regression scenarios; run all shards on one commit",
+                "shard {} has other acceptances or regression scenarios; run all shards on one commit",
                 header.shard
             ));
         }

@@ -62,7 +62,7 @@ fn reference() -> String {
     text += &table(
         "Checkers",
         "Each checker judges every run that has the evidence it needs.",
-        head(&["checker", "rule"]).chain(checkers),
+        head(&["checker", "promise"]).chain(checkers),
     );
     let counters = COUNTERS.iter().map(|counter| vec![code(counter.name), counter.about.to_owned()]);
     text += &table(

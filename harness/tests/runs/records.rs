@@ -59,7 +59,7 @@ fn a_saved_stale_read_is_explained() {
         "What happened",
         "Events around the violation, ",
         "Leaders\n  term ",
-        "Violated rule\n  linearizable: ",
+        "Violated promise\n  linearizable: ",
         "it still considered itself leader of term",
     ] {
         assert!(text.contains(expected), "`{expected}` is missing from\n{text}");

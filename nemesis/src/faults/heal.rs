@@ -120,7 +120,7 @@ fn restore_disk(cx: &mut FaultContext<'_>, node: NodeId) -> FaultResult {
     let left = disk.disarm_all();
     disk.thaw();
     if left > 0 {
-        cx.proof.note(DiskJournal.saw(format!("remaining fault rules that were removed: {left}")).on(node));
+        cx.proof.note(DiskJournal.saw(format!("remaining disk faults that were removed: {left}")).on(node));
     }
     require_sound(&*disk, node, &Pattern::new("*"), left > 0, &mut cx.proof)
 }

@@ -182,7 +182,7 @@ impl Observation {
             Source::Waitid => "waitid",
             Source::File => "",
             Source::SwitchCounters => "switch counters",
-            Source::SwitchRules => "switch rules",
+            Source::SwitchRules => "link settings",
             Source::LinkProbe | Source::ClockProbe => "probe",
             Source::DiskProbe => "probe on the disk",
             Source::TcpInfo => "TCP_INFO of a new connection",

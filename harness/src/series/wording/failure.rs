@@ -258,7 +258,7 @@ impl SeriesSummary {
                         [Mismatch::Regression(name), ..] => format!("its `regressions` do not list {name}"),
                         [Mismatch::Expired(date), ..] => format!("it expired on {date}"),
                     };
-                    lines.insert(format!("the rule in {file} does not match: {reason}"));
+                    lines.insert(format!("the acceptance in {file} does not match: {reason}"));
                 }
             }
         }

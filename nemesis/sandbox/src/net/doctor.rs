@@ -219,7 +219,7 @@ fn sandbox_check(kind: SandboxKind, outcome: &Outcome) -> DoctorLine {
         SandboxKind::Cooperative => "sandbox for raft-kv",
     };
     match outcome {
-        Ok(_) => DoctorLine::good(name, "works: a packet was delivered, and a rule blocked another"),
+        Ok(_) => DoctorLine::good(name, "works: a packet was delivered, and a cut link blocked another"),
         Err(missing) => DoctorLine::bad(name, &missing.reason, &missing.help),
     }
 }

@@ -400,7 +400,7 @@ fn a_rule_that_stays_is_indeterminate_and_removed_by_the_final_heal(_: &Sandbox)
         let receipt = healed(&mut cluster, &mut active);
         assert_outcome(&receipt, Outcome::Indeterminate, seen);
         let receipt = heal::everything(&mut cluster, &[].into()).expect("the cluster does not refuse");
-        assert_outcome(&receipt, Outcome::Installed, "remaining fault rules that were removed: 1");
+        assert_outcome(&receipt, Outcome::Installed, "remaining disk faults that were removed: 1");
         let probe = cluster.disks[&NodeId(1)].probe(&Pattern::new("x*"), Duration::ZERO).expect("it answers");
         assert_eq!((probe.create, probe.write, probe.sync, probe.read), (Ok(()), Ok(()), Ok(()), Ok(())));
     }

@@ -1,4 +1,4 @@
-//! A rule that accepts violations: when it matches, and how one is drafted from a failure.
+//! An acceptance of violations: when it matches, and how one is drafted from a failure.
 //!
 //! ```toml
 //! [[accept]]
