@@ -92,7 +92,7 @@ pub(super) fn accept(args: &AcceptArgs) -> Result<ExitCode> {
     let ListedFailure { occurrences, saved, .. } = args.common.subject(Named::open)?;
     let example = &occurrences[0];
     if example.lead().symptom == SymptomKey::lost_history() {
-        return Err(Error::usage("an acceptance would also accept every future loss of the history")
+        return Err(Error::usage("an acceptance would also match every future loss of the history")
             .help("use `harness close`, which closes only this one"));
     }
     let (file, rules) = failures::accept(&saved, &occurrences, &args.common.reason, args.whole_kind)?;
@@ -146,7 +146,7 @@ pub(super) fn close(args: &SettleArgs) -> Result<ExitCode> {
             .iter()
             .any(|violation| rule.mismatches(example, violation, &example.night).is_empty())
         {
-            warnings.push(format!("an acceptance in {file} still accepts this failure outside its scenario"));
+            warnings.push(format!("an acceptance in {file} still matches this failure outside its scenario"));
         }
     }
     conclude(&(text + &labelled("warning", 9, &warnings)), &file, &saved)

@@ -112,8 +112,8 @@ pub(crate) fn remove_rules(
     Ok(changes)
 }
 
-/// Passes a rule on to the failure `new_owner`, or else removes it. The comments of its file stay. Deletes the
-/// file with its last rule.
+/// Passes a rule on to the failure `new_owner`, or else removes it. The comments of its file stay. Deletes
+/// the file with its last rule.
 fn edit_rule(path: &Path, rule: &Acceptance, new_owner: Option<&str>) -> Result<()> {
     let file = SavedFile::read(path)?;
     if new_owner.is_none() && file.accept == [rule.clone()] {

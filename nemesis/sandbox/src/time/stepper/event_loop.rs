@@ -441,8 +441,8 @@ fn reply(caller: Pid, address: u64, answer: &impl Serialize) -> io::Result<()> {
     Tracee(caller).write(address, postcard::to_slice(answer, &mut message).map_err(io::Error::other)?)
 }
 
-/// Leaves the CPU to the run. SIGCHLD ends the sleep at the next stop. But no signal reports that a thread has
-/// blocked, so it also has a timeout, which doubles with each `earlier` sleep from 20 µs to 1.28 ms.
+/// Leaves the CPU to the run. SIGCHLD ends the sleep at the next stop. But no signal reports that a thread
+/// has blocked, so it also has a timeout, which doubles with each `earlier` sleep from 20 µs to 1.28 ms.
 fn back_off(earlier: u32) {
     let limit = libc::timespec { tv_sec: 0, tv_nsec: 20_000 << earlier.min(6) };
     // SAFETY: the call only reads the set and the time.
