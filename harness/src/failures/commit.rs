@@ -6,9 +6,9 @@ use std::path::{Path, PathBuf};
 use systems::error::{Error, Result};
 use toml_edit::{DocumentMut, Item, RawString, Table};
 
+use super::acceptance::Acceptance;
 use super::occurrence::Occurrence;
 use super::regression::Regression;
-use super::rule::Acceptance;
 use super::saved::{Saved, SavedFile, State};
 use super::signature::Signature;
 
@@ -35,11 +35,11 @@ pub(crate) fn accept(
                 && !(violation.is_named_by_message || violation.is_doubt || allows_whole_kind)
             {
                 let message = format!(
-                    "this failure is not tied to a fault, so its rule would accept every `{}` of {}",
+                    "this failure is not tied to a fault, so its acceptance would match every `{}` of {}",
                     violation.symptom, occurrence.system
                 );
                 return Err(Error::usage(message).help(
-                    "if you want that, add --whole-kind; `log` or `expires` in the file can then limit the rule",
+                    "if you want that, add --whole-kind; `log` or `expires` in the file can then limit it",
                 ));
             }
             rule.add_to(&mut rules);
@@ -102,21 +102,21 @@ pub(crate) fn remove_rules(
                 .iter()
                 .any(|violation| is_open(&saved, violation) && !is_open(&with_rule, violation))
         };
-        let heir = others.iter().find(needs_rule).map(Occurrence::name);
-        let kept = heir.as_ref().map(|_| Acceptance { failure: heir.clone(), ..rule.clone() });
+        let new_owner = others.iter().find(needs_rule).map(Occurrence::name);
+        let kept = new_owner.as_ref().map(|_| Acceptance { failure: new_owner.clone(), ..rule.clone() });
         let path = directory.join(&file);
-        edit_rule(&path, &rule, heir.as_deref())?;
+        edit_rule(&path, &rule, new_owner.as_deref())?;
         saved.rules.extend(kept.map(|rule| (file, rule)));
-        changes.push((path, heir));
+        changes.push((path, new_owner));
     }
     Ok(changes)
 }
 
-/// Passes a rule on to the failure `heir`, or else removes it. The comments of its file stay. Deletes the
-/// file with its last rule.
-fn edit_rule(path: &Path, rule: &Acceptance, heir: Option<&str>) -> Result<()> {
+/// Passes a rule on to the failure `new_owner`, or else removes it. The comments of its file stay. Deletes
+/// the file with its last rule.
+fn edit_rule(path: &Path, rule: &Acceptance, new_owner: Option<&str>) -> Result<()> {
     let file = SavedFile::read(path)?;
-    if heir.is_none() && file.accept == [rule.clone()] {
+    if new_owner.is_none() && file.accept == [rule.clone()] {
         return fs::remove_file(path).map_err(|error| Error::io("delete", path, &error));
     }
     let mut document: DocumentMut = file.text.parse().map_err(Error::usage)?;
@@ -124,12 +124,12 @@ fn edit_rule(path: &Path, rule: &Acceptance, heir: Option<&str>) -> Result<()> {
     let rules = document.get_mut("accept").and_then(Item::as_array_of_tables_mut);
     let (Some(position), Some(rules)) = (position, rules) else {
         let message =
-            format!("the failure is closed, but its rule cannot be removed from {}", path.display());
-        return Err(Error::usage(message).help("delete the rule by hand"));
+            format!("the failure is closed, but its acceptance cannot be removed from {}", path.display());
+        return Err(Error::usage(message).help("delete its [[accept]] table by hand"));
     };
     let table = rules.get_mut(position).expect("both parsers have read the same text");
-    if let Some(heir) = heir {
-        table["failure"] = toml_edit::value(heir);
+    if let Some(new_owner) = new_owner {
+        table["failure"] = toml_edit::value(new_owner);
     } else {
         // The comments above the rule may be about the whole file, so they pass to whatever follows it.
         let comments = text_above(table);

@@ -333,7 +333,7 @@ fn a_crash_stops_the_node_before_the_selected_operation(_: &Sandbox) {
 fn a_crash_is_skipped_if_its_operation_does_not_occur(_: &Sandbox) {
     let mut cluster = TestCluster::new(1, SYNCS, Flaw::None);
     let (receipt, active) = injected(&mut cluster, "disk-crash:operation=rename:path=*:nth=1", &[1]);
-    assert_outcome(&receipt, Outcome::Skipped, "rename number 1 of `*` did not occur within 3s");
+    assert_outcome(&receipt, Outcome::Skipped, "the node made no rename call within 3s");
     assert!(active.is_empty());
     cluster.wait_for_writes();
 }
@@ -400,7 +400,7 @@ fn a_rule_that_stays_is_indeterminate_and_removed_by_the_final_heal(_: &Sandbox)
         let receipt = healed(&mut cluster, &mut active);
         assert_outcome(&receipt, Outcome::Indeterminate, seen);
         let receipt = heal::everything(&mut cluster, &[].into()).expect("the cluster does not refuse");
-        assert_outcome(&receipt, Outcome::Installed, "remaining fault rules that were removed: 1");
+        assert_outcome(&receipt, Outcome::Installed, "remaining disk faults that were removed: 1");
         let probe = cluster.disks[&NodeId(1)].probe(&Pattern::new("x*"), Duration::ZERO).expect("it answers");
         assert_eq!((probe.create, probe.write, probe.sync, probe.read), (Ok(()), Ok(()), Ok(()), Ok(())));
     }
