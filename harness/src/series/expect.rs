@@ -182,10 +182,10 @@ pub(super) fn parse_kind(text: &str) -> Result<Target<'_>> {
     Ok(Target { checker: Some(checker), kind, identity: parts.next().unwrap_or_default() })
 }
 
-/// Whether a node has written this text to its standard error.
+/// Whether a node has written this text to one of its logs.
 fn has_logged(evidence: &Evidence, run: &RunDir, text: &str) -> bool {
-    for &node in &evidence.expectations.nodes {
-        if let Ok(log) = untrusted::read(run.path(), &run.node(node).join("stderr.log"))
+    for path in evidence.expectations.nodes.iter().flat_map(|&node| run.logs(node)) {
+        if let Ok(log) = untrusted::read(run.path(), &path)
             && String::from_utf8_lossy(&log).contains(text)
         {
             return true;

@@ -5,12 +5,13 @@
 
 use evidence::timeline::Counter;
 use evidence::{Expectations, Observable};
+use nemesis::faults::Needs;
 use nemesis::script::Line;
 
 use super::rules::{Test, TestResult, TestState};
 use super::suite::{Suite, SuiteCase, SuiteEntry};
 use crate::plan::Plan;
-use crate::spec::faults::check_support;
+use crate::spec::faults::{check_support, machine};
 use crate::spec::{RunSpec, scenario};
 
 /// Returns why a case gets no runs; `None` if nothing speaks against them. `all` are the cases of the suite.
@@ -105,6 +106,17 @@ fn lacking_feature(case: &SuiteCase, entry: &SuiteEntry) -> Option<TestResult> {
         }
     }
     None
+}
+
+/// Skips the tests that need a faulty disk on a machine without one. The planner would name only the deeper
+/// cause, such as a missing device.
+pub(super) fn for_missing_disk(case: &SuiteCase, entry: &SuiteEntry) -> Option<TestResult> {
+    machine().ok()?.missing(Needs::Disks).filter(|_| !entry.allows_kills())?;
+    let scenarios = scenario::select(case.spec.scenario.as_ref()?).ok()?;
+    scenarios
+        .iter()
+        .any(|scenario| scenario.needs(Needs::Disks))
+        .then(|| TestState::Skipped.because("a faulty disk is needed, and this machine or user has none"))
 }
 
 /// Returns why no run of this plan can pass a test. It still runs once, because it can fail.

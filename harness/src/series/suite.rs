@@ -260,6 +260,11 @@ pub(crate) fn cases(entries: &[SuiteEntry]) -> Result<Vec<SuiteCase>> {
 }
 
 impl SuiteEntry {
+    /// Whether its tests still test something if kills replace their power losses.
+    pub(super) fn allows_kills(&self) -> bool {
+        !self.tests.is_empty() && self.tests.iter().all(|test| test.rule_without_syncs.is_some())
+    }
+
     fn cases(&self, position: usize) -> Result<Vec<SuiteCase>> {
         self.check()?;
         let mut cases = Vec::new();

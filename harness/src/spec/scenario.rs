@@ -195,6 +195,13 @@ impl SourceFile<'_> {
 }
 
 impl Scenario {
+    /// Whether it has a line that no run can inject without this capability.
+    pub fn needs(&self, needs: Needs) -> bool {
+        let has_need =
+            |line: &Line| matches!(line, Line::Inject(injection, _) if injection.fault.needs == needs);
+        self.lines.iter().any(|alternatives| alternatives.iter().all(has_need))
+    }
+
     /// Returns it with a kill in place of each power loss, and without its other disk faults.
     pub(crate) fn without_disk_faults(&self) -> Self {
         let mut scenario = self.clone();

@@ -96,8 +96,13 @@ pub(super) fn lines(
         Phrases::Transfer => (transfer(fault, nodes), String::new()),
         Phrases::OfEffect => phrases_of_effect(evidence, faults, number, nodes),
     };
+    // A crash that waits for a disk operation spares the targets that do not reach one.
+    let mut hit = fault.nodes.clone();
+    if hit.iter().any(|node| fault.effect.down.contains(node)) {
+        hit.retain(|node| fault.effect.down.contains(node));
+    }
     let fill = |phrase: &str, role: &dyn Fn(NodeId) -> Option<&'static str>| {
-        let targets = targets(evidence, &fault.nodes, role);
+        let targets = targets(evidence, &hit, role);
         let packets = match links(&fault.effect.impaired_links) {
             _ if !fault.effect.impaired_clients.is_empty() => {
                 format!("packets between {targets} and the clients")
@@ -105,7 +110,7 @@ pub(super) fn lines(
             Some(links) => format!("packets on {links}"),
             None => format!("packets of {targets}"),
         };
-        let was = if fault.nodes.len() == 1 { "was" } else { "were" };
+        let was = if hit.len() == 1 { "was" } else { "were" };
         phrase.replace("PACKETS", &packets).replace("NODES", &targets).replace("WAS", was)
     };
     let mut text = fill(&injection, &|node| nodes.role_at(node, fault.began));

@@ -289,6 +289,10 @@ impl Errors {
         let mut lines = Vec::new();
         let mut recent = Vec::new();
         for stream in &mut self.streams {
+            // Many programs print their help text after any error.
+            if let Some(help) = stream.recent.iter().rposition(|(_, line)| line == "Usage:") {
+                stream.recent.truncate(help);
+            }
             if let Some((_, line)) = stream.recent.back() {
                 lines.push(line.clone());
             }
