@@ -1,5 +1,6 @@
 //! Copy this file to tests/, and put nightly.toml beside Cargo.toml.
 //! `cargo test` builds the programs of the package first, so the description can start `./target/debug/mykv`.
+//! It needs no privileges, unless a closed failure needs a faulty disk (see docs/machines.md).
 
 use std::process::Command;
 

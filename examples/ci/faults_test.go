@@ -1,4 +1,5 @@
 // Copy this file beside nightly.toml. `go test -short` skips it.
+// It needs no privileges, unless a closed failure needs a faulty disk (see docs/machines.md).
 package mykv_test
 
 import (

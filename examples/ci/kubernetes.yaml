@@ -11,7 +11,8 @@
 #   network namespaces, and mounts /proc and the disks of its nodes.
 # - CAP_NET_ADMIN and /dev/net/tun: the harness is the network between the nodes.
 # - /dev/fuse, for disk faults. Kubernetes gives devices only to privileged pods, or through a device plugin.
-# - CAP_SYS_PTRACE, for clock faults: the harness changes the clock functions of a node when it starts.
+# - CAP_SYS_PTRACE, if a node uses a timerfd.
+# Without `privileged`, a night still has stepped runs, partitions, kills, pauses and clock faults, but it tests no syncs.
 # They need neither the network of the host nor the API of the cluster. `harness doctor` in a pod shows what it lacks.
 apiVersion: v1
 kind: PersistentVolumeClaim

@@ -8,10 +8,10 @@ use checkers::CHECKERS;
 use evidence::level::Level;
 use evidence::timeline::COUNTERS;
 use evidence::{Exception, Quirk};
-use harness::spec::scenario::by_topic;
+use harness::spec::scenario::{SCENARIOS, by_topic};
 use harness::workload::WORKLOADS;
 use import::MODELS;
-use nemesis::faults::FAULTS;
+use nemesis::faults::{FAULTS, Needs};
 use raft_kv::bugs::BUGS;
 use regex::Regex;
 
@@ -271,4 +271,34 @@ fn prose_is_wrapped_at_one_width() {
         }
     }
     assert!(too_wide.is_empty(), "wrap these lines at {PROSE_COLUMNS} columns: {too_wide:#?}");
+}
+
+#[apply(case)]
+fn the_book_lists_every_test_of_raft() {
+    const PAGE: &str = "docs/raft-rules.md";
+    const TITLE: &str = "The tests";
+    let written = fs::read_to_string(repository().join(PAGE)).expect(PAGE);
+    let before = written.split(&format!("\n## {TITLE}")).next().unwrap_or_default();
+    let suite: serde_json::Value = toml::from_str(include_str!("../../suites/raft.toml")).expect("TOML");
+    let text = |field: &serde_json::Value| field.as_str().unwrap_or_default().to_owned();
+    let mut rows = Vec::new();
+    for entry in suite["entries"].as_array().expect("a list") {
+        let scenario = SCENARIOS.iter().find(|scenario| entry["run"]["scenario"] == scenario.name);
+        let needs_disk = scenario.expect("it is built in").needs(Needs::Disks);
+        for test in entry["tests"].as_array().expect("a list") {
+            let without_disk = match (needs_disk, test["rule-without-syncs"].is_string()) {
+                (false, _) => "",
+                (true, true) => "restarts only",
+                (true, false) => "skipped",
+            };
+            let name = code(text(&entry["name"]));
+            rows.push(vec![name, text(&test["rule"]), text(&test["source"]), without_disk.to_owned()]);
+        }
+    }
+    let tests = table(
+        TITLE,
+        "This table is generated from [the suite](../harness/suites/raft.toml). The sources are parts of the extended Raft paper, or of Ongaro's thesis.",
+        head(&["test", "rule", "source", "without privileges"]).chain(rows),
+    );
+    require_generated(PAGE, &format!("{before}{tests}"));
 }
