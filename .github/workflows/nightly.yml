@@ -14,7 +14,7 @@ jobs:
       matrix:
         include:
           - { name: runs, script: .ci/nightly/runs }
-          - { name: second-tier, script: .ci/second-tier }
+          - { name: tests, script: .ci/nightly/tests }
           - { name: released, script: cargo test --release --locked --test released }
           - { name: finds, script: .ci/nightly/finds }
           - { name: conformance, script: .ci/nightly/conformance }

@@ -1,7 +1,7 @@
 //! Tests of the public interface of the checkers, in one program.
 //!
 //! With the environment variable `THOROUGH=1`, the slowest tests try twenty times as many random histories.
-//! Only the second tier sets this variable, because far fewer histories are sufficient to detect most
+//! Only the nightly job sets this variable, because far fewer histories are sufficient to detect most
 //! mistakes.
 
 mod brute_force;

@@ -116,7 +116,7 @@ fn possible_pairs() -> BTreeSet<[Value; 2]> {
 }
 
 #[test]
-#[ignore = "second tier"]
+#[ignore = "too slow for the gate"]
 fn a_search_has_all_possible_pairs_however_it_is_sharded() {
     let root = fake_download();
     let search = search("etcd", &root);
@@ -154,7 +154,7 @@ fn each_shard_has_both_endings_and_both_modes() {
 }
 
 #[test]
-#[ignore = "second tier"]
+#[ignore = "too slow for the gate"]
 fn what_is_computed_to_be_possible_can_be_planned() {
     let root = fake_download();
     for system in ["etcd", "zookeeper", "quorum", "kubernetes", "redis"] {

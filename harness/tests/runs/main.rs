@@ -2,7 +2,7 @@
 //!
 //! Together they take many minutes, so plain `cargo test` leaves them to the gate. Run one module with
 //! `cargo test --test runs nights::`. `CONTRIBUTING.md` says which kind of run a test should use, and when it
-//! belongs to the second tier.
+//! belongs to the nightly jobs.
 
 #[macro_use]
 extern crate test_runner;
@@ -17,8 +17,6 @@ mod support;
 mod boots;
 mod fallback;
 mod lifecycle;
-mod like_linux;
-mod mutants;
 mod raft_rules;
 mod readme;
 mod scenarios;
@@ -26,48 +24,31 @@ mod stepped;
 mod unprivileged;
 
 // Faults.
-mod addresses;
 mod clocks;
 mod disks;
 mod links;
-mod members;
 mod processes;
-mod threads;
 mod timers;
 
 // Verdicts.
 mod crashes;
 mod endings;
 mod evidence;
-mod languages;
 mod liveness;
+mod logged_terms;
 mod logs;
-mod shortages;
-mod spins;
 mod states;
-mod stores;
 mod unearned;
-mod workloads;
 
 // Systems and their descriptions.
-mod bully;
 mod calibration;
-mod clients;
 mod descriptions;
-mod designs;
-mod downloads;
-mod frozen;
-mod groups;
-mod images;
 mod ordinary;
-mod own_workloads;
-mod quorum;
 
 // The record of a run.
 mod elsewhere;
 mod exact;
 mod histories;
-mod pages;
 mod records;
 mod reproduce;
 
@@ -79,12 +60,13 @@ mod pre_vote;
 mod random_faults;
 mod search;
 mod series;
-mod shards;
 mod suite_results;
 
 // The command line.
-mod callers;
 mod runner;
+
+// What the gate leaves to the nightly jobs.
+mod side_features;
 
 fn main() -> std::process::ExitCode {
     test_runner::main(support::run_role)

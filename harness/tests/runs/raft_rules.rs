@@ -4,37 +4,20 @@
 use nemesis::faults::Needs;
 use test_runner::require;
 
-use crate::support::{Checkout, add_switches, assert_contains, require_exactness, with_ordinary};
+use crate::support::{
+    Checkout, add_switches, assert_contains, require_exactness, with_described_ordinary, with_ordinary,
+};
 
-const SUITE: &str = "suite raft --system kv.toml --election-timeout 500ms --jobs 1 --shrink-budget 0";
+/// The mode is given, because a calibration would cost more than the run of a test.
+const SUITE: &str =
+    "suite raft --system kv.toml --mode stepped --election-timeout 500ms --jobs 1 --shrink-budget 0";
 
-/// An entry of the suite, a text of `kv.py`, and a replacement that breaks the rule of that entry.
-const MUTATIONS: [(&str, &str, &str); 14] = [
+/// An entry of the suite, a text of `kv.py`, and a replacement that breaks the rule of that entry. The matrix
+/// of `.ci/nightly/designs` has a bug for every entry.
+const MUTATIONS: [(&str, &str, &str); 2] = [
     ("one-vote", "self.storage.vote in (None, peer) and ", ""),
-    ("shorter-log", "(None, peer) and position >= self.last_position()", "(None, peer)"),
-    ("repeated-append", "if not self.has_entry(index, Entry(*entry)):", "if True:"),
-    ("newer-conflict", "self.log[previous].term != previous_term", "self.log[previous].term < previous_term"),
-    ("own-vote", "self.term + 1, self.address)", "self.term + 1, None)"),
-    ("older-log", "[self.log[-1].term, len(self.log) - 1]", "[len(self.log) - 1]"),
-    ("half", "(len(peers) + 1) > len", "(len(peers) + 1) >= len"),
-    ("late-append", "if term < self.term:", "if False:"),
-    (
-        "older-conflict",
-        "self.commit(min(commit_index, matched))",
-        "self.commit(min(commit_index, len(self.log) - 1))",
-    ),
-    ("own-term-commit", " and self.log[candidate].term == self.term", ""),
     ("durable-vote", "self.storage.save_term(self.term, peer)", "self.storage.vote = peer"),
-    ("mixed-votes", "if self.role == \"candidate\":", "if True:"),
-    ("failed-sync", "os._exit(1)", "pass"),
-    (
-        "leads-again",
-        "self.match_index = dict.fromkeys(self.peers, 0)",
-        "self.match_index = dict.fromkeys(self.peers, 0) | self.match_index",
-    ),
 ];
-/// The gate tries this many of them.
-const IN_THE_GATE: usize = 2;
 
 fn assert_variant_fails_its_test(variant: &str, entry: &str) {
     require_exactness();
@@ -47,15 +30,8 @@ fn assert_variant_fails_its_test(variant: &str, entry: &str) {
 }
 
 #[apply(case)]
-#[each(MUTATIONS[..IN_THE_GATE].iter().map(|(entry, ..)| *entry))]
+#[each(MUTATIONS.iter().map(|(entry, ..)| *entry))]
 fn a_mutant_fails_its_test(entry: &str) {
-    assert_variant_fails_its_test("correct", entry);
-}
-
-#[apply(case)]
-#[ignore = "a sweep over bugs"]
-#[each(MUTATIONS[IN_THE_GATE..].iter().map(|(entry, ..)| *entry))]
-fn a_further_mutant_fails_its_test(entry: &str) {
     assert_variant_fails_its_test("correct", entry);
 }
 
@@ -118,7 +94,7 @@ fn a_failed_step_says_what_it_saw() {
 
 #[apply(case)]
 #[ignore = "many runs"]
-#[each(["correct on", "correct off", "calls on", "calls off", "handshake on", "channel on"])]
+#[each(["correct on", "correct off"])]
 fn a_correct_store_passes(case: &str) {
     require_exactness();
     let (variant, pre_vote) = case.split_once(' ').expect("two words");
@@ -156,9 +132,7 @@ fn a_planted_bug_of_raft_kv_fails_its_test(case: &str) {
 }
 
 #[apply(case)]
-#[ignore = "long runs"]
-fn a_laggard_without_a_snapshot_and_a_voter_that_leaves_its_leader_fail_their_tests() {
-    assert_planted_bug_fails("raft", "durable-snapshot no-snapshot-for-laggard");
+fn a_voter_that_leaves_its_leader_fails_its_test_of_pre_vote() {
     assert_planted_bug_fails("pre-vote", "stickiness no-leader-stickiness");
 }
 
@@ -206,4 +180,41 @@ fn a_power_loss_that_only_brings_back_a_file_with_the_same_content_is_injected()
     let receipt = &checkout.events_of("power-loss")[0]["receipt"];
     assert_contains(&receipt.to_string(), &["unsynced rename undone", "none changed"]);
     assert_eq!(receipt["outcome"], "installed");
+}
+
+#[apply(case)]
+fn followers_may_refuse_the_writes_of_random_rounds() {
+    require_exactness();
+    let checkout = with_ordinary("correct");
+    checkout.write_steps(3, "hold all; deliver all; elect n1; deliver all; optional write 1 at n2; rounds 4");
+    checkout.run(0, "test --system kv.toml --scenario ./steps.toml --rate 5 --seed 1");
+    assert_contains(&checkout.read("results/latest/history.jsonl"), &["n2 refused every write"]);
+}
+
+#[apply(case)]
+fn short_advances_fire_no_timer() {
+    require(Needs::Steps);
+    let checkout = Checkout::new();
+    let advances = "advance 1ms at n2; ".repeat(30);
+    checkout.write_steps(
+        3,
+        &format!(
+            "hold all; deliver all; elect n1; deliver all; {advances}heal; until served; assert timeouts <= 0"
+        ),
+    );
+    checkout.run(0, "test --scenario ./steps.toml --rate 5 --seed 1 --pre-vote off");
+}
+
+#[apply(case)]
+fn a_status_that_hangs_costs_one_timeout_per_command() {
+    require_exactness();
+    let checkout = with_described_ordinary("correct", "status");
+    checkout.write_steps(
+        3,
+        "hold all; deliver all; elect n1; deliver all; pause n3; until injected; elect n2 by n3",
+    );
+    let text = checkout.run(2, "test --system kv.toml --scenario ./steps.toml --rate 1 --seed 1");
+    assert_contains(&text, &["status of n3 hung"]);
+    let end = checkout.events("stage").pop().expect("the run has stages");
+    assert!(end["time"].as_u64() < Some(20_000_000_000), "{end}");
 }

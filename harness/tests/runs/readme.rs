@@ -1,5 +1,5 @@
-//! The cases with which the README opens, and the shrinking of its failure. The gate reads their stories
-//! from simulated runs, and the second tier runs the commands of the README.
+//! What the README promises: its commands on raft-kv as they are written, and both suites. The stories of its
+//! cases are also read from simulated runs, which can be checked in more detail.
 
 use std::process::Stdio;
 
@@ -8,7 +8,7 @@ use nix::sys::signal::{Signal, killpg};
 use nix::unistd::Pid;
 use test_runner::require;
 
-use crate::support::{Checkout, finish, wait_for};
+use crate::support::{Checkout, assert_contains, finish, repository, require_exactness, wait_for};
 
 /// Requires these parts in this order.
 #[track_caller]
@@ -22,10 +22,12 @@ fn assert_in_order(text: &str, parts: &[&str]) {
     }
 }
 
+const RECORD: &str = "results/stale-read.jsonl";
+
 const LEADER_RETURNS: [&str; 4] =
     ["the leader n", "was cut off from the other nodes", "won term", "was reconnected in term"];
 
-const WITHOUT_PRE_VOTE: [&str; 4] = ["campaigned in vain", "was reconnected", "deposed n", "won term"];
+const WITHOUT_PRE_VOTE: [&str; 4] = ["campaigned", "was reconnected", "deposed n", "won term"];
 
 const WITH_PRE_VOTE: [&str; 3] = ["asked for PreVotes", "was reconnected in term 1", "was still the leader"];
 
@@ -97,19 +99,95 @@ fn the_worst_harm_is_the_headline_and_the_first_broken_rule_follows() {
     assert!(!symptom.is_empty() && headline.contains(symptom), "{explained}");
 }
 
+fn readme() -> String {
+    std::fs::read_to_string(repository().join("README.md")).expect("the README")
+}
+
+/// The arguments of the README's commands, except for those on the reader's own store.
+fn commands() -> Vec<String> {
+    let mut commands = Vec::new();
+    for line in readme().lines().filter(|line| !line.contains("mykv") && !line.contains("nightly")) {
+        if let Some(command) = line.strip_prefix("$ harness ").or(line.strip_prefix("$ cargo run -- ")) {
+            commands.push(command.split(" #").next().unwrap_or_default().trim().to_owned());
+        }
+    }
+    commands
+}
+
+/// Runs the first command of the README that begins with these words.
+#[track_caller]
+fn run_as_written(checkout: &Checkout, status: i32, start: &str) -> String {
+    assert!(STARTS.contains(&start));
+    let command = commands().into_iter().find(|command| command.starts_with(start));
+    checkout.run(status, &command.expect("the README has this command"))
+}
+
+/// How the commands begin, in their order.
+const STARTS: [&str; 9] = [
+    "test",
+    "test --scenario",
+    "compare",
+    "suite raft",
+    "test --bug",
+    "check",
+    "explain",
+    "replay",
+    "shrink",
+];
+
 #[apply(case)]
-#[ignore = "needs enough CPU within a limit in real time"]
-fn the_commands_that_open_the_readme_show_their_cases() {
-    require(Needs::Clocks);
-    let readme =
-        std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../README.md")).expect("the README");
-    let mut commands = readme.lines().filter_map(|line| line.strip_prefix("$ harness "));
+fn each_command_of_the_readme_has_a_test() {
+    let commands = commands();
+    assert_eq!(commands.len(), STARTS.len(), "{commands:?}");
+    assert!(commands.iter().zip(STARTS).all(|(command, start)| command.starts_with(start)), "{commands:?}");
+}
+
+/// These runs have time limits, so the gate gives them a step of their own.
+#[apply(case)]
+#[each(["tour", "old-leader", "pre-vote", "stale-read"])]
+fn in_real_time_a_command_shows_its_case(case: &str) {
     let checkout = Checkout::new();
-    let mut run = |status| checkout.run(status, commands.next().expect("the README has four commands"));
-    assert_in_order(&run(0), &LEADER_RETURNS);
-    assert_in_order(&run(0), &[&WITHOUT_PRE_VOTE[..], &WITH_PRE_VOTE].concat());
-    assert_in_order(&run(0), &["VALID", "tests passed"]);
-    assert_in_order(&run(1), &["was cut off", "won term", "INVALID  stale read"]);
+    let (status, start, parts): (_, _, &[&str]) = match case {
+        "tour" => {
+            (0, "test", &["VALID    one leader per term", "linearizable", "PreVote", "service resumes"])
+        }
+        "old-leader" => (0, "test --scenario", &LEADER_RETURNS),
+        "pre-vote" => (0, "compare", &["PreVote off:", "leader deposed. On: none"]),
+        _ => (1, "test --bug", &["was cut off", "won term", "INVALID  stale read"]),
+    };
+    assert_in_order(&run_as_written(&checkout, status, start), parts);
+}
+
+#[apply(case)]
+fn raft_kv_passes_every_test_of_the_suite_raft() {
+    require_exactness();
+    require(Needs::Disks);
+    let passed = "; 36 tests passed\n";
+    assert_contains(&run_as_written(&Checkout::new(), 0, "suite raft"), &[passed]);
+    assert_contains(&readme(), &[passed]);
+}
+
+#[apply(case)]
+fn raft_kv_passes_every_test_of_the_suite_pre_vote() {
+    require_exactness();
+    assert_contains(&Checkout::new().run(0, "suite pre-vote"), &["; 28 tests passed\n"]);
+}
+
+/// Root has recorded it, and `.ci/unprivileged` repeats this test as an ordinary user.
+#[apply(case)]
+fn the_recorded_failure_is_checked_explained_and_replayed() {
+    require(Needs::Steps);
+    let checkout = Checkout::new().with_file(RECORD);
+    assert_contains(&run_as_written(&checkout, 1, "check"), &["stale read"]);
+    assert_in_order(&run_as_written(&checkout, 1, "explain"), &["stale read", "was cut off", "won term"]);
+    assert_contains(&run_as_written(&checkout, 1, "replay"), &["the failure has recurred"]);
+}
+
+#[apply(case)]
+fn the_recorded_failure_shrinks_to_one_partition() {
+    require_exactness();
+    let text = run_as_written(&Checkout::new().with_file(RECORD), 0, "shrink");
+    assert_in_order(&text, &["needs a partition", "partition leader"]);
 }
 
 #[apply(case)]

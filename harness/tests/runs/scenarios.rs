@@ -12,7 +12,9 @@ use serde_json::Value as Json;
 use test_runner::require;
 
 use crate::support::recorded_run::RecordedRun;
-use crate::support::{Checkout, WITH_TWO_VERSIONS, assert_contains};
+use crate::support::{
+    Checkout, WITH_TWO_VERSIONS, assert_contains, printed, require_exactness, with_ordinary,
+};
 
 /// For each scenario that runs only by name: the options of a control run, the extra options with which it
 /// fails, and the checker that must report this. The kill matrix covers the scenarios of the search.
@@ -93,6 +95,37 @@ fn every_named_scenario_is_in_the_search_or_has_a_known_failure() {
         }
     }
     assert!(unknown.is_empty(), "add {unknown:?} to FAILURES");
+}
+
+/// The fixed part of the next sweep that the gate takes. All of these apply to the ordinary store.
+const IN_THE_GATE: [&str; 3] = ["rounds", "follower-returns", "all-crash"];
+
+/// The other built-in scenarios, except those of `suite raft`, which that store passes in `raft_rules.rs`.
+fn further_scenarios() -> Vec<String> {
+    let in_suite = failing_scenarios(include_str!("../../suites/raft.toml"));
+    let names = SCENARIOS.iter().chain(&*REPRODUCTIONS).map(|scenario| scenario.name.clone());
+    names.filter(|name| !in_suite.contains(name) && !IN_THE_GATE.contains(&name.as_str())).collect()
+}
+
+const ON_ORDINARY: &str = "test --system kv.toml --mode stepped --seed 1 --election-timeout 500ms --scenario";
+
+#[apply(case)]
+#[each(IN_THE_GATE)]
+fn a_scenario_is_valid_on_a_store_whose_followers_refuse_clients(name: &str) {
+    require_exactness();
+    with_ordinary("correct").run(0, &format!("{ON_ORDINARY} {name}"));
+}
+
+#[apply(case)]
+#[ignore = "a sweep over scenarios"]
+#[each(further_scenarios())]
+fn a_further_scenario_is_valid_on_that_store_or_is_refused_before_its_run(name: &str) {
+    require_exactness();
+    let checkout = with_ordinary("correct");
+    let output = checkout.command(&format!("{ON_ORDINARY} {name}")).output().expect("the harness starts");
+    let is_refused =
+        matches!(output.status.code(), Some(254 | 255)) && !checkout.path("results/latest").exists();
+    assert!(output.status.success() || is_refused, "{}", printed(&output));
 }
 
 #[apply(case)]

@@ -21,7 +21,7 @@ fn ordinary_in_container() -> Checkout {
 #[apply(case)]
 fn messages_are_held_lost_and_overtaken_behind_the_relay() {
     let checkout = ordinary_in_container();
-    let test = format!("{SUITE} repeated-append");
+    let test = format!("{SUITE} repeated-append --mode stepped");
     assert_contains(&checkout.run(0, &format!("{test} --keep-files")), &["1 test passed"]);
     let history = checkout.find("results/raft", "history.jsonl").remove(0);
     let stepping = checkout.read_json_lines(&history).into_iter().find(|line| line["type"] == "stepped");
@@ -34,7 +34,7 @@ fn messages_are_held_lost_and_overtaken_behind_the_relay() {
 #[apply(case)]
 fn a_kill_finds_a_vote_that_is_never_written_and_claims_nothing_about_syncs() {
     let checkout = ordinary_in_container();
-    let tests = format!("{SUITE} durable-vote pending-vote");
+    let tests = format!("{SUITE} durable-vote pending-vote --mode stepped");
     // No kill can show this bug.
     checkout.edit("kv.py", "os.fsync(parent)", "pass");
     let text = checkout.run(0, &format!("{tests} --verbose"));
@@ -103,7 +103,9 @@ fn a_regression_scenario_requires_the_steps_that_its_test_required() {
     let file = format!("saved/{}", file.expect("one file").file_name().display());
     assert_contains(&checkout.read(&file), &["\nelect n1\n", "\noptional deliver n2->n3\n"]);
 
+    // This stands for the fix.
     checkout.edit(&file, "bug = \"forget-vote\"", "");
+    checkout.edit(&file, " with forget-vote", "");
     let replay = format!("replay {file} --runs 1");
     checkout.run(0, &replay);
     checkout.edit(&file, "optional deliver", "deliver");

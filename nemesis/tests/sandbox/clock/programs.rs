@@ -25,14 +25,14 @@ fn rust_static() {
 
 /// On a fresh machine, Go first compiles its standard library.
 #[apply(case)]
-#[ignore = "second tier"]
+#[ignore = "too slow for the gate"]
 fn go_static() {
     require(Needs::Clocks);
     compiled("go_static", "clocks.go", "go", &["build", "-o"]);
 }
 
 #[apply(case)]
-#[ignore = "second tier"]
+#[ignore = "too slow for the gate"]
 fn jvm() {
     require(Needs::Clocks);
     interpreted("java", &["-Xint", "-XX:TieredStopAtLevel=1"], "Clocks.java");

@@ -78,7 +78,7 @@ pub(crate) const ERESTART_RESTARTBLOCK: i64 = -516;
 /// has woken it: see `sysmon` in `runtime/proc.go`. The stepper postpones these sleeps while the runtime is
 /// idle. If Go changes them, stepped runs of Go programs only become slower.
 ///
-/// Test, in the second tier: `an_idle_go_program_makes_the_expected_calls` below.
+/// Test, at night: `an_idle_go_program_makes_the_expected_calls` below.
 pub(crate) const GO_SYSMON_SLEEP: (i64, i64) = (libc::SYS_nanosleep, 20_000);
 
 /// The system call in which Go's scheduler waits for the network and for its next timer when it has no
@@ -168,13 +168,13 @@ mod tests {
     }
 
     #[test]
-    #[ignore = "second tier"]
+    #[ignore = "too slow for the gate"]
     fn an_idle_go_program_makes_the_expected_calls() {
         let directory = tempfile::tempdir().expect("a temporary directory");
         let program = directory.path().join("clocks");
         let source = concat!(env!("CARGO_MANIFEST_DIR"), "/../tests/sandbox/clock/programs/clocks.go");
         let built = Command::new("go").args(["build", "-o"]).arg(&program).arg(source).status();
-        assert!(built.expect("the second tier needs Go").success());
+        assert!(built.expect("this test needs Go").success());
 
         // The program sleeps for an hour. This thread is its tracer, so the kernel kills the program when the
         // test ends.

@@ -1,0 +1,96 @@
+//! Correct designs raise no alarm, and no bug hides in what the harness allows them.
+
+use nemesis::faults::Needs;
+use test_runner::require;
+
+use crate::support::{Checkout, assert_contains, require_exactness, with_ordinary};
+
+const OPTIONS: &str = "--system kv.toml --mode stepped --jobs 1 --election-timeout 500ms";
+
+fn declare(checkout: &Checkout, line: &str) {
+    checkout.edit("kv.toml", "[node]", &format!("{line}\n[node]"));
+}
+
+#[apply(case)]
+fn a_lease_gets_its_line_and_then_passes_unless_it_is_too_long() {
+    require_exactness();
+    let checkout = with_ordinary("lease");
+    let suite = format!("suite raft deposed-read {OPTIONS}");
+    assert_contains(&checkout.run(1, &suite), &["moved the clocks apart", "`lease_reads = true`"]);
+
+    checkout.edit("kv.toml", "settings = {", "settings = { lease_reads = true,");
+    assert_contains(&checkout.run(0, &suite), &["1 test passed"]);
+
+    checkout.edit("ordinary_variants.py", "LEASE = 0.9", "LEASE = 1.8");
+    let text = checkout.run(1, &suite);
+    assert!(text.contains("stale read") && !text.contains("lease_reads"), "{text}");
+}
+
+#[apply(case)]
+fn a_stale_read_of_the_newest_leader_gets_no_hint_about_leases() {
+    require_exactness();
+    let text = with_ordinary("local-read").run(1, &format!("suite raft new-leader-read {OPTIONS}"));
+    assert!(text.contains("stale read") && !text.contains("lease_reads"), "{text}");
+}
+
+#[apply(case)]
+fn a_declared_lease_hides_no_forgotten_vote() {
+    require_exactness();
+    require(Needs::Disks);
+    let checkout = with_ordinary("lease");
+    checkout.edit("kv.toml", "settings = {", "settings = { lease_reads = true,");
+    checkout.edit("kv.py", "self.storage.save_term(self.term, peer)", "self.storage.vote = peer");
+    assert_contains(&checkout.run(1, &format!("suite raft durable-vote {OPTIONS}")), &["two leaders"]);
+}
+
+#[apply(case)]
+fn local_reads_pass_and_hide_no_lost_write() {
+    require_exactness();
+    let checkout = with_ordinary("stale-reads");
+    declare(&checkout, "defaults = { consistency = 'stale', recovery_limit_s = 4 }");
+    let suite = format!("suite raft shorter-log {OPTIONS}");
+    assert_contains(&checkout.run(0, &suite), &["1 test passed"]);
+    checkout.edit("kv.py", "(None, peer) and position >= self.last_position()", "(None, peer)");
+    checkout.run(1, &suite);
+}
+
+#[apply(case)]
+fn udp_skips_the_tests_that_order_messages() {
+    require_exactness();
+    let text = with_ordinary("udp").run(2, &format!("suite raft shorter-log {OPTIONS}"));
+    assert_contains(&text, &["in 1 run", "1 test skipped", "UDP"]);
+}
+
+#[apply(case)]
+fn a_store_in_memory_is_never_restarted() {
+    let checkout = with_ordinary("correct");
+    declare(&checkout, "excluded_faults.kill = 'all state is in memory'");
+    let text = checkout.run(2, &format!("suite raft all-restart durable-term {OPTIONS}"));
+    assert_contains(&text, &["in 0 runs", "2 tests skipped", "all state is in memory"]);
+}
+
+#[apply(case)]
+fn a_timeout_that_is_not_stated_proves_no_node_late() {
+    let checkout = with_ordinary("correct");
+    checkout.edit("kv.toml", "{election_ms}", "5000");
+    let text = checkout.run(2, "suite raft leader-cut-off --system kv.toml");
+    assert_contains(&text, &["1 test skipped", "`settings.election_ms`"]);
+
+    checkout.write_steps(3, "partition leader; wait 6; heal");
+    let text = checkout
+        .run(0, "test --system kv.toml --scenario ./steps.toml --mode stepped --rate 5 --seed 1 --verbose");
+    assert_contains(&text, &["it needs `settings.election_ms`"]);
+}
+
+#[apply(case)]
+fn an_expected_error_may_have_the_status_of_a_success_but_hides_no_other_response() {
+    let checkout = with_ordinary("correct");
+    declare(&checkout, "expected_errors = '^200 .*UNAVAILABLE'");
+    let busy = r#"def read(self, key):
+        if random.random() < 0.3: return 200, '{"status":"UNAVAILABLE"}'"#;
+    checkout.edit("kv.py", "def read(self, key):", busy);
+    let test = "test --system kv.toml --mode stepped --nodes 3 --faults none --time-limit 2 --seed 1";
+    checkout.run(0, test);
+    checkout.edit("kv.py", "UNAVAILABLE", "GARBLED");
+    assert_contains(&checkout.run(2, test), &["could not be judged"]);
+}
