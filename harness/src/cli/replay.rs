@@ -110,7 +110,11 @@ pub(super) fn run(args: &ReplayArgs) -> Result<ExitCode> {
         Plans::new(&named, &path, &replacements, mode, args.allow_programs, &args.locations.results)?;
     let stays_stepped = was_stepped && plans.recorded.stepped;
     if stays_stepped {
-        warn_if_inexact();
+        // Not even root can repeat a record that is not exact itself.
+        if named.record.as_ref().and_then(Record::stepping).is_none_or(|stepping| stepping.inexact.is_none())
+        {
+            warn_if_inexact();
+        }
     } else if mode.is_none() && (was_stepped || plans.sought.has_other_mode) {
         print_labelled("mode", &fallback_notice("it was stepped, but is replayed", &plans.targeted)?);
     }

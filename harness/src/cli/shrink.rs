@@ -27,7 +27,7 @@ use crate::run::child::{Runner, cancel_on_signals, is_interrupted};
 use crate::spec::Span;
 
 const NOT_ADOPTED: &str =
-    "it may fail much more rarely than the original, which `replay` and `close` therefore still use";
+    "it may fail much more rarely than an earlier scenario, which `replay` and `close` therefore still use";
 
 #[derive(clap::Args)]
 pub(super) struct ShrinkArgs {
@@ -78,6 +78,15 @@ pub(super) fn run(args: &ShrinkArgs) -> Result<ExitCode> {
     let directory = shrunk::directory(args.locations.prepared(), &occurrence, &inputs);
     print_progress(&format!("shrinking {}", occurrence.title()));
     cancel_on_signals()?;
+    // A smaller scenario may not be measured yet, so it need not be better than that of an earlier command.
+    let file = directory.join(named::FILE);
+    let earlier = file.exists().then(|| named::read(&file)).transpose()?;
+    let save = |occurrence: &Occurrence| {
+        let is_better = earlier
+            .as_ref()
+            .is_none_or(|earlier| shrunk::may_replace(&occurrence.reproduction, &earlier.reproduction));
+        if is_better { named::write(&file, occurrence).map(|()| true) } else { Ok(false) }
+    };
     let others = Mutex::new(Vec::new());
     let shrinking = ShrinkOptions {
         failure,
@@ -90,9 +99,7 @@ pub(super) fn run(args: &ShrinkArgs) -> Result<ExitCode> {
             others.lock().extend(failures.into_iter().map(|other| (other, ran.run.path().to_owned())));
             Ok(())
         },
-        on_smaller: &|reproduction| {
-            named::write(&directory.join(named::FILE), &Occurrence { reproduction, ..occurrence.clone() })
-        },
+        on_smaller: &|reproduction| save(&Occurrence { reproduction, ..occurrence.clone() }).map(drop),
     };
     let smallest = shrinking.run()?;
     let others = other_violations(failure, &others.lock());
@@ -111,9 +118,8 @@ pub(super) fn run(args: &ShrinkArgs) -> Result<ExitCode> {
     };
     let original = occurrence.reproduction.clone();
     smallest.apply(&mut occurrence);
-    let is_kept = shrunk::may_replace(&occurrence.reproduction, &original);
+    let is_kept = save(&occurrence)? && shrunk::may_replace(&occurrence.reproduction, &original);
     let options = scenario::write(&directory, &occurrence.reproduction)?;
-    named::write(&directory.join(named::FILE), &occurrence)?;
     let command = |name, path| format!("{} {name} {}", super::program(), super::path_argument(path));
     let file = directory.join(scenario::FILE);
     let rate = match occurrence.reproduction.rate {

@@ -140,7 +140,12 @@ impl Plan {
         time_within("--operation-timeout", self.operation_timeout_ms, TIMEOUT_MAX_MS)?;
         time_within("--operation-timeout", self.short_timeout_ms.unwrap_or(1), TIMEOUT_MAX_MS)?;
         if let Some(bytes) = self.value_bytes {
-            within("--value-bytes", bytes.into(), 64 << 20)?;
+            // raft-kv refuses a larger request, so the cluster would seem not to serve.
+            within(
+                "--value-bytes",
+                bytes.into(),
+                if self.system().is_built_in { 1 << 20 } else { 64 << 20 },
+            )?;
             if self.client_options().object != Object::Register || !self.system().client.takes_large_values()
             {
                 return Err(Error::usage("--value-bytes: these clients cannot make values large")

@@ -204,7 +204,8 @@ impl Scenario {
 
     /// Returns it with a kill in place of each power loss, and without its other disk faults.
     pub(crate) fn without_disk_faults(&self) -> Self {
-        let mut scenario = self.clone();
+        // A series must not mix its results with those of the original.
+        let mut scenario = Self { digest: format!("{} without disk faults", self.digest), ..self.clone() };
         for line in scenario.lines.iter_mut().flatten() {
             match line {
                 Line::Inject(Injection { fault, target, .. }, _) if fault.name == POWER_LOSS.name => {

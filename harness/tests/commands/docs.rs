@@ -286,13 +286,13 @@ fn the_book_lists_every_test_of_raft() {
         let scenario = SCENARIOS.iter().find(|scenario| entry["run"]["scenario"] == scenario.name);
         let needs_disk = scenario.expect("it is built in").needs(Needs::Disks);
         for test in entry["tests"].as_array().expect("a list") {
-            let without_disk = match (needs_disk, test["rule-without-syncs"].is_string()) {
-                (false, _) => "",
-                (true, true) => "restarts only",
-                (true, false) => "skipped",
+            let without_disk = match test["rule-without-syncs"].as_str() {
+                Some(weaker) => format!("only: {weaker}"),
+                None if needs_disk => "skipped".to_owned(),
+                None => String::new(),
             };
             let name = code(text(&entry["name"]));
-            rows.push(vec![name, text(&test["rule"]), text(&test["source"]), without_disk.to_owned()]);
+            rows.push(vec![name, text(&test["rule"]), text(&test["source"]), without_disk]);
         }
     }
     let tests = table(

@@ -111,3 +111,17 @@ fn a_regression_scenario_requires_the_steps_that_its_test_required() {
     checkout.edit(&file, "optional deliver", "deliver");
     assert_contains(&checkout.run(125, &replay), &["the step `deliver n2->n3` failed"]);
 }
+
+#[apply(case)]
+fn a_series_with_kills_does_not_continue_one_with_power_losses() {
+    require(Needs::Disks);
+    let checkout = with_ordinary("correct");
+    let test = format!("{SUITE} durable-term --mode stepped");
+    let digests = || {
+        checkout.run(0, &test);
+        checkout.read_json_lines("results/latest/journal.jsonl")[0]["header"]["programs"].clone()
+    };
+    let with_disks = digests();
+    require_relay();
+    assert_ne!(digests(), with_disks);
+}

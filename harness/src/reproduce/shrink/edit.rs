@@ -5,7 +5,7 @@
 //! still a bug.
 
 use evidence::text::joined;
-use nemesis::faults::FAULTS;
+use nemesis::faults::{FAULTS, KILL, POWER_LOSS};
 use nemesis::script::{Condition, Injection, Instruction, Schedule, Script, StepCommand};
 use nemesis::targets::Target;
 use serde::{Deserialize, Serialize};
@@ -69,6 +69,29 @@ impl Candidate {
         }
     }
 
+    /// Whether its required step commands still come in the situation for which the `original` has them.
+    /// After a change of the cluster or of an earlier line, such a command might succeed only because of the
+    /// bug, and no fix could pass the scenario. Only a kill may replace a power loss, as it does in a suite.
+    pub(super) fn keeps_staging_of(&self, original: &Self) -> bool {
+        let cluster = |candidate: &Self| {
+            let mut options = candidate.options.clone();
+            options.retain(|option| !option.starts_with("workload="));
+            (candidate.nodes, options)
+        };
+        let [own, others] = [self, original].map(|candidate| {
+            let mut schedule = candidate.schedule.clone();
+            replace_fault(&mut schedule, POWER_LOSS.name, KILL.name);
+            schedule.0
+        });
+        own.iter().all(|Script { steps, .. }| {
+            let last = steps.iter().rposition(|step| matches!(step, Instruction::StepCommand(_)));
+            last.is_none_or(|last| {
+                cluster(self) == cluster(original)
+                    && others.iter().any(|other| other.steps.starts_with(&steps[..=last]))
+            })
+        })
+    }
+
     /// Replaces a script in all its repetitions.
     fn replace(&mut self, old: &Script, new: &Script) {
         for script in self.schedule.0.iter_mut().filter(|script| *script == old) {
@@ -93,7 +116,8 @@ impl EditList<'_> {
         let is_too_short = !after.0.iter().any(waits_for_event)
             && after.length_ms(0) < WAIT_MIN_MS
             && (after.length_ms(0) < before.length_ms(0) || before.0.iter().any(waits_for_event));
-        if candidate != *self.original && !after.0.is_empty() && !is_too_short {
+        let tests_enough = !after.0.is_empty() && !is_too_short;
+        if candidate != *self.original && tests_enough && candidate.keeps_staging_of(self.original) {
             self.edits.push(Edit { about, removes: removes.cloned(), candidate });
         }
     }
@@ -193,9 +217,6 @@ impl EditList<'_> {
             let length = script.steps.len() - usize::from(has_last_wait);
             let halves = [0..length / 2, length / 2..length].into_iter().filter(|half| half.len() > 3);
             for part in halves.chain((0..length).map(|position| position..position + 1)) {
-                if precedes_required_command(script, part.end) {
-                    continue;
-                }
                 let steps = &script.steps[part.clone()];
                 // Number equal lines, so that each edit has its own `about`.
                 let nth = script.steps[..part.end].windows(steps.len()).filter(|same| *same == steps).count();
@@ -210,9 +231,6 @@ impl EditList<'_> {
         for script in scripts {
             for (position, step) in script.steps.iter().enumerate() {
                 let Some(simpler) = simpler(step) else { continue };
-                if precedes_required_command(script, position + 1) {
-                    continue;
-                }
                 let mut changed = script.clone();
                 changed.steps[position] = simpler;
                 self.add(format!("with `{}`", changed.steps[position]), None, &|edited| {
@@ -221,12 +239,6 @@ impl EditList<'_> {
             }
         }
     }
-}
-
-/// Whether a required step command comes at or after this position. The lines before it stay as they are:
-/// without one of them, the command might succeed only because of the bug, and no fix could pass the scenario.
-fn precedes_required_command(script: &Script, position: usize) -> bool {
-    script.steps[position..].iter().any(|step| matches!(step, Instruction::StepCommand(_)))
 }
 
 fn simpler_fault(name: &str) -> Option<&'static str> {
@@ -331,4 +343,30 @@ fn simpler(step: &Instruction) -> Option<Instruction> {
         _ => return None,
     }
     Some(step)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn edits_of(steps: &[&str]) -> Vec<String> {
+        let steps = steps.iter().map(|step| step.parse().expect(step)).collect();
+        let script = Script { name: "a".to_owned(), steps, ..Script::default() };
+        let candidate = Candidate { nodes: 5, schedule: Schedule(vec![script]), ..Candidate::default() };
+        let system = systems::find("raft-kv").expect("it is built in");
+        candidate.edits(system).into_iter().map(|edit| edit.about).collect()
+    }
+
+    #[test]
+    fn nothing_changes_before_a_required_command() {
+        let has = |edits: &[String], about: &str| edits.iter().any(|edit| edit == about);
+        let required = edits_of(&["hold all", "power-loss n1", "deliver all", "elect n2", "wait 5s"]);
+        let optional = edits_of(&["hold all", "power-loss n1", "optional elect n2", "wait 5s"]);
+        for about in ["without power-loss", "without `power-loss n1` of a", "on 3 nodes"] {
+            assert!(!has(&required, about) && has(&optional, about), "{about}: {required:?} {optional:?}");
+        }
+        assert!(
+            has(&required, "with kill in place of power-loss") && has(&required, "without `elect n2` of a")
+        );
+    }
 }

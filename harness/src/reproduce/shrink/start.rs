@@ -54,8 +54,10 @@ impl ShrinkOptions<'_> {
             if let Some(next) = faults.nth(injection.map_or(0, |number| number + 1 - earlier)) {
                 script.steps.truncate(next);
             }
-            if let Some(last) = only_last_fault(&script) {
-                cuts.push(("only the last fault", with(vec![last])));
+            if let Some(last) = only_last_fault(&script).map(|last| with(vec![last]))
+                && last.keeps_staging_of(whole)
+            {
+                cuts.push(("only the last fault", last));
             }
             // The clients wrote data during the earlier scripts. A wait gives them time to do so without
             // those.

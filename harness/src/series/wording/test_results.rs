@@ -15,7 +15,7 @@ use crate::series::summary::{CaseOutcome, CaseResult, SeriesSummary, TestRow};
 
 /// More tests with the same reason are only counted.
 const TESTS_NAMED: usize = 6;
-const WITHOUT_SYNCS: &str = "restarts were tested, but syncs were not: without a faulty disk, a kill takes the place of each power loss";
+const WITHOUT_SYNCS: &str = "restarts were tested, but syncs were not: without a faulty disk, a kill replaces each power loss. --verbose says what each has shown";
 
 impl SeriesSummary {
     /// The clause with the number of tests in each state; empty for a suite without tests.
@@ -167,7 +167,7 @@ impl CaseResult {
             }
             listed.tested.insert(0, format!("aims at: {} ({})", test.rule, test.source));
             if result.is_without_syncs {
-                listed.tested.insert(1, WITHOUT_SYNCS.to_owned());
+                listed.tested.insert(1, "restarts were tested, but syncs were not".to_owned());
             }
             if result.state != TestState::Passed {
                 listed.verdict = listed.verdict.max(SeriesVerdict::Known);
