@@ -34,6 +34,10 @@ expect 0 ' VALID' "${minimal[@]}" --security-opt seccomp=unconfined "${image[@]}
 expect 0 'help: .*docker run --privileged' docker run --rm harness doctor
 expect 0 'which the machine lacks' docker run --rm --user 1000 --workdir /tmp harness \
   test --runs 2 --jobs 1 --nodes 3 --faults kill --time-limit 6
+# Stepped runs need no flag.
+suite=(docker run --rm --user 1000 --workdir /tmp harness suite raft durable-vote --jobs 1 --shrink-budget 0)
+expect 0 '1 test passed' "${suite[@]}"
+expect 1 '1 test failed' "${suite[@]}" --bug forget-vote
 
 # The harness is process 1 here. After `docker stop`, it must still give its verdict.
 docker run --detach --name long harness test --nodes 1 --faults none --time-limit 10m > /dev/null

@@ -80,6 +80,8 @@ fn doubts(evidence: &Evidence, summary: &Summary) -> Vec<Doubt> {
         if let Event::NotSteppable { text, .. } = event {
             let text = format!("the system cannot be stepped: {text}; use --mode real-time");
             doubt(UnknownReason::NotSteppable, "", text);
+            // The stepper may repeat its report before the run has ended.
+            break;
         }
     }
     if let Some(gap) = gaps::in_logs(evidence) {

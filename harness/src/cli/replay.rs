@@ -279,8 +279,7 @@ fn sentence(TestResult { conclusion, sample, unchanged, .. }: &TestResult, chang
         Conclusion::AbsentWithRecordedSettings => format!("{absent}, nor with the recorded settings"),
         Conclusion::Inconclusive => format!("it has not recurred{with}, but some replays were inconclusive"),
         Conclusion::AbsentInOtherMode => format!(
-            "inconclusive: it did not recur in {}{with}, but they had a mode in which it was never seen",
-            count(sample.replays.0.len(), "run")
+            "inconclusive: it has not recurred{with}, but these runs had a mode in which it was never seen"
         ),
         Conclusion::StoppedEarly if unchanged.is_some() => {
             format!("inconclusive: {absent}; {stopped} during the control")

@@ -25,7 +25,7 @@ use crate::failures::{Occurrence, is_toml};
 use crate::plan::consent::{self, Admitted};
 use crate::plan::{FaultSource, Plan, Planner, Trial};
 use crate::results::symptom::system_of;
-use crate::run::calibrate::Calibrator;
+use crate::run::calibrate::{Calibrated, Calibrator};
 use crate::run::child::is_interrupted;
 use crate::spec::RunSpec;
 
@@ -94,7 +94,11 @@ pub(crate) fn calibrated_here(plan: &Admitted<Plan>, results: &Path) -> Result<A
     let given = RunSpec { other_version: None, ..programs_of(plan).over(&plan.options()) };
     let planner = Planner::with_programs(plan, &given, FaultSource::NONE)?;
     let calibrator = Calibrator { results, ignores_cache: false, is_over: &is_interrupted };
-    let calibration = calibrator.calibrate(&planner, &[Trial::Stepping])?.calibration;
+    let Calibrated { calibration, failures, .. } = calibrator.calibrate(&planner, &[Trial::Stepping])?;
+    // An error, such as a failed boot, says nothing about stepping. The replay will meet it too.
+    if failures.iter().any(Result::is_err) {
+        return Ok(plan.clone());
+    }
     plan.admit(Plan { calibration, ..Plan::clone(plan) }.for_this_machine()?)
 }
 

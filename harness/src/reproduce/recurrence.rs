@@ -264,7 +264,7 @@ impl RecurrenceTest<'_> {
             Conclusion::NoRecordedFailure(sample.verdict)
         } else if replays.has_recurred() {
             Conclusion::Recurred
-        } else if self.plans.sought.has_other_mode {
+        } else if replays.has_other_mode() {
             Conclusion::AbsentInOtherMode
         } else if is_stopped_early {
             Conclusion::StoppedEarly

@@ -199,8 +199,8 @@ impl Replays {
         Rate { hits, runs: hits + number(ReplayOutcome::Passed) }
     }
 
-    /// Whether fewer than about a third of the replays with new randomness could have shown the failure, so that further
-    /// ones would waste time. It takes at least three replays.
+    /// Whether fewer than about a third of the replays with new randomness could have shown the failure, so
+    /// that further ones would waste time. It takes at least three replays.
     pub(crate) fn are_mostly_inconclusive(&self) -> bool {
         let could_recur = |outcome: &&ReplayOutcome| {
             matches!(

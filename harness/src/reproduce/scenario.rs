@@ -93,7 +93,8 @@ impl Candidate {
         Self { options: plan.scenario_options(), nodes: plan.nodes, schedule, assertions }
     }
 
-    /// Makes the steps optional that have failed in a run with the failure, which therefore does not need them.
+    /// Makes the steps optional that have failed in a run with the failure, which therefore does not need
+    /// them.
     pub(super) fn waive(&mut self, failed: &FailedSteps) {
         for step in self.schedule.0.iter_mut().flat_map(|script| &mut script.steps) {
             let has_failed = match &*step {

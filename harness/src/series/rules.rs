@@ -31,7 +31,8 @@ pub(crate) struct Test {
     /// The rule that it aims at, as a statement.
     pub rule: String,
     /// What is left of the rule if a kill takes the place of each power loss, as it does on a machine without
-    /// faulty disks. A kill keeps what was written but not synced. Without this field, the test is skipped there.
+    /// faulty disks. A kill keeps what was written but not synced. Without this field, the test is skipped
+    /// there.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub rule_without_syncs: Option<String>,
     /// Where the rule is stated or tested, such as a section of the Raft thesis.

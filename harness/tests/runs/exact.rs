@@ -177,11 +177,15 @@ fn without_the_fixed_order_a_run_is_still_stepped_and_says_so() {
     require_exactness();
     let checkout = Checkout::new();
     checkout.write_steps(3, "wait 1; kill leader; until successor");
-    container::refuse(&[libc::SYS_sched_setscheduler]);
     checkout.run(0, QUICK);
-    assert_eq!(stepping(&checkout)["inexact"], "the machine refuses the scheduling policy SCHED_FIFO");
+    container::refuse(&[libc::SYS_sched_setscheduler]);
     let text = checkout.run(2, "replay --budget 0");
     assert!(text.find("cannot be exact").expect(&text) < text.find("replay   1 run").expect(&text), "{text}");
+
+    checkout.run(0, QUICK);
+    assert_eq!(stepping(&checkout)["inexact"], "the machine refuses the scheduling policy SCHED_FIFO");
+    // No privilege would repeat that record.
+    assert!(!checkout.run(2, "replay --budget 0").contains("cannot be exact"));
 }
 
 #[apply(case)]

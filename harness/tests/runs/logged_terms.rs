@@ -1,4 +1,5 @@
-//! A store may log the terms of other nodes. That must cause no alarm, and the README's patterns must ignore it.
+//! A store may log the terms of other nodes. That must cause no alarm, and the README's patterns must ignore
+//! it.
 
 use crate::support::{Checkout, assert_contains, repository, require_exactness, with_ordinary};
 

@@ -10,8 +10,8 @@
 //! ```
 //!
 //! During a run, the harness feeds a timeline with what it observes, and the nemesis waits for its counters.
-//! Afterwards, [`Timeline::from_evidence`] feeds one from the evidence, for expectations, coverage, comparisons and the
-//! search.
+//! Afterwards, [`Timeline::from_evidence`] feeds one from the evidence, for expectations, coverage,
+//! comparisons and the search.
 //!
 //! [`Health`] is a second view of a recorded run: it says when nodes and links were free of faults.
 

@@ -48,7 +48,8 @@ pub fn with_real_paths(text: &str) -> String {
     }
 }
 
-/// The state of some files. If two such values are equal, none was changed, added, moved or deleted in between.
+/// The state of some files. If two such values are equal, none was changed, added, moved or deleted in
+/// between.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CodeVersion {
     /// The SHA-256 of their paths and ctimes.
@@ -116,8 +117,8 @@ impl DescriptionFile {
         !self.program_path().is_ok_and(|described| described == program)
     }
 
-    /// Returns the files from which the system may load code; none if the hashes of its programs cover all its
-    /// code.
+    /// Returns the files from which the system may load code; none if the hashes of its programs cover all
+    /// its code.
     ///
     /// Nobody knows which modules a script imports, or which classes are on a class path. So every file
     /// counts that is in the checkout, or beside or below a path that the description names, except in the

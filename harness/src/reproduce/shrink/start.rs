@@ -98,8 +98,8 @@ impl ShrinkOptions<'_> {
         admitted.admit(plan)
     }
 
-    /// What a replay of a candidate must do, given a run in which it has failed. Only the faults that preceded
-    /// the failure must take effect; later ones are left over from incomplete shrinking.
+    /// What a replay of a candidate must do, given a run in which it has failed. Only the faults that
+    /// preceded the failure must take effect; later ones are left over from incomplete shrinking.
     pub(super) fn reproduction(&self, candidate: &Candidate, hit: &Hit) -> Reproduction {
         let mut candidate = candidate.clone();
         let source = Candidate::new(self.plan, self.failure.symptom.is_assertion());

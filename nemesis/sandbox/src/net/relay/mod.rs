@@ -17,8 +17,8 @@
 //!
 //! The relay applies the same table of rules as the switch, and keeps the same invariant: once a link is cut,
 //! no byte crosses it. [`sockets`] translates the addresses of unmodified programs, [`stream`] applies the
-//! rules to a connection, or [`stepped`] in a stepped run, and [`bypass`] detects traffic that the relay cannot
-//! control. [`foreign`] keeps the run from connecting to other servers on this machine.
+//! rules to a connection, or [`stepped`] in a stepped run, and [`bypass`] detects traffic that the relay
+//! cannot control. [`foreign`] keeps the run from connecting to other servers on this machine.
 
 mod addresses;
 mod bypass;

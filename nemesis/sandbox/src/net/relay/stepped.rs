@@ -11,8 +11,8 @@
 //! when a node abandons a connection whose messages are still on their way.
 //!
 //! The relay reads whatever a node sends at once, so TCP never retransmits, and its timers, which run in real
-//! time, have nothing to do. But the relay sees no segments: if a node writes twice to a connection within one
-//! step, both writes can become one [`Chunk`], which no step command can divide.
+//! time, have nothing to do. But the relay sees no segments: if a node writes twice to a connection within
+//! one step, both writes can become one [`Chunk`], which no step command can divide.
 
 use std::io;
 use std::net::Shutdown;

@@ -1,9 +1,9 @@
 //! Tells whether the kernel has delivered all packets that the run has sent over loopback.
 //!
 //! It usually does so within the sender's system call. But it can leave that work to `ksoftirqd`, which older
-//! kernels often do under load. That thread is not part of the run, so the run would look idle while a message
-//! is on its way. Each CPU has one queue for such packets, and the stepper is on the CPU of the run. So if a
-//! datagram that the stepper sends to itself has arrived, all earlier packets have too.
+//! kernels often do under load. That thread is not part of the run, so the run would look idle while a
+//! message is on its way. Each CPU has one queue for such packets, and the stepper is on the CPU of the run.
+//! So if a datagram that the stepper sends to itself has arrived, all earlier packets have too.
 
 use std::io;
 use std::net::{Ipv4Addr, UdpSocket};

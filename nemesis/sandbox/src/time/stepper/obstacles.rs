@@ -45,8 +45,8 @@ impl ObstacleWatch {
     }
 }
 
-/// Reports a node with a timer that runs in real time. Stepped time can pass much faster than such a timer, so
-/// a correct node could look stuck, and a bug that needs the timer would not show.
+/// Reports a node with a timer that runs in real time. Stepped time can pass much faster than such a timer,
+/// so a correct node could look stuck, and a bug that needs the timer would not show.
 pub(super) fn check_timers(table: &ThreadTable, tracers: &[Tracer]) {
     for (machine, tracer) in tracers.iter().enumerate().skip(HARNESS + 1) {
         let processes = table.processes.iter().filter(|(_, process)| process.machine == machine);

@@ -114,9 +114,10 @@ impl FixedOrder {
 
     /// Returns when each thread that can run has had the CPU.
     ///
-    /// That the stepper runs does not prove this. If real-time threads, also those of other programs, have kept
-    /// a CPU for most of a second, Linux gives ordinary processes a turn ahead of them (see "Limiting the CPU
-    /// usage of real-time and deadline processes" in sched(7)). So the stepper joins the end of their queue.
+    /// That the stepper runs does not prove this. If real-time threads, also those of other programs, have
+    /// kept a CPU for most of a second, Linux gives ordinary processes a turn ahead of them (see "Limiting
+    /// the CPU usage of real-time and deadline processes" in sched(7)). So the stepper joins the end of their
+    /// queue.
     pub(super) fn wait_for_runnable_threads(&self) -> io::Result<()> {
         let stepper = Pid::from_raw(0);
         set_policy(stepper, libc::SCHED_FIFO, NETWORK_PRIORITY)?;
