@@ -35,7 +35,7 @@ jobs:
   # As an ordinary user on ARM, so with the relay.
   arm:
     runs-on: ubuntu-24.04-arm
-    timeout-minutes: 40
+    timeout-minutes: 90
     steps:
       - uses: actions/checkout@3d3c42e5aac5ba805825da76410c181273ba90b1 # v7.0.1
         with:

@@ -153,7 +153,8 @@ fn in_real_time_a_command_shows_its_case(case: &str) {
         }
         "old-leader" => (0, "test --scenario", &LEADER_RETURNS),
         "pre-vote" => (0, "compare", &["PreVote off:", "leader deposed. On: none"]),
-        _ => (1, "test --bug", &["was cut off", "won term", "INVALID  stale read"]),
+        // If CheckQuorum is faster than each election, the violation is only a read without a quorum.
+        _ => (1, "test --bug", &["was cut off", "INVALID", "read"]),
     };
     assert_in_order(&run_as_written(&checkout, status, start), parts);
 }
