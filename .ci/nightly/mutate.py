@@ -4,6 +4,8 @@ A mutant differs in one place: a statement or a conjunct is dropped, or a compar
 with the scenarios in mind, so the share that the harness finds says what a valid result is worth. The mutation tools
 for Python are built around a run of pytest, and `ast` does the little that is needed here.
 
+A mutant whose cluster does not boot would be noticed without any harness, so it counts in no score.
+
 mutants.toml lists the survivors. The exit status is 1 if that list is wrong: another mutant survives, or one that
 is listed as harmless causes an alarm.
 """
@@ -36,6 +38,7 @@ SHIFTS = {
 }
 INVALID = 1
 BOOT_FAILED = 255
+THE_BOOT = "the boot"
 
 
 def replacements(node):
@@ -111,16 +114,16 @@ def find(source, directory):
             if status == INVALID:
                 return "the tour" if command[0] == "test" else " ".join(command[:3])
             if status == BOOT_FAILED and command[0] == "test":
-                return "the boot"
+                return THE_BOOT
     return None
 
 
 def main():
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("texts", nargs="*", help="only the mutants whose name contains one of these texts")
-    parser.add_argument("--sample", type=int, help="only this number of random mutants, always the same ones")
+    parser.add_argument("--sample", type=int, help="only this number of random mutants that boot, always the same ones")
     parser.add_argument("--skip-harmless", action="store_true", help="leave out the harmless ones, which take longest")
-    parser.add_argument("--list", action="store_true", help="only print the names")
+    parser.add_argument("--list", action="store_true", help="only print the names, in the order in which they are tried")
     parser.add_argument("--results", type=Path, default=Path("results/mutants"))
     options = parser.parse_args()
 
@@ -129,7 +132,8 @@ def main():
     harmless, missed = survivors["harmless"], survivors["missed"]
     if unknown := (harmless.keys() | missed.keys()) - sources.keys():
         sys.exit(f"mutants.toml lists mutants that kv.py no longer has: {sorted(unknown)}")
-    names = random.Random(1).sample(sorted(sources), options.sample) if options.sample else list(sources)
+    names = sorted(sources)
+    random.Random(1).shuffle(names)
     names = [name for name in names if not options.texts or any(text in name for text in options.texts)]
     names = [name for name in names if not (options.skip_harmless and name in harmless)]
     if options.list:
@@ -141,13 +145,29 @@ def main():
         finder = find(sources[name], options.results / str(number))
         if name in harmless:
             outcome = "FALSE ALARM" if finder else "harmless"
+        elif finder == THE_BOOT:
+            outcome = "no boot"
+        elif finder:
+            outcome = "found"
         else:
-            outcome = "found" if finder else "missed" if name in missed else "NEWLY MISSED"
+            outcome = "missed" if name in missed else "NEWLY MISSED"
         print(f"{outcome:12} {number:3}  {name}" + (f"  [{finder}]" if finder else ""), flush=True)
         return outcome
 
+    untried = iter(names)
+
+    def judge_until_one_boots():
+        outcomes = Counter()
+        for name in untried:
+            outcome = judge(name)
+            outcomes[outcome] += 1
+            if outcome != "no boot":
+                break
+        return outcomes
+
     with ThreadPoolExecutor(os.cpu_count()) as pool:
-        outcomes = Counter(pool.map(judge, names))
+        draws = [pool.submit(judge_until_one_boots) for _ in range(options.sample or len(names))]
+    outcomes = sum((draw.result() for draw in draws), Counter())
     print(", ".join(f"{times} {outcome}" for outcome, times in outcomes.most_common()))
     sys.exit(1 if outcomes["FALSE ALARM"] or outcomes["NEWLY MISSED"] else 0)
 

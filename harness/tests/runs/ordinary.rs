@@ -124,9 +124,10 @@ const SUITE: &str = "suite pre-vote --system kv.toml --mode stepped --jobs 1 --s
 /// The ways to describe the store, from the least evidence to the most.
 const FORMS: [&str; 4] = ["status", "three-patterns", "four-patterns", "five-patterns"];
 
+/// `pre_vote.rs` runs the suite with three patterns, on a store that costs less.
 #[apply(case)]
 #[ignore = "many runs"]
-#[each(FORMS)]
+#[each(["status", "five-patterns"])]
 fn the_correct_store_passes_the_suite(form: &str) {
     with_described_ordinary("correct", form).run(0, SUITE);
 }

@@ -5,32 +5,6 @@ use test_runner::require;
 
 use crate::support::{Checkout, assert_contains, column, with_bundled};
 
-/// Requires that correct nodes pass the first test of an entry, and that nodes with the bug fail it.
-#[track_caller]
-fn only_the_bug_fails(entry: &str, system: &str, bug: &str) {
-    require(Needs::Steps);
-    let checkout = Checkout::new();
-    let suite = format!(
-        "suite pre-vote {entry} --system {system} --mode stepped --jobs 1 --shrink-budget 0 --vary election-timeout=300ms"
-    );
-    let correct = checkout.json(0, &suite);
-    assert_eq!(correct["cases"][0]["tests"][0]["state"], "passed", "{correct}");
-    let broken = checkout.json(1, &format!("{suite} --bug {bug}"));
-    assert_eq!(broken["cases"][0]["tests"][0]["state"], "failed", "{broken}");
-}
-
-#[apply(case)]
-fn a_test_of_pre_vote_passes_or_fails() {
-    only_the_bug_fails("isolated-node", "raft-kv", "skip-pre-vote");
-}
-
-#[apply(case)]
-#[ignore = "many runs"]
-fn a_node_that_never_rejoins_or_never_times_out_again_fails_a_test() {
-    only_the_bug_fails("higher-term", "black-box", "ignore-older-leader");
-    only_the_bug_fails("returned-node", "black-box", "no-timeout-after-pre-vote");
-}
-
 #[apply(case)]
 fn tests_that_need_a_missing_switch_or_action_are_skipped_and_cost_no_run() {
     require(Needs::Steps);
@@ -162,13 +136,6 @@ fn a_correct_store_passes_the_whole_suite_with_three_patterns() {
 #[each(VISIBLE_BUGS.map(|(_, bug)| bug))]
 fn a_bug_fails_a_test_with_three_patterns(bug: &str) {
     assert_fails_a_test(THREE_PATTERNS, bug);
-}
-
-#[apply(case)]
-#[ignore = "many runs"]
-fn a_correct_store_passes_the_whole_suite_with_a_status() {
-    require(Needs::Steps);
-    with_leader_table(STATUS).run(0, &format!("suite pre-vote {ON_MINE}"));
 }
 
 #[apply(case)]

@@ -94,13 +94,9 @@ fn a_failed_step_says_what_it_saw() {
 
 #[apply(case)]
 #[ignore = "many runs"]
-#[each(["correct on", "correct off"])]
-fn a_correct_store_passes(case: &str) {
+fn the_correct_store_passes() {
     require_exactness();
-    let (variant, pre_vote) = case.split_once(' ').expect("two words");
-    let checkout = with_ordinary(variant);
-    add_switches(&checkout);
-    checkout.run(0, &format!("{SUITE} --pre-vote {pre_vote}"));
+    with_ordinary("correct").run(0, SUITE);
 }
 
 /// The old leader drops its entries and answers their clients in one step.

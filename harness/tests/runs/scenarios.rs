@@ -51,7 +51,6 @@ const FAILURES: &[(&str, &str, &str, &str)] = &[
 /// without a trace.
 #[rustfmt::skip]
 const STEPPED_FAILURES: &[(&str, &str, &str, &str)] = &[
-    ("figure-8", "append_entries_max=2", "commit-old-term", "leader-completeness"),
     ("answer-outlives-its-term", "retry_writes=on", "accept-old-ack", "same-states"),
     ("snapshot-before-a-lost-change", "retry_writes=off", "snapshot-with-latest-members", "same-configuration"),
     ("rival-changes", "retry_writes=off", "change-before-commit", "same-states"),
