@@ -19,6 +19,15 @@ pub(crate) fn script(page: &str) -> String {
 }
 
 #[apply(case)]
+fn the_chapter_on_the_rules_finds_the_forgotten_vote_and_passes_after_the_fix() {
+    let checkout = Checkout::with_python();
+    copy(&repository().join("examples/ordinary"), &checkout.path("examples/ordinary"));
+    let commands = script(include_str!("../../../docs/raft-rules.md"));
+    let text = run_command(0, checkout.program("bash", "-c").arg(commands));
+    assert_contains(&text, &["two leaders in one term; 1 test failed", "1 test passed"]);
+}
+
+#[apply(case)]
 fn the_chapter_on_reproducing_leads_from_a_red_night_to_the_wrong_variable_and_a_green_night() {
     require_exactness();
     let page = include_str!("../../../docs/reproduce.md");
@@ -58,5 +67,5 @@ fn the_chapter_on_reproducing_leads_from_a_red_night_to_the_wrong_variable_and_a
     let next_night = "harness nightly --results artifact --night 2027-01-02 --runs 1 --allow-programs";
     let text = run_command(0, &mut shell(&(script(&page[fix..position("## The commands")]) + next_night)));
     assert_eq!(text.matches("scenario as shrunk in").count(), 2, "{text}");
-    assert_contains(&text, &["another run than the record", "did not recur in", "replay of closed-"]);
+    assert_contains(&text, &["a different run from the record", "did not recur in", "replay of closed-"]);
 }

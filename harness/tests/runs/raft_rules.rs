@@ -78,6 +78,26 @@ fn the_habits_of_a_store_do_not_hide_a_forgotten_vote(variant: &str) {
     assert_variant_fails_its_test(variant, "durable-vote");
 }
 
+/// Without PreVote, each timeout begins a term, and a node in another term refuses even if it has forgotten
+/// its vote. That happens with some of these seeds.
+#[apply(case)]
+#[ignore = "a sweep over seeds"]
+#[each(["durable-vote", "own-durable-vote"])]
+fn a_timeout_by_chance_does_not_hide_a_forgotten_vote(entry: &str) {
+    require_exactness();
+    let checkout = with_ordinary("correct");
+    add_switches(&checkout);
+    let (_, old, new) = MUTATIONS[1];
+    checkout.edit("kv.py", old, new);
+    let mut states = Vec::new();
+    for seed in 1..=8 {
+        checkout.output(&format!("{SUITE} {entry} --pre-vote off --seed {seed} --runs 1"));
+        states
+            .push(checkout.read_json("results/latest/summary.json")["cases"][0]["tests"][0]["state"].clone());
+    }
+    assert!(states.contains(&"failed".into()) && !states.contains(&"passed".into()), "{states:?}");
+}
+
 #[apply(case)]
 fn a_failed_step_says_what_it_saw() {
     require(Needs::Steps);
@@ -90,6 +110,8 @@ fn a_failed_step_says_what_it_saw() {
     let outdated = failure("write 1 at n1; deliver n1<->n3 until commit; elect n2 by n3");
     assert_contains(&outdated, &["the step `elect n2 by n3` failed: n2 did not win", "n2 was in term"]);
     assert_contains(&failure("deliver n2->n3"), &["no message waited for n3"]);
+    let overtaken = failure("same-term all; elect n2 by n3; same-term n1");
+    assert_contains(&overtaken, &["the step `same-term n1` failed", "n2 led term"]);
 }
 
 #[apply(case)]

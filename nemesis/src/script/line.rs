@@ -64,6 +64,8 @@ pub enum StepCommand {
         /// The nodes that it may ask for PreVotes; by default, all.
         voters: Option<Target>,
     },
+    /// Changes nothing, but fails unless these nodes are all in the newest term.
+    SameTerm(Target),
     /// Delivers the messages that wait on some links.
     Deliver {
         /// The links, or a group of nodes that stands for all links among them.
@@ -104,6 +106,7 @@ impl StepCommand {
                 [candidate].into_iter().chain(voters).collect()
             }
             Self::Deliver { links: target, .. }
+            | Self::SameTerm(target)
             | Self::Lose(target)
             | Self::Read(target)
             | Self::Sync(target)
@@ -132,6 +135,7 @@ impl fmt::Display for StepCommand {
                 };
                 write!(f, "deliver {trips}{links}{until}")
             }
+            Self::SameTerm(nodes) => write!(f, "same-term {nodes}"),
             Self::Sync(nodes) => write!(f, "sync at {nodes}"),
             Self::Lose(links) => write!(f, "lose {links}"),
             Self::Read(nodes) => write!(f, "read at {nodes}"),

@@ -5,7 +5,7 @@
 //!        | "until" (CONDITION | [amount] COUNTER ["by" TARGET]) ["within" amount]
 //!        | ("expect" | "assert") COUNTER [(">=" | "<=") NUMBER] ["if" SETTING {"," SETTING}]
 //!          ["because" TEXT]
-//!        | ("elect" | "campaign") TARGET ["by" TARGET] | "lose" TARGET
+//!        | ("elect" | "campaign") TARGET ["by" TARGET] | ("same-term" | "lose") TARGET
 //!        | "deliver" [amount] TARGET ["until" ("commit" | "leader" | "snapshot")]
 //!        | ("write" | "advance") amount "at" TARGET | ("read" | "sync") "at" TARGET
 //!        | "rounds" amount | "crash-point" TARGET | "bare-majority" | "optional" line
@@ -93,6 +93,10 @@ pub fn alternatives(text: &str) -> Result<Vec<Line>, SyntaxError> {
     Ok(lines)
 }
 
+/// The first words of the step commands.
+const STEP_COMMANDS: [&str; 9] =
+    ["elect", "campaign", "same-term", "deliver", "lose", "write", "read", "advance", "sync"];
+
 /// Parses a line without choices.
 pub(super) fn line(text: &str) -> Result<Line, SyntaxError> {
     terminated(statement, (space0, eof.context(Label("the end of the line")))).parse(text).map_err(|error| {
@@ -140,10 +144,7 @@ fn unmarked(input: &mut &str) -> Result<Line> {
         amount(input, Some(1)).map(Line::Rounds)
     } else if keyword(input, "assert") {
         expectation(input, true)
-    } else if let Some(name) = ["elect", "campaign", "deliver", "lose", "write", "read", "advance", "sync"]
-        .into_iter()
-        .find(|name| keyword(input, name))
-    {
+    } else if let Some(name) = STEP_COMMANDS.into_iter().find(|name| keyword(input, name)) {
         step_command(input, name)
     } else {
         injection(input)
@@ -179,6 +180,7 @@ fn step_command(input: &mut &str, name: &str) -> Result<Line> {
             )))
             .parse_next(input)?,
         },
+        "same-term" => StepCommand::SameTerm(nodes(input)?),
         "lose" => StepCommand::Lose(links(input)?),
         _ => {
             (space0, "at ", space0).context(Label("`at` and a target")).parse_next(input)?;
