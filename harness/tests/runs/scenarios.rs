@@ -115,12 +115,25 @@ fn a_scenario_is_valid_on_a_store_whose_followers_refuse_clients(name: &str) {
     with_ordinary("correct").run(0, &format!("{ON_ORDINARY} {name}"));
 }
 
+/// These need a line in the log that this store lacks, or a file of raft-kv. So their runs are unknown.
+const NEED_MORE_EVIDENCE: [&str; 5] = [
+    "candidates-split-the-vote",
+    "damaged-first-segment",
+    "snapshot-arrives-twice",
+    "voter-has-just-lost-its-leader",
+    "voter-restarts-after-an-election",
+];
+
 #[apply(case)]
 #[ignore = "a sweep over scenarios"]
 #[each(further_scenarios())]
-fn a_further_scenario_is_valid_on_that_store_or_is_refused_before_its_run(name: &str) {
+fn a_further_scenario_is_valid_on_that_store_if_it_applies(name: &str) {
     require_exactness();
     let checkout = with_ordinary("correct");
+    if NEED_MORE_EVIDENCE.contains(&name) {
+        checkout.run(2, &format!("{ON_ORDINARY} {name}"));
+        return;
+    }
     let output = checkout.command(&format!("{ON_ORDINARY} {name}")).output().expect("the harness starts");
     let is_refused =
         matches!(output.status.code(), Some(254 | 255)) && !checkout.path("results/latest").exists();

@@ -4,7 +4,7 @@ use nemesis::faults::Needs;
 use serde_json::Value as Json;
 use test_runner::require;
 
-use crate::support::Checkout;
+use crate::support::{Checkout, with_bundled};
 
 const BLACK_BOX: &str = "test --system black-box --seed 2";
 const TEST: &str = "test --system black-box --seed 2 --rate 20 --workload set --scenario steps.toml \
@@ -53,10 +53,13 @@ fn a_node_crashes_at_its_next_sync() {
 
 #[apply(case)]
 #[ignore = "long runs"]
-fn the_clocks_of_a_system_with_leases_advance_together() {
-    let checkout = with_moves("hold all; advance 2 at n1; heal; wait 3");
-    for (reads, has_passed) in [("read-index", false), ("lease", true)] {
-        checkout.run(0, &format!("{TEST} --reads {reads}"));
+fn the_clocks_of_a_system_that_rules_out_drift_advance_together() {
+    require(Needs::Steps);
+    let checkout = with_bundled("black-box");
+    checkout.write_steps(3, "hold all; advance 2 at n1; heal; wait 3");
+    checkout.append("mine.toml", "[opt_in_faults]\nclock-rate = 'its lease is long'");
+    for (system, has_passed) in [("black-box", false), ("mine.toml", true)] {
+        checkout.run(0, &TEST.replace("black-box", system));
         let times: Vec<_> =
             checkout.events("fault").iter().filter_map(|event| event["time"].as_u64()).collect();
         assert_eq!(times[1] - times[0] > 600_000_000, has_passed, "{times:?}");
