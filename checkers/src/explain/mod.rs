@@ -110,7 +110,7 @@ pub fn explain(
     // Of another tool's history, only the operations are read, so nothing is known about its faults and
     // leaders.
     if !evidence.history.is_imported() {
-        section(&format!("State of the cluster when the violation was complete, at {until}"), case.state());
+        section(&format!("State of the cluster when the violation was proven, at {until}"), case.state());
         section(&format!("Events around the violation, {from} to {until}"), case.timeline());
         section("Leaders", case.leaders());
     }

@@ -50,7 +50,8 @@ pub(super) struct Args {
     /// The value of every register, counter or set at the beginning, in EDN [default: empty]
     #[arg(long, value_name = "VALUE", allow_negative_numbers = true)]
     initial: Option<InitialValue>,
-    /// Stop checking a run or file after this time, such as 30s or 10m; without a limit, the work is limited
+    /// Stop checking a run or file after this time, such as 30s or 10m [default: after a fixed amount
+    /// of work]
     #[arg(long, value_name = "TIME")]
     max_time: Option<Span>,
     /// Stop checking a run or file when the harness uses this much memory, such as 500M or 4G

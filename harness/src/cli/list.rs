@@ -20,7 +20,7 @@ use crate::workload::WORKLOADS;
 
 #[derive(clap::Args)]
 pub(super) struct ListArgs {
-    /// What to list; without it, the subjects are named
+    /// What to list; without it, the choices are shown
     #[arg(value_name = "KIND")]
     kind: Option<ListKind>,
     /// For `faults` and `parameters`: the system whose faults or parameters are shown

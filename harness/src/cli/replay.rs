@@ -109,13 +109,7 @@ pub(super) fn run(args: &ReplayArgs) -> Result<ExitCode> {
     let mut plans =
         Plans::new(&named, &path, &replacements, mode, args.allow_programs, &args.locations.results)?;
     let stays_stepped = was_stepped && plans.recorded.stepped;
-    if stays_stepped {
-        // Not even root can repeat a record that is not exact itself.
-        if named.record.as_ref().and_then(Record::stepping).is_none_or(|stepping| stepping.inexact.is_none())
-        {
-            warn_if_inexact();
-        }
-    } else if mode.is_none() && (was_stepped || plans.sought.has_other_mode) {
+    if !stays_stepped && mode.is_none() && (was_stepped || plans.sought.has_other_mode) {
         print_labelled("mode", &fallback_notice("it was stepped, but is replayed", &plans.targeted)?);
     }
     let changes = plans.recorded.differing(&settings);
@@ -128,6 +122,13 @@ pub(super) fn run(args: &ReplayArgs) -> Result<ExitCode> {
     }
     // Real time never repeats the order of events, and other settings are meant to give another run.
     let record = if stays_stepped && unchanged.is_none() { named.record.take() } else { None };
+    // Not even root can repeat a record that is not exact itself.
+    if record
+        .as_ref()
+        .is_some_and(|record| record.stepping().is_none_or(|stepping| stepping.inexact.is_none()))
+    {
+        warn_if_inexact();
+    }
     if let Some(until) = args.until {
         return freeze(until, record, named.failures.first(), &plans, &args.locations);
     }
@@ -138,7 +139,8 @@ pub(super) fn run(args: &ReplayArgs) -> Result<ExitCode> {
         failure: named.occurrence(),
         plans: &plans,
         unchanged: unchanged.as_ref(),
-        record: record.as_ref(),
+        // Where no run is exact, a difference from the record would say nothing.
+        record: record.as_ref().filter(|_| check_exactness().is_ok()),
         runner,
         keep_going: args.keep_going,
         runs: args.runs,
@@ -215,6 +217,10 @@ fn print_result(
     let mut text = plans.local.as_ref().map(LocalSystem::to_text).unwrap_or_default();
     let mut add = |label: &str, lines: &[String]| text.push_str(&labelled(label, 9, lines));
     add("failure", failure.map(Occurrence::title).as_slice());
+    // The verdict of the run may have named one of these instead, because it names the worst harm.
+    for later in failure.iter().flat_map(|failure| failure.violations.iter().skip(1)) {
+        add("", &[format!("followed by: {}", later.title)]);
+    }
     add("replays", &replays.lines());
     for (label, line) in exactness.iter().flat_map(report::replay::comparison) {
         add(&label, &[line]);

@@ -20,7 +20,7 @@ use crate::spec::faults::machine;
 pub(super) struct AcceptArgs {
     #[command(flatten)]
     common: SettleArgs,
-    /// Allow an acceptance that neither a message nor a fault limits
+    /// Accept every failure of this kind, whatever its message or fault
     #[arg(long)]
     whole_kind: bool,
 }

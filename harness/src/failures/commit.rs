@@ -15,7 +15,7 @@ use super::signature::Signature;
 /// Writes rules that match all violations of a failure, whose example is the first of its `occurrences`.
 /// Returns their file and their text.
 ///
-/// Fails if neither a message nor a fault would limit a rule, unless the user `allows_whole_kind`.
+/// Fails if neither a message nor a fault would limit an acceptance, unless the user `allows_whole_kind`.
 pub(crate) fn accept(
     directory: &Path,
     occurrences: &[Occurrence],

@@ -1,8 +1,8 @@
 //! A failure in one run, as a value that outlives the run directory.
 //!
-//! A rule may be committed weeks later, so an occurrence has everything that a rule can ask for. Journals,
-//! the nightly state and the file `failure.toml` all contain occurrences. Unknown fields are ignored and most
-//! may be missing, so that adding one needs no new format.
+//! An acceptance may be committed weeks later, so an occurrence has everything that one can ask for.
+//! Journals, the nightly state and the file `failure.toml` all contain occurrences. Unknown fields are
+//! ignored and most may be missing, so that adding one needs no new format.
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
@@ -54,7 +54,7 @@ pub(crate) struct Occurrence {
     pub shrunk: Option<Shrunk>,
     pub violations: Vec<SavedViolation>,
     pub reproduction: Reproduction,
-    /// Lines from the logs of its nodes: one of each form, and one for each rule whose `log` matched.
+    /// Lines from the logs of its nodes: one of each form, and one for each acceptance whose `log` matched.
     pub log: Vec<String>,
 }
 

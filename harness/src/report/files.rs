@@ -57,7 +57,7 @@ pub(crate) fn judge_record(record: &Record, always: bool) -> Judgement {
         return record.judge(Budget::default());
     };
     let earlier = EarlierJudgement::read(run);
-    if let Some(mut judgement) = earlier.of_incomplete(evidence, Budget::default(), warnings) {
+    if let Some(mut judgement) = earlier.judge_incomplete(evidence, Budget::default(), warnings) {
         judgement.show_example(run, evidence);
         judgement.has_report = run.report().is_file();
         if always && !judgement.has_report {

@@ -23,7 +23,7 @@ pub use live::{Task, print_progress};
 pub(crate) use terminal::{NextSteps, outcome};
 
 /// What every report says about a history that came without the logs of its run.
-pub(crate) const WITHOUT_LOGS: &str = "none came with this history, so the only Raft rule that can be checked is one leader per term; `replay` runs its plan again, with logs";
+pub(crate) const WITHOUT_LOGS: &str = "none came with this history, so “one leader per term” is the only rule of Raft that is checked; `replay` runs its plan again, with logs";
 
 /// Indented lines, of which the first begins with a label. The label is padded to `width` columns.
 pub(crate) fn labelled(label: &str, width: usize, lines: &[String]) -> String {

@@ -23,7 +23,7 @@ fn add(lines: &mut Lines, mut label: &str, texts: impl IntoIterator<Item = Strin
 /// Completes the sentence "The replay is …".
 pub(crate) fn summary(exactness: &Exactness) -> String {
     if let Some(Divergence { time, .. }) = &exactness.divergence {
-        return format!("another run than the record, from {} on; {}", seconds(*time), cause(exactness));
+        return format!("a different run from the record, from {} on; {}", seconds(*time), cause(exactness));
     }
     let mut compared = Vec::new();
     for (number, noun) in [(exactness.operations, "operation"), (exactness.steps, "step")] {

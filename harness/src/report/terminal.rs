@@ -247,7 +247,7 @@ fn failure(text: &mut String, symptoms: &[Diagnosis], next: &NextSteps) {
     }
     let origin = &symptoms[0];
     if !headline.contains(&origin) {
-        line(text, "origin", &format!("probably {}", origin.heading()));
+        line(text, "origin", &format!("probably: {}", origin.heading()));
         line(text, "", &origin.observed);
     }
     for sentence in &origin.circumstances {

@@ -140,7 +140,11 @@ impl RecurrenceTest<'_> {
         let in_real_time =
             if conclusion == Conclusion::Recurred { self.replay_in_real_time()? } else { None };
         let caveat = match conclusion {
-            Conclusion::DidNotRecur | Conclusion::DependsOnSettings => self.caveat(&sample.replays),
+            Conclusion::DidNotRecur => self.caveat(&sample.replays),
+            // The control has just measured the rate.
+            Conclusion::DependsOnSettings => {
+                self.caveat(&sample.replays).filter(|caveat| !matches!(caveat, Caveat::RateUnknown))
+            }
             _ => None,
         };
         Ok(TestResult { conclusion, caveat, sample, unchanged, in_real_time })

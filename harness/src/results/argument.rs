@@ -127,7 +127,7 @@ impl Record {
         }
         if let Some(run) = &self.run {
             let mut judgement = EarlierJudgement::read(run)
-                .of_incomplete(evidence, budget, &warnings)
+                .judge_incomplete(evidence, budget, &warnings)
                 .unwrap_or_else(|| judge(CHECKERS, evidence, budget, warnings));
             judgement.show_example(run, evidence);
             return judgement;

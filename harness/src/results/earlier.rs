@@ -34,7 +34,7 @@ impl EarlierJudgement {
 
     /// Returns the judgement of evidence that lacks events which were judged earlier; `None` if it has all of
     /// them.
-    pub(crate) fn of_incomplete(
+    pub(crate) fn judge_incomplete(
         &self,
         evidence: &Evidence,
         budget: Budget,

@@ -159,7 +159,7 @@ pub struct RunSpec {
     /// time. A search and some scenarios choose it by themselves
     #[arg(long, value_name = "MODE", hide_possible_values = true)]
     pub mode: Option<Mode>,
-    /// Version as which the fault `change-version` restarts nodes, or the path of its program, which contains
+    /// Version to which the fault `change-version` switches nodes, or the path of its program, which contains
     /// a slash
     #[arg(long, value_name = "VERSION|PATH", value_parser = NonEmptyStringValueParser::new(), help_heading = CLUSTER)]
     pub other_version: Option<String>,
@@ -175,7 +175,7 @@ pub struct RunSpec {
     /// with a client program, or as in the scenario]
     #[arg(long, value_name = "N", help_heading = CLIENT)]
     pub concurrency: Option<u32>,
-    /// Size of large values, up to 64 MiB; those of registers then amount to about 1 MB per second
+    /// Size of large values, up to 64 MiB; a register workload then writes about 1 MB of them per second
     #[arg(long, value_name = "BYTES", help_heading = CLIENT)]
     pub value_bytes: Option<u32>,
     /// Time after which a client stops waiting for a response; with two times, such as 700ms..8s, some

@@ -9,7 +9,7 @@ use super::{ClientSlot, DEFAULTS, Generator, Workload};
 /// The last resort, if the clients support no other workload.
 pub(crate) const WRITES: Workload = Workload {
     name: "writes",
-    about: "only writes, for a system that has nothing to read; checks no consistency: write",
+    about: "only writes, for a system that has nothing to read; consistency is not checked",
     operation_kinds: &[OpKind::Write],
     generator: || Box::new(Writes(0)),
     ..DEFAULTS

@@ -116,7 +116,7 @@ fn a_replay_does_not_call_an_edited_module_the_same() {
     assert_contains(&checkout.run(0, test), &["3 nodes of ordinary ·"]);
     checkout.edit("kv.py", "random.uniform(1, 2)", "random.uniform(2, 3)");
     let text = checkout.run(0, "replay --runs 1");
-    assert_contains(&text, &["another run than the record", "a module or a class has changed"]);
+    assert_contains(&text, &["a different run from the record", "a module or a class has changed"]);
     assert!(!text.contains("same"), "{text}");
 }
 

@@ -92,7 +92,10 @@ fn a_changed_timeout_gives_another_run() {
     let checkout = with_toy("", "time.sleep(0.1)");
     checkout.run(0, STEPPED_ALONE);
     checkout.edit("mine.py", "sleep(0.1)", "sleep(0.4)");
-    assert_contains(&checkout.run(0, "replay"), &["another run than the record", "the program has changed"]);
+    assert_contains(
+        &checkout.run(0, "replay"),
+        &["a different run from the record", "the program has changed"],
+    );
 }
 
 #[apply(case)]
@@ -111,7 +114,7 @@ fn each_part_of_a_record_is_compared() {
         let file = format!("results/latest/{file}.jsonl");
         let original = checkout.read(&file);
         checkout.edit(&file, from, to);
-        assert_contains(&checkout.run(1, "replay"), &["another run than the record", words]);
+        assert_contains(&checkout.run(1, "replay"), &["a different run from the record", words]);
         checkout.write(&file, &original);
     }
 }

@@ -92,7 +92,7 @@ fn the_worst_harm_is_the_headline_and_the_first_broken_rule_follows() {
     assert!(headline.contains("lost write") || headline.contains("committed entry"), "{text}");
     assert_in_order(
         &text,
-        &["already led the same term", headline, "origin   probably leader without a majority"],
+        &["already led the same term", headline, "origin   probably: leader without a majority"],
     );
     let explained = checkout.run(1, "explain results/latest");
     let symptom = explained.lines().find_map(|line| line.strip_prefix("Symptom: ")).unwrap_or_default();

@@ -53,7 +53,7 @@ fn a_saved_stale_read_is_explained() {
         "the others elected ",
         "which had been overwritten before the read began",
         "Evidence (linearizable",
-        "State of the cluster when the violation was complete",
+        "State of the cluster when the violation was proven",
         "was in force since",
         "although it had been replaced",
         "What happened",

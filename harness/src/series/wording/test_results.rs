@@ -15,7 +15,7 @@ use crate::series::summary::{CaseOutcome, CaseResult, SeriesSummary, TestRow};
 
 /// More tests with the same reason are only counted.
 const TESTS_NAMED: usize = 6;
-const WITHOUT_SYNCS: &str = "restarts were tested, but syncs were not: without a faulty disk, a kill replaces each power loss. --verbose says what each has shown";
+const WITHOUT_SYNCS: &str = "restarts were tested, but syncs were not: without a faulty disk, a kill replaces each power loss. --verbose shows what was tested";
 
 impl SeriesSummary {
     /// The clause with the number of tests in each state; empty for a suite without tests.
