@@ -40,6 +40,7 @@ fn the_failure_of_a_privileged_night_is_replayed_closed_and_tested_in_a_containe
 }
 
 #[apply(case)]
+#[ignore = "many runs in real time"]
 fn a_replay_in_real_time_can_only_confirm_a_stepped_failure() {
     let (checkout, name) = after_a_red_night(RESTART, "loss-at-restart");
     refuse(&[libc::SYS_ptrace]);

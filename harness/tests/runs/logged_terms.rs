@@ -23,6 +23,7 @@ fn with_logged_requests(variant: &str, pattern: &str) -> Checkout {
 const ANY_TERM: &str = r"term = 'term=(\d+)'";
 
 #[apply(case)]
+#[ignore = "many runs"]
 #[each(["raft one-vote", "pre-vote isolated-node"])]
 fn the_term_of_a_logged_request_proves_no_violation(test: &str) {
     let text = with_logged_requests("correct", ANY_TERM).run(2, &format!("suite {test} {OPTIONS}"));

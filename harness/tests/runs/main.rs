@@ -1,8 +1,8 @@
 //! Tests that run the harness program, mostly on real processes. Each module has one subject.
 //!
 //! Together they take many minutes, so plain `cargo test` leaves them to the gate. Run one module with
-//! `cargo test --test runs nights::`. `CONTRIBUTING.md` says which kind of run a test should use, and when it
-//! belongs to the nightly jobs.
+//! `cargo test --test runs failures::`. `CONTRIBUTING.md` says which kind of run a test should use, and when
+//! it belongs to the nightly jobs.
 
 #[macro_use]
 extern crate test_runner;
@@ -14,7 +14,6 @@ mod story;
 mod support;
 
 // A run from its start to its end.
-mod boots;
 mod fallback;
 mod lifecycle;
 mod raft_rules;
@@ -27,8 +26,6 @@ mod unprivileged;
 mod clocks;
 mod disks;
 mod links;
-mod processes;
-mod timers;
 
 // Verdicts.
 mod crashes;
@@ -36,8 +33,6 @@ mod endings;
 mod evidence;
 mod liveness;
 mod logged_terms;
-mod logs;
-mod states;
 mod unearned;
 
 // Systems and their descriptions.
@@ -47,7 +42,6 @@ mod ordinary;
 
 // The record of a run.
 mod elsewhere;
-mod exact;
 mod histories;
 mod records;
 mod reproduce;
@@ -55,11 +49,9 @@ mod reproduce;
 // Series of runs.
 mod comparisons;
 mod failures;
-mod nights;
 mod pre_vote;
 mod random_faults;
 mod search;
-mod series;
 mod suite_results;
 
 // The command line.

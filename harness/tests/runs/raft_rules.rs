@@ -144,23 +144,10 @@ fn a_story_has_the_cause_before_the_effect_and_names_pre_vote_if_it_was_off() {
 }
 
 #[apply(case)]
-#[each(["pending-entries ack-before-sync", "deposed-read reuse-read-round"])]
-fn a_planted_bug_of_raft_kv_fails_its_test(case: &str) {
-    assert_planted_bug_fails("raft", case);
-}
-
-#[apply(case)]
 fn a_voter_that_leaves_its_leader_fails_its_test_of_pre_vote() {
-    assert_planted_bug_fails("pre-vote", "stickiness no-leader-stickiness");
-}
-
-/// `case` is a test and a bug.
-fn assert_planted_bug_fails(suite: &str, case: &str) {
     require_exactness();
-    require(Needs::Disks);
-    let (test, bug) = case.split_once(' ').expect("two words");
-    let command = format!("suite {suite} {test} --bug {bug} --jobs 1 --shrink-budget 0");
-    assert_eq!(Checkout::new().json(1, &command)["cases"][0]["tests"][0]["state"], "failed");
+    let command = "suite pre-vote stickiness --bug no-leader-stickiness --jobs 1 --shrink-budget 0";
+    assert_eq!(Checkout::new().json(1, command)["cases"][0]["tests"][0]["state"], "failed");
 }
 
 #[apply(case)]

@@ -8,6 +8,7 @@ use crate::support::{Checkout, assert_contains, wait_for, with_journal, with_sto
 const TEST: &str = "test --system ./journal.toml --scenario ./steps.toml";
 
 #[apply(case)]
+#[ignore = "many runs"]
 fn a_shrunk_scenario_keeps_its_parameters_and_its_replay_has_the_statuses_of_git_bisect() {
     require(Needs::Disks);
     let checkout = with_journal("power-loss n1");

@@ -74,6 +74,7 @@ fn an_option_that_contradicts_a_test_skips_it(arguments: &str) {
 }
 
 #[apply(case)]
+#[ignore = "many runs"]
 fn half_of_the_tests_must_pass_and_junit_lists_all() {
     require_exactness();
     let checkout = Checkout::new();

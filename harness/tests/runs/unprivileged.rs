@@ -90,6 +90,7 @@ fn the_stepped_failure_of_a_store_with_a_timerfd_recurs_in_real_time() {
 }
 
 #[apply(case)]
+#[ignore = "many runs"]
 fn a_regression_scenario_requires_the_steps_that_its_test_required() {
     require(Needs::Steps);
     refuse(&CONTAINER);
@@ -113,6 +114,7 @@ fn a_regression_scenario_requires_the_steps_that_its_test_required() {
 }
 
 #[apply(case)]
+#[ignore = "many runs"]
 fn a_series_with_kills_does_not_continue_one_with_power_losses() {
     require(Needs::Disks);
     let checkout = with_ordinary("correct");

@@ -5,7 +5,7 @@ use nix::sys::signal::Signal;
 use serde_json::{Value as Json, json};
 use test_runner::require;
 
-use crate::series::{FAILING, NIGHT, PASSING};
+use super::series::{FAILING, NIGHT, PASSING};
 use crate::support::{Checkout, assert_contains, column, copy, finish, repository, send, wait_for};
 
 /// Interrupts one of two shards, continues it, and merges both. Each of the `cases` must have got its four
