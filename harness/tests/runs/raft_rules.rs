@@ -78,6 +78,25 @@ fn the_habits_of_a_store_do_not_hide_a_forgotten_vote(variant: &str) {
     assert_variant_fails_its_test(variant, "durable-vote");
 }
 
+/// Without PreVote, nothing shows that a voter still believes in its leader, and so refuses every candidate.
+#[apply(case)]
+#[ignore = "long runs"]
+fn a_voter_that_keeps_its_leader_until_it_times_out_does_not_hide_that_half_of_the_votes_win() {
+    require_exactness();
+    let checkout = with_ordinary("correct");
+    add_switches(&checkout);
+    checkout.edit("kv.py", "self.leader_heard_at = float(\"-inf\")", "self.term_with_leader = None");
+    checkout.edit("kv.py", "self.leader_heard_at = monotonic()", "self.term_with_leader = self.term");
+    checkout.edit(
+        "kv.py",
+        "monotonic() - self.leader_heard_at < self.timeout",
+        "self.term_with_leader == self.term",
+    );
+    checkout.edit("kv.py", "2 * (len(peers) + 1) >", "2 * (len(peers) + 1) >=");
+    let summary = checkout.json(1, &format!("{SUITE} half --pre-vote off"));
+    assert_eq!(summary["cases"][0]["tests"][0]["state"], "failed");
+}
+
 /// Without PreVote, each timeout begins a term, and a node in another term refuses even if it has forgotten
 /// its vote. That happens with some of these seeds.
 #[apply(case)]
