@@ -140,7 +140,7 @@ pub(super) fn run(args: &ReplayArgs) -> Result<ExitCode> {
         plans: &plans,
         unchanged: unchanged.as_ref(),
         // Where no run is exact, a difference from the record would say nothing.
-        record: record.as_ref().filter(|_| check_exactness().is_ok()),
+        record: if record.is_some() && check_exactness().is_ok() { record.as_ref() } else { None },
         runner,
         keep_going: args.keep_going,
         runs: args.runs,
