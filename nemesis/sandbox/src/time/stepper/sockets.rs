@@ -16,13 +16,19 @@ use socket2::Socket;
 
 use crate::os::Pidfd;
 use crate::time::skew::arguments::SystemCall;
+use crate::time::skew::filter::Timed;
 use crate::time::skew::tracee::Tracee;
 
 /// The system calls that [`Sockets::intercept`] must see.
-pub(super) const CALLS: [i64; 3] = [libc::SYS_bind, libc::SYS_connect, libc::SYS_setsockopt];
+pub(super) const CALLS: [(i64, Timed); 3] = [
+    (libc::SYS_bind, Timed::Always),
+    (libc::SYS_connect, Timed::Always),
+    (libc::SYS_setsockopt, Timed::IfEither(2, [REAL_TIME_OPTIONS[0].1, REAL_TIME_OPTIONS[1].1])),
+];
 
 /// The default of `net.ipv4.ip_local_port_range`.
 const PORTS: Range<u16> = 32_768..61_000;
+/// The level and the name of each option of setsockopt(2) that starts a timer in the kernel.
 const REAL_TIME_OPTIONS: [(i32, i32); 2] =
     [(libc::SOL_SOCKET, libc::SO_KEEPALIVE), (libc::IPPROTO_TCP, libc::TCP_USER_TIMEOUT)];
 
