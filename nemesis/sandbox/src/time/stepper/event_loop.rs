@@ -184,6 +184,13 @@ impl Stepper {
                 self.measured_at = Instant::now();
                 self.handle_signal(signals)?;
             }
+
+            // Without the fixed order, the thread that the stepper has just continued is still waiting for
+            // the CPU. A look at the run before that thread has had its turn would be in vain.
+            if !self.scheduler.has_fixed_order() && sleeps.is_none() {
+                nix::sched::sched_yield()?;
+            }
+
             // A stopped thread waits for its turn only if that keeps an order.
             let is_overdue = sleeps.is_some_and(|(_, since)| since.elapsed() > KERNEL_WAIT_MAX);
             if !self.scheduler.has_fixed_order() || is_overdue {
@@ -195,6 +202,7 @@ impl Stepper {
                     continue;
                 }
             }
+
             if self.scheduler.are_all_blocked(&mut self.table, &self.tracers)? {
                 if self.needs_tick() {
                     return Ok(false);

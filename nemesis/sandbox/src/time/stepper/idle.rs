@@ -4,8 +4,8 @@
 //! `/proc` where each *suspect* is blocked: each thread that may have left its last wait. A wrong "busy"
 //! costs only real time. A wrong "blocked" lets stepped time pass while a node still has work.
 //!
-//! In the [fixed order](super::order), the stepper first lets every runnable thread have the CPU. So the
-//! suspects are the few threads that [have run](super::context_switches). One of them may be waiting
+//! In the [fixed order](super::order), the stepper runs only after every runnable thread has had the CPU.
+//! So the suspects are the few threads that [have run](super::context_switches). One of them may be waiting
 //! for the host's disk, which needs no stepped time.
 //!
 //! Otherwise a runnable thread may not have run yet, and the stepper must [scan](ThreadTable::scan) them all.

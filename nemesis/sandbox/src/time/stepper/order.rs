@@ -6,15 +6,21 @@
 //! the programs.
 //!
 //! ```text
-//! priority 3   the watchdog   ends the fixed order if the run does not give up the CPU
-//!          2   the run        nodes, clients, nemesis and disks
-//!          1   the network    its switch wakes when TCP retransmits in real time, so it must not overtake
-//!   ordinary   the stepper    continues one stopped thread whenever all others are blocked
+//! priority 4   the watchdog   ends the fixed order if the run does not give up the CPU
+//!          3   the run        nodes, clients, nemesis and disks
+//!          2   the network    its switch wakes when TCP retransmits in real time, so it must not overtake
+//!          1   the stepper    continues one stopped thread whenever all others are blocked
 //! ```
 //!
-//! Real-time threads also keep all other work off their CPU. The stepper is an ordinary process, so the host
-//! gets its share whenever the stepper has a turn. If a node spins and those turns stop, the watchdog returns
-//! all threads to the usual scheduler. The run then continues correctly, but is no longer exact.
+//! The stepper has the lowest priority, so whenever it runs, no thread of the run is waiting for the CPU. An
+//! ordinary process could not conclude that. If real-time threads, also those of other programs, have kept a
+//! CPU for most of a second, Linux gives ordinary processes a turn ahead of them (see "Limiting the CPU usage
+//! of real-time and deadline processes" in sched(7)). That throttling holds up the stepper with its run.
+//!
+//! Real-time threads keep all other work off their CPU. So the stepper regularly
+//! [queues up](FixedOrder::share_cpu) with the host's ordinary processes. If a node spins and the stepper
+//! gets no more turns, the watchdog returns all threads to the usual scheduler. The run then continues
+//! correctly, but is no longer exact.
 //!
 //! One thing escapes this order. A thread that waits for the host, usually for its disk, wakes at a real
 //! time, and other threads may or may not have run by then. So the harness compares a replay with its record,
@@ -22,7 +28,7 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 use std::{fs, io, thread};
 
 use nix::errno::Errno;
@@ -36,9 +42,16 @@ use super::context_switches::{ContextSwitches, CpuTime};
 use crate::os::{MissingCapability, in_child, proc, remedy};
 use crate::time::skew::timers::can_be_adjusted;
 
-const NETWORK_PRIORITY: i32 = 1;
-const RUN_PRIORITY: i32 = 2;
-const WATCHDOG_PRIORITY: i32 = 3;
+/// In the calls of the scheduler, 0 stands for the calling thread.
+const STEPPER: Pid = Pid::from_raw(0);
+
+const STEPPER_PRIORITY: i32 = 1;
+const NETWORK_PRIORITY: i32 = 2;
+const RUN_PRIORITY: i32 = 3;
+const WATCHDOG_PRIORITY: i32 = 4;
+/// The real time after which the stepper offers its CPU to the host again. That is about the time slice of an
+/// ordinary process, so the run gets a similar share of a busy CPU.
+const SHARING_PERIOD: Duration = Duration::from_millis(2);
 const WATCHDOG_PERIOD: Duration = Duration::from_millis(100);
 /// The CPU time that the run may use between two turns of the stepper.
 const TURN_MAX: Duration = Duration::from_secs(1);
@@ -74,6 +87,8 @@ pub enum Inexact {
 pub(super) struct FixedOrder {
     pub switches: ContextSwitches,
     shared: Arc<Progress>,
+    /// When the host last had a chance to use the CPU.
+    cpu_shared_at: Instant,
 }
 
 /// What the stepper and its watchdog share.
@@ -99,30 +114,32 @@ impl FixedOrder {
         let cpu = cpu.ok_or(Inexact::NoFifo)?;
         let switches = ContextSwitches::open(cpu, root).map_err(|_| Inexact::NoContextSwitches)?;
         let cpu_time = switches.cpu_time().map_err(|_| Inexact::NoContextSwitches)?;
-        let order = Self { switches, shared: Arc::default() };
+        let order = Self { switches, shared: Arc::default(), cpu_shared_at: Instant::now() };
 
         // The watchdog inherits the priority, so that the run is never without one.
-        let stepper = nix::unistd::gettid();
-        set_priority(stepper, WATCHDOG_PRIORITY).map_err(|_| Inexact::NoFifo)?;
+        set_priority(STEPPER, WATCHDOG_PRIORITY).map_err(|_| Inexact::NoFifo)?;
         let shared = Arc::clone(&order.shared);
         let watchdog =
             thread::Builder::new().name("watchdog".into()).spawn(move || watch(&shared, &cpu_time));
-        set_preemptive(stepper, false);
+
+        set_priority(STEPPER, STEPPER_PRIORITY).map_err(|_| Inexact::NoFifo)?;
         watchdog.and_then(|_| set_priority(root, RUN_PRIORITY)).map_err(|_| Inexact::NoFifo)?;
         Ok(order)
     }
 
-    /// Returns when each thread that can run has had the CPU.
+    /// Lets the host's ordinary processes use the CPU, unless they had that chance a moment ago. Doing so at
+    /// every stop would make a stop much more expensive.
     ///
-    /// That the stepper runs does not prove this. If real-time threads, also those of other programs, have
-    /// kept a CPU for most of a second, Linux gives ordinary processes a turn ahead of them (see "Limiting
-    /// the CPU usage of real-time and deadline processes" in sched(7)). So the stepper joins the end of their
-    /// queue.
-    pub(super) fn wait_for_runnable_threads(&self) -> io::Result<()> {
-        let stepper = Pid::from_raw(0);
-        set_policy(stepper, libc::SCHED_FIFO, NETWORK_PRIORITY)?;
+    /// The stepper has its priority again when this returns, so the threads that woke meanwhile have run.
+    pub(super) fn share_cpu(&mut self) -> io::Result<()> {
+        if self.cpu_shared_at.elapsed() < SHARING_PERIOD {
+            return Ok(());
+        }
+        set_policy(STEPPER, libc::SCHED_BATCH, 0)?;
         nix::sched::sched_yield()?;
-        set_policy(stepper, libc::SCHED_BATCH, 0)
+        set_priority(STEPPER, STEPPER_PRIORITY)?;
+        self.cpu_shared_at = Instant::now();
+        Ok(())
     }
 
     /// Notifies the watchdog that all threads are blocked.
@@ -150,8 +167,10 @@ impl FixedOrder {
 }
 
 impl Drop for FixedOrder {
+    /// Ends the watchdog, and returns the stepper to the usual scheduler.
     fn drop(&mut self) {
         self.shared.has_ended.store(true, Ordering::Relaxed);
+        set_preemptive(STEPPER, false);
     }
 }
 

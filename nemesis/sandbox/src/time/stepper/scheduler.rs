@@ -85,16 +85,18 @@ impl Scheduler {
             self.end_fixed_order(Some(Inexact::LongComputation), table);
         }
         let Some(order) = &mut self.order else { return table.scan() };
+
         let is_in_timed_wait = |machine: usize, thread| {
             let traced = tracers[machine].threads.get(&thread);
             traced.and_then(|traced| traced.wait.as_ref()).is_some_and(|wait| wait.due.is_some())
         };
+        let needs_no_look = |machine, thread| is_in_timed_wait(machine, thread) || has_stopped(thread);
         loop {
-            order.wait_for_runnable_threads()?;
+            order.share_cpu()?;
             for switch in &mut order.switches {
                 table.note(&switch);
             }
-            let are_blocked = table.are_suspects_blocked(is_in_timed_wait)?;
+            let are_blocked = table.are_suspects_blocked(needs_no_look)?;
             // A thread that has waited for the host can run at any moment, also between two looks at others.
             if let Some(switch) = order.switches.next() {
                 table.note(&switch);
@@ -277,4 +279,11 @@ pub(super) fn ticks_allowed(table: &ThreadTable) -> i64 {
 fn has_event() -> bool {
     let flags = WaitPidFlag::WEXITED | WaitPidFlag::WNOHANG | WaitPidFlag::WNOWAIT | WaitPidFlag::__WALL;
     waitid(Id::All, flags) != Ok(WaitStatus::StillAlive)
+}
+
+/// Whether this thread has a stop to report. The event stays pending. Asking costs much less than reading the
+/// thread's state in `/proc`.
+fn has_stopped(thread: Pid) -> bool {
+    let flags = WaitPidFlag::WSTOPPED | WaitPidFlag::WNOHANG | WaitPidFlag::WNOWAIT | WaitPidFlag::__WALL;
+    waitid(Id::Pid(thread), flags).is_ok_and(|status| status != WaitStatus::StillAlive)
 }
