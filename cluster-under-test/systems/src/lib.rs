@@ -34,6 +34,6 @@ pub use node::settings::{Reads, Settings, TIMEOUT_MAX_MS};
 pub use node::version::VersionChanges;
 pub use node::{NodeSpec, parameters, program};
 pub use protocol::etcd::{Posted, simulated_client};
-
+pub use protocol::shared_answers::SharedAnswers;
 pub use protocol::{BoxFuture, Client, ClientOptions, Guard, Lease, Padding, RequestError};
 pub use system::{System, all, find, find_version, resolve};

@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use evidence::history::is_write;
+use evidence::history::{RunStage, is_write};
 use serde_json::Value as Json;
 
 use crate::support::recorded_run::RecordedRun;
@@ -118,6 +118,24 @@ fn a_read_back_gets_every_written_key_from_the_leader() {
     assert!(written.len() > 5 && written.is_subset(&read), "{written:?} {read:?}");
     // Nothing has needed the followers since.
     assert_eq!(checkout.finding("recovery")["opportunities"], 1);
+}
+
+#[apply(case)]
+fn the_final_reads_ask_every_follower_for_every_key() {
+    let checkout = with_ordinary("follower-denies-old-key");
+    checkout.write_steps(3, "wait 3");
+    checkout.run(1, &format!("{TEST} --seed 1 --workload fresh-register --scenario ./steps.toml"));
+    checkout.assert_verdicts("invalid", &["linearizable"]);
+
+    let history = RecordedRun::read(&checkout.path("results/latest")).0.history;
+    let began = history.stage_start(RunStage::FinalReads).expect("final reads");
+    let answering: BTreeSet<_> = history
+        .operations()
+        .iter()
+        .filter(|read| read.invoked_at >= began && read.reason().is_none() && read.node == read.first_node)
+        .map(|read| read.first_node)
+        .collect();
+    assert_eq!(answering.len(), 3, "each node has answered a read itself");
 }
 
 const SUITE: &str = "suite pre-vote --system kv.toml --mode stepped --jobs 1 --shrink-budget 0";

@@ -5,6 +5,7 @@ use evidence::trace::SecondResponse;
 
 use super::pattern::{Pattern, Subject};
 use crate::error::Result;
+use crate::protocol::shared_answers::SharedAnswers;
 use crate::protocol::{BoxFuture, Client};
 
 /// A client whose errors count as declared if they match the pattern.
@@ -23,6 +24,10 @@ impl Client for ExpectingErrors {
 
     fn last_node(&self) -> Option<NodeId> {
         self.0.last_node()
+    }
+
+    fn share_next_read(&mut self, answers: SharedAnswers) {
+        self.0.share_next_read(answers);
     }
 
     fn prepare(&mut self) -> BoxFuture<'_, Result<()>> {

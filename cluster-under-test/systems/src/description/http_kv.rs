@@ -35,6 +35,7 @@ use super::values::Placeholders;
 use super::{DescriptionFile, fill};
 use crate::node::NodeSpec;
 use crate::node::settings::Reads;
+use crate::protocol::shared_answers::SharedAnswers;
 use crate::protocol::{BoxFuture, Client, ClientOptions, OpResult, RequestError, fail, info};
 
 /// The requests to a store, and the patterns for its responses.
@@ -235,6 +236,8 @@ pub(crate) struct HttpKv {
     /// Whether the node has redirected an update that it may have executed. Each later update begins with a
     /// read, which can follow the redirect, and goes to the node that has answered it.
     reads_first: bool,
+    /// The answers that the next operation shares, if it is a read.
+    shared_answers: Option<SharedAnswers>,
 }
 
 type Values = Vec<(String, String)>;
@@ -253,6 +256,7 @@ impl HttpKv {
             options,
             session: Session::new(options.timeout),
             reads_first: false,
+            shared_answers: None,
         }
     }
 
@@ -358,7 +362,17 @@ impl Client for HttpKv {
         self.node.member_at(self.session.last_address?)
     }
 
+    fn share_next_read(&mut self, answers: SharedAnswers) {
+        self.shared_answers = Some(answers);
+    }
+
     fn invoke<'a>(&'a mut self, op: &'a Op) -> BoxFuture<'a, Completion> {
-        Box::pin(async move { self.perform(op).await.map_or_else(|completion| completion, Completion::Ok) })
+        Box::pin(async move {
+            self.session.share = match self.shared_answers.take() {
+                Some(answers) if op.is_read_only() => Some(answers.begin().await),
+                _ => None,
+            };
+            self.perform(op).await.map_or_else(|completion| completion, Completion::Ok)
+        })
     }
 }

@@ -17,6 +17,7 @@ use super::values::Placeholders;
 use crate::protocol::RequestError;
 use crate::protocol::grpc::{self, Call};
 use crate::protocol::http::Connection;
+use crate::protocol::shared_answers::{Question, Share};
 
 /// The maximum number of redirects of one request. Two nodes may name each other as the leader.
 const REDIRECTS_MAX: usize = 3;
@@ -126,6 +127,10 @@ impl FilledRequest {
         Ok(request)
     }
 
+    fn question_to(&self, node: SocketAddr) -> Question {
+        Question { node, path: self.path.clone(), headers: self.headers.clone(), body: self.body.clone() }
+    }
+
     fn to(&self, node: SocketAddr) -> hyper::http::Result<Request<Full<Bytes>>> {
         let mut request = Request::builder().method(&self.method).uri(&self.path);
         if self.call.is_some() {
@@ -150,6 +155,8 @@ pub(super) struct Session {
     guess: usize,
     /// Where the result of the last request has come from.
     pub(super) last_address: Option<SocketAddr>,
+    /// Set during a read whose answers are shared with other clients.
+    pub(super) share: Option<Share>,
 }
 
 impl Session {
@@ -160,6 +167,7 @@ impl Session {
             follows_redirects: true,
             guess: 0,
             last_address: None,
+            share: None,
         }
     }
 
@@ -214,8 +222,11 @@ impl Session {
         for redirects in 0.. {
             self.last_address = Some(to);
             let connection = self.connections.entry(to).or_insert_with(|| Connection::new(to));
-            let (head, bytes) =
-                connection.ask(request.to(to).map_err(RequestError::unsent)?, self.deadline).await?;
+            let ask = connection.ask(request.to(to).map_err(RequestError::unsent)?, self.deadline);
+            let (head, bytes) = match &self.share {
+                Some(share) => share.answer(request.question_to(to), ask).await?,
+                None => ask.await?,
+            };
             let (is_success, text) = match &request.call {
                 Some(call) => call.decode(&head, &bytes).map_err(RequestError::undecodable)?,
                 None => (

@@ -10,6 +10,7 @@ use evidence::history::Object;
 use evidence::history::{Completion, MicroOp, NodeId, Op, Value};
 use evidence::trace::SecondResponse;
 
+use self::shared_answers::SharedAnswers;
 use crate::error::Result;
 use crate::node::settings::Reads;
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
@@ -20,6 +21,7 @@ pub(crate) mod http;
 #[cfg(test)]
 pub(crate) mod http_stub;
 pub(crate) mod redis;
+pub(crate) mod shared_answers;
 
 /// A logical client that performs one operation at a time. The client reports a failed operation as a
 /// completion, never as a Rust error.
@@ -57,6 +59,10 @@ pub trait Client: Send {
     fn last_node(&self) -> Option<NodeId> {
         None
     }
+
+    /// Lets the next operation, if it is a read, use the answers that other clients get from the same nodes.
+    /// Only a client that follows redirects gains from this.
+    fn share_next_read(&mut self, _answers: SharedAnswers) {}
 
     /// Performs the operation and returns its completion.
     fn invoke<'a>(&'a mut self, op: &'a Op) -> BoxFuture<'a, Completion>;
