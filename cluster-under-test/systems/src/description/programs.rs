@@ -169,18 +169,27 @@ impl DescriptionFile {
     pub(super) fn named_paths(&self) -> Vec<PathBuf> {
         let text = serde_json::to_string(&self.description).expect("a description has only string keys");
         let Ok(directory) = self.directory() else { return Vec::new() };
+        let text = super::text::without_calculations(&text);
         let parts = text.split(|c: char| c.is_whitespace() || "\"'\\=;:".contains(c));
-        let names = parts.filter_map(|word| match word {
+        let relative = parts.filter_map(|word| match word {
             "{here}" => Some(""),
             _ if word.starts_with("../") => Some(word),
             _ => word.strip_prefix("{here}/").or(word.strip_prefix("./")),
         });
-        let arguments = words(&self.description.node.command).flat_map(|text| text.split([' ', '=', ':']));
+
+        // A lone slash is an operator of a shell, or the prefix of keys or URLs, and not the whole machine.
+        let command: Vec<_> = words(&self.description.node.command)
+            .map(|text| super::text::without_calculations(text))
+            .collect();
         let is_on_host = self.description.node.image.is_none();
-        let names = names.chain(
-            arguments.filter(|word| is_on_host && word.starts_with('/') && !word.starts_with("/proc/")),
-        );
-        names.map(|name| directory.join(name.trim_end_matches('*'))).filter(|path| path.exists()).collect()
+        let is_absolute = |word: &&str| {
+            word.starts_with('/') && !word.starts_with("/proc/") && !word.trim_matches(['/', '*']).is_empty()
+        };
+        let arguments = command.iter().flat_map(|text| text.split([' ', '=', ':']));
+        let absolute = arguments.filter(|word| is_on_host && is_absolute(word));
+
+        let paths = relative.chain(absolute).map(|name| directory.join(name.trim_end_matches('*')));
+        paths.filter(|path| path.exists()).collect()
     }
 
     /// Returns the value of a placeholder that is the same for all nodes with this program.

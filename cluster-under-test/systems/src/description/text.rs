@@ -43,6 +43,12 @@ pub(crate) fn fill(text: &str, value: &dyn Fn(&str) -> Option<String>) -> String
     PLACEHOLDER.replace_all(text, replace).into_owned()
 }
 
+/// Replaces each calculation by `{}`. Its operators could be taken for parts of a path.
+pub(crate) fn without_calculations(text: &str) -> String {
+    let replace = |found: &Captures<'_>| if found.get(3).is_some() { "{}" } else { &found[0] }.to_owned();
+    PLACEHOLDER.replace_all(text, replace).into_owned()
+}
+
 /// Returns the names of the placeholders in a text.
 pub(crate) fn names(text: &str) -> impl Iterator<Item = &str> {
     let inner = PLACEHOLDER.captures_iter(text).filter_map(|found| found.get(2).or(found.get(3)));
