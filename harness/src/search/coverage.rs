@@ -9,6 +9,9 @@
 //! ([`Outcome::Installed`]), and the counter of its phase rose while its script was the current one. That
 //! does not prove that the fault hit the very instant of the event; further visits try other instants.
 //!
+//! A script that holds messages builds its situation step by step, and goes on if a step fails. So it covers
+//! its combination only if every step that is not optional has succeeded, as a test requires.
+//!
 //! The same pass collects two kinds of feedback: which load level provokes a snapshot, and which operator
 //! actions always fail.
 
@@ -88,6 +91,8 @@ struct ScriptRecord<'a> {
     /// The receipts of its injections in the order of time, each with the index of the injection in the
     /// script.
     receipts: Vec<(usize, &'a Receipt)>,
+    /// Whether a required step has failed, or messages have passed a hold.
+    has_left_script: bool,
 }
 
 impl Coverage {
@@ -136,7 +141,9 @@ impl Coverage {
             };
             // A phase without a counter consists of faults, such as the removal of a member, so their
             // receipts are its evidence.
+            let is_staged = !(schedule.0[position].has_hold() && records[position].has_left_script);
             let has_occurred = goal.is_provable
+                && is_staged
                 && goal.counters.iter().all(has_risen)
                 && (is_installed || !goal.counters.is_empty());
             let is_covered = has_occurred && is_installed;
@@ -309,9 +316,13 @@ fn script_records<'a>(schedule: &Schedule, evidence: &'a Evidence) -> Vec<Script
         let record = &mut records[position];
         // Injections of a script that never began have receipts too. Only a script that began has one with a
         // `Trigger`.
-        if receipt.evidence.iter().any(|seen| seen.source == Source::Trigger) {
+        if receipt.has(Source::Trigger) {
             record.period = Some((*began, *time));
+        } else {
+            // A receipt has the waits since the one before, so those of the first belong to another script.
+            record.has_left_script |= receipt.has(Source::Expired);
         }
+        record.has_left_script |= receipt.has(Source::NotHeld);
         record.period = record.period.map(|(first, _)| (first.min(*began), *time));
         if *action == FaultAction::Inject {
             record.receipts.push((nth, receipt));
