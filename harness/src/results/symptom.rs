@@ -75,6 +75,15 @@ pub(crate) fn symptoms(findings: &[Finding]) -> Vec<(Symptom, String)> {
     let mut causes: Vec<_> = all.iter().map(|(symptom, _)| symptom.clone()).collect();
     causes.retain(|symptom| symptom.is_of_system() || symptom.is_shortage());
     all.retain(|(symptom, _)| !causes.iter().any(|cause| cause.explains(symptom, ended_early)));
+
+    // If one heal fails, the final heal usually does too, and other checkers withhold their findings. The
+    // checker `coverage` lists the heals in their order, and its first one stands for all that.
+    let is_unproven_heal =
+        |symptom: &Symptom| symptom.kind == SymptomKind::Unknown(UnknownReason::UnprovenHeal);
+    let mut heals = all.iter().map(|(symptom, _)| symptom).filter(|symptom| is_unproven_heal(symptom));
+    if let Some(first) = heals.find(|symptom| symptom.checker == checkers::COVERAGE.name).cloned() {
+        all.retain(|(symptom, _)| !is_unproven_heal(symptom) || *symptom == first);
+    }
     all
 }
 

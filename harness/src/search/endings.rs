@@ -25,6 +25,8 @@ use crate::plan::ScheduleContext;
 /// The share of the scripts that restart their victim. A restart also repairs damage in memory, so most do
 /// not.
 const RESTARTED: f64 = 0.3;
+/// The limit of the wait for removed members to be voters again. Their heal gives up before that.
+const MEMBERS_RESTORED_MS: u64 = 120_000;
 
 impl ScheduleContext<'_> {
     /// Ends a script with a bare majority that includes its victim. A script that `is_patient` first heals
@@ -46,15 +48,17 @@ impl ScheduleContext<'_> {
         {
             return;
         }
-        // A removal with `ask=once` may still be pending, and needs the script's own final heal and wait to
-        // be committed or lost. If it were committed only after its own heal, nothing would add the node
-        // again.
-        let is_undecided = script.injections().any(|fault| fault.params.has_word("ask", "once"));
-        if is_patient || is_restarted || is_undecided {
+
+        // A removal may still be pending, and its heal is another change of members. While the voters are
+        // fewer, or not yet certain, the rest of the nodes is no majority. That change could then neither be
+        // committed nor undone.
+        let changes_members = script.injections().any(|injection| injection.fault.removes_members());
+        if is_patient || is_restarted || changes_members {
             script.steps.extend([Instruction::Heal([].into()), Instruction::Wait(self.timeouts(0.3, 1.0))]);
-            let recovered = Instruction::Until(Condition::Recovered, self.plan.recovery_limit_ms);
             if is_patient {
-                script.steps.push(recovered);
+                script.steps.push(Instruction::Until(Condition::Recovered, self.plan.recovery_limit_ms));
+            } else if changes_members {
+                script.steps.push(Instruction::Until(Condition::Healed, MEMBERS_RESTORED_MS).optional());
             }
         } else if script.has_hold()
             && matches!(script.steps[..], [.., Instruction::Heal(_), Instruction::Wait(_)])
