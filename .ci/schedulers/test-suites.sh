@@ -1,7 +1,13 @@
 # `cargo test` and `go test`. One passes, and the other fails because a committed failure has returned.
 
 PATH=$PWD:$PATH
-sed -i 's/runs = 6/runs = 1/' nightly.toml
+# The examples select these two entries.
+cat > nightly.toml <<'TOML'
+entries = [
+  { name = "guided", runs = 1, run.system = "mykv.toml" },
+  { name = "self-test", run = { system = "raft-kv", bug = "forget-vote", faults = "kill", time-limit = "15s" } },
+]
+TOML
 mkdir tests && cp "$examples/ci/faults.rs" tests
 printf '%s\n' '[package]' 'name = "mykv"' 'edition = "2024"' '[workspace]' '[lib]' 'path = "/dev/null"' > Cargo.toml
 expect 0 '1 passed' cargo test --offline --test faults

@@ -4,7 +4,8 @@
 
 use std::process::Command;
 
-/// Replays the failures that `harness close` has saved, and then searches for three minutes.
+/// Replays the failures that `harness close` has saved, and then searches for three minutes. It names its
+/// entries, because the tests of Raft's rules may need longer; a night runs those.
 #[test]
 fn faults() {
     // With the results of an earlier test, the harness would continue that one. After a failure, its report
@@ -12,7 +13,8 @@ fn faults() {
     let results = concat!(env!("CARGO_TARGET_TMPDIR"), "/harness");
     let _ = std::fs::remove_dir_all(results);
     let output = Command::new("harness")
-        .args(["nightly", "--allow-programs", "--budget=3m", "--results", results])
+        .args(["nightly", "nightly.toml", "guided", "self-test"])
+        .args(["--allow-programs", "--budget=3m", "--results", results])
         .output()
         .expect("harness is on the PATH");
     let [report, log] = [&output.stdout, &output.stderr].map(|text| String::from_utf8_lossy(text));

@@ -9,6 +9,7 @@ import (
 )
 
 // Replays the failures that `harness close` has saved, and then searches for three minutes.
+// It names its entries, because the tests of Raft's rules may need longer; a night runs those.
 func TestFaults(t *testing.T) {
 	if testing.Short() {
 		t.Skip("it takes three minutes")
@@ -18,7 +19,8 @@ func TestFaults(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	harness := exec.Command("harness", "nightly", "--allow-programs", "--budget=3m", "--results", results)
+	harness := exec.Command("harness", "nightly", "nightly.toml", "guided", "self-test",
+		"--allow-programs", "--budget=3m", "--results", results)
 	if output, err := harness.CombinedOutput(); err != nil {
 		t.Fatalf("%v\n%s", err, output)
 	}

@@ -99,7 +99,7 @@ pub(super) fn accept(args: &AcceptArgs) -> Result<ExitCode> {
     let mut text = labelled("added", 9, &rules.lines().map(str::to_owned).collect::<Vec<_>>());
     let names_faults =
         example.violations.iter().any(|violation| !violation.is_named_by_message && !violation.is_doubt);
-    if names_faults && !example.is_shrunk() {
+    if names_faults && !example.is_shrunk() && example.test().is_none() {
         let warning = [
             "shrinking has not finished, so the same bug may occur without some of these faults;",
             "remove those that it does not need, or accept the result of `harness shrink`",

@@ -14,7 +14,7 @@ use systems::error::{Error, Result};
 use systems::shell::quoted;
 
 use crate::results::run_dir::date;
-use crate::series::suite::{NIGHTLY, Suite, SuiteCommand, cases};
+use crate::series::suite::{NIGHTLY, Suite, SuiteCommand, SuiteEntry, cases};
 use crate::series::{NightlyOptions, SeriesOptions, Shard};
 use crate::spec::{ClusterSpec, Mode, RunSpec, Span};
 
@@ -32,7 +32,7 @@ pub(super) struct SuiteArgs {
 
 #[derive(clap::Args)]
 pub(super) struct NightlyArgs {
-    /// File of a suite [default: nightly.toml; with --system, the tests that `harness init` writes]
+    /// File of a suite [default: nightly.toml; with --system, the suite that `harness init` writes]
     #[arg(value_name = "FILE", value_parser = NonEmptyStringValueParser::new())]
     file: Option<String>,
     /// Date of this night, from which the seeds come [default: today, UTC]
@@ -67,7 +67,8 @@ struct CommonArgs {
     shard: Option<Shard>,
     /// Time for shrinking each new failure; 0 shrinks none [default: half of the budget, but 1m to 10m]
     ///
-    /// Replays and shrinking together get at most a quarter of a night
+    /// Without this option, a failed test keeps its own scenario. Replays and shrinking together get at most
+    /// a quarter of a night
     #[arg(long, value_name = "TIME", help_heading = super::series::HEADING)]
     shrink_budget: Option<Span>,
     #[command(flatten)]
@@ -89,7 +90,7 @@ pub(super) struct Init {
 impl SuiteArgs {
     pub(super) fn suite(&self) -> Result<Suite> {
         let mut suite = self.common.suite(&self.suite)?;
-        if suite.entries.iter().any(|entry| !entry.tests.is_empty()) {
+        if suite.entries.iter().any(SuiteEntry::has_tests) {
             suite.command =
                 Some(SuiteCommand { suite: quoted(&self.suite), options: self.common.run_options() });
         }

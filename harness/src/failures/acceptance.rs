@@ -11,6 +11,10 @@
 //!
 //! A rule describes symptoms. It also hides any other bug that has them, so a draft is as narrow as the
 //! failure allows.
+//!
+//! The tests of a suite have nearly the same faults and the same few symptoms, so these cannot tell their
+//! bugs apart. A rule therefore applies in a test only if its settings name that test, or if it knows the bug
+//! by the system's own words: a crash message, or a line of the log.
 
 use std::collections::BTreeSet;
 
@@ -21,7 +25,7 @@ use serde::{Deserialize, Serialize};
 use super::occurrence::{FaultNames, Occurrence, SavedViolation};
 use super::regression::{Date, lines};
 use super::symptom::SymptomKey;
-use crate::plan::{SettingSet, is_setting};
+use crate::plan::{SettingSet, TEST_SETTING, is_setting};
 
 /// A rule matches a violation that meets all its conditions. A misspelled field would drop one, so it is an
 /// error.
@@ -61,6 +65,8 @@ pub(crate) enum Mismatch {
     Faults(FaultNames),
     /// The run did not have these settings.
     Settings(SettingSet),
+    /// This test has found the violation.
+    Test(String),
     /// The regression scenario of this failure has found the violation.
     Regression(String),
     /// The last night of the rule.
@@ -98,10 +104,21 @@ impl Acceptance {
         if !self.settings.is_subset(&occurrence.settings) {
             unmet.push(Mismatch::Settings(&self.settings - &occurrence.settings));
         }
+        if let Some(test) = occurrence.test()
+            && !self.may_apply_in_tests(violation)
+        {
+            unmet.push(Mismatch::Test(test.to_owned()));
+        }
         let returned = violation.regression.clone().filter(|name| !self.regressions.contains(name));
         unmet.extend(returned.map(Mismatch::Regression));
         unmet.extend(self.expired(tonight).map(|date| Mismatch::Expired(date.to_owned())));
         unmet
+    }
+
+    fn may_apply_in_tests(&self, violation: &SavedViolation) -> bool {
+        let names_test = self.settings.iter().any(|setting| setting.starts_with(TEST_SETTING));
+        let knows_message = violation.is_named_by_message && self.message.is_some();
+        names_test || knows_message || self.log.is_some()
     }
 
     /// Its last night, if that is over.
@@ -143,9 +160,14 @@ impl Acceptance {
         }
         // Many faults and settings can bring about the state in which a node panics, so its message suffices.
         if !violation.is_named_by_message {
+            rule.settings.clone_from(&occurrence.fixed);
+        }
+        // The name of a test stands for its faults, of which another seed may need more or fewer.
+        if let Some(test) = occurrence.test() {
+            rule.settings.insert(format!("{TEST_SETTING}{test}"));
+        } else if !violation.is_named_by_message {
             let were_in_effect = occurrence.faults.is_subset(&violation.faults);
             rule.faults.clone_from(if were_in_effect { &occurrence.faults } else { &violation.faults });
-            rule.settings.clone_from(&occurrence.fixed);
         }
         rule
     }

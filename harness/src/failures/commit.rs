@@ -15,7 +15,7 @@ use super::signature::Signature;
 /// Writes rules that match all violations of a failure, whose example is the first of its `occurrences`.
 /// Returns their file and their text.
 ///
-/// Fails if neither a message nor a fault would limit an acceptance, unless the user `allows_whole_kind`.
+/// Fails if no message, fault or test would limit an acceptance, unless the user `allows_whole_kind`.
 pub(crate) fn accept(
     directory: &Path,
     occurrences: &[Occurrence],
@@ -31,9 +31,9 @@ pub(crate) fn accept(
             }
             let rule = Acceptance::draft(&name, occurrence, violation, reason);
             // An accepted doubt cannot hide much: its runs stay inconclusive.
-            if rule.faults.is_empty()
-                && !(violation.is_named_by_message || violation.is_doubt || allows_whole_kind)
-            {
+            let is_limited =
+                !rule.faults.is_empty() || occurrence.test().is_some() || violation.is_named_by_message;
+            if !(is_limited || violation.is_doubt || allows_whole_kind) {
                 let message = format!(
                     "this failure is not tied to a fault, so its acceptance would match every `{}` of {}",
                     violation.symptom, occurrence.system

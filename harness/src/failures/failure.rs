@@ -10,7 +10,8 @@ pub(crate) struct Failure {
     /// an empty one.
     pub name: String,
     pub state: State,
-    /// The occurrence whose cause is known best, with the violations of all others and the night of the last.
+    /// A test's occurrence, or else the one whose cause is known best. It has the violations of all others,
+    /// and the night of the last.
     pub example: Occurrence,
     /// Its occurrences in earlier series and in this one, each with only the violations that belong here.
     pub earlier: Vec<Occurrence>,
@@ -20,19 +21,6 @@ pub(crate) struct Failure {
 impl Failure {
     pub(crate) fn occurrences(&self) -> impl Iterator<Item = &Occurrence> {
         self.new.iter().chain(&self.earlier)
-    }
-
-    /// Makes the run that is easiest to understand the example, among those whose first symptom fits the
-    /// name.
-    pub(crate) fn choose_simplest_example(&mut self) {
-        let named = &self.example.lead().symptom;
-        self.new.sort_by_key(|occurrence| {
-            (!occurrence.lead().symptom.is_same_damage(named), occurrence.complexity())
-        });
-        if let Some(simplest) = self.new.first() {
-            let former = std::mem::replace(&mut self.example, simplest.clone());
-            self.example.add_violations(&former);
-        }
     }
 
     /// Its occurrences without those that another one [makes redundant](Occurrence::makes_redundant).

@@ -20,12 +20,14 @@
 //!    kill, the runs without one split off. The name stays with the violation from which it was derived.
 //! 4. A violation that a regression scenario has found joins no failure that lacks one from that scenario,
 //!    because it would hide there.
+//! 5. A failure also answers to the name that each of its runs has by itself, because `harness close` may
+//!    have got only the history of that run.
 //!
 //! All this is a guess about causes, but it cannot change tonight's status: each violation is first found to
 //! be open, accepted or closed, and joins only others in the same [`State`].
 
 use std::cmp::Reverse;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use systems::names::is_plain_name;
 
@@ -41,12 +43,13 @@ pub(crate) fn failures<'a>(
     new: impl Iterator<Item = &'a Occurrence>,
     tonight: &str,
 ) -> Vec<Failure> {
+    let mut all: Vec<_> = earlier.map(|occurrence| (occurrence.clone(), Origin::Earlier)).collect();
+    all.extend(new.map(|occurrence| (occurrence.clone(), Origin::New)));
+    take_closed_names(&mut all, &saved.closed());
+
     let mut parts = Vec::new();
-    for occurrence in earlier {
-        parts.extend(split_by_state(occurrence, Origin::Earlier, saved, tonight));
-    }
-    for occurrence in new {
-        parts.extend(split_by_state(occurrence, Origin::New, saved, tonight));
+    for (occurrence, origin) in &all {
+        parts.extend(split_by_state(occurrence, *origin, saved, tonight));
     }
 
     // Rule 2. Names are stored with the violations, so the named ones alone give the failures as earlier
@@ -58,6 +61,7 @@ pub(crate) fn failures<'a>(
 
     // Rule 1. The violations that still have no name form the new failures.
     let mut groups = group(parts);
+    groups.iter_mut().for_each(Group::choose_simplest_test);
     assign_names(&mut groups, saved.closed());
     groups.into_iter().map(Group::into_failure).collect()
 }
@@ -74,6 +78,29 @@ struct Part {
     state: State,
     origin: Origin,
     occurrence: Occurrence,
+}
+
+/// Rule 5. Renames each listed failure that was `closed` under the name of one of its runs.
+fn take_closed_names(all: &mut [(Occurrence, Origin)], closed: &BTreeSet<String>) {
+    let mut renamed = BTreeMap::new();
+    for (occurrence, _) in all.iter() {
+        for violation in &occurrence.violations {
+            let Some(listed) = violation.failure.as_ref().filter(|name| !closed.contains(*name)) else {
+                continue;
+            };
+            // A stepped run can repeat a closed one exactly, and then shows that the bug has returned.
+            let own = occurrence.name_for(violation, 0);
+            if closed.contains(&own) && !occurrence.despite.contains(&own) {
+                renamed.insert(listed.clone(), own);
+            }
+        }
+    }
+
+    for violation in all.iter_mut().flat_map(|(occurrence, _)| &mut occurrence.violations) {
+        if let Some(name) = violation.failure.as_ref().and_then(|listed| renamed.get(listed)) {
+            violation.failure = Some(name.clone());
+        }
+    }
 }
 
 /// Divides an occurrence into its open, its accepted and its closed violations.
@@ -154,6 +181,8 @@ fn group(mut parts: Vec<Part>) -> Vec<Group> {
 fn rank_as_example(occurrence: &Occurrence) -> impl Ord + use<> {
     let untested = occurrence.shrunk.as_ref().map_or(usize::MAX, |shrunk| shrunk.untested.len());
     (
+        // A test tells the clearest story.
+        occurrence.test().is_none(),
         // Its cause is known best.
         (!occurrence.is_shrunk(), untested),
         // Others can join it: it fixes few settings, and shows the return of a closed failure if any does.
@@ -258,6 +287,28 @@ impl Group {
         match origin {
             Origin::Earlier => self.earlier.push(occurrence),
             Origin::New => self.new.push(occurrence),
+        }
+    }
+
+    /// If several tests have shown the failure, makes the run that is easiest to understand the example,
+    /// among those whose first symptom is like that of the present example.
+    fn choose_simplest_test(&mut self) {
+        if self.example.test().is_none() {
+            return;
+        }
+        let symptom = self.example.lead().symptom.clone();
+        let is_unfit = |occurrence: &Occurrence| {
+            occurrence.test().is_none() || !occurrence.lead().symptom.is_same_damage(&symptom)
+        };
+        self.new.sort_by_key(|occurrence| {
+            (is_unfit(occurrence), occurrence.is_cut_short, occurrence.complexity())
+        });
+
+        if let Some(simplest) = self.new.first().filter(|simplest| !is_unfit(simplest)) {
+            let former = std::mem::replace(&mut self.example, simplest.clone());
+            self.example.add_violations(&former);
+            // The other runs meet the conditions of the former example, but perhaps not those of this one.
+            self.example.fixed = former.fixed;
         }
     }
 

@@ -18,7 +18,7 @@ use systems::program::sha256_of;
 
 use super::reproduction::Reproduction;
 use super::symptom::SymptomKey;
-use crate::plan::{SAFEGUARDS_OFF, SettingSet};
+use crate::plan::{SAFEGUARDS_OFF, SettingSet, TEST_SETTING};
 
 /// The names of some faults, such as `kill`.
 pub(crate) type FaultNames = BTreeSet<String>;
@@ -29,6 +29,9 @@ pub(crate) type FaultNames = BTreeSet<String>;
 pub(crate) struct Occurrence {
     /// A digest that no other occurrence has.
     pub id: String,
+    /// A digest of its run's history, from which its name is derived. So every copy of that file gives the
+    /// same name.
+    pub history: String,
     /// The name of the system without its version, and its planted bug.
     pub system: String,
     /// The date of its night, such as `2026-12-22`.
@@ -120,6 +123,11 @@ impl Occurrence {
         &self.violations[0]
     }
 
+    /// The test that its run has performed, such as `raft/one-vote`.
+    pub(crate) fn test(&self) -> Option<&str> {
+        self.settings.iter().find_map(|setting| setting.strip_prefix(TEST_SETTING))
+    }
+
     /// Its kinds of violation in words, the most harmful first.
     pub(crate) fn harms(&self) -> Vec<String> {
         let mut symptoms: Vec<_> = self.violations.iter().map(|violation| &violation.symptom).collect();
@@ -186,7 +194,7 @@ impl Occurrence {
         let words = symptom.kind.split(|character: char| !character.is_ascii_alphanumeric());
         let kind = words.filter(|word| !word.is_empty()).collect::<Vec<_>>().join("-");
         let kind = if kind.is_empty() { "failure" } else { &kind };
-        format!("{kind:.40}-{:.6}", sha256_of(format!("{} {symptom} {attempt}", self.id).as_bytes()))
+        format!("{kind:.40}-{:.6}", sha256_of(format!("{} {symptom} {attempt}", self.history).as_bytes()))
     }
 
     /// Returns a copy with only these violations.
@@ -214,7 +222,7 @@ impl Occurrence {
             (&kept.symptom, &kept.regression) == (&dropped.symptom, &dropped.regression)
                 && (kept.is_named_by_message || kept.faults.is_subset(&dropped.faults))
         };
-        (&self.system, &self.fixed) == (&other.system, &other.fixed)
+        (&self.system, &self.fixed, self.test()) == (&other.system, &other.fixed, other.test())
             && self.despite.is_superset(&other.despite)
             && other.violations.iter().all(|dropped| self.violations.iter().any(|kept| covers(kept, dropped)))
     }

@@ -52,10 +52,15 @@ pub(crate) struct Regression {
 impl Regression {
     /// Whether it closes a violation. No date decides that: the fix comes with this file, so a run that had
     /// the file also had the fix.
+    ///
+    /// A violation that a report has listed goes by its name. The signature may lack its symptom, if this
+    /// file was written from the history of another run of the same failure.
     pub(super) fn closes(&self, occurrence: &Occurrence, violation: &SavedViolation) -> bool {
-        !occurrence.despite.contains(&self.failure)
-            && violation.failure.as_ref().is_none_or(|name| *name == self.failure)
-            && self.signature.matches(occurrence, violation)
+        let is_meant = match &violation.failure {
+            Some(name) => *name == self.failure,
+            None => self.signature.matches(occurrence, violation),
+        };
+        is_meant && !occurrence.despite.contains(&self.failure)
     }
 
     pub(super) fn to_toml(&self) -> String {

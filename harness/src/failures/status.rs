@@ -31,6 +31,8 @@ pub(crate) struct Facts<'a> {
     pub noise: Option<(u64, u64)>,
     /// Whether the series was interrupted, a shard is missing, or the harness has failed.
     pub is_incomplete: bool,
+    /// Whether a mistake in the command or in a file has kept one of its systems from running.
+    pub has_usage_error: bool,
 }
 
 /// Whether more than a third of the runs are inconclusive, or there is none. A healthy night has a few
@@ -46,6 +48,8 @@ pub(crate) fn status(facts: &Facts<'_>) -> (SeriesVerdict, Exit) {
     let has_gap = facts.overlooked_files + facts.untested_cases > 0 || facts.noise.is_some_and(is_too_noisy);
     if worst_open == Some(Verdict::Invalid) {
         (SeriesVerdict::Invalid, Exit::Invalid)
+    } else if facts.has_usage_error {
+        (SeriesVerdict::Unknown, Exit::Usage)
     } else if facts.is_incomplete {
         (SeriesVerdict::Unknown, Exit::Error)
     } else if worst_open.is_some() || has_gap {

@@ -24,6 +24,7 @@ pub(crate) fn occurrence(night: &str, symptoms: &[&str], faults: &[&str]) -> Occ
     };
     Occurrence {
         id: format!("{night} {symptoms:?} {faults:?}"),
+        history: format!("{night} {symptoms:?} {faults:?}"),
         system: "mykv".to_owned(),
         night: night.to_owned(),
         case: "a".to_owned(),
@@ -252,6 +253,47 @@ fn a_rule_requires_the_settings_that_its_entry_fixes() {
     );
 }
 
+/// A lost write in a run of this test.
+fn in_test(test: &str) -> Occurrence {
+    let lost = occurrence(TONIGHT, &["lost-write"], &["hold"]);
+    Occurrence {
+        id: test.to_owned(),
+        history: test.to_owned(),
+        settings: [format!("test={test}")].into(),
+        ..lost
+    }
+}
+
+#[test]
+fn a_rule_applies_in_a_test_only_if_it_names_the_test_or_quotes_the_system() {
+    let failed = [Occurrence { log: vec!["torn record".to_owned()], ..in_test("raft/a") }];
+    let of_search = occurrence(TONIGHT, &["lost-write"], &["hold"]);
+    let by_log = rule("kinds = ['lost-write']\nlog = 'torn'").expect("a valid rule");
+    let rules = [accepted(&in_test("raft/a")), accepted(&in_test("raft/b")), accepted(&of_search), by_log];
+    assert_eq!(rules.map(|saved| exit_status(&saved, &[], &failed)), [0, 1, 1, 0]);
+}
+
+#[test]
+fn a_test_is_the_example_of_a_failure_that_a_search_has_shrunk_too() {
+    let both = [needing("hold"), in_test("raft/a")];
+    let listed = failures(&Saved::default(), [].iter(), both.iter(), TONIGHT);
+    assert_eq!(listed.iter().map(|failure| &failure.name).collect::<Vec<_>>(), [&both[1].own_name()]);
+}
+
+#[test]
+fn the_history_of_any_run_of_a_failure_closes_all_of_it() {
+    let with_consequence = occurrence("2027-01-01", &["lost-write", "stale-read"], &["hold"]);
+    let plain = occurrence("2027-01-02", &["lost-write"], &["hold"]);
+    let failure = listed(&[with_consequence, plain.clone()]);
+    assert_ne!(failure[0].name, plain.name());
+    assert_eq!(exit_status(&closed(&plain), &stored(&failure), &[]), 0);
+
+    // A stepped run can repeat that history exactly, after the fix was reverted.
+    let again = Occurrence { id: "again".to_owned(), despite: closed(&plain).closed(), ..plain.clone() };
+    let returned = failures(&closed(&plain), [].iter(), [again].iter(), TONIGHT);
+    assert_eq!(exit_status(&closed(&plain), &stored(&returned), &[]), 1);
+}
+
 #[test]
 fn a_rule_accepts_a_regression_only_by_name() {
     let mut returned = needing("kill");
@@ -265,7 +307,7 @@ fn a_rule_goes_with_the_last_failure_that_needs_it_and_the_rest_of_its_file_stay
     let directory = tempfile::tempdir().expect("a temporary directory");
     let saved = directory.path();
     let lost = needing("kill");
-    let other = Occurrence { id: "another".to_owned(), ..needing("kill") };
+    let other = Occurrence { id: "another".to_owned(), history: "another".to_owned(), ..needing("kill") };
     let (path, rule) = accept(saved, slice::from_ref(&lost), "a reason", false).expect("a new file");
     let own = "# Our own.\n[[accept]]\nsystem = 'mykv'\nkinds = ['stale-read']\nreason = 'x'\n";
     crate::os::write(&path, &format!("{rule}\n{own}")).expect("our own file");

@@ -8,20 +8,23 @@ use super::Plan;
 use crate::spec::{ClusterSpec, RunSpec};
 
 /// Settings in the notation of `vary`, such as `pre-vote=off`, `param.sync=no` or `unsafe-no-fsync`. The
-/// release of a downloaded system is `version=3.7.4`.
+/// release of a downloaded system is `version=3.7.4`, and the test that a run performs `test=raft/one-vote`.
 pub(crate) type SettingSet = BTreeSet<String>;
 
 /// Settings that change what a failure means, even where they are the default.
 pub(crate) const SAFEGUARDS_OFF: [&str; 2] = ["pre-vote=off", "check-quorum=off"];
 
 const VERSION: &str = "version";
+/// The beginning of the setting that names a test.
+pub(crate) const TEST_SETTING: &str = "test=";
 
 impl Plan {
     /// Returns the options of its cluster and its clients, including the defaults.
     pub(crate) fn setting_set(&self) -> SettingSet {
         let release = self.program.iter().filter(|program| program.package.is_some());
         let version = release.map(|program| format!("{VERSION}={}", program.version));
-        self.options().to_settings().into_iter().chain(version).collect()
+        let test = self.test.iter().map(|name| format!("{TEST_SETTING}{name}"));
+        self.options().to_settings().into_iter().chain(version).chain(test).collect()
     }
 
     /// Returns the options that differ from their defaults, and the safeguards that are off.
@@ -71,7 +74,7 @@ fn name_of(setting: &str) -> &str {
 /// Whether a text names a setting that a run can have.
 pub(crate) fn is_setting(text: &str) -> bool {
     let option = name_of(text).split('.').next().unwrap_or_default();
-    option == VERSION || RunSpec::names().iter().any(|name| name == option)
+    option == VERSION || text.starts_with(TEST_SETTING) || RunSpec::names().iter().any(|name| name == option)
 }
 
 /// Whether a setting such as `param.batch=1` is one that a search tries, so that the system promises the same

@@ -7,7 +7,9 @@ use std::time::SystemTime;
 use checkers::explain::narrative::StoryLine;
 use checkers::finding::ViolationKind;
 use checkers::{Finding, LINEARIZABLE, UnknownReason, Verdict};
-use evidence::history::{Event, ExitIntent, FaultAction, NodeId, Outcome, RunStage, Time};
+use evidence::history::{
+    Event, ExitIntent, FaultAction, History, NodeId, Outcome, RunStage, Time, write_line,
+};
 use evidence::timeline::leadership_intervals;
 use evidence::{Evidence, Topology};
 use nemesis::faults::Fault;
@@ -81,9 +83,7 @@ impl RunOccurrence {
         let backgrounds = backgrounds(evidence, findings);
         let mut doubts = findings.iter().flat_map(|finding| &finding.doubts);
         let is_incomplete = doubts.any(|doubt| doubt.reason == UnknownReason::Incomplete);
-        // `results/latest` and `bug.jsonl` stand for another run every day.
-        let path = record.path.canonicalize().unwrap_or_else(|_| record.path.clone());
-        let place = format!("{} {} {}", path.display(), recorded.seed, evidence.history.last_time());
+        let source = RunIdentity::from_record(record);
         let mut all = Vec::new();
         for mut symptoms in consequence_groups(findings) {
             symptoms.retain(|observed| counts(&observed.symptom));
@@ -115,7 +115,7 @@ impl RunOccurrence {
             all.push(Self {
                 occurrence: Occurrence {
                     combinations,
-                    ..occurrence(&plan, &place, violations, faults, &candidate)
+                    ..occurrence(&plan, &source, violations, faults, &candidate)
                 },
                 injection,
                 proven: period.map(|(_, proven)| proven),
@@ -146,13 +146,8 @@ pub(crate) fn of_error(error: &Error, plan: &Plan) -> Vec<Occurrence> {
         let violation =
             SavedViolation { title: symptom.title(), symptom, is_doubt: true, ..SavedViolation::default() };
         let plan = record.as_ref().and_then(|record| record.plan.as_ref()).unwrap_or(plan);
-        all.push(occurrence(
-            plan,
-            &format!("{:?}", SystemTime::now()),
-            vec![violation],
-            FaultNames::new(),
-            &Candidate::new(plan, false),
-        ));
+        let source = record.as_ref().map_or_else(RunIdentity::without_record, RunIdentity::from_record);
+        all.push(occurrence(plan, &source, vec![violation], FaultNames::new(), &Candidate::new(plan, false)));
     }
     let last = &mut all.last_mut().expect("the error or an exit was added").violations[0];
     let exit = std::mem::replace(&mut last.summary, error.message.clone());
@@ -162,16 +157,45 @@ pub(crate) fn of_error(error: &Error, plan: &Plan) -> Vec<Occurrence> {
     all
 }
 
-/// `place` distinguishes the run from all others.
+/// Returns a digest of the header and the events of a history. It leaves out the plan, which has the paths
+/// of one machine, and the appendix, which a run that was killed gets only later.
+pub(crate) fn history_digest(history: &History) -> String {
+    let mut text = history.header().to_line();
+    text.extend(history.to_events().iter().map(write_line));
+    sha256_of(text.as_bytes())[..16].to_owned()
+}
+
+/// What tells one run from another.
+struct RunIdentity {
+    /// The same for all copies of its history, and so also for a stepped run that repeats it exactly.
+    history: String,
+    /// Differs for each of them, so that a series counts each run.
+    place: String,
+}
+
+impl RunIdentity {
+    fn from_record(record: &Record) -> Self {
+        // `results/latest` and `bug.jsonl` stand for another run every day.
+        let path = record.path.canonicalize().unwrap_or_else(|_| record.path.clone());
+        Self { history: history_digest(&record.evidence.history), place: path.display().to_string() }
+    }
+
+    fn without_record() -> Self {
+        let now = format!("{:?}", SystemTime::now());
+        Self { history: now.clone(), place: now }
+    }
+}
+
 fn occurrence(
     plan: &Plan,
-    place: &str,
+    RunIdentity { history, place }: &RunIdentity,
     violations: Vec<SavedViolation>,
     faults: FaultNames,
     candidate: &Candidate,
 ) -> Occurrence {
     Occurrence {
-        id: sha256_of(format!("{place} {}", violations[0].symptom).as_bytes())[..16].to_owned(),
+        id: sha256_of(format!("{place} {history} {}", violations[0].symptom).as_bytes())[..16].to_owned(),
+        history: history.clone(),
         system: system_of(plan),
         night: date(SystemTime::now()),
         seed: plan.seed,

@@ -93,7 +93,7 @@ pub(crate) fn calibrated_here(plan: &Admitted<Plan>, results: &Path) -> Result<A
     }
     let given = RunSpec { other_version: None, ..programs_of(plan).over(&plan.options()) };
     let planner = Planner::with_programs(plan, &given, FaultSource::NONE)?;
-    let calibrator = Calibrator { results, ignores_cache: false, is_over: &is_interrupted };
+    let calibrator = Calibrator::new(results, &is_interrupted);
     let Calibrated { calibration, failures, .. } = calibrator.calibrate(&planner, &[Trial::Stepping])?;
     // An error, such as a failed boot, says nothing about stepping. The replay will meet it too.
     if failures.iter().any(Result::is_err) {

@@ -13,7 +13,8 @@
 //! Load never rules out a mode or a size: a trial is limited by its CPU time, and one that was starved counts
 //! as passed for this command.
 
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::io::Write;
 use std::path::Path;
@@ -24,8 +25,9 @@ use evidence::overload;
 use nemesis::faults::Needs;
 use sandbox::os::resources::used_by_descendants;
 use serde::{Deserialize, Serialize};
+use systems::DescriptionFile;
 use systems::error::{ErrorOrigin, Result};
-use systems::program::sha256_of;
+use systems::program::{sha256, sha256_of};
 
 use super::child::{RunResult, Runner};
 use crate::os::pool::cores;
@@ -49,11 +51,14 @@ const PEAK_LOAD: f64 = 2.0;
 /// Performs trials, or finds their stored results.
 pub(crate) struct Calibrator<'a> {
     /// The directory of results. The records of the trials are in its subdirectory `calibration`.
-    pub results: &'a Path,
+    results: &'a Path,
     /// Whether the trials are repeated, and their stored results replaced.
-    pub ignores_cache: bool,
+    ignores_cache: bool,
     /// Whether the command has no time left.
-    pub is_over: &'a dyn Fn() -> bool,
+    is_over: &'a dyn Fn() -> bool,
+    /// The results of the trials so far, by their keys. One that cannot be stored still serves all cases of
+    /// this command, so a failure in it is reported once.
+    performed: RefCell<BTreeMap<String, TrialResult>>,
 }
 
 /// What some trials have shown.
@@ -76,13 +81,22 @@ pub(crate) struct Demand {
 }
 
 /// The stored result of a trial.
-#[derive(Default, Serialize, Deserialize)]
+#[derive(Clone, Default, Serialize, Deserialize)]
 struct TrialResult {
     obstacle: Option<String>,
     demand: Demand,
 }
 
-impl Calibrator<'_> {
+impl<'a> Calibrator<'a> {
+    pub(crate) fn new(results: &'a Path, is_over: &'a dyn Fn() -> bool) -> Self {
+        Self { results, ignores_cache: false, is_over, performed: RefCell::default() }
+    }
+
+    /// Makes it repeat the trials, and replace their stored results.
+    pub(crate) fn without_cache(self) -> Self {
+        Self { ignores_cache: true, ..self }
+    }
+
     /// Returns the results of these trials for the system of a planner.
     ///
     /// # Errors
@@ -114,14 +128,20 @@ impl Calibrator<'_> {
         plan: &Admitted<Plan>,
         failures: &mut Vec<Result<RunResult>>,
     ) -> Result<TrialResult> {
-        let stored = open_stored(&key(trial, plan)?, self.is_over);
+        let key = key(trial, plan)?;
+        if let Some(result) = self.performed.borrow().get(&key) {
+            return Ok(result.clone());
+        }
+        let stored = open_stored(&key, self.is_over);
         if !self.ignores_cache
             && let Some(file) = &stored
             && let Ok(result) = serde_json::from_reader(file)
         {
             return Ok(result);
         }
+
         let (result, is_final) = self.perform(trial, plan, failures);
+        self.performed.borrow_mut().insert(key, result.clone());
         if let Some(mut file) = stored {
             let text = if is_final { serde_json::json!(result).to_string() } else { String::new() };
             // If this fails, the next command repeats the trial.
@@ -172,8 +192,8 @@ impl Calibrator<'_> {
                 // A node that exits in order has refused. A hang may be a limitation or a bug, and only the
                 // user knows which.
                 let is_refusal = trial.nodes().is_some() && error.origin == ErrorOrigin::ExitAtBoot;
-                if error.origin == ErrorOrigin::SlowBoot && (trial != Trial::RealTime || plan.measures_disks)
-                {
+                let is_slow = error.origin == ErrorOrigin::SlowBoot;
+                if trial == Trial::Stepping || is_slow && (trial != Trial::RealTime || plan.measures_disks) {
                     error.message += &format!("; {}", trial.way_out());
                 }
                 if !is_refusal {
@@ -253,7 +273,11 @@ impl Meter {
 fn key(trial: Trial, plan: &Plan) -> Result<String> {
     let machine = machine()?;
     let lacks = [Needs::Packets, Needs::Clocks, Needs::Steps].map(|needs| machine.missing(needs).is_some());
+    // The program of a script is its interpreter, which says nothing about an edit.
+    let scripts = plan.described.iter().flat_map(DescriptionFile::own_files);
+    let scripts: Vec<_> = scripts.map(|path| sha256(&path).ok()).collect();
     let inputs = serde_json::json!([
+        scripts,
         (
             trial,
             &plan.system,

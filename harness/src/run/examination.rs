@@ -51,7 +51,7 @@ impl<'a> Examination<'a> {
     /// Performs all trials of the calibration, even if their results are cached.
     pub(crate) fn calibrate(&mut self, spec: &RunSpec, results: &Path) -> Result<Calibrated> {
         let planner = Planner::with_programs(self.plan, spec, FaultSource::Supplied)?;
-        let calibrator = Calibrator { results, ignores_cache: true, is_over: &|| false };
+        let calibrator = Calibrator::new(results, &|| false).without_cache();
         let calibrated = calibrator.calibrate(&planner, &Trial::ALL)?;
         for failed in calibrated.failures.iter().flatten() {
             self.verdict = self.verdict.max(failed.found.verdict);

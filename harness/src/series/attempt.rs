@@ -1,14 +1,15 @@
 //! The stages that every series has: prepare the cases, open the journal, perform the runs, and report.
 
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use evidence::text::count;
 use systems::checkout::CodeVersion;
-use systems::error::{Error, Result};
+use systems::error::{Error, ErrorOrigin, Result};
 use systems::program::sha256;
 
-use super::case::PreparedCase;
+use super::case::{PreparedCase, mistakes, require_a_system};
 use super::journal::{self, JournalLine, RunEntry, SeriesEnd, SeriesHeader, SeriesJournal};
 use super::missing_faults::MissingFaults;
 use super::nightly_state::NightlyState;
@@ -16,9 +17,10 @@ use super::options::SeriesOptions;
 use super::policy::Policy;
 use super::report::{self, SeriesOutput};
 use super::runner::SeriesRunner;
+use super::set_up;
 use super::suite::{Suite, SuiteEntry};
 use super::triage::Triage;
-use super::work::{RunJob, Worker};
+use super::work::{RunJob, Worker, without_prefix};
 use crate::report::{print_labelled, print_progress};
 use crate::reproduce::saved;
 use crate::results::locate::{ignore_in_git, make_latest};
@@ -150,6 +152,16 @@ impl Attempt<'_, '_> {
             cancel_on_signals()?;
         }
         let failed_trials = self.calibrate()?;
+        // A node that has crashed in the first boot is a violation, and so needs a report.
+        if failed_trials.is_empty() {
+            require_a_system(&self.cases, &self.series.entries)?;
+        }
+        let mistakes = mistakes(&self.cases);
+        for mistake in &mistakes {
+            print_labelled("error", mistake.message.lines().next().unwrap_or_default());
+        }
+        let errors: Vec<_> = mistakes.iter().map(|mistake| without_prefix(mistake)).collect();
+        let has_usage_error = mistakes.iter().any(|mistake| mistake.origin == ErrorOrigin::Usage);
 
         let began = Instant::now();
         let done = std::mem::take(&mut self.done);
@@ -178,7 +190,7 @@ impl Attempt<'_, '_> {
         triage.shrink_open()?;
         worker.collect_interrupted(is_interrupted())?;
         end.is_interrupted |= is_interrupted();
-        Ok(Some(end))
+        Ok(Some(SeriesEnd { errors, has_usage_error, ..end }))
     }
 
     /// Checks the saved runs in a directory again, completes the journal, and writes the reports from it.
@@ -193,11 +205,14 @@ impl Attempt<'_, '_> {
 
     fn calibrate(&mut self) -> Result<Vec<(RunJob, Result<RunResult>)>> {
         let began = Instant::now();
-        let Series { directory, entries, options, .. } = &*self.series;
-        let calibrator = Calibrator { results: directory, ignores_cache: false, is_over: &is_interrupted };
-        let failed = calibrate(&mut self.cases, entries, &calibrator, options)?;
-        for (position, case) in self.cases.iter().enumerate().filter(|(_, case)| !case.skipped.is_empty()) {
-            self.journal.append(&JournalLine::Skipped(position, case.skipped.clone()))?;
+        let Series { directory, entries, options, policy, .. } = &*self.series;
+        let calibrator = Calibrator::new(directory, &is_interrupted);
+        let failed = calibrate(&mut self.cases, entries, &calibrator, options, policy)?;
+        for (position, PreparedCase { case, skipped, .. }) in self.cases.iter().enumerate() {
+            // Another shard may have a machine that can run the test.
+            if !skipped.is_empty() && options.shard.has_test(case.entry) {
+                self.journal.append(&JournalLine::Skipped(position, skipped.clone()))?;
+            }
         }
         // This does not count against the budget, or a short first search of a slow system would have no run.
         self.series.began += began.elapsed();
@@ -229,20 +244,44 @@ pub(super) fn calibrate(
     entries: &[SuiteEntry],
     calibrator: &Calibrator<'_>,
     options: &SeriesOptions,
+    policy: &Policy,
 ) -> Result<Vec<(RunJob, Result<RunResult>)>> {
     // The demand of a run only decides how many run in parallel, so it is not measured for a single run or
     // with `--jobs`.
     let is_single = cases.len() == 1 && entries[0].runs == Some(1);
+    let measures_demand = options.jobs.is_none() && !is_single;
+
     let mut failed = Vec::new();
+    let mut first_boots = BTreeMap::new();
     for (case, prepared) in cases.iter_mut().enumerate() {
-        for ran in prepared.calibrate(
-            &entries[prepared.case.entry],
-            calibrator,
-            options.jobs.is_none() && !is_single,
-        )? {
+        let entry = &entries[prepared.case.entry];
+        let key = prepared.set_up.key();
+        let mut failures = Vec::new();
+
+        // A single run reports its error only once anyway, and a planted bug may well prevent a boot.
+        let needs_boot = !is_single || prepared.may_choose_stepping(entry);
+        let can_boot = prepared.planner.is_ok() && !prepared.case.expects_planted_bug();
+        if needs_boot && can_boot && !first_boots.contains_key(&key) {
+            let boot = set_up::boot(prepared.planner()?, prepared.may_choose_stepping(entry), calibrator)?;
+            first_boots.insert(key.clone(), boot.mistake);
+            failures = boot.failures;
+        }
+        if let Some(Some(mistake)) = first_boots.get(&key) {
+            prepared.disable(mistake.clone());
+        }
+
+        failures.extend(prepared.calibrate(entry, calibrator, measures_demand)?);
+        for ran in failures {
             failed.push((RunJob { case, number: None, seed: 0, replay: None }, ran));
         }
-        prepared.find_skipped(&entries[prepared.case.entry]);
+    }
+
+    // A case without a planner may precede the one whose boot has failed.
+    for prepared in cases.iter_mut() {
+        if let Some(Some(mistake)) = first_boots.get(&prepared.set_up.key()) {
+            prepared.disable(mistake.clone());
+        }
+        prepared.find_skipped(&entries[prepared.case.entry], policy);
     }
     for sides in cases.chunk_by_mut(|one, other| one.case.entry == other.case.entry) {
         if !entries[sides[0].case.entry].compare.is_empty() {

@@ -134,6 +134,9 @@ pub(super) struct SeriesEnd {
     pub unfinished: BTreeMap<usize, String>,
     /// Errors of the series as a whole, such as a saved run for which other checkers fail now.
     pub errors: Vec<String>,
+    /// Whether one of them is a mistake in the command or in a file.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_usage_error: bool,
 }
 
 /// The failures that a new journal takes over from the one that it replaces.
@@ -515,6 +518,12 @@ impl Shard {
     /// suite entry is an offset, so that entries with a single run do not all fall to the first shard.
     pub(super) fn has(self, entry: usize, run: u64) -> bool {
         (run + entry as u64) % self.of == self.number - 1
+    }
+
+    /// Whether this shard performs the tests of an entry. A test usually ends with its first run, so one
+    /// shard has all of them.
+    pub(super) fn has_test(self, entry: usize) -> bool {
+        self.has(entry, 0)
     }
 }
 

@@ -15,7 +15,8 @@
 //!       └─ run          one cluster that executes the plan of one seed; an entry's cases get the same seeds
 //! ```
 //!
-//! - A **shard** is one machine's part of a series: with n shards, every nth run of each case.
+//! - A **shard** is one machine's part of a series: with n shards, every nth run of each case, and every nth
+//!   test with all its runs.
 //! - A **night** is the series of `harness nightly`. Its seeds come from the date, and it passes its failures
 //!   and its coverage on to the next night through the **nightly state**, in the directory of `--history`.
 //! - The **journal** is the append-only log of one shard: a line per finished run, and a line per observation
@@ -37,7 +38,8 @@
 //! [`run`] and [`night::run`] name the stages in order, and `attempt` has those that they share. Each of
 //! the two passes in a `policy` with what differs.
 //!
-//! 1. `suite` parses the entries and expands them into cases. `case` gives each a calibrated planner.
+//! 1. `suite` parses the entries and expands them into cases. `set_up` finds the systems that cannot run, and
+//!    `case` gives each other case a calibrated planner.
 //! 2. `runner` decides which run starts next. `work` performs it, compares it with `expect`, and journals its
 //!    `tally` and its `observations`.
 //! 3. `triage` runs the regression scenarios, and replays and shrinks the open failures.
@@ -67,6 +69,7 @@ mod policy;
 mod report;
 mod rules;
 mod runner;
+mod set_up;
 mod sides;
 mod skip;
 pub(crate) mod suite;
@@ -115,8 +118,8 @@ pub(crate) fn run(suite: &Suite, options: &SeriesOptions) -> Result<SeriesOutput
 /// calibrations.
 pub(crate) fn specifications(suite: &Suite, options: &SeriesOptions) -> Result<String> {
     let mut cases = PreparedCase::all(suite, &suite.entries, options)?;
-    let calibrator = Calibrator { results: &options.results, ignores_cache: false, is_over: &|| true };
-    calibrate(&mut cases, &suite.entries, &calibrator, options)?;
+    let calibrator = Calibrator::new(&options.results, &|| true);
+    calibrate(&mut cases, &suite.entries, &calibrator, options, &policy::SINGLE)?;
     let text =
         |prepared: &PreparedCase| Ok(format!("# {}\n{}", prepared.case.name, prepared.planner()?.to_toml()));
     Ok(cases.iter().map(text).collect::<Result<Vec<_>>>()?.join("\n"))

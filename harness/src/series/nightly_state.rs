@@ -154,6 +154,7 @@ impl NightlyState {
                 ..SavedViolation::default()
             };
             losses.push(Occurrence {
+                history: id.clone(),
                 id,
                 system: "the history".to_owned(),
                 night: tonight.to_owned(),

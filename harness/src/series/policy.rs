@@ -28,9 +28,11 @@ pub(super) struct Policy {
     pub errors_are_failures: bool,
     /// Whether the directory of a run with an unknown verdict is kept.
     pub keeps_unknown_runs: bool,
-    /// Whether inconclusive runs are only limited to a share of all runs. Otherwise each case must have
-    /// enough results of its own.
+    /// Whether inconclusive runs are only limited to a share of all runs, and tests need not pass. Otherwise
+    /// each case must have enough results of its own.
     pub tolerates_noise: bool,
+    /// Whether the built-in tests get no run on a system that is not Raft, or that cannot be stepped.
+    pub skips_unsuited_tests: bool,
     /// The share of the budget that replays and shrinking may use.
     pub triage_share: f64,
     /// The time limit for shrinking one failure, if there is neither a budget nor a search.
@@ -46,6 +48,7 @@ pub(super) const SINGLE: Policy = Policy {
     errors_are_failures: false,
     keeps_unknown_runs: false,
     tolerates_noise: false,
+    skips_unsuited_tests: false,
     // There is no next night, in which shrinking could continue.
     triage_share: 0.5,
     shrink_time: Duration::ZERO,
@@ -60,6 +63,7 @@ pub(super) const NIGHT: Policy = Policy {
     errors_are_failures: true,
     keeps_unknown_runs: true,
     tolerates_noise: true,
+    skips_unsuited_tests: true,
     triage_share: 0.25,
     shrink_time: Duration::from_mins(2),
     checks_exactness: true,

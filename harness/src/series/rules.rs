@@ -24,6 +24,17 @@ use systems::names;
 
 use super::expect::parse_kind;
 
+/// What checkers count among the things that they have examined, as far as a test can need it.
+const SITUATIONS: [&str; 7] = [
+    "compared replicas",
+    "grants after a lost leader",
+    "grants to former leaders",
+    "rejoined nodes",
+    "returns",
+    "rounds after a lost campaign",
+    "torn writes",
+];
+
 /// A test of one rule. The tests of a suite entry share its runs.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields, rename_all = "kebab-case")]
@@ -42,8 +53,7 @@ pub(crate) struct Test {
     /// The counter of an `assert` that measures the rule itself. It counts as one of the checks, and only its
     /// violation shows that this rule is broken.
     pub measured_by: Option<String>,
-    /// The events that must have occurred. Each is a counter, or something that a checker counts among what
-    /// it has examined, such as `compared replicas`.
+    /// The events that must have occurred. Each is a counter, or one of the [`SITUATIONS`].
     pub needs: Vec<String>,
     /// The kinds of events that the logs must show, in addition to those of its checks and its counters.
     pub shows: Vec<Observable>,
@@ -94,6 +104,10 @@ impl Test {
         }
         if let Some(name) = &self.measured_by {
             names::find("counter", name, COUNTERS.iter(), |counter| counter.name)?;
+        }
+        for name in &self.needs {
+            let known = COUNTERS.iter().map(|counter| counter.name).chain(SITUATIONS);
+            names::find("counter", name, known, |known| known).map_err(|error| error.within("needs"))?;
         }
         self.checks.iter().try_for_each(|check| parse_kind(check).map(drop))
     }

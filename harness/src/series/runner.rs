@@ -9,7 +9,8 @@
 //! shrinks it before it starts further runs. The end of the budget stops the runs in progress. A search also
 //! has a [`Queue`], which chooses the scripts of each run.
 //!
-//! The replays of a night go through the same loop, before the ordinary runs.
+//! The replays of a night go through the same loop. What proves the most in the least time comes first: the
+//! required replays, the self-test, the tests, all other runs, and the optional replays.
 //!
 //! The invariant: a run is in the journal before it is counted here, so a resumed series can rebuild these
 //! counts.
@@ -79,6 +80,15 @@ impl RunnerState {
         let has_worked = self.tallies[case].inconclusive < self.tallies[case].runs;
         self.cases[case].successive_errors >= ERRORS_MAX[usize::from(has_worked)]
     }
+}
+
+/// The order of the runs that are no replays.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Urgency {
+    /// The first run of a self-test. If that misses its bug, the others take turns with the search.
+    SelfTest,
+    Test,
+    Other,
 }
 
 #[derive(Clone, Default)]
@@ -175,7 +185,7 @@ impl<'a> SeriesRunner<'a> {
                 }
                 // If the selected run does not fit, wait for it. Starting a smaller one instead could starve
                 // the larger case.
-                if let Some(job) = next_replay(&state, triage).or_else(|| self.select(&state)) {
+                if let Some(job) = self.next_job(&state, triage) {
                     let plan = match job.replay {
                         Some((subject, _)) => Ok(triage.subjects[subject].plan.clone()),
                         None => self.worker.plan(&job, state.queues[job.case].as_ref()),
@@ -250,7 +260,7 @@ impl<'a> SeriesRunner<'a> {
     /// Whether a case with tests still has a run in progress, or needs another.
     fn has_open_tests(&self, state: &RunnerState) -> bool {
         let is_running = |case| state.running.iter().any(|(job, _)| job.case == case);
-        let mut with_tests = (0..self.cases.len()).filter(|&case| !self.worker.entry(case).tests.is_empty());
+        let mut with_tests = (0..self.cases.len()).filter(|&case| self.worker.entry(case).has_tests());
         with_tests.any(|case| is_running(case) || self.next_seed(state, case).is_some())
     }
 
@@ -296,6 +306,9 @@ impl<'a> SeriesRunner<'a> {
     fn end(&self, state: &RunnerState) -> SeriesEnd {
         let mut end = SeriesEnd { is_interrupted: is_interrupted(), ..SeriesEnd::default() };
         for (case, prepared) in self.cases.iter().enumerate() {
+            if self.is_test_of_another_shard(case) {
+                continue;
+            }
             if let Err(error) = &prepared.planner {
                 end.unfinished.insert(case, error.message.clone());
             } else if state.is_abandoned(case) {
@@ -369,6 +382,32 @@ impl<'a> SeriesRunner<'a> {
         is_found || self.left_s(&state, case) <= 0.0
     }
 
+    /// Returns the run or the replay that should start next.
+    fn next_job(&self, state: &RunnerState, triage: &Triage<'_>) -> Option<RunJob> {
+        let Some((replay, is_required)) = next_replay(state, triage) else { return self.select(state) };
+        if is_required {
+            return Some(replay);
+        }
+
+        // A search takes all the time that it gets, so it yields when only the share of the replays is left.
+        match self.select(state) {
+            Some(run) if self.urgency(state, run.case) < Urgency::Other => Some(run),
+            Some(run) if !triage.needs_rest_of_budget() => Some(run),
+            _ => Some(replay),
+        }
+    }
+
+    fn urgency(&self, state: &RunnerState, case: usize) -> Urgency {
+        let entry = self.worker.entry(case);
+        if entry.is_self_test() && state.cases[case].started.is_empty() {
+            Urgency::SelfTest
+        } else if entry.has_tests() {
+            Urgency::Test
+        } else {
+            Urgency::Other
+        }
+    }
+
     /// Returns the next run of the case that is furthest behind, among those that still need runs and have
     /// time.
     fn select(&self, state: &RunnerState) -> Option<RunJob> {
@@ -384,7 +423,7 @@ impl<'a> SeriesRunner<'a> {
             // The cases of an entry alternate in going first (AB, BA, AB), so that the order cannot bias a
             // comparison.
             let turn = if started.is_multiple_of(2) { case } else { usize::MAX - case };
-            (place, round, self.cases[case].case.entry, started, turn)
+            (place, self.urgency(state, case), round, self.cases[case].case.entry, started, turn)
         };
         // `order` is compared field by field, and the least case runs next.
         let open =
@@ -404,6 +443,9 @@ impl<'a> SeriesRunner<'a> {
         let suite_case = &self.cases[case].case;
         let progress = &state.cases[case];
         let first = entry.seed?;
+        if self.is_test_of_another_shard(case) {
+            return None;
+        }
         let replacements =
             compare::replacements(entry, &state.tallies[self.worker.cases_of(suite_case.entry)]);
         // This shard performs only every nth number, so each replacement extends the range by n.
@@ -428,12 +470,19 @@ impl<'a> SeriesRunner<'a> {
         state.tallies[case].hits > 0 && self.worker.entry(case).counters.is_empty()
     }
 
+    fn is_test_of_another_shard(&self, case: usize) -> bool {
+        self.worker.entry(case).has_tests()
+            && !self.worker.options.shard.has_test(self.cases[case].case.entry)
+    }
+
     /// Moves `next` past the numbers that have been started or belong to other shards.
     fn advance(&self, state: &mut RunnerState, case: usize) {
+        let shard = self.worker.options.shard;
+        let entry = self.cases[case].case.entry;
+        let is_own = |number| self.worker.entry(case).has_tests() || shard.has(entry, number);
+
         let progress = &mut state.cases[case];
-        while progress.started.contains(&progress.next)
-            || !self.worker.options.shard.has(self.cases[case].case.entry, progress.next)
-        {
+        while progress.started.contains(&progress.next) || !is_own(progress.next) {
             progress.next += 1;
         }
     }
@@ -465,7 +514,9 @@ impl<'a> SeriesRunner<'a> {
             let is_skipped = self.cases[case].skipped.contains_key(&test.rule);
             has_result || (is_skipped && tally.inconclusive < tally.runs)
         };
-        !tests.is_empty() && (!tally.failures.is_empty() || tests.iter().all(is_decided))
+        // A failure in a calibration run says nothing about a test.
+        let has_failed = !tally.failures.is_empty() && tally.runs > 0;
+        !tests.is_empty() && (has_failed || tests.iter().all(is_decided))
     }
 
     /// Marks a suite entry as decided if all cases that expect a violation have shown it, all its tests have
@@ -489,18 +540,21 @@ impl<'a> SeriesRunner<'a> {
     }
 }
 
-/// Returns the next replay of the subject that has had the fewest. Each depends on the result of the one
-/// before, so a subject has one at a time.
-fn next_replay(state: &RunnerState, triage: &Triage<'_>) -> Option<RunJob> {
+/// Returns the next replay, and whether it is required. Those come first, and then that of the subject that
+/// has had the fewest. Each depends on the result of the one before, so a subject has one at a time.
+fn next_replay(state: &RunnerState, triage: &Triage<'_>) -> Option<(RunJob, bool)> {
     let mut due = Vec::new();
     for (index, subject) in triage.subjects.iter().enumerate() {
         if !state.running.iter().any(|(job, _)| job.replay.is_some_and(|(other, _)| other == index)) {
-            due.extend(triage.next_replay(subject).map(|nth| (nth, index)));
+            due.extend(triage.next_replay(subject).map(|nth| (!subject.requires(nth), nth, index)));
         }
     }
-    let (nth, index) = due.into_iter().min()?;
+
+    let (is_optional, nth, index) = due.into_iter().min()?;
     let subject = &triage.subjects[index];
-    Some(RunJob { case: subject.case, number: None, seed: subject.plan.seed, replay: Some((index, nth)) })
+    let job =
+        RunJob { case: subject.case, number: None, seed: subject.plan.seed, replay: Some((index, nth)) };
+    Some((job, !is_optional))
 }
 
 /// Returns the result of one run as a word, and what it has shown.

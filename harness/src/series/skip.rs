@@ -10,14 +10,14 @@ use nemesis::script::Line;
 
 use super::rules::{Test, TestResult, TestState};
 use super::suite::{Suite, SuiteCase, SuiteEntry};
-use crate::plan::Plan;
+use crate::plan::{Plan, Trial};
 use crate::spec::faults::{check_support, machine};
 use crate::spec::{RunSpec, scenario};
 
 /// Returns why a case gets no runs; `None` if nothing speaks against them. `all` are the cases of the suite.
 ///
-/// Only tests, entries with `if-supported` and the comparisons of a built-in suite are written for any
-/// system. Elsewhere, an option that the system lacks is a mistake of the user.
+/// Only tests and the comparisons of a built-in suite are written for any system. Elsewhere, an option that
+/// the system lacks is a mistake of the user.
 pub(super) fn before_planning(case: &SuiteCase, all: &[SuiteCase], suite: &Suite) -> Option<TestResult> {
     let entry = &suite.entries[case.entry];
     if suite.is_built_in && !entry.compare.is_empty() {
@@ -25,8 +25,8 @@ pub(super) fn before_planning(case: &SuiteCase, all: &[SuiteCase], suite: &Suite
         let mut sides = all.iter().filter(|side| side.entry == case.entry);
         return sides.find_map(|side| lacking_feature(side, entry));
     }
-    if entry.tests.is_empty() {
-        return lacking_feature(case, entry).filter(|_| entry.if_supported);
+    if !entry.has_tests() {
+        return None;
     }
     let written = suite.written.get(&entry.name).unwrap_or(&entry.run);
     contradiction(case, written).or_else(|| lacking_feature(case, entry))
@@ -83,7 +83,7 @@ fn lacking_feature(case: &SuiteCase, entry: &SuiteEntry) -> Option<TestResult> {
         }
     }
     // The faults of a scenario last for a number of election timeouts. With a guess, no timer may fire.
-    if !entry.tests.is_empty() && !system.knows_election_timeout() {
+    if entry.has_tests() && !system.knows_election_timeout() {
         return Some(TestState::Skipped.because("the description does not state `settings.election_ms`"));
     }
     let needs_snapshots =
@@ -117,6 +117,22 @@ pub(super) fn for_missing_disk(case: &SuiteCase, entry: &SuiteEntry) -> Option<T
         .iter()
         .any(|scenario| scenario.needs(Needs::Disks))
         .then(|| TestState::Skipped.because("a faulty disk is needed, and this machine or user has none"))
+}
+
+/// Returns why a night gives the built-in tests no run on the system of this plan.
+///
+/// `harness suite` still runs what it can there, for a person who reads the reasons. But those tests assume
+/// Raft's rules and timers, so a night would spend its time on them only to risk a false alarm.
+pub(super) fn for_night(base: &Plan) -> Option<TestResult> {
+    if let Some(fields) = base.expectations.shown.lacks(&[Observable::Role]) {
+        let reason = format!("the logs show no Raft elections; for Raft, the description needs {fields}");
+        return Some(TestState::Skipped.because(reason));
+    }
+    if base.stepped {
+        return None;
+    }
+    let obstacle = base.calibration.obstacle(Trial::Stepping).unwrap_or("an option selects real time");
+    Some(TestState::Skipped.because(format!("a night runs its tests only in stepped time: {obstacle}")))
 }
 
 /// Returns why no run of this plan can pass a test. It still runs once, because it can fail.

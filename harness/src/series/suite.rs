@@ -14,7 +14,7 @@ use systems::{file, names};
 use super::expect::Expect;
 use super::rules::Test;
 use crate::spec::syntax::merge;
-use crate::spec::{RunKind, RunSpec, Searching, Span};
+use crate::spec::{ClusterSpec, RunKind, RunSpec, Searching, Span};
 
 /// The name and the text of the default night, which `harness init` copies.
 pub(crate) const NIGHTLY: (&str, &str) = ("nightly", include_str!("../../suites/nightly.toml"));
@@ -38,6 +38,8 @@ pub(crate) struct Suite {
     /// Whether it is compiled into the harness. An entry that this machine cannot run is then reported as not
     /// run, and is no usage error.
     pub is_built_in: bool,
+    /// The entries that are tests of a built-in suite, each with its full name, such as `raft/one-vote`.
+    pub built_in_tests: BTreeMap<String, String>,
     /// The options of each entry as its file has them, before the command line overrides any.
     pub written: BTreeMap<String, RunSpec>,
     /// The command line, if it is that of `harness suite`.
@@ -89,8 +91,6 @@ pub(crate) struct SuiteEntry {
     /// Whether each parameter that the user has not set gets the first of its values to `try`.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub small_limits: bool,
-    /// Whether a case is left out, instead of refused, if the system lacks its switch or one of its faults.
-    pub if_supported: bool,
     /// The tests that its runs decide.
     pub tests: Vec<Test>,
 }
@@ -133,6 +133,8 @@ impl SuiteCase {
 struct SuiteFile {
     about: String,
     saved: Option<PathBuf>,
+    /// The built-in suites whose tests follow the entries.
+    include: Vec<String>,
     /// The fields of every entry that does not set them.
     defaults: Map<String, Json>,
     entries: Vec<Map<String, Json>>,
@@ -151,7 +153,7 @@ impl Suite {
     /// Reads a file, or returns the built-in suite with this name.
     pub(crate) fn find(text: &str) -> Result<Self> {
         if let Some((_, toml)) = FILES.iter().find(|(name, _)| *name == text) {
-            return Ok(Self { is_built_in: true, ..Self::parse(text, toml)? });
+            return Self::built_in(text, toml);
         } else if !text.contains(['.', '/']) {
             return Err(names::unknown("suite", text, Self::names(), "harness list suites"));
         }
@@ -165,16 +167,92 @@ impl Suite {
         FILES.iter().map(|(name, _)| *name)
     }
 
+    fn built_in(name: &str, text: &str) -> Result<Self> {
+        let mut suite = Self { is_built_in: true, ..Self::parse(name, text)? };
+        for entry in suite.entries.iter().filter(|entry| entry.has_tests()) {
+            // An included test has its full name already.
+            suite.built_in_tests.entry(entry.name.clone()).or_insert(format!("{name}/{}", entry.name));
+        }
+        Ok(suite)
+    }
+
     fn parse(name: &str, text: &str) -> Result<Self> {
         let help =
             "`harness init` writes an example of a suite; the description of a system belongs after --system";
-        let SuiteFile { about, saved, defaults, entries } =
+        let SuiteFile { about, saved, include, defaults, entries } =
             toml::from_str(text).map_err(|error| Error::usage(error).help(help))?;
         let entries =
             entries.into_iter().map(|table| entry(defaults.clone(), table)).collect::<Result<Vec<_>>>()?;
-        cases(&entries)?;
         let written = entries.iter().map(|entry| (entry.name.clone(), entry.run.clone())).collect();
-        Ok(Self { name: name.to_owned(), about, saved, entries, written, ..Self::default() })
+        let mut suite = Self { name: name.to_owned(), about, saved, entries, written, ..Self::default() };
+
+        if !include.is_empty() {
+            let defaults = entry(defaults, Map::new())?;
+            suite.include(&include, &defaults.run)?;
+        }
+        cases(&suite.entries)?;
+        Ok(suite)
+    }
+
+    /// Appends the tests of these built-in suites, for each system that the file's own entries run.
+    fn include(&mut self, suites: &[String], defaults: &RunSpec) -> Result<()> {
+        // A test chooses its own faults and clients. From the file, it takes only what describes the system.
+        let mut options = RunSpec {
+            cluster: defaults.cluster.clone(),
+            mode: defaults.mode,
+            consistency: defaults.consistency.clone(),
+            recovery_limit: defaults.recovery_limit,
+            unavailable_max: defaults.unavailable_max,
+            ..RunSpec::default()
+        };
+        let mut variations = Vec::new();
+        match &self.systems()?[..] {
+            [] => {}
+            [only] => options = only.over(&options),
+            several => variations.extend(several.iter().map(|system| system.to_settings().join(","))),
+        }
+
+        for name in suites {
+            let with_tests: Vec<_> = Self::names().filter(|known| *known != NIGHTLY.0).collect();
+            if !with_tests.contains(&name.as_str()) {
+                return Err(Error::usage(format!("include: no built-in suite of tests is named `{name}`"))
+                    .help(format!("these are: {}", with_tests.join(", "))));
+            }
+
+            let Self { entries, built_in_tests, .. } = Self::find(name)?;
+            for test in entries.into_iter().filter(SuiteEntry::has_tests) {
+                let name = built_in_tests[&test.name].clone();
+                self.built_in_tests.insert(name.clone(), name.clone());
+                self.written.insert(name.clone(), test.run.clone());
+                // Without a seed of its own, a test gets that of the night.
+                let run = options.over(&test.run);
+                self.entries.push(SuiteEntry { name, run, vary: variations.clone(), seed: None, ..test });
+            }
+        }
+        Ok(())
+    }
+
+    /// The options that select each system under test. That of a self-test is not among them.
+    fn systems(&self) -> Result<Vec<RunSpec>> {
+        let mut systems = Vec::new();
+        for (position, entry) in self.entries.iter().enumerate().filter(|(_, entry)| !entry.is_self_test()) {
+            for case in entry.cases(position)? {
+                let ClusterSpec { system, binary, .. } = case.spec.cluster;
+                let system = system.or(Some(crate::spec::SYSTEM.to_owned()));
+                let cluster = ClusterSpec { system, binary, ..ClusterSpec::default() };
+                let options = RunSpec { cluster, ..RunSpec::default() };
+                if !systems.contains(&options) {
+                    systems.push(options);
+                }
+            }
+        }
+        Ok(systems)
+    }
+
+    /// The name by which records and acceptances know the tests of an entry, whichever suite includes them;
+    /// `None` if the entry has no tests.
+    pub(super) fn test_name(&self, entry: &SuiteEntry) -> Option<String> {
+        entry.has_tests().then(|| self.built_in_tests.get(&entry.name).unwrap_or(&entry.name).clone())
     }
 
     /// Keeps the entries that have one of these names, or have it as a part between slashes. A name may end
@@ -245,8 +323,7 @@ fn entry(defaults: Map<String, Json>, own: Map<String, Json>) -> Result<SuiteEnt
 pub(crate) fn cases(entries: &[SuiteEntry]) -> Result<Vec<SuiteCase>> {
     let mut all = Vec::<SuiteCase>::new();
     for (position, entry) in entries.iter().enumerate() {
-        let cases = entry.cases(position).map_err(|error| error.within(format!("entry {}", entry.name)))?;
-        for case in cases {
+        for case in entry.cases(position)? {
             if entry.name.is_empty() || all.iter().any(|other| other.name == case.name) {
                 return Err(Error::usage(format!(
                     "entry `{}`: each entry and variation needs its own name",
@@ -260,12 +337,20 @@ pub(crate) fn cases(entries: &[SuiteEntry]) -> Result<Vec<SuiteCase>> {
 }
 
 impl SuiteEntry {
+    pub(crate) fn has_tests(&self) -> bool {
+        !self.tests.is_empty()
+    }
+
     /// Whether its tests still test something if kills replace their power losses.
     pub(super) fn allows_kills(&self) -> bool {
-        !self.tests.is_empty() && self.tests.iter().all(|test| test.rule_without_syncs.is_some())
+        self.has_tests() && self.tests.iter().all(|test| test.rule_without_syncs.is_some())
     }
 
     fn cases(&self, position: usize) -> Result<Vec<SuiteCase>> {
+        self.expand(position).map_err(|error| error.within(format!("entry {}", self.name)))
+    }
+
+    fn expand(&self, position: usize) -> Result<Vec<SuiteCase>> {
         self.check()?;
         let mut cases = Vec::new();
         for control in &self.controls {
@@ -290,6 +375,11 @@ impl SuiteEntry {
         let require = |holds: bool, rule: &str| if holds { Ok(()) } else { Err(Error::usage(rule)) };
         let rules: BTreeSet<_> = self.tests.iter().map(|test| &test.rule).collect();
         require(rules.len() == self.tests.len(), "each test needs its own rule")?;
+        let is_strict = self.unrelated.is_empty() && self.expect.iter().all(|own| *own == Expect::default());
+        require(
+            !self.has_tests() || is_strict,
+            "any violation fails a test, so an entry with `tests` can have neither `unrelated` nor an `expect` other than \"valid\"",
+        )?;
         require(self.weight != Some(0) && self.runs != Some(0), "weight and runs must be at least 1")?;
         require(
             self.compare.is_empty() || self.controls.len() + self.vary.len().max(1) == 2,
@@ -324,7 +414,7 @@ impl SuiteEntry {
         };
         let kind = spec.kind(searching)?;
         let bug = spec.cluster.bug.as_deref().and_then(raft_kv::bugs::find);
-        let mut expect = if is_control {
+        let mut expect = if is_control || self.has_tests() {
             Expect::default()
         } else {
             self.expect.clone().or(bug.map(Expect::from_bug)).unwrap_or_default()
@@ -333,7 +423,7 @@ impl SuiteEntry {
         let name =
             if variation.is_empty() { self.name.clone() } else { format!("{}, {variation}", self.name) };
         let may_be_unexercised = kind == RunKind::Search
-            || !self.tests.is_empty()
+            || self.has_tests()
             || expect.is_violation_expected()
             || !self.compare.is_empty()
             || self.run.cluster.bug.is_some();
@@ -356,7 +446,7 @@ impl SuiteEntry {
 
     /// Whether it tests the harness, by looking for a bug that is planted in raft-kv.
     pub(crate) fn is_self_test(&self) -> bool {
-        self.run.cluster.bug.is_some() && self.expect.is_none()
+        self.run.cluster.bug.is_some() && self.expect.is_none() && !self.has_tests()
     }
 
     /// Whether the counters of the runs are recorded. All runs then last until their time limit.
@@ -386,6 +476,15 @@ mod tests {
             ("expect = { violations = ['linearisable'] }", "entry a: there is no checker `linearisable`"),
             ("vary = ['nodes=3', 'nodes=3']", "its own name"),
             ("counters = ['speed']", "there is no counter `speed`"),
+            (
+                "tests = [{ rule = 'r', checks = ['recovery'], needs = ['leader_chnages'] }]",
+                "`leader_chnages`",
+            ),
+            (
+                "tests = [{ rule = 'r', checks = ['recovery'] }]\nunrelated = ['crashes']",
+                "any violation fails",
+            ),
+            ("tests = [{ rule = 'r', checks = ['recovery'] }]\nexpect = 'invalid'", "any violation fails"),
         ] {
             let message =
                 Suite::parse("n", &format!("[[entries]]\nname = 'a'\n{fields}")).expect_err(fields).message;
@@ -410,6 +509,29 @@ mod tests {
             (&*cases[1].spec.to_options().replace('\'', ""), cases[1].expect.is_violation_expected()),
             ("--system quorum --param r=1,w=2", false)
         );
+    }
+
+    #[test]
+    fn included_tests_take_the_system_but_not_the_faults_or_the_load_of_their_file() {
+        let defaults = "defaults = { runs = 99, run = { param.w = 2, faults = 'kill', rate = 500 } }";
+        let entries =
+            "entries = [{ name = 'a', run.system = 'quorum' }, { name = 'b', run.bug = 'forget-vote' }]";
+        let mut suite =
+            Suite::parse("n", &format!("include = ['raft']\n{defaults}\n{entries}")).expect("it is valid");
+        suite.select(&["one-vote".to_owned()]).expect("it is included");
+
+        let own = Suite::find("raft").expect("it is built in").entries.remove(0);
+        let run = RunSpec::from_settings("system=quorum,param.w=2").expect("options").over(&own.run);
+        assert_eq!(suite.entries, [SuiteEntry { name: "raft/one-vote".to_owned(), run, seed: None, ..own }]);
+    }
+
+    #[test]
+    fn each_system_of_a_file_gets_the_included_tests_but_no_comparison() {
+        let text = "include = ['pre-vote']\nentries = [{ name = 'a' }, { name = 'b', run.system = 'etcd' }]";
+        let suite = Suite::parse("n", text).expect("it is valid");
+        let included = &suite.entries[2..];
+        assert!(included.iter().all(|entry| entry.has_tests() && entry.compare.is_empty()));
+        assert_eq!(included[0].vary, ["system=raft-kv", "system=etcd"]);
     }
 
     #[test]

@@ -179,6 +179,8 @@ pub(super) struct SeriesSummary {
     pub header: SeriesHeader,
     /// What the harness could not do, and the shards that are missing.
     pub errors: Vec<String>,
+    #[serde(skip)]
+    has_usage_error: bool,
     pub is_interrupted: bool,
     pub cases: Vec<CaseResult>,
     #[serde(serialize_with = "without_logs")]
@@ -212,6 +214,7 @@ struct Journals {
     headers: Vec<SeriesHeader>,
     is_interrupted: bool,
     errors: Vec<String>,
+    has_usage_error: bool,
     observations: Observations,
     missing_faults: BTreeSet<MissingFaults>,
     /// This map and the following ones are keyed by the index of the case.
@@ -232,7 +235,10 @@ impl Journals {
         }
         match lines.last() {
             Some(JournalLine::End(end)) if !end.is_interrupted => {
-                self.errors.extend(end.errors.clone());
+                // Each shard has found the mistakes in the set-up by itself.
+                let new: Vec<_> = end.errors.iter().filter(|error| !self.errors.contains(error)).collect();
+                self.errors.extend(new.into_iter().cloned());
+                self.has_usage_error |= end.has_usage_error;
                 self.unfinished.extend(end.unfinished.clone());
             }
             _ if header.shard == Shard::WHOLE || !is_merged => self.is_interrupted = true,
@@ -295,6 +301,7 @@ impl SeriesSummary {
         let Journals {
             headers,
             mut errors,
+            has_usage_error,
             observations,
             unfinished,
             mut tallies,
@@ -335,6 +342,7 @@ impl SeriesSummary {
             status: Exit::Success,
             header,
             errors,
+            has_usage_error,
             is_interrupted,
             cases: Vec::new(),
             failures: Vec::new(),
@@ -392,10 +400,15 @@ impl SeriesSummary {
             if inapplicable.is_some() {
                 outcome = CaseOutcome::DoesNotApply;
             }
-            let tests: Vec<_> = entry.tests.iter().map(|test| TestRow::new(test, tally)).collect();
-            if !tests.is_empty() && matches!(outcome, CaseOutcome::AsExpected | CaseOutcome::Untested) {
-                outcome = outcome_of_tests(&tests, unfinished.is_some(), self.header.shard);
+
+            let mut tests = Vec::new();
+            if self.header.shard.has_test(case.entry) {
+                tests.extend(entry.tests.iter().map(|test| TestRow::new(test, tally)));
             }
+            if entry.has_tests() {
+                outcome = outcome_of_tests(&tests, tally, unfinished.is_some(), &self.header);
+            }
+
             let has_planted_cause = case.expects_planted_bug() && tally.runs > 0;
             if !Policy::from_header(&self.header).errors_are_failures && !has_planted_cause {
                 self.errors.extend(tally.errors.iter().map(|error| format!("{}: {error}", case.name)));
@@ -429,10 +442,11 @@ impl SeriesSummary {
             self.observations.add(Observation::Occurred(loss.into()));
         }
         self.failures = self.observations.failures(&self.night.night);
-        // A night's example must be the one whose scenario and name it stores.
-        if self.has_tests() && !self.header.is_night() {
-            self.failures.iter_mut().for_each(Failure::choose_simplest_example);
-            self.failures.sort_by_key(|failure| failure.example.complexity());
+        if self.has_tests() {
+            // The first failure gets the story, so that should be a test's, and the simplest.
+            self.failures.sort_by_key(|Failure { state, example, .. }| {
+                (*state, example.test().is_none(), example.test().map(|_| example.complexity()))
+            });
         }
         for (position, failure) in
             self.failures.iter().enumerate().filter(|(_, failure)| failure.state != State::Closed)
@@ -524,11 +538,7 @@ impl SeriesSummary {
             }
         }
         if Policy::from_header(&self.header).tolerates_noise && self.header.shard == Shard::WHOLE {
-            let tallies = self.cases.iter().map(|case| &case.tally);
-            self.noise = Some((
-                tallies.clone().map(|tally| tally.inconclusive).sum(),
-                tallies.map(|tally| tally.runs).sum(),
-            ));
+            self.noise = self.count_noise();
         }
         (self.verdict, self.status) = failures::status(&Facts {
             failures: &self.failures,
@@ -536,7 +546,27 @@ impl SeriesSummary {
             untested_cases,
             noise: self.noise,
             is_incomplete: self.is_interrupted || !self.errors.is_empty(),
+            has_usage_error: self.has_usage_error,
         });
+    }
+
+    /// Returns the number of a night's inconclusive runs, and that of all.
+    ///
+    /// The runs of tests do not count, because some stores never reach the situation of a test. So a night
+    /// that consists of tests needs only one run.
+    fn count_noise(&self) -> Option<(u64, u64)> {
+        let has_only_tests = self.cases.iter().all(|case| !case.tests.is_empty());
+        if has_only_tests && self.cases.iter().any(|case| case.tally.runs > 0) {
+            return None;
+        }
+
+        let mut inconclusive = 0;
+        let mut runs = 0;
+        for case in self.cases.iter().filter(|case| case.tests.is_empty()) {
+            inconclusive += case.tally.inconclusive;
+            runs += case.tally.runs;
+        }
+        Some((inconclusive, runs))
     }
 
     /// Its tests, each with its case.
@@ -549,11 +579,18 @@ impl SeriesSummary {
     }
 
     /// Returns how many tests have passed and how many must, if they are too few: half of those that
-    /// [count](super::skip), and at least one. A single shard may leave them to the others.
+    /// [count](super::skip), and at least one. A single shard may leave them to the others, and a night has
+    /// its search.
     pub(super) fn too_few_passes(&self) -> Option<(usize, usize)> {
+        let is_exempt =
+            self.header.shard != Shard::WHOLE || Policy::from_header(&self.header).tolerates_noise;
+        if is_exempt || !self.has_tests() {
+            return None;
+        }
+
         let passed = self.tests().filter(|(_, row)| row.result.state == TestState::Passed).count();
         let needed = self.tests().filter(|(_, row)| !row.result.lacks_feature).count().div_ceil(2).max(1);
-        (self.has_tests() && self.header.shard == Shard::WHOLE && passed < needed).then_some((passed, needed))
+        (passed < needed).then_some((passed, needed))
     }
 
     pub(super) fn cases_of(&self, entry: usize) -> Vec<&CaseResult> {
@@ -650,12 +687,26 @@ fn outcome(
     if is_unfinished || !is_enough { CaseOutcome::Untested } else { CaseOutcome::AsExpected }
 }
 
-/// Like [`outcome`], for a case with tests.
-fn outcome_of_tests(tests: &[TestRow], is_unfinished: bool, shard: Shard) -> CaseOutcome {
+/// Like [`outcome`], for a case with tests. `tests` is empty if another shard performs them.
+fn outcome_of_tests(
+    tests: &[TestRow],
+    tally: &Tally,
+    is_unfinished: bool,
+    header: &SeriesHeader,
+) -> CaseOutcome {
+    if tests.is_empty() {
+        return CaseOutcome::Undecided;
+    }
     let with = |state| tests.iter().filter(|row| row.result.state == state).count();
-    let lacks_runs = is_unfinished && with(TestState::Skipped) < tests.len();
-    // Another shard may still stage a test.
-    if lacks_runs || (shard == Shard::WHOLE && tests.iter().any(TestRow::is_missing)) {
+    let needs_runs = with(TestState::Skipped) < tests.len();
+
+    // A night tries each test, and asks no more of it. Other seeds follow tomorrow.
+    let is_untested = if Policy::from_header(header).tolerates_noise {
+        needs_runs && tally.runs == 0
+    } else {
+        (needs_runs && is_unfinished) || tests.iter().any(TestRow::is_missing)
+    };
+    if is_untested {
         CaseOutcome::Untested
     } else if with(TestState::Passed) > 0 {
         CaseOutcome::AsExpected

@@ -1,8 +1,8 @@
 //! The runs that a series spends on its failures: replays and shrinking.
 //!
 //! A night replays each committed regression scenario, and each failure that earlier nights have left open:
-//! once with the recorded seed, and then with tonight's. The runner takes these replays before the ordinary
-//! runs. An open failure is also shrunk, to find the faults that it needs.
+//! once with the recorded seed, and then with tonight's. The runner takes the required replays before all
+//! other runs, and the rest last. An open failure is also shrunk, to find the faults that it needs.
 //!
 //! A known bug must not use up the night, so all this shares one [`Allowance`] of time. Only the
 //! [`REQUIRED_REPLAYS`] are exempt, and the one replay that shows whether a new failure repeats exactly. A
@@ -14,6 +14,7 @@ use std::time::{Duration, Instant};
 use parking_lot::Mutex;
 use systems::error::{Error, Result};
 
+use super::case::PreparedCase;
 use super::encode::digest;
 use super::observations::{Observation, regression_name};
 use super::work::{TRIAGE_RUNS, Worker};
@@ -22,7 +23,7 @@ use crate::os::pool::cores;
 use crate::plan::Plan;
 use crate::plan::consent::Admitted;
 use crate::report::print_progress;
-use crate::reproduce::failure::RunOccurrence;
+use crate::reproduce::failure::{RunOccurrence, history_digest};
 use crate::reproduce::local::calibrated_here;
 use crate::reproduce::replay::{
     REPLAYS, Replay, ReplayOutcome, Sought, neighbours, nth_replay, real_time_control,
@@ -65,8 +66,16 @@ pub(super) struct Subject {
     sought: Sought,
 }
 
+/// Why a night replays a scenario.
+enum Origin {
+    /// It has closed the failure with this name.
+    Regression(String),
+    /// Its failure is open. If a test has found that, the replays count as runs of this test.
+    Open { test: Option<String> },
+}
+
 impl Subject {
-    fn requires(&self, nth_replay: u32) -> bool {
+    pub(super) fn requires(&self, nth_replay: u32) -> bool {
         self.sought.regression.is_some() && nth_replay < REQUIRED_REPLAYS
     }
 }
@@ -114,12 +123,14 @@ impl<'a> Triage<'a> {
         };
         for (file, regression) in regressions {
             let Regression { failure, signature, reproduction, .. } = regression.clone();
-            triage.add(regression_name(&file, &regression), file, Some(failure), signature, &reproduction)?;
+            let name = regression_name(&file, &regression);
+            triage.add(name, file, Origin::Regression(failure), signature, &reproduction)?;
         }
         for Failure { state, example, new, .. } in failures {
             if state == State::Open && new.is_empty() {
                 let signature = Signature::from_example(&example);
-                triage.add(example.own_name(), example.title(), None, signature, &example.reproduction)?;
+                let origin = Origin::Open { test: example.test().map(str::to_owned) };
+                triage.add(example.own_name(), example.title(), origin, signature, &example.reproduction)?;
             } else {
                 triage.note_if_retired(&example.system, &example.reproduction)?;
             }
@@ -156,15 +167,21 @@ impl<'a> Triage<'a> {
 
     /// Plans a scenario with the programs of the case that fits best. The expectation of that case judges the
     /// run, so among equal ones it is the strictest.
-    fn plan(&self, signature: &Signature, reproduction: &Reproduction) -> Result<(usize, Admitted<Plan>)> {
+    fn plan(
+        &self,
+        signature: &Signature,
+        reproduction: &Reproduction,
+        test: Option<String>,
+    ) -> Result<(usize, Admitted<Plan>)> {
         let system = &signature.system;
         let wanted = &reproduction.programs;
         let candidates = self.candidates(system, wanted);
         let misfit = |&&(case, programs): &&(usize, &Admitted<Plan>)| {
             let own = programs_of(programs);
-            let case = &self.worker.cases[case].case;
+            let PreparedCase { case, test: own_test, .. } = &self.worker.cases[case];
             (
                 own.cluster != wanted.cluster,
+                *own_test != test,
                 own.other_version != wanted.other_version,
                 programs.fixed_settings(&case.spec) != signature.settings,
                 case.expect.leniency(),
@@ -183,16 +200,16 @@ impl<'a> Triage<'a> {
         if scenario::is_stepped(reproduction) {
             programs = calibrated_here(&programs, &self.worker.options.results)?;
         }
-        Ok((case, scenario::plan(reproduction, &programs)?))
+        let plan = scenario::plan(reproduction, &programs)?;
+        Ok((case, plan.admit(Plan { test, ..Plan::clone(&plan) })?))
     }
 
-    /// Adds a subject, if it belongs to this shard and can run. `regression` names the failure that it has
-    /// closed.
+    /// Adds a subject, if it belongs to this shard and can run.
     fn add(
         &mut self,
         name: String,
         title: String,
-        regression: Option<String>,
+        origin: Origin,
         signature: Signature,
         reproduction: &Reproduction,
     ) -> Result<()> {
@@ -201,7 +218,12 @@ impl<'a> Triage<'a> {
         if self.note_if_retired(&signature.system, reproduction)? || !is_ours {
             return Ok(());
         }
-        match self.plan(&signature, reproduction) {
+
+        let (regression, test) = match origin {
+            Origin::Regression(failure) => (Some(failure), None),
+            Origin::Open { test } => (None, test),
+        };
+        match self.plan(&signature, reproduction, test) {
             Ok((case, plan)) => {
                 let has_other_mode = scenario::is_stepped(reproduction) != plan.stepped;
                 let sought =
@@ -222,6 +244,13 @@ impl<'a> Triage<'a> {
         let mut allowance = self.allowance.lock();
         let spent = allowance.spent();
         allowance.total.saturating_sub(spent).min(self.deadline.saturating_duration_since(Instant::now()))
+    }
+
+    /// Whether the budget has no more time left than the allowance has.
+    pub(super) fn needs_rest_of_budget(&self) -> bool {
+        let mut allowance = self.allowance.lock();
+        let spent = allowance.spent();
+        self.deadline.saturating_duration_since(Instant::now()) <= allowance.total.saturating_sub(spent)
     }
 
     /// Does some work at the expense of the allowance.
@@ -369,7 +398,10 @@ impl<'a> Triage<'a> {
         let failures = self.worker.journal.observations().failures(&self.worker.journal.header.label);
         let mut tried = self.tried.lock();
         for failure in failures {
+            // The scenario of a test is short already, and written to tell its story.
+            let keeps_test = failure.example.test().is_some() && self.worker.options.shrink_budget.is_none();
             if failure.state != State::Open
+                || keeps_test
                 || failure.example.is_shrunk()
                 || failure.new.iter().any(|occurrence| tried.contains(&occurrence.id))
             {
@@ -419,6 +451,8 @@ impl<'a> Triage<'a> {
         let mut whole = journal.observations().new[&open.id].clone();
         smallest.apply(&mut whole);
         whole.is_cut_short = false;
+        // The smallest run becomes the example, whose history must give the same name as the report.
+        whole.history = history_digest(&Record::from_run(&RunDir::open(&smallest.run)?)?.evidence.history);
         whole.run = self.worker.relative(&smallest.run);
         print_progress(&format!("  {}", whole.cause()));
         journal.observe(Observation::Occurred(whole.clone().into()))?;

@@ -73,7 +73,7 @@ fn each_side_of_a_comparison_runs_its_own_scenario() {
         sides.into_iter().collect::<Vec<_>>(),
         [r#""./kill.toml" "kill n1""#, r#""./pause.toml" "pause n1""#]
     );
-    assert_contains(&checkout.run(0, "clean --keep 1"), &["1 run deleted"]);
+    assert_contains(&checkout.run(0, "clean --keep 1"), &["2 runs deleted", "/calibration/"]);
     assert_eq!(checkout.plans("results").len(), 1);
     // The story of one side now comes from its run, and the other from the journal.
     let explained = checkout.output("explain");

@@ -49,9 +49,11 @@ mod reproduce;
 // Series of runs.
 mod comparisons;
 mod failures;
+mod night_tests;
 mod pre_vote;
 mod random_faults;
 mod search;
+mod set_up;
 mod suite_results;
 
 // The command line.

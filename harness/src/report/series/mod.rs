@@ -25,7 +25,7 @@ pub(crate) struct SeriesReport<'a> {
     pub verdict: SeriesVerdict,
     /// The system and the result, in one clause.
     pub headline: String,
-    /// Whether it reports on tests. One bug fails many of them, so the terminal shows only the first story.
+    /// Whether it reports on tests outside of a night. A person then waits for it, and needs fewer commands.
     pub is_of_tests: bool,
     /// The open failures first.
     pub failures: Vec<Item>,

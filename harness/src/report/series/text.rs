@@ -60,13 +60,16 @@ impl SeriesReport<'_> {
         );
 
         let story = |title: &str, item: &Item| format!("\n{}{}", line("story", title), item.story_text());
-        let mut told = self.failures.iter().filter(|item| !item.story.is_empty());
-        if self.is_of_tests {
-            text.extend(told.next().map(|item| story(&item.story_title, item)));
-            return text;
+        let told = self.failures.iter().filter(|item| !item.story.is_empty());
+        let (of_tests, others): (Vec<_>, Vec<_>) = told.partition(|item| !item.story_title.is_empty());
+        // One bug fails many tests, so the story of the first stands for all.
+        let of_test = of_tests.first().map(|item| story(&item.story_title, item));
+        if self.is_of_tests && others.is_empty() {
+            return text + &of_test.unwrap_or_default();
         }
-        // Several stories would push the verdict off the screen.
-        told.map(|item| story(&item.title, item)).chain([text]).collect()
+
+        // Several stories would push the verdict off the screen, so they precede it.
+        others.iter().map(|item| story(&item.title, item)).chain(of_test).chain([text]).collect()
     }
 
     pub(crate) fn to_markdown(&self) -> String {

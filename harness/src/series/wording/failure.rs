@@ -49,6 +49,12 @@ impl SeriesSummary {
             item.lines.extend(lead.hint.clone());
         }
         item.more.retain(|line| Some(line) != lead.hint.as_ref());
+        if example.test().is_some() {
+            item.story_title = self.story_title(failure);
+        }
+        if self.has_tests() && !self.header.is_night() {
+            item.commands.sort_by_key(|(purpose, _)| *purpose != "explain");
+        }
         if self.header.is_night() && failure.state == State::Open {
             self.add_nights(failure, &mut item);
         }
@@ -67,8 +73,17 @@ impl SeriesSummary {
         }
     }
 
-    /// One line: what has failed, why, and how often.
     fn failure_title(&self, failure: &Failure) -> String {
+        let system = &failure.example.system;
+        let title = match failure.example.test() {
+            Some(_) => self.title_in_tests(failure),
+            None => self.title_with_cause(failure),
+        };
+        if self.systems() == *system { title } else { format!("{system}: {title}") }
+    }
+
+    /// One line: what has failed, why, and how often.
+    fn title_with_cause(&self, failure: &Failure) -> String {
         let example = &failure.example;
         let lead = failure.example.lead();
         let on =
@@ -92,8 +107,7 @@ impl SeriesSummary {
             [] => String::new(),
             settings => format!(" · with {}", settings.join(", ")),
         };
-        let title = format!("{}{settings} · {cause} · {seen}", example.headline(&on));
-        if self.systems() == example.system { title } else { format!("{}: {title}", example.system) }
+        format!("{}{settings} · {cause} · {seen}", example.headline(&on))
     }
 
     fn failure_details(&self, failure: &Failure) -> Vec<String> {
@@ -255,6 +269,7 @@ impl SeriesSummary {
                                 joined(&missing.iter().collect::<Vec<_>>(), " and ")
                             )
                         }
+                        [Mismatch::Test(name), ..] => format!("its `settings` do not have test={name}"),
                         [Mismatch::Regression(name), ..] => format!("its `regressions` do not list {name}"),
                         [Mismatch::Expired(date), ..] => format!("it expired on {date}"),
                     };

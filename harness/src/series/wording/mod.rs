@@ -32,6 +32,8 @@ use crate::results::run_dir::start_of_day;
 
 /// More systems than this are only counted.
 const SYSTEMS_NAMED: usize = 3;
+/// More tests with the same reason are only counted.
+const TESTS_NAMED: usize = 6;
 
 /// Where the commands of a report must work.
 #[derive(Clone, Copy)]
@@ -65,13 +67,7 @@ impl SeriesSummary {
                 .failures
                 .iter()
                 .filter(|failure| failure.state != State::Closed)
-                .map(|failure| {
-                    if is_of_tests {
-                        self.failure_in_tests(failure, directory, reader)
-                    } else {
-                        self.failure_item(failure, directory, reader)
-                    }
-                })
+                .map(|failure| self.failure_item(failure, directory, reader))
                 .collect(),
             notices: self.notices(),
             medians: self.medians(),
@@ -159,8 +155,9 @@ impl SeriesSummary {
 
     fn fails_only_without_pre_vote(&self) -> bool {
         let mut occurrences = self.with_state(State::Open).into_iter().flat_map(Failure::occurrences);
-        // In a suite of tests, that would seem to blame the setting.
-        !self.has_tests() && occurrences.all(|occurrence| occurrence.settings.contains("pre-vote=off"))
+        // For a test, that would seem to blame the setting.
+        occurrences
+            .all(|occurrence| occurrence.test().is_none() && occurrence.settings.contains("pre-vote=off"))
     }
 
     /// The violations that the suite expects of the systems under test and has found, each with its case.
@@ -233,17 +230,21 @@ impl SeriesSummary {
             return notices;
         }
         notices.extend(self.untested().into_iter().map(|line| ("unknown", line)));
-        let mut cases_by_reason = BTreeMap::<_, Vec<&str>>::new();
+
+        let mut cases_by_reason = BTreeMap::<_, Vec<&CaseResult>>::new();
         for case in &self.cases {
             for reason in case.reasons() {
-                cases_by_reason.entry(reason).or_default().push(&case.name);
+                cases_by_reason.entry((!case.tests.is_empty(), reason)).or_default().push(case);
             }
         }
-        notices.extend(
-            cases_by_reason
-                .iter()
-                .map(|(reason, cases)| ("unknown", format!("{}: {reason}", cases.join(" · ")))),
-        );
+        for ((are_tests, reason), cases) in cases_by_reason {
+            let names: Vec<_> = cases.iter().map(|case| &*case.name).collect();
+            let mut subject = names.join(" · ");
+            if are_tests && names.len() > TESTS_NAMED {
+                subject = count(cases.iter().map(|case| case.tests.len()).sum(), "test");
+            }
+            notices.push(("unknown", format!("{subject}: {reason}")));
+        }
         notices
     }
 
@@ -286,6 +287,11 @@ impl SeriesSummary {
             gaps.push(format!("{} passed, and a valid result needs {needed}", count(passed, "test")));
         }
         match self.noise.filter(|noise| is_too_noisy(*noise)) {
+            Some((_, 0)) if self.cases.iter().all(|case| case.outcome == CaseOutcome::NoTestPassed) => {
+                gaps.push("all tests were skipped, and the night has no other entry".to_owned());
+            }
+            // The lines about the single cases say which of them the budget has not reached.
+            Some((_, 0)) if self.cases.iter().any(|case| case.tally.runs > 0) => {}
             Some((_, 0)) => gaps.push("no run has ended; raise --budget, or shorten the runs".to_owned()),
             Some((inconclusive, runs)) => gaps.push(format!(
                 "{inconclusive} of {runs} runs were inconclusive, and a night allows at most a third"
@@ -309,8 +315,8 @@ impl SeriesSummary {
         }
         // Of all gaps in the evidence, this one lets a night pass over a node that is broken for good.
         let mut unproven = BTreeSet::new();
-        for recovery in self.cases.iter().filter_map(|case| case.tally.checkers.get(checkers::RECOVERY.name))
-        {
+        let without_tests = self.cases.iter().filter(|case| case.tests.is_empty());
+        for recovery in without_tests.filter_map(|case| case.tally.checkers.get(checkers::RECOVERY.name)) {
             let never = recovery.lacking.iter().filter(|(_, runs)| **runs > 0 && **runs == recovery.runs);
             unproven.extend(never.map(|(promise, _)| promise));
         }

@@ -1,20 +1,17 @@
 //! What a report says about the [tests](crate::series::rules) of a suite.
 
 use std::collections::BTreeMap;
-use std::path::Path;
 
 use evidence::text::count;
 use systems::shell::quoted;
 
-use super::Reader;
-use crate::failures::{Failure, SeriesVerdict};
-use crate::report::series::{Item, Labelled, Table, TestCase};
+use super::TESTS_NAMED;
+use crate::failures::{Failure, Occurrence, SeriesVerdict};
+use crate::report::series::{Labelled, Table, TestCase};
 use crate::series::rules::TestState;
 use crate::series::suite::SuiteCommand;
 use crate::series::summary::{CaseOutcome, CaseResult, SeriesSummary, TestRow};
 
-/// More tests with the same reason are only counted.
-const TESTS_NAMED: usize = 6;
 const WITHOUT_SYNCS: &str = "restarts were tested, but syncs were not: without a faulty disk, a kill replaces each power loss. --verbose shows what was tested";
 
 impl SeriesSummary {
@@ -37,37 +34,36 @@ impl SeriesSummary {
         parts.concat()
     }
 
-    /// Describes a failure by the tests in which it occurred.
-    pub(super) fn failure_in_tests(&self, failure: &Failure, directory: &Path, reader: Reader<'_>) -> Item {
-        let mut item = self.failure_item(failure, directory, reader);
+    /// Names a failure by the tests in which it occurred, and by the other entries of a night.
+    pub(super) fn title_in_tests(&self, failure: &Failure) -> String {
         let mut in_scenario = Vec::new();
         let mut in_ending = Vec::new();
         for case in &self.cases {
             let own = failure.occurrences().filter(|occurrence| occurrence.case == case.name);
             match own.map(|occurrence| occurrence.lead().is_in_ending).min() {
-                Some(false) => in_scenario.push(&*case.name),
-                Some(true) => in_ending.push(&*case.name),
+                Some(true) if !case.tests.is_empty() => in_ending.push(&*case.name),
+                Some(_) => in_scenario.push(&*case.name),
                 None => {}
             }
         }
-        item.title = failure.example.headline("");
+
+        let mut title = failure.example.headline("");
         if !in_scenario.is_empty() {
-            item.title += &format!(" · in {}", in_scenario.join(", "));
+            title += &format!(" · in {}", in_scenario.join(", "));
         }
         if !in_ending.is_empty() {
-            item.title +=
+            title +=
                 &format!(" · only in the ending, where each node leads in turn, of {}", in_ending.join(", "));
         }
-        item.story_title = self.story_title(failure);
-        item.commands.sort_by_key(|(purpose, _)| *purpose != "explain");
-        item
+        title
     }
 
     /// Names the test of the example. Its aim would mislead if the harm began only in the ending, or if other
     /// tests, with other aims, have the same failure.
-    fn story_title(&self, failure: &Failure) -> String {
+    pub(super) fn story_title(&self, failure: &Failure) -> String {
         let example = &failure.example;
-        let is_only_test = failure.occurrences().all(|occurrence| occurrence.case == example.case);
+        let mut tests = failure.occurrences().filter_map(Occurrence::test);
+        let is_only_test = tests.all(|test| Some(test) == example.test());
         let case = self.cases.iter().find(|case| case.name == example.case);
         match case.map(|case| &case.tests[..]) {
             Some([TestRow { test, .. }]) if is_only_test && !example.lead().is_in_ending => {
@@ -95,6 +91,13 @@ impl SeriesSummary {
                 TestState::Passed | TestState::Failed => continue,
             };
             by_reason.entry(key).or_default().push(&case.name);
+        }
+
+        // The headline of a night counts these tests, which do not change its status. One reason is enough
+        // to explain a large count.
+        if self.header.is_night() {
+            let skipped = by_reason.into_iter().filter(|((label, _), _)| *label == "skipped");
+            by_reason = skipped.max_by_key(|(_, names)| names.len()).into_iter().collect();
         }
         for ((label, reason), mut names) in by_reason {
             let tests = count(names.len(), "test");

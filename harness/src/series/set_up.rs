@@ -1,0 +1,90 @@
+//! Finds the mistakes that keep a whole system from running: a missing program, an unknown bug or parameter,
+//! or a first boot that fails.
+//!
+//! Every case of that system would meet the same error, and a test would even look skipped. So the error is
+//! reported once, before the first run, and those cases get no runs. The other systems of a suite still do.
+//!
+//! The *first boot* is that of a calibration run, whose success is stored for its programs and settings. A
+//! boot that fails after it is a result of the series, like any other.
+
+use evidence::history::RunStage;
+use systems::error::{Error, Result};
+
+use super::suite::{Suite, SuiteCase};
+use crate::plan::consent::Admitted;
+use crate::plan::{Planner, Trial};
+use crate::results::evidence::read_plan_and_history;
+use crate::run::calibrate::Calibrator;
+use crate::run::child::{RunResult, is_interrupted};
+use crate::spec::{ClusterSpec, RunSpec};
+
+/// The options of a case that select its programs and configure them, without those that a test chooses.
+#[derive(Clone)]
+pub(super) struct SetUp(RunSpec);
+
+/// What the first boot of a set-up has shown.
+#[derive(Default)]
+pub(super) struct FirstBoot {
+    /// Why the cluster has not served.
+    pub mistake: Option<Error>,
+    /// Its run, if that has shown a failure of the system, such as a crash.
+    pub failures: Vec<Result<RunResult>>,
+}
+
+impl SetUp {
+    pub(super) fn new(case: &SuiteCase, suite: &Suite) -> Self {
+        let given = case.spec.cluster.clone();
+        let written = suite.written.get(&suite.entries[case.entry].name);
+        let is_size_of_entry = written.is_some_and(|written| written.cluster.nodes == given.nodes);
+        let cluster = ClusterSpec {
+            nodes: if is_size_of_entry { None } else { given.nodes },
+            pre_vote: None,
+            check_quorum: None,
+            snapshot_entries: None,
+            reads: None,
+            ..given
+        };
+        Self(RunSpec { cluster, ..RunSpec::default() })
+    }
+
+    /// A text that is the same for equal set-ups.
+    pub(super) fn key(&self) -> String {
+        self.0.to_options()
+    }
+
+    /// Fails if no run at all can be planned. The user must have permitted the programs.
+    pub(super) fn check(&self) -> Result<()> {
+        Planner::faultless(&Admitted::spec(self.0.clone(), true)?).map(drop)
+    }
+}
+
+/// Boots the system of a case, unless a stored calibration shows that it can.
+pub(super) fn boot(
+    planner: &Planner,
+    wants_stepping: bool,
+    calibrator: &Calibrator<'_>,
+) -> Result<FirstBoot> {
+    // Take the calibration run that the case needs anyway.
+    let is_stepped = (planner.base.stepped || wants_stepping) && planner.trial(Trial::Stepping).is_ok();
+    let trial = if is_stepped { Trial::Stepping } else { Trial::RealTime };
+
+    let mut boot = FirstBoot::default();
+    for ran in calibrator.calibrate(planner, &[trial])?.failures {
+        match ran {
+            Err(error) if !is_interrupted() => boot.mistake = Some(error),
+            Ok(ran) if !has_booted(&ran) => {
+                let system = planner.base.system_label();
+                boot.mistake = Some(Error::harness(format!("{system} has failed its first boot")));
+                boot.failures.push(Ok(ran));
+            }
+            ran => boot.failures.push(ran),
+        }
+    }
+    Ok(boot)
+}
+
+fn has_booted(ran: &RunResult) -> bool {
+    let began_to_drive = read_plan_and_history(&ran.run)
+        .is_ok_and(|(_, history, _)| history.stage_start(RunStage::Drive).is_some());
+    began_to_drive || ran.is_cut_short
+}
