@@ -8,7 +8,7 @@ use systems::error::{Error, Result};
 
 use super::locations::Locations;
 use super::path_argument;
-use crate::failures::{self, Occurrence, Saved, SymptomKey};
+use crate::failures::{self, Occurrence, Saved, State, SymptomKey};
 use crate::report::labelled;
 use crate::reproduce::listing::{Listing, is_in_checkout};
 use crate::reproduce::named::{Named, no_failure};
@@ -89,7 +89,8 @@ impl SettleArgs {
 }
 
 pub(super) fn accept(args: &AcceptArgs) -> Result<ExitCode> {
-    let ListedFailure { occurrences, saved, .. } = args.common.subject(Named::open)?;
+    let ListedFailure { mut occurrences, saved, .. } = args.common.subject(Named::open)?;
+    let open_tests = keep_one_test(&mut occurrences, &Saved::read(&saved)?);
     let example = &occurrences[0];
     if example.lead().symptom == SymptomKey::lost_history() {
         return Err(Error::usage("an acceptance would also match every future loss of the history")
@@ -106,7 +107,42 @@ pub(super) fn accept(args: &AcceptArgs) -> Result<ExitCode> {
         ];
         text += &labelled("warning", 9, &warning.map(str::to_owned));
     }
+    if !open_tests.is_empty() {
+        let lines = [
+            format!(
+                "the same symptom has also failed {}, perhaps for another reason;",
+                open_tests.join(", ")
+            ),
+            "repeat this command to accept the first of them".to_owned(),
+        ];
+        text += &labelled("open", 9, &lines);
+    }
     conclude(&text, &file, &saved)
+}
+
+/// Removes the occurrences of all tests but the first that is still open. Returns the other open tests.
+///
+/// A report lists tests with the same symptom as one failure. That is a guess, so accepting one of these
+/// tests must not accept the others.
+fn keep_one_test(occurrences: &mut Vec<Occurrence>, saved: &Saved) -> Vec<String> {
+    let mut open_tests = Vec::<String>::new();
+    for occurrence in occurrences.iter() {
+        let is_open = |violation| saved.state(occurrence, violation, &occurrence.night) == State::Open;
+        if let Some(test) = occurrence.test()
+            && occurrence.violations.iter().any(is_open)
+            && !open_tests.iter().any(|known| known == test)
+        {
+            open_tests.push(test.to_owned());
+        }
+    }
+
+    let kept = if open_tests.is_empty() {
+        occurrences[0].test().map(str::to_owned)
+    } else {
+        Some(open_tests.remove(0))
+    };
+    occurrences.retain(|occurrence| occurrence.test().is_none() || occurrence.test() == kept.as_deref());
+    open_tests
 }
 
 pub(super) fn close(args: &SettleArgs) -> Result<ExitCode> {

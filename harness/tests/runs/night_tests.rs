@@ -57,21 +57,19 @@ fn a_failed_test_is_closed_from_its_history_in_another_checkout_and_returns_with
 #[apply(case)]
 fn accepting_a_failed_test_accepts_no_other_test() {
     require_exactness();
-    let checkout = with_night("correct");
-    checkout.edit("kv.py", COMPARES_LOGS, IGNORES_LOGS);
-    let summary = checkout.json(1, &format!("{NIGHT} 2027-01-01 shorter-log"));
+    let checkout = Checkout::new();
+    checkout.write("nightly.toml", "include = ['raft']\ndefaults.run.bug = 'short-log-vote'");
+    let night = format!("{NIGHT} 2027-01-01 shorter-log older-log");
+    let summary = checkout.json(1, &night);
     let name = failure(&summary)["name"].as_str().expect("a name");
-    assert_contains(&checkout.run(0, &format!("accept {name} issue-1")), &["test=raft/shorter-log"]);
 
-    checkout.run(0, &format!("{NIGHT} 2027-01-01 shorter-log"));
+    let accept = format!("accept {name} issue-1");
+    let first = checkout.run(0, &accept);
+    assert_contains(&first, &["test=raft/shorter-log", "has also failed raft/older-log"]);
+    assert!(!first.contains("test=raft/older-log"), "{first}");
 
-    // The same rule for another test does not match this failure.
-    let [file] = &checkout.find("results/saved", &format!("accepted-{name}.toml"))[..] else {
-        panic!("one file")
-    };
-    checkout.edit(file, "raft/shorter-log", "raft/older-log");
-    let text = checkout.run(1, &format!("{NIGHT} 2027-01-01 shorter-log"));
-    assert_contains(&text, &["the run did not have test=raft/older-log"]);
+    assert_contains(&checkout.run(0, &accept), &["test=raft/older-log"]);
+    checkout.run(0, &night);
 }
 
 #[apply(case)]
