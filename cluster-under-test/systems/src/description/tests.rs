@@ -135,6 +135,16 @@ fn a_leader_table_and_a_trace_file_exclude_each_other() {
 }
 
 #[test]
+fn a_slash_by_itself_names_no_path() {
+    let scratch = tempfile::tempdir().expect("a temporary directory");
+    let path = scratch.path().join("description.toml");
+    let arguments = r#""--half={= election_ms / 2}", "--prefix=/", "/tmp", "--id""#;
+    std::fs::write(&path, GOOD.replace("\"--id\"", arguments)).expect("a temporary file");
+    let file = DescriptionFile::read(&path).expect("the description is valid");
+    assert_eq!(file.named_paths(), [Path::new("/tmp")]);
+}
+
+#[test]
 fn an_error_names_a_program_that_does_not_exist() {
     let file = read(&GOOD.replace("\"sh\"", "\"./nowhere/server\"")).expect("the description is valid");
     let error = file.program(None).expect_err("the program does not exist");
