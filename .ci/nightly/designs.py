@@ -22,7 +22,7 @@ STORE = Path(__file__).resolve().parents[2] / "harness/tests/fixtures/tinykv"
 MATRIX = tomllib.loads((STORE / "matrix.toml").read_text())
 CORRECT = "none"
 # If a name selects several tests, the first of these states that one of them has counts.
-STATES = ["failed", "passed", "not-staged", "skipped"]
+STATES = ["failed", "passed", "not-staged", "not-run", "skipped"]
 
 
 def check_names():

@@ -1,5 +1,6 @@
 //! `harness accept` and `harness close`: the two ways to settle a failure. Both only write files to commit.
 
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
@@ -91,6 +92,8 @@ impl SettleArgs {
 pub(super) fn accept(args: &AcceptArgs) -> Result<ExitCode> {
     let ListedFailure { mut occurrences, saved, .. } = args.common.subject(Named::open)?;
     let open_tests = keep_one_test(&mut occurrences, &Saved::read(&saved)?);
+    // The rule for a shrunk run usually matches the other runs too.
+    occurrences.sort_by_key(|occurrence| (occurrence.test().is_none(), !occurrence.is_shrunk()));
     let example = &occurrences[0];
     if example.lead().symptom == SymptomKey::lost_history() {
         return Err(Error::usage("an acceptance would also match every future loss of the history")
@@ -98,9 +101,10 @@ pub(super) fn accept(args: &AcceptArgs) -> Result<ExitCode> {
     }
     let (file, rules) = failures::accept(&saved, &occurrences, &args.common.reason, args.whole_kind)?;
     let mut text = labelled("added", 9, &rules.lines().map(str::to_owned).collect::<Vec<_>>());
-    let names_faults =
-        example.violations.iter().any(|violation| !violation.is_named_by_message && !violation.is_doubt);
-    if names_faults && !example.is_shrunk() && example.test().is_none() {
+    if let Some(best) = occurrences.iter().find(|occurrence| occurrence.test().is_none())
+        && best.violations.iter().any(|violation| !violation.is_named_by_message && !violation.is_doubt)
+        && !best.is_shrunk()
+    {
         let warning = [
             "shrinking has not finished, so the same bug may occur without some of these faults;",
             "remove those that it does not need, or accept the result of `harness shrink`",
@@ -167,6 +171,12 @@ pub(super) fn close(args: &SettleArgs) -> Result<ExitCode> {
         text += &labelled("mode", 9, &[notice.to_owned()]);
     }
     let mut warnings = Vec::new();
+    let tests: BTreeSet<_> = occurrences.iter().filter_map(Occurrence::test).collect();
+    if tests.len() > 1 {
+        let tests = Vec::from_iter(tests).join(", ");
+        warnings
+            .push(format!("this closes the failure in {tests}; if one still fails, the next night is red"));
+    }
     if example.reproduction.retired {
         if !example.reproduction.scenario.is_empty() {
             warnings.push(format!("no entry runs {}, so no night replays this", example.system));

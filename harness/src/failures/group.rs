@@ -181,12 +181,13 @@ fn group(mut parts: Vec<Part>) -> Vec<Group> {
 fn rank_as_example(occurrence: &Occurrence) -> impl Ord + use<> {
     let untested = occurrence.shrunk.as_ref().map_or(usize::MAX, |shrunk| shrunk.untested.len());
     (
-        // A test tells the clearest story.
-        occurrence.test().is_none(),
+        // A test tells the clearest story. But it can join the return of a closed failure, and not the
+        // other way round.
+        (occurrence.lead().regression.is_none(), occurrence.test().is_none()),
         // Its cause is known best.
         (!occurrence.is_shrunk(), untested),
-        // Others can join it: it fixes few settings, and shows the return of a closed failure if any does.
-        (occurrence.fixed.len(), occurrence.lead().regression.is_none()),
+        // Others can join it, because it fixes few settings.
+        occurrence.fixed.len(),
         // It shows the most, with the fewest faults.
         (occurrence.is_cut_short, Reverse(occurrence.violations.len()), occurrence.faults.len()),
         // The order must not depend on that of the shards.

@@ -216,6 +216,8 @@ pub(crate) fn plan(reproduction: &Reproduction, programs: &Admitted<Plan>) -> Re
         return Err(Error::usage(format!("the scenario cannot have its option {option}")));
     }
     let mut plan = planner.plan(reproduction.seed)?.for_this_machine()?;
+    // A smaller form of a test is still that test, so the same acceptances apply to it.
+    plan.test.clone_from(&programs.test);
     if reproduction.excuses_disruption {
         plan.expect_service(true);
     }

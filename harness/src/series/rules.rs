@@ -81,6 +81,9 @@ pub(super) struct TestResult {
 #[serde(rename_all = "kebab-case")]
 #[strum(serialize_all = "lowercase")]
 pub(super) enum TestState {
+    /// The series has ended before the first run of the test, or its system could not start.
+    #[strum(to_string = "not run")]
+    NotRun,
     #[strum(to_string = "not staged")]
     NotStaged,
     Passed,

@@ -516,7 +516,8 @@ impl<'a> SeriesRunner<'a> {
         };
         // A failure in a calibration run says nothing about a test.
         let has_failed = !tally.failures.is_empty() && tally.runs > 0;
-        !tests.is_empty() && (has_failed || tests.iter().all(is_decided))
+        let cannot_run = self.cases[case].planner.is_err();
+        !tests.is_empty() && (has_failed || cannot_run || tests.iter().all(is_decided))
     }
 
     /// Marks a suite entry as decided if all cases that expect a violation have shown it, all its tests have

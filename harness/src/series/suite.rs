@@ -188,17 +188,19 @@ impl Suite {
 
         if !include.is_empty() {
             let defaults = entry(defaults, Map::new())?;
-            suite.include(&include, &defaults.run)?;
+            suite.include(&include, &defaults)?;
         }
         cases(&suite.entries)?;
         Ok(suite)
     }
 
     /// Appends the tests of these built-in suites, for each system that the file's own entries run.
-    fn include(&mut self, suites: &[String], defaults: &RunSpec) -> Result<()> {
-        // A test chooses its own faults and clients. From the file, it takes only what describes the system.
+    fn include(&mut self, suites: &[String], default_entry: &SuiteEntry) -> Result<()> {
+        // A test chooses its own faults, clients and sizes. From the file, it takes only what describes the
+        // system.
+        let defaults = &default_entry.run;
         let mut options = RunSpec {
-            cluster: defaults.cluster.clone(),
+            cluster: ClusterSpec { nodes: None, snapshot_entries: None, ..defaults.cluster.clone() },
             mode: defaults.mode,
             consistency: defaults.consistency.clone(),
             recovery_limit: defaults.recovery_limit,
@@ -206,8 +208,7 @@ impl Suite {
             ..RunSpec::default()
         };
         let mut variations = Vec::new();
-        match &self.systems()?[..] {
-            [] => {}
+        match &self.systems(default_entry)?[..] {
             [only] => options = only.over(&options),
             several => variations.extend(several.iter().map(|system| system.to_settings().join(","))),
         }
@@ -232,11 +233,17 @@ impl Suite {
         Ok(())
     }
 
-    /// The options that select each system under test. That of a self-test is not among them.
-    fn systems(&self) -> Result<Vec<RunSpec>> {
+    /// The options that select each system under test. That of a self-test is not among them. In a file
+    /// without other entries, the defaults select them.
+    fn systems(&self, default_entry: &SuiteEntry) -> Result<Vec<RunSpec>> {
+        let mut entries: Vec<_> = self.entries.iter().filter(|entry| !entry.is_self_test()).collect();
+        if entries.is_empty() {
+            entries.push(default_entry);
+        }
+
         let mut systems = Vec::new();
-        for (position, entry) in self.entries.iter().enumerate().filter(|(_, entry)| !entry.is_self_test()) {
-            for case in entry.cases(position)? {
+        for entry in entries {
+            for case in entry.cases(0)? {
                 let ClusterSpec { system, binary, .. } = case.spec.cluster;
                 let system = system.or(Some(crate::spec::SYSTEM.to_owned()));
                 let cluster = ClusterSpec { system, binary, ..ClusterSpec::default() };
@@ -513,7 +520,8 @@ mod tests {
 
     #[test]
     fn included_tests_take_the_system_but_not_the_faults_or_the_load_of_their_file() {
-        let defaults = "defaults = { runs = 99, run = { param.w = 2, faults = 'kill', rate = 500 } }";
+        let defaults =
+            "defaults = { runs = 99, run = { param.w = 2, nodes = 7, faults = 'kill', rate = 500 } }";
         let entries =
             "entries = [{ name = 'a', run.system = 'quorum' }, { name = 'b', run.bug = 'forget-vote' }]";
         let mut suite =
@@ -532,6 +540,10 @@ mod tests {
         let included = &suite.entries[2..];
         assert!(included.iter().all(|entry| entry.has_tests() && entry.compare.is_empty()));
         assert_eq!(included[0].vary, ["system=raft-kv", "system=etcd"]);
+
+        let without_entries = "include = ['raft']\ndefaults.vary = ['system=etcd', 'system=consul']";
+        let suite = Suite::parse("n", without_entries).expect("it is valid");
+        assert_eq!(suite.entries[0].vary, ["system=etcd", "system=consul"]);
     }
 
     #[test]

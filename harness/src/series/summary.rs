@@ -119,7 +119,7 @@ pub(super) struct TestRow {
 impl TestRow {
     fn new(test: &Test, tally: &Tally) -> Self {
         let result = tally.test_results.get(&test.rule).cloned();
-        let result = result.unwrap_or_else(|| TestState::NotStaged.because("it has not run"));
+        let result = result.unwrap_or_else(|| TestState::NotRun.because("no run of it has ended"));
         let mut symptoms = tally.failures.iter().map(|group| &group.id.symptom);
         let mut shown = test.clone();
         if let Some(weaker) = shown.rule_without_syncs.take().filter(|_| result.is_without_syncs) {
@@ -136,7 +136,7 @@ impl TestRow {
 
     /// Whether the suite cannot pass, because a correct store would have reached the situation.
     pub(super) fn is_missing(&self) -> bool {
-        self.test.must_stage && self.result.state == TestState::NotStaged
+        self.test.must_stage && matches!(self.result.state, TestState::NotRun | TestState::NotStaged)
     }
 }
 

@@ -398,18 +398,22 @@ impl<'a> Triage<'a> {
         let failures = self.worker.journal.observations().failures(&self.worker.journal.header.label);
         let mut tried = self.tried.lock();
         for failure in failures {
-            // The scenario of a test is short already, and written to tell its story.
-            let keeps_test = failure.example.test().is_some() && self.worker.options.shrink_budget.is_none();
             if failure.state != State::Open
-                || keeps_test
-                || failure.example.is_shrunk()
+                || failure.occurrences().any(Occurrence::is_shrunk)
                 || failure.new.iter().any(|occurrence| tried.contains(&occurrence.id))
             {
                 continue;
             }
+
+            // The scenario of a test is short already, and written to tell its story. A run of the search
+            // is shrunk even beside a test, because its acceptance needs to know the faults.
+            let shrinks_tests = self.worker.options.shrink_budget.is_some();
+            let can_shrink = |occurrence: &Occurrence| {
+                occurrence.run.is_some() && (shrinks_tests || occurrence.test().is_none())
+            };
             // For a partly shrunk failure, this is its replay. So shrinking continues where an earlier night
             // has stopped.
-            let with_run = failure.new.into_iter().filter(|occurrence| occurrence.run.is_some());
+            let with_run = failure.new.into_iter().filter(can_shrink);
             if let Some(smallest) =
                 with_run.min_by_key(|occurrence| (occurrence.fixed.len(), occurrence.lead().faults.len()))
             {

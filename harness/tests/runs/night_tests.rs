@@ -51,7 +51,9 @@ fn a_failed_test_is_closed_from_its_history_in_another_checkout_and_returns_with
     assert_eq!(failure(&fixed)["state"], "closed");
 
     ci.edit("kv.py", COMPARES_LOGS, IGNORES_LOGS);
-    assert_contains(&ci.run(1, &format!("{NIGHT} 2027-01-03 shorter-log")), &["regression scenario"]);
+    let text = ci.run(1, &format!("{NIGHT} 2027-01-03 shorter-log"));
+    assert_contains(&text, &["regression scenario", "1 test failed"]);
+    assert_eq!(text.matches("harness accept").count(), 1, "{text}");
 }
 
 #[apply(case)]
@@ -70,6 +72,20 @@ fn accepting_a_failed_test_accepts_no_other_test() {
 
     assert_contains(&checkout.run(0, &accept), &["test=raft/older-log"]);
     checkout.run(0, &night);
+}
+
+#[apply(case)]
+#[ignore = "it shrinks"]
+fn the_history_of_a_shrunk_test_accepts_that_test() {
+    require_exactness();
+    let ci = Checkout::new();
+    ci.write("nightly.toml", "include = ['raft']\ndefaults.run.bug = 'short-log-vote'");
+    let summary = ci.json(1, &format!("{NIGHT} 2027-01-01 shorter-log --shrink-budget 1m"));
+    let name = failure(&summary)["name"].as_str().expect("a name");
+
+    let laptop = Checkout::new();
+    laptop.write("bug.jsonl", &ci.read(&format!("results/latest/examples/{name}/history.jsonl")));
+    assert_contains(&laptop.run(0, "accept bug.jsonl issue-1"), &[name, "test=raft/shorter-log"]);
 }
 
 #[apply(case)]
@@ -123,7 +139,7 @@ fn a_test_that_is_not_staged_leaves_a_night_green_but_one_without_a_run_does_not
     assert_contains(&checkout.run(0, &format!("{NIGHT} 2027-01-01")), &["1 test not staged"]);
     assert_contains(
         &checkout.run(2, &format!("{NIGHT} 2027-01-02 --budget 0")),
-        &["the budget ended too early"],
+        &["1 test not run", "the budget ended too early"],
     );
 }
 

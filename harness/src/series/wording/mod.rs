@@ -292,6 +292,8 @@ impl SeriesSummary {
             }
             // The lines about the single cases say which of them the budget has not reached.
             Some((_, 0)) if self.cases.iter().any(|case| case.tally.runs > 0) => {}
+            // An error explains it better.
+            Some((_, 0)) if !self.errors.is_empty() => {}
             Some((_, 0)) => gaps.push("no run has ended; raise --budget, or shorten the runs".to_owned()),
             Some((inconclusive, runs)) => gaps.push(format!(
                 "{inconclusive} of {runs} runs were inconclusive, and a night allows at most a third"

@@ -18,7 +18,13 @@ impl SeriesSummary {
     /// The clause with the number of tests in each state; empty for a suite without tests.
     pub(super) fn test_counts(&self) -> String {
         let mut parts = Vec::new();
-        for state in [TestState::Failed, TestState::Passed, TestState::NotStaged, TestState::Skipped] {
+        for state in [
+            TestState::Failed,
+            TestState::Passed,
+            TestState::NotStaged,
+            TestState::NotRun,
+            TestState::Skipped,
+        ] {
             match self.tests().filter(|(_, row)| row.result.state == state).count() {
                 0 => {}
                 number if parts.is_empty() => parts.push(format!("; {} {state}", count(number, "test"))),
@@ -88,7 +94,7 @@ impl SeriesSummary {
                 TestState::NotStaged if !self.failures.is_empty() => ("unstaged", "--verbose says why"),
                 TestState::NotStaged => ("unstaged", &*result.reason),
                 TestState::Passed if result.is_without_syncs => ("passed", WITHOUT_SYNCS),
-                TestState::Passed | TestState::Failed => continue,
+                TestState::Passed | TestState::Failed | TestState::NotRun => continue,
             };
             by_reason.entry(key).or_default().push(&case.name);
         }
@@ -138,7 +144,7 @@ impl SeriesSummary {
             let verdict = match result.state {
                 TestState::Passed => Some(SeriesVerdict::Valid),
                 TestState::Failed => Some(SeriesVerdict::Invalid),
-                TestState::NotStaged => Some(SeriesVerdict::Unknown),
+                TestState::NotStaged | TestState::NotRun => Some(SeriesVerdict::Unknown),
                 TestState::Skipped => None,
             };
             let cells = [&case.name, &result.state.to_string(), &test.rule, &test.source, &result.reason];
