@@ -80,6 +80,15 @@ fn a_client_waits_for_a_leader_however_long_it_is_cut_off() {
 }
 
 #[apply(case)]
+fn a_slowed_node_stays_paused() {
+    let checkout = with_ordinary("correct");
+    checkout.write_steps(3, "wait 1; slow:percent=90 n2; wait 1; pause n2; wait 3; heal; wait 1");
+    checkout.run(0, &format!("{TEST} --seed 1 --rate 20 --scenario ./steps.toml"));
+    let heals = checkout.events("fault").into_iter().filter(|event| event["action"] == "heal");
+    assert_eq!(heals.filter(|heal| heal.to_string().contains("0 ticks of CPU time while paused")).count(), 1);
+}
+
+#[apply(case)]
 fn the_store_survives_a_failed_sync_and_a_power_loss() {
     let checkout = with_ordinary("correct");
     let failed_sync = "fsync-error:nth=1:pages=clean:path=*:times=0 n1; wait 4; heal; until recovered";

@@ -42,7 +42,8 @@ pub trait Processes {
         Ok(self.pid(node).into_iter().collect())
     }
     /// Returns a function that lists the pids as [`pids`](Self::pids) does. Another thread can call the
-    /// returned function repeatedly.
+    /// returned function repeatedly. The list is empty while the node is paused, so that this thread does not
+    /// resume the node.
     ///
     /// # Errors
     ///

@@ -17,7 +17,8 @@ use nix::unistd::Pid;
 
 use crate::os::Pidfd;
 
-/// Lists the pids of the processes of a node, its main process first.
+/// Lists the pids of the processes of a node, its main process first. The list is empty while the node is
+/// paused; the throttle then sends no signals.
 pub type ListPids = Box<dyn Fn() -> io::Result<Vec<Pid>> + Send>;
 
 /// The duration of one cycle, in which the processes are stopped once and run once. A cycle is much shorter
@@ -65,7 +66,10 @@ impl Throttle {
                     // each stop is proportional to the measured time for which the processes ran before the
                     // stop.
                     thread::sleep((ran * (100 - percent) / percent).min(STOP_MAX));
-                    signal_all(Signal::SIGCONT);
+                    let is_paused = list().is_ok_and(|pids| pids.is_empty());
+                    if !is_paused {
+                        signal_all(Signal::SIGCONT);
+                    }
                     let since = Instant::now();
                     thread::sleep(runs);
                     ran = since.elapsed();
@@ -75,9 +79,9 @@ impl Throttle {
         Ok(Self { end, thread: Mutex::new(Some(thread)) })
     }
 
-    /// Ends the throttle. When this method returns, the processes are no longer stopped.
+    /// Ends the throttle. When this method returns, the processes are no longer stopped, unless the node is
+    /// paused.
     pub fn end(&self) {
-        // The last signal that the thread sends is always SIGCONT.
         self.end.store(true, Ordering::Relaxed);
         let thread = self.thread.lock().unwrap_or_else(PoisonError::into_inner).take();
         // The thread does not panic: it only sleeps and sends signals.

@@ -4,7 +4,7 @@
 //! The [`Launcher`] creates the processes. When a node turns out to have ended by itself, [`Exits`] decides
 //! what that means.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::os::unix::process::ExitStatusExt;
 use std::sync::Arc;
@@ -47,6 +47,8 @@ pub struct Nodes {
 struct ProcessTable {
     /// The nodes that are up.
     up: Mutex<BTreeMap<NodeId, RunningNode>>,
+    /// The main processes of the nodes that are paused.
+    paused: Arc<Mutex<BTreeSet<Pid>>>,
     processor_time_of_killed: Mutex<Duration>,
 }
 
@@ -74,9 +76,13 @@ impl Processes for Nodes {
         let own = self.pid(node).ok_or(ClusterError::Down(node))?;
         let all = self.launcher.processes_of(node);
         let all = all.map_err(|source| ClusterError::Os { action: LIST_ACTION, node, source })?;
+        let paused = Arc::clone(&self.table.paused);
         // The closure does not lock the table, because that lock is held for a long time while a node starts
         // or ends.
         Ok(Box::new(move || {
+            if paused.lock().contains(&own) {
+                return Ok(Vec::new());
+            }
             let others = all.list()?.into_iter().map(|process| process.pid).filter(|&pid| pid != own);
             Ok(std::iter::once(own).chain(others).collect())
         }))
@@ -150,10 +156,15 @@ impl Processes for Nodes {
     }
 
     fn pause(&mut self, node: NodeId) -> Result<(), ClusterError> {
+        let main = self.pid(node);
+        self.table.paused.lock().extend(main);
         self.signal(node, Signal::SIGSTOP, "pause")
     }
 
     fn resume(&mut self, node: NodeId) -> Result<(), ClusterError> {
+        if let Some(main) = self.pid(node) {
+            self.table.paused.lock().remove(&main);
+        }
         self.signal(node, Signal::SIGCONT, "resume")
     }
 
