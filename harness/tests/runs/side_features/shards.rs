@@ -89,7 +89,7 @@ fn a_comparison_is_interrupted_resumed_sharded_and_merged_and_its_runs_are_clean
         plan(1)
     );
     assert!(checkout.read(&format!("{merged}/index.html")).contains("pre-vote=off: a typical run"));
-    assert_contains(&checkout.run(0, "clean --keep 1"), &["7 runs deleted"]);
+    assert_contains(&checkout.run(0, "clean --keep 1"), &["8 runs deleted", "/calibration/"]);
 }
 
 #[apply(case)]
