@@ -14,7 +14,7 @@ expect 0 '1 passed' cargo test --offline --test faults
 
 cp "$examples/ci/faults_test.go" . && echo 'module mykv' > go.mod
 sed -i 's/\["--bug={bug}"\]/"--bug=no-fsync"/' mykv.toml
-expect 1 INVALID harness nightly --allow-programs --shrink-budget 0
+expect 1 INVALID harness nightly nightly.toml guided --allow-programs --shrink-budget 0
 examples=(results/nightly/*/examples/*)
 harness close "$(basename "${examples[0]}")" 'it is fixed'
 expect 1 'has failed' env --unset XDG_CACHE_HOME go test .
