@@ -670,7 +670,7 @@ impl<'a> StoryLine<'a> {
             "incomparable" => TraceEvent::IncomparableStates { positions: self.rest() },
             "reset" => TraceEvent::Reset,
             "still-leads" => TraceEvent::StillLeads,
-            "pre-vote-received" => TraceEvent::PreVoteReceived { from: self.node() },
+            "pre-vote-received" => TraceEvent::PreVoteReceived { from: self.next().into() },
             "shared-terms" => TraceEvent::SharedTerms,
             "shown" => TraceEvent::VoteShown { term: self.number(), vote: Some(self.node()) },
             "voters" => TraceEvent::Voters { count: self.number() },

@@ -389,8 +389,9 @@ pub enum TraceEvent {
     },
     /// The log of a pre-candidate shows that it has received a PreVote.
     PreVoteReceived {
-        /// The node that has granted it.
-        from: NodeId,
+        /// The node that has granted it, such as `n2`; or the name in the log, if no line has yet shown whose
+        /// name that is.
+        from: String,
     },
     /// The node refuses its vote.
     VoteRefused {

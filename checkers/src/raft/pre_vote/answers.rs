@@ -37,9 +37,10 @@ pub(super) fn all<'a>(run: &Conditions<'a>) -> Vec<Answer<'a>> {
         }
     }
     if !voters_log_grants(run) {
-        answers.extend(run.evidence.events().filter_map(|(place, event)| match *event {
-            TraceEvent::PreVoteReceived { from } if from != place.node() => received_grant(run, from, place),
-            _ => None,
+        answers.extend(run.evidence.events().filter_map(|(place, event)| {
+            let TraceEvent::PreVoteReceived { from } = event else { return None };
+            let voter = from.parse().ok().filter(|&voter| voter != place.node())?;
+            received_grant(run, voter, place)
         }));
     }
     answers

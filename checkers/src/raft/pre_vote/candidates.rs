@@ -5,10 +5,11 @@
 
 use std::collections::BTreeSet;
 
-use evidence::history::Time;
 use evidence::history::trace::{PreVoteAnswer, Role, Term, TraceEvent};
+use evidence::history::{NodeId, Time};
 use evidence::overload;
-use evidence::text::{names, seconds};
+use evidence::text::log_lines::printable;
+use evidence::text::{listed, names, seconds};
 use evidence::timeline::Window;
 use evidence::{Exception, Observable, Quirk};
 
@@ -154,21 +155,29 @@ fn received_grants(
 ) {
     let mut granted = BTreeSet::new();
     for event in campaign.place.preceding() {
-        match *event {
+        match event {
             TraceEvent::PreVote { .. } => break,
-            TraceEvent::PreVoteReceived { from } if from != node.id => {
+            TraceEvent::PreVoteReceived { from } if *from != node.id.to_string() => {
                 granted.insert(from);
             }
             _ => {}
         }
     }
+
+    // Each name that belongs to no known node stands for one of the other voters.
+    let mut supporters: Vec<NodeId> = granted.iter().filter_map(|name| name.parse().ok()).collect();
+    let unknown_names = granted.len() - supporters.len();
+    supporters.push(node.id);
+    let others: Vec<_> = campaign.voters.iter().filter(|voter| !supporters.contains(voter)).collect();
+    supporters.extend(others.into_iter().take(unknown_names));
+
     let term = campaign.term;
     let arrival = arrival(run, campaign);
-    if !granted.is_empty() && !campaign.has_majority(|voter| voter == node.id || granted.contains(&voter)) {
+    if !granted.is_empty() && !campaign.has_majority(|voter| supporters.contains(&voter)) {
         if may_lack_lines(run, campaign) {
             return violations.excuse(Exception::Quirk, 1);
         }
-        let granted = names(&granted.into_iter().collect::<Vec<_>>());
+        let granted = listed(&granted.into_iter().map(|name| printable(name, 80)).collect::<Vec<_>>());
         let what = format!(
             "campaigned in term {term}, although only {granted} had granted a PreVote in its last round"
         );

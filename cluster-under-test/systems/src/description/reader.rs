@@ -398,7 +398,7 @@ impl LogReader {
             }
         }
         if let Some(groups) = find(&table.pre_vote_received)
-            && let Some(from) = self.node_in(&groups)
+            && let Some(from) = self.name_in(&groups)
         {
             events.push(TraceEvent::PreVoteReceived { from });
         }
@@ -445,20 +445,24 @@ impl LogReader {
         Some(self.node.member_in(groups.get("node")?)?.0)
     }
 
+    /// The node that a line names, or else the name as it stands there. Some logs show the name of a node
+    /// only when that node campaigns.
+    fn name_in(&self, groups: &Groups) -> Option<String> {
+        let logged = groups.get("node")?;
+        Some(self.node_in(groups).map_or_else(|| logged.to_owned(), |node| node.to_string()))
+    }
+
     /// The node that a line names, or else the last one that has requested a vote.
     fn candidate_in(&self, groups: &Groups) -> Option<NodeId> {
         self.node_in(groups).or_else(|| Some(self.node.member_in(self.requester.as_ref()?)?.0))
     }
 
     fn vote_received(&self, groups: &Groups, term: Term) -> Option<TraceEvent> {
-        let logged = groups.get("node")?.to_owned();
-        let node = self.node_in(groups);
         let own = match &self.own_id {
-            Some(id) => *id == logged,
-            None => node == Some(self.node.id),
+            Some(id) => id == groups.get("node")?,
+            None => self.node_in(groups) == Some(self.node.id),
         };
-        let voter = node.map_or(logged, |node| node.to_string());
-        Some(TraceEvent::VoteReceived { term, voter, own })
+        Some(TraceEvent::VoteReceived { term, voter: self.name_in(groups)?, own })
     }
 
     fn pre_vote_answer(&self, groups: &Groups, answer: PreVoteAnswer) -> TraceEvent {
