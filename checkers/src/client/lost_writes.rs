@@ -21,7 +21,8 @@
 //!
 //! If reads may be stale, a missing write may only be late. The harness then repeats the final reads until
 //! they show all writes, or until the cluster has had [time to settle](evidence::Expectations::settling_ms).
-//! A write that only some nodes still lack after that time shows that they do not catch up.
+//! A write that only followers still lack after that time shows that they do not catch up. One that the last
+//! leader lacks is lost, even if another node still has it, because no follower can give it back.
 //!
 //! A key is checked only if clients read it through a majority of the nodes at the end, because a single node
 //! may be behind. If a run ends early, some keys are not read. The report lists the writes to unread keys as
@@ -37,6 +38,7 @@ use evidence::history::{
     History, MILLISECOND, NodeId, Object, Op, Operation, Reply, RunStage, Time, Value, by_key,
 };
 use evidence::text::{count, listed, seconds};
+use evidence::timeline::leadership_intervals;
 use evidence::{Evidence, Exception, receipts};
 use rustc_hash::FxHashSet;
 
@@ -103,6 +105,7 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
     let mut all = Scope::default();
     let majority = evidence.expectations.topology().servers().len() / 2 + 1;
     let settling = evidence.expectations.settling_ms().saturating_mul(MILLISECOND);
+    let leader = last_leader(evidence);
     let mut behind = BTreeMap::new();
     let mut is_unsettled = false;
     let mut exposed = 0;
@@ -125,8 +128,11 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
                 is_unsettled = true;
             } else if lacking.len() == last.len() {
                 lost.push((write.0, lacking[0]));
-            } else if settling > 0 {
-                // If reads must not be stale, the checker of that promise reports these.
+            } else if settling == 0 {
+                // Reads must not be stale, so the checker of that promise reports these.
+            } else if let Some(read) = lacking.iter().find(|read| leader.is_some() && read.node == leader) {
+                lost.push((write.0, read));
+            } else {
                 behind.extend(lacking.iter().filter_map(|read| Some((read.node?, (write.0, *read)))));
             }
         }
@@ -169,6 +175,15 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
     .with_checked("acknowledged writes", checked.writes)
     .with_checked("lost writes", lost.len());
     rest.iter().fold(finding, |finding, rest| finding.without("no write at all is lost", rest))
+}
+
+/// Returns the node that led during the final reads, if the logs show exactly one.
+fn last_leader(evidence: &Evidence) -> Option<NodeId> {
+    let from = evidence.history.stage_start(RunStage::FinalReads)?;
+    let until = evidence.history.operations().last()?.invoked_at;
+    let mut leaders = leadership_intervals(evidence);
+    leaders.retain(|leader| leader.touches(from, until));
+    if let [only] = &leaders[..] { Some(only.node) } else { None }
 }
 
 /// Returns whether the final reads of a register would show the loss of its last write. That write must have
