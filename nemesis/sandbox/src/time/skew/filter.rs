@@ -31,6 +31,8 @@ pub(crate) enum Timed {
     IfEither(u32, [i32; 2]),
     /// The system call is not traced, and returns 0 without any effect.
     Skipped,
+    /// The same for `fcntl`, but only if it sets the status flags of a file, and this flag is among them.
+    SkippedIfSets(i32),
 }
 
 /// This machine, with the flags for 64 bits and little endian (`linux/audit.h`).
@@ -81,6 +83,15 @@ pub(crate) fn program(further: &[(i64, Timed)]) -> Vec<libc::sock_filter> {
         let block = match timed {
             Timed::Always => vec![op(RETURN, TRACE)],
             Timed::Skipped => vec![op(RETURN, libc::SECCOMP_RET_ERRNO)],
+            Timed::SkippedIfSets(flag) => vec![
+                op(LOAD, argument_low(1)),
+                jump(IF_EQUAL, libc::F_SETFL.cast_unsigned(), 0, 4),
+                op(LOAD, argument_low(2)),
+                op(AND, flag.cast_unsigned()),
+                jump(IF_EQUAL, 0, 1, 0),
+                op(RETURN, libc::SECCOMP_RET_ERRNO),
+                op(RETURN, ALLOW),
+            ],
             Timed::IfPointer(nth) => if_pointer(nth),
             Timed::IfEqual(nth, value) => vec![
                 op(LOAD, argument_low(nth)),
