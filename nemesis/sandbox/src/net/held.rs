@@ -5,6 +5,10 @@
 //! retransmission timer. Therefore no segment is dropped: a cut link queues all of them until its heal, as if
 //! they had been retransmitted then. On an open link, handshakes and acknowledgements pass at once, and only
 //! data is queued. The bytes of a connection stay in order, and are lost only if the connection is reset.
+//!
+//! On a link that a script holds, the last acknowledgement of a handshake is queued too. The dial succeeds,
+//! but the server accepts the connection only when a step delivers it, together with the first bytes. Many
+//! servers read those bytes before they accept the next connection, and would otherwise wait for them.
 
 use std::collections::VecDeque;
 use std::io;
@@ -54,12 +58,25 @@ struct Queue {
     segments: VecDeque<(Instant, Segment, Payload)>,
     /// The number of segments with data so far.
     sent: u64,
-    /// Whether new segments do not [wake](HeldSegments::notify) the step controller.
-    is_unwatched: bool,
+    /// Whether only the script delivers here. New segments then do not [wake](HeldSegments::notify) the step
+    /// controller.
+    is_held: bool,
+    /// The ports of the connections that were dialled while the link was held, until their next segment.
+    dialled: Vec<(u16, u16)>,
     stall: Option<HeldConnections>,
 }
 
 impl Queue {
+    /// Follows the handshakes on a held link. Returns whether this segment ends one.
+    fn ends_handshake(&mut self, segment: &Segment) -> bool {
+        let was_dialled = self.dialled.contains(&segment.ports);
+        self.dialled.retain(|&ports| ports != segment.ports);
+        if self.is_held && segment.is_dial {
+            self.dialled.push(segment.ports);
+        }
+        self.is_held && was_dialled && segment.is_bare_acknowledgement()
+    }
+
     /// Its segments, including those of stalled connections.
     fn all(&self) -> impl Iterator<Item = &Segment> {
         let stalled = self.stall.iter().flat_map(|stall| &stall.segments);
@@ -94,8 +111,13 @@ impl HeldSegments {
         Self { links: Mutex::new((0..links).map(|_| Queue::default()).collect()) }
     }
 
-    /// Queues a segment if it `must_wait`, or if it would overtake queued data of its connection. Otherwise
-    /// returns its payload, which the caller delivers.
+    /// Whether only the script delivers on this link.
+    pub(super) fn is_held(&self, link: usize) -> bool {
+        self.links.lock()[link].is_held
+    }
+
+    /// Queues a segment if it `must_wait`, if it ends a handshake on a held link, or if it would overtake
+    /// queued data of its connection. Otherwise returns its payload, which the caller delivers.
     pub(super) fn keep(
         &self,
         link: usize,
@@ -105,9 +127,11 @@ impl HeldSegments {
         must_wait: bool,
     ) -> Option<Payload> {
         let queue = &mut self.links.lock()[link];
-        // Data, SYN, FIN and RST keep their order within a connection. A pure acknowledgement may overtake
+        let must_wait = queue.ends_handshake(&segment) || must_wait;
+
+        // Data, SYN, FIN and RST keep their order within a connection. A bare acknowledgement may overtake
         // them.
-        let is_ordered = segment.is_retransmitted || segment.is_reset;
+        let is_ordered = !segment.is_bare_acknowledgement();
         if let Some(stall) = &mut queue.stall {
             if stall.ports.is_empty() && segment.bytes > 0 {
                 stall.ports.push(segment.ports);
@@ -123,7 +147,7 @@ impl HeldSegments {
         }
         queue.sent += u64::from(segment.bytes > 0);
         queue.segments.push_back((due, segment, payload));
-        if !queue.is_unwatched {
+        if !queue.is_held {
             self.notify();
         }
         None
@@ -133,7 +157,10 @@ impl HeldSegments {
     /// the answer to a SYN. `back` is the link in the other direction.
     pub(super) fn is_repetition(&self, link: usize, back: usize, segment: &Segment) -> bool {
         let links = self.links.lock();
-        let is_answer = |other: &Segment| other.is_syn && other.ports == (segment.ports.1, segment.ports.0);
+        let is_answer = |other: &Segment| {
+            let has_flags = if segment.is_dial { other.is_syn } else { other.is_bare_acknowledgement() };
+            has_flags && other.ports == (segment.ports.1, segment.ports.0)
+        };
         (segment.is_retransmitted && links[link].all().any(|other| other == segment))
             || (segment.is_syn && links[back].all().any(is_answer))
     }
@@ -183,11 +210,12 @@ impl Network {
         segment.is_reset && self.table().is_off[self.number(link.from)].load(Ordering::SeqCst)
     }
 
-    /// Sets whether new segments on this link set the [alarm](stepper::await_alarm).
-    pub fn set_watched(&self, link: Link, is_watched: bool) {
+    /// Sets whether only the script delivers on this link. New segments then do not set the
+    /// [alarm](stepper::await_alarm), and new connections wait like data.
+    pub fn set_held(&self, link: Link, is_held: bool) {
         let table = self.table();
         for lane in self.lanes(link) {
-            table.held.links.lock()[lane].is_unwatched = !is_watched;
+            table.held.links.lock()[lane].is_held = is_held;
         }
         table.held.notify();
     }

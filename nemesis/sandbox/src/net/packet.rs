@@ -51,11 +51,20 @@ pub(super) struct Segment {
     pub(super) is_retransmitted: bool,
     /// Whether the segment has the flag SYN.
     pub(super) is_syn: bool,
+    /// Whether it is the first segment of a handshake: a SYN that acknowledges nothing.
+    pub(super) is_dial: bool,
     /// Whether the segment has the flag RST.
     pub(super) is_reset: bool,
     /// The sequence number, and the length of the data.
     pub(super) sequence: u32,
     pub(super) bytes: usize,
+}
+
+impl Segment {
+    /// Whether the segment only acknowledges others.
+    pub(super) fn is_bare_acknowledgement(&self) -> bool {
+        !self.is_retransmitted && !self.is_reset
+    }
 }
 
 /// Reads the TCP segment in a packet; `None` for other protocols and for IP fragments.
@@ -70,6 +79,7 @@ pub(super) fn segment(packet: &[u8]) -> Option<Segment> {
         ports: (word(body, 0), word(body, 2)),
         is_retransmitted,
         is_syn: body[13] & SYN != 0,
+        is_dial: body[13] & (SYN | ACK) == SYN,
         is_reset: body[13] & RST != 0,
         sequence: u32::from(word(body, 4)) << 16 | u32::from(word(body, 6)),
         bytes: body.len().saturating_sub(header),
@@ -286,6 +296,7 @@ mod tests {
                 ports: (0, 0),
                 is_retransmitted: false,
                 is_syn: false,
+                is_dial: false,
                 is_reset: false,
                 sequence: 0,
                 bytes: 0

@@ -329,6 +329,11 @@ impl RelayState {
         let [link, back] = self.lanes(from, to, port);
         let mut outgoing = None;
         let forward = async {
+            // On a held link, the server gets the connection only from a step, and so after any cut.
+            if self.table.held.is_held(link) {
+                return Ok(());
+            }
+
             let is_open = || !self.is_cut(link) && !self.is_cut(back);
             if !is_open() {
                 self.wait_until(is_open).await;
@@ -365,10 +370,8 @@ impl RelayState {
                 // A connection that has already ended needs no RST.
                 let _ = SockRef::from(side).set_linger(Some(Duration::ZERO));
             }
-        } else if stepper::is_on()
-            && let Some(socket) = outgoing
-        {
-            self.forward_in_steps(client, Peer { socket, endpoint: to, port }).await;
+        } else if stepper::is_on() {
+            self.forward_in_steps(client, to, port, outgoing).await;
         }
     }
 }

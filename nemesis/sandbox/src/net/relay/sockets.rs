@@ -383,7 +383,9 @@ impl NodeSockets {
         }
         // A handshake needs both directions. The kernel would complete it with the relay's listener despite
         // the partition, and the node could conclude that its peer is reachable.
-        links.into_iter().any(|link| self.relay.is_cut(link)).then_some(Errno::EHOSTUNREACH)
+        // On a held link, the connection waits for the heal and for a step, as a SYN does in the switch.
+        let is_held = self.relay.table.held.is_held(links[0]);
+        (!is_held && links.into_iter().any(|link| self.relay.is_cut(link))).then_some(Errno::EHOSTUNREACH)
     }
 
     /// Whether the port is privileged, or a program outside the run listens on it at the wildcard address.

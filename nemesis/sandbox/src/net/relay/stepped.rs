@@ -37,6 +37,8 @@ const CHUNK_BYTES: usize = 60_000;
 
 /// What one end passes to the other.
 enum Content {
+    /// The client has connected over a held link. The relay connects to the server when this arrives.
+    Open,
     /// The permit counts the bytes against the limit of their direction, until they are written or lost.
     Data(Vec<u8>, OwnedSemaphorePermit),
     Fin,
@@ -63,7 +65,7 @@ impl Chunk {
     }
 }
 
-/// A node or a client that is connected to the relay.
+/// A node or a client that has connected to the relay.
 pub(super) struct Peer {
     /// The relay's socket of that connection.
     pub socket: TcpStream,
@@ -72,7 +74,6 @@ pub(super) struct Peer {
 }
 
 struct End {
-    socket: TcpStream,
     /// The lane of what this end reads, and its ports of source and destination.
     lane: usize,
     ports: (u16, u16),
@@ -84,44 +85,69 @@ struct End {
 }
 
 impl RelayState {
-    /// Forwards a connection until both ends are closed.
-    pub(super) async fn forward_in_steps(&self, client: Peer, server: Peer) {
-        let [link, back] = self.lanes(client.endpoint, server.endpoint, server.port);
+    /// Forwards a connection to this port of the endpoint `to`, until both ends are closed. `server` is the
+    /// relay's socket for that port. Without one, the relay connects only when a step delivers the
+    /// connection.
+    pub(super) async fn forward_in_steps(
+        &self,
+        client: Peer,
+        to: usize,
+        port: u16,
+        server: Option<TcpStream>,
+    ) {
+        let from = client.endpoint;
+        let [link, back] = self.lanes(from, to, port);
         let (to_client, client_inbox) = unbounded_channel();
-        let (to_server, server_inbox) = unbounded_channel();
-        let is_remote = client.endpoint != server.endpoint;
+        let (to_server, mut server_inbox) = unbounded_channel();
         let client_end = End {
-            socket: client.socket,
             lane: link,
-            ports: (client.port, server.port),
-            is_input: is_remote && server.endpoint != HARNESS,
+            ports: (client.port, port),
+            is_input: from != to && to != HARNESS,
             own: to_client.clone(),
             other: to_server.clone(),
         };
         let server_end = End {
-            socket: server.socket,
             lane: back,
-            ports: (server.port, client.port),
-            is_input: is_remote && client.endpoint != HARNESS,
+            ports: (port, client.port),
+            is_input: from != to && from != HARNESS,
             own: to_server,
             other: to_client,
         };
-        tokio::join!(self.serve_end(client_end, client_inbox), self.serve_end(server_end, server_inbox));
+        if server.is_none() {
+            self.queue(&client_end, Content::Open);
+        }
+
+        let serve_server = async {
+            let connected = match server {
+                Some(socket) => Ok(socket),
+                None if matches!(server_inbox.recv().await, Some(Content::Open)) => {
+                    self.connect(from, to, port).await
+                }
+                // A step has lost the connection before the server saw it.
+                None => return,
+            };
+            match connected {
+                Ok(socket) => self.serve_end(socket, server_end, server_inbox).await,
+                Err(_) => self.queue(&server_end, Content::Reset),
+            }
+        };
+        tokio::join!(self.serve_end(client.socket, client_end, client_inbox), serve_server);
     }
 
     /// Reads and writes until a FIN has passed in each direction, or until a reset.
-    async fn serve_end(&self, end: End, mut inbox: UnboundedReceiver<Content>) {
-        let socket = SockRef::from(&end.socket);
+    async fn serve_end(&self, stream: TcpStream, end: End, mut inbox: UnboundedReceiver<Content>) {
+        let socket = SockRef::from(&stream);
         let is_half_closed = AtomicBool::new(false);
         let is_second_fin = || is_half_closed.swap(true, Ordering::Relaxed);
         let receive = async {
-            self.queue_until_fin(&end).await?;
+            self.queue_until_fin(&stream, &end).await?;
             if is_second_fin() { Ok(()) } else { std::future::pending().await }
         };
         let send = async {
             loop {
                 match inbox.recv().await.expect("the end has a sender of its own") {
-                    Content::Data(bytes, _permit) => write(&end.socket, &bytes).await?,
+                    Content::Open => unreachable!("it precedes the socket of its receiver"),
+                    Content::Data(bytes, _permit) => write(&stream, &bytes).await?,
                     Content::Fin if is_second_fin() => return Ok(()),
                     Content::Fin => socket.shutdown(Shutdown::Write)?,
                     // With a linger time of zero, closing the socket sends a reset.
@@ -146,11 +172,11 @@ impl RelayState {
         }
     }
 
-    async fn queue_until_fin(&self, end: &End) -> io::Result<()> {
+    async fn queue_until_fin(&self, stream: &TcpStream, end: &End) -> io::Result<()> {
         let space = Arc::new(Semaphore::new(WAITING_BYTES_MAX));
         let mut buffer = vec![0; CHUNK_BYTES];
         loop {
-            let bytes = read(&end.socket, &mut buffer).await?;
+            let bytes = read(stream, &mut buffer).await?;
             if bytes.is_empty() {
                 self.queue(end, Content::Fin);
                 return Ok(());
@@ -165,8 +191,16 @@ impl RelayState {
         let End { lane, ports, is_input, .. } = *end;
         let bytes = if let Content::Data(bytes, _) = &content { bytes.len() } else { 0 };
         let is_reset = matches!(content, Content::Reset);
-        let segment =
-            Segment { ports, is_retransmitted: !is_reset, is_syn: false, is_reset, sequence: 0, bytes };
+        let is_opening = matches!(content, Content::Open);
+        let segment = Segment {
+            ports,
+            is_retransmitted: !is_reset,
+            is_syn: false,
+            is_dial: false,
+            is_reset,
+            sequence: 0,
+            bytes,
+        };
         let now = self.started.elapsed();
         let rule = self.table.rule(lane);
         let is_cut = rule.block || rule.refuse;
@@ -178,7 +212,7 @@ impl RelayState {
         counted.blocked += u64::from(is_cut);
         counted.delayed += u64::from(!delay.is_zero());
 
-        let must_wait = is_cut || (bytes > 0 && (is_input || !delay.is_zero()));
+        let must_wait = is_cut || is_opening || (bytes > 0 && (is_input || !delay.is_zero()));
         let due = Instant::now() + delay.max(latency(self.seed, lane, now));
         let chunk = Chunk { content, from: end.own.clone(), to: end.other.clone() };
         if let Some(Payload::Chunk(chunk)) =
