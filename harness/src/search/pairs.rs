@@ -145,11 +145,11 @@ fn each_shard_has_both_endings_and_both_modes() {
     let root = fake_download();
     let search = search("etcd", &root);
     for shards in [2, 7] {
-        let plans: Vec<_> = plans(&search, 1, shards, 20 * shards as u64).collect();
-        let endings: BTreeSet<_> =
-            plans[..2].iter().map(|plan| &plan.schedule.0.last().expect("a script").name).collect();
+        let night = || plans(&search, 1, shards, NIGHT_RUNS);
+        let ending = |plan: Plan| plan.schedule.0.last().expect("a script").name.clone();
+        let endings: BTreeSet<_> = night().take(2).map(ending).collect();
         assert_eq!(endings.len(), 2, "{endings:?}");
-        assert!(plans.iter().any(|plan| plan.stepped) && plans.iter().any(|plan| !plan.stepped));
+        assert!(night().any(|plan| plan.stepped) && night().any(|plan| !plan.stepped));
     }
 }
 
