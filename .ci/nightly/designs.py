@@ -39,6 +39,9 @@ def run_suite(bug, design, options):
     description = (STORE / "kv.toml").read_text()
     description = description.replace("-design=textbook", f"-design={design}").replace("-bug=none", f"-bug={bug}")
     description = description.replace(MATRIX["designs"]["textbook"], MATRIX["designs"][design])
+    description += MATRIX["additions"].get(design, "")
+    if field := MATRIX["bugs"].get(bug, {}).get("without"):
+        description = re.sub(f"(?m)^{field} = .*\n", "", description)
     (directory / "kv.toml").write_text(description.replace("./tinykv", "../../tinykv"))
 
     tests = [] if bug == CORRECT else [MATRIX["bugs"][bug]["test"]]
@@ -86,7 +89,7 @@ def main():
     def judge(cell):
         bug, design = cell
         outcome, details = judge_correct(design, options) if bug == CORRECT else judge_bug(bug, design, options)
-        print(f"{outcome:12}  {bug:27} {design:9} {details}".rstrip(), flush=True)
+        print(f"{outcome:12}  {bug:27} {design:10} {details}".rstrip(), flush=True)
         return outcome
 
     cells = itertools.product(options.bugs or all_bugs, options.design or MATRIX["designs"])
