@@ -141,7 +141,7 @@ impl ScheduleContext<'_> {
                 }
                 _ => lines.clone(),
             };
-            rotate_alternatives(&mut lines, repetition, position);
+            rotate_alternatives(&mut lines, repetition, scenario.chooses_like[position]);
             if let Line::Any(target) = &lines[0] {
                 lines = self.any_faults(target.as_ref());
                 rotate_alternatives(&mut lines, repetition, position);

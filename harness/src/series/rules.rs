@@ -59,9 +59,6 @@ pub(crate) struct Test {
     pub shows: Vec<Observable>,
     /// Whether any correct store reaches the situation, so that the suite cannot pass if it is not staged.
     pub must_stage: bool,
-    /// What keeps some correct stores from reaching the situation, and what their author can do.
-    #[serde(skip_serializing_if = "String::is_empty")]
-    pub hint: String,
 }
 
 /// The result of a test, with its reason. Of the results of several runs, the greatest counts.
@@ -152,7 +149,7 @@ impl Test {
         // `coverage` says where the run has left its script. Other doubts are often consequences.
         let coverage = findings.iter().filter(|finding| finding.checker == COVERAGE.name);
         if let Some(finding) = coverage.chain(findings).find(|finding| !finding.doubts.is_empty()) {
-            return self.not_staged(&finding.summary);
+            return TestState::NotStaged.because(&finding.summary);
         }
         let obstacles: Option<Vec<_>> =
             self.targets().map(|target| checkers::why_unreportable(target, evidence, findings)).collect();
@@ -163,7 +160,10 @@ impl Test {
         for name in &self.needs {
             let examined = findings.iter().filter_map(|finding| finding.checked.get(name)).sum();
             match counters.get(name).map_or(examined, |&times| times as u64) {
-                0 => return self.not_staged(&format!("the run had no {}", name.replace('_', " "))),
+                0 => {
+                    return TestState::NotStaged
+                        .because(format!("the run had no {}", name.replace('_', " ")));
+                }
                 times => seen.push(format!("{name}: {times}")),
             }
         }
@@ -171,12 +171,5 @@ impl Test {
         let own = findings.iter().filter(|finding| self.checks.contains(&finding.checker));
         seen.extend(own.filter_map(|finding| Some(format!("limit: {}", seconds(finding.limit_ns?)))));
         TestState::Passed.because(seen.join(", "))
-    }
-
-    fn not_staged(&self, seen: &str) -> TestResult {
-        match &*self.hint {
-            "" => TestState::NotStaged.because(seen),
-            hint => TestState::NotStaged.because(format!("{hint}. In the run, {seen}")),
-        }
     }
 }

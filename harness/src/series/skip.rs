@@ -88,9 +88,9 @@ fn lacking_feature(case: &SuiteCase, entry: &SuiteEntry) -> Option<TestResult> {
     }
     let needs_snapshots =
         entry.tests.iter().any(|test| test.needs.iter().any(|name| name == "installed_snapshots"));
-    let has_snapshots =
-        system.passes("snapshot_entries") && system.shown.contains(Observable::SnapshotInstalled);
-    if needs_snapshots && !has_snapshots {
+    // Without the pattern, the test cannot pass, but it runs: a store that never sends a snapshot has no such
+    // line either.
+    if needs_snapshots && !system.passes("snapshot_entries") {
         let reason = "the description needs {snapshot_entries} and `leader.snapshot_installed`";
         return Some(for_feature(reason.to_owned()));
     }

@@ -104,6 +104,10 @@ pub struct Scenario {
     /// The alternatives of each line, without the expectations.
     #[serde(skip)]
     pub(crate) lines: Vec<Vec<Line>>,
+    /// For each line, the position of the line whose choice it follows. That is its own, except that step
+    /// commands with the same text choose alike, so that a script can rehearse exactly what it does later.
+    #[serde(skip)]
+    pub(crate) chooses_like: Vec<usize>,
     /// What a run of it must show.
     #[serde(skip)]
     pub(crate) expectations: Vec<Expectation>,
@@ -241,6 +245,7 @@ impl Scenario {
             roles,
             steps: Spanned::new(0..steps.len(), steps.to_owned()),
             lines: Vec::new(),
+            chooses_like: Vec::new(),
             expectations: Vec::new(),
         };
         scenario.parse_steps(&SourceFile { file: name, text: steps })?;
@@ -272,6 +277,7 @@ impl Scenario {
         let script = Script { roles: roles.collect(), ..Script::default() };
         let mut faults = 0;
         let mut labels = BTreeMap::new();
+        let mut first_positions = BTreeMap::new();
         for text in self.steps.get_ref().lines().map(str::trim) {
             // A line with escapes is not found, and gets the position of the previous one.
             let found = source.text[end..].find(text).map(|distance| end + distance);
@@ -303,6 +309,10 @@ impl Scenario {
                 }
             }
             faults += usize::from(lines[0].is_fault());
+
+            let position = self.lines.len();
+            let first = *first_positions.entry(text).or_insert(position);
+            self.chooses_like.push(if lines.iter().any(Line::is_step_command) { first } else { position });
             self.lines.push(lines);
         }
         if self.lines.is_empty() {

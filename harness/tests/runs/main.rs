@@ -15,6 +15,7 @@ mod support;
 
 // A run from its start to its end.
 mod fallback;
+mod habits;
 mod lifecycle;
 mod raft_rules;
 mod readme;

@@ -36,6 +36,21 @@ fn a_mutant_fails_its_test(entry: &str) {
 }
 
 #[apply(case)]
+fn three_nodes_find_a_forgotten_vote_and_name_the_tests_that_need_more() {
+    require_exactness();
+    let checkout = with_ordinary("correct");
+    let (_, old, new) = MUTATIONS[1];
+    checkout.edit("kv.py", old, new);
+
+    let larger =
+        ["mixed-votes", "minority", "half", "late-answer", "leads-again", "adopted-term", "late-snapshot"];
+    let text =
+        checkout.run(1, &format!("{SUITE} own-durable-vote-with-pre-vote {} --nodes 3", larger.join(" ")));
+    assert_contains(&text, &["two leaders in one term", "7 skipped"]);
+    assert_contains(&text, &larger);
+}
+
+#[apply(case)]
 #[ignore = "long runs"]
 fn a_failed_test_comes_with_its_steps_and_says_if_it_needs_the_strict_disk() {
     require_exactness();
@@ -178,7 +193,7 @@ fn figure_8_passes_only_if_the_old_entries_have_travelled_alone() {
     assert_contains(&checkout.run(0, suite), &["1 test passed"]);
     checkout.run(1, &format!("{suite} --bug commit-old-term"));
     let text = checkout.run(2, &format!("{suite} --bug commit-old-term --param append_entries_max=1000"));
-    assert_contains(&text, &["1 test not staged", "`try = [1]`"]);
+    assert_contains(&text, &["1 test not staged", "Why a test is not staged"]);
 }
 
 #[apply(case)]

@@ -124,10 +124,7 @@ fn a_suite_in_which_no_test_has_passed_is_unknown() {
     assert_contains(&with_ordinary("correct").run(2, SPLIT_VOTE), &["2 tests skipped"]);
     // A remote call expires before its candidate campaigns again.
     let late_vote = "suite raft late-vote --system kv.toml --jobs 1";
-    assert_contains(
-        &with_ordinary("calls").run(2, late_vote),
-        &["1 test not staged", "If calls between nodes expire"],
-    );
+    assert_contains(&with_ordinary("calls").run(2, late_vote), &["1 test not staged", "no message waited"]);
 }
 
 #[apply(case)]

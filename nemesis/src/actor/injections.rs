@@ -223,6 +223,14 @@ impl<'a, I: Injector> Injections<'a, I> {
         Ok(links.map_or_else(|| super::step_driver::links_between(&nodes, &nodes), Vec::from_iter))
     }
 
+    /// Whether a target has the same nodes for the rest of the script. Resolving it then changes nothing.
+    pub(super) fn is_fixed(&self, target: &Target) -> bool {
+        target.ends().into_iter().all(|end| match end {
+            Target::Role(name) => self.assigned.contains_key(name),
+            end => matches!(end, Target::Nodes(_) | Target::All),
+        })
+    }
+
     /// A fresh generator for each resolution, so that the number of polls, which depends on timing, changes
     /// no random choice.
     fn target_rng(&self) -> Rng {

@@ -9,7 +9,7 @@ use evidence::timeline::{Counter, CounterValues};
 
 use super::injections::Injections;
 use super::{Awaited, Injector, Nemesis, ScheduleAbort};
-use crate::cluster::ReadBack;
+use crate::cluster::{ReadBack, StepControl};
 use crate::script::Condition;
 use crate::targets::Target;
 
@@ -60,9 +60,7 @@ impl<'a, I: Injector> Nemesis<'a, I> {
                 let has_ended = self.await_injections(limit_ms)?;
                 Ok(has_ended && self.faults.has_last_taken_effect())
             }
-            Condition::Healed => {
-                self.wait_for(limit_ms, &|faults| Awaited::Task.only_if(faults.is_healing()))
-            }
+            Condition::Healed => self.await_heals(limit_ms),
             Condition::Served if self.execution.failover.is_some() => self.await_write(),
             Condition::Served => self.wait_for(limit_ms, &|_| Awaited::write_after(before.now)),
             Condition::CaughtUp => self.wait_for(limit_ms, &|faults| caught_up(faults, before.clone())),
@@ -78,6 +76,17 @@ impl<'a, I: Injector> Nemesis<'a, I> {
 
     fn await_injections(&mut self, limit_ms: u64) -> Result<bool, ScheduleAbort> {
         self.wait_for(limit_ms, &|faults| Awaited::Task.only_if(faults.is_injecting()))
+    }
+
+    /// In a stepped run, also waits for the startup commands of restarted nodes. They run in the time of the
+    /// harness, which stands still during step commands. But one of them may need messages that are held, so
+    /// this wait is short, and cannot fail.
+    fn await_heals(&mut self, limit_ms: u64) -> Result<bool, ScheduleAbort> {
+        let has_healed = self.wait_for(limit_ms, &|faults| Awaited::Task.only_if(faults.is_healing()))?;
+        self.wait_for(self.execution.election_ms, &|faults| {
+            Awaited::Poll.only_if(faults.injector.steps().is_some_and(StepControl::is_any_node_starting))
+        })?;
+        Ok(has_healed)
     }
 
     fn await_recovery(&mut self) -> Result<bool, ScheduleAbort> {

@@ -161,7 +161,7 @@ pub struct Injection {
 pub enum Condition {
     /// No injection is in progress, and the last one has taken effect.
     Injected,
-    /// No heal is in progress.
+    /// No heal is in progress. In a stepped run, restarted nodes also get time for their startup commands.
     Healed,
     /// A new write has succeeded. The wait sends one to the leader. If `availability` is checked, it outlasts
     /// the limit of that checker, and fails at once if the faults leave no connected majority.
@@ -287,6 +287,14 @@ impl Line {
         match self {
             Self::Optional(line) => line.is_fault(),
             _ => matches!(self, Self::Inject(..) | Self::Any(_) | Self::CrashPoint(_) | Self::Nothing),
+        }
+    }
+
+    /// Whether the line is a step command, optional or not.
+    pub fn is_step_command(&self) -> bool {
+        match self {
+            Self::Optional(line) => line.is_step_command(),
+            _ => matches!(self, Self::StepCommand(..)),
         }
     }
 

@@ -23,7 +23,7 @@ pub use links::LinkTarget;
 pub use roles::Roles;
 
 /// A choice of nodes, written as `one`, `leader`, `followers`, `minority`, `majority`, `all`, `leader+1`,
-/// `followers-2`, `n3`, `n1+n2` or `@role`; or a choice of links, such as `leader->n2`.
+/// `followers-2`, `n3`, `n1+n2`, `@role` or `@a+@b`; or a choice of links, such as `leader->n2`.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum Target {
     /// A random node.
@@ -56,6 +56,8 @@ pub enum Target {
     InGroup(Box<Target>, String),
     /// The nodes of a role that the script defines.
     Role(String),
+    /// The nodes of several roles and names, such as `@a+@b` or `@a+n3`.
+    Union(Vec<Target>),
     /// These links.
     Links(Vec<LinkTarget>),
 }
@@ -139,7 +141,7 @@ pub const ABOUT: &[(&str, &str)] = &[
     ("followers-2", "this number of nodes except the leader, preferably nodes without another fault"),
     ("one-of-etcd", "one node of this group; likewise minority-of-, majority-of- and all-of-"),
     ("n1+n2", "these nodes"),
-    ("@old", "the nodes of this role, which a scenario defines in `roles`"),
+    ("@old", "the nodes of this role, which a scenario defines in `roles`; `@a+@b` has those of both roles"),
     (
         "leader->n2",
         "the links from one target to another, or in both directions with `<->`; one end can be `clients`; for partition and packet faults",
@@ -147,10 +149,14 @@ pub const ABOUT: &[(&str, &str)] = &[
 ];
 
 impl Target {
-    /// The targets at the ends of the links, or this target itself if it names nodes.
+    /// The simple targets of which this one consists: the ends of links, the parts of a union, or else
+    /// itself.
     pub(crate) fn ends(&self) -> Vec<&Self> {
         match self {
-            Self::Links(links) => links.iter().flat_map(|link| [&link.from, &link.to]).flatten().collect(),
+            Self::Links(links) => {
+                links.iter().flat_map(|link| [&link.from, &link.to]).flatten().flat_map(Self::ends).collect()
+            }
+            Self::Union(parts) => parts.iter().collect(),
             nodes => vec![nodes],
         }
     }
@@ -228,7 +234,9 @@ impl Target {
             Self::All => Ok(all.to_vec()),
             Self::InGroup(part, _) => part.resolve(all, None, affected, rng),
             Self::Rest => rest(all, affected),
-            Self::Role(_) | Self::Links(_) | Self::Healthiest => unreachable!("`Resolver` resolves these"),
+            Self::Role(_) | Self::Union(_) | Self::Links(_) | Self::Healthiest => {
+                unreachable!("`Resolver` resolves these")
+            }
             Self::Nodes(nodes) => Ok(nodes.iter().copied().collect()),
         }
     }
@@ -241,7 +249,7 @@ impl Target {
     pub fn check(&self, size: usize) -> Result<(), TargetError> {
         let size_min = match self {
             Self::One | Self::Leader | Self::Majority | Self::All | Self::Role(_) => 1,
-            Self::Links(_) => {
+            Self::Union(_) | Self::Links(_) => {
                 self.ends().iter().try_for_each(|end| end.check(size))?;
                 2
             }
@@ -270,7 +278,9 @@ impl Target {
             Self::SomeFollowers(many) => *many,
             Self::Nodes(nodes) => nodes.len(),
             Self::Role(_) => 0,
-            Self::Links(_) => self.ends().iter().map(|end| end.count(size)).sum::<usize>().min(size),
+            Self::Union(_) | Self::Links(_) => {
+                self.ends().iter().map(|end| end.count(size)).sum::<usize>().min(size)
+            }
         }
     }
 
@@ -314,6 +324,7 @@ impl fmt::Display for Target {
         match self {
             Self::Nodes(nodes) => f.pad(&nodes.iter().map(ToString::to_string).collect::<Vec<_>>().join("+")),
             Self::Role(name) => f.pad(&format!("@{name}")),
+            Self::Union(parts) => f.pad(&parts.iter().map(ToString::to_string).collect::<Vec<_>>().join("+")),
             Self::Links(links) => {
                 f.pad(&links.iter().map(ToString::to_string).collect::<Vec<_>>().join(", "))
             }
@@ -338,6 +349,12 @@ impl FromStr for Target {
         }
         if text.contains("->") {
             return text.split(',').map(str::parse).collect::<Result<_, _>>().map(Self::Links);
+        }
+        if text.contains('@') && text.contains('+') {
+            let part =
+                |part: &str| part.parse().ok().filter(|part| matches!(part, Self::Role(_) | Self::Nodes(_)));
+            let parts = text.split('+').map(part).collect::<Option<_>>();
+            return parts.map(Self::Union).ok_or_else(|| TargetError::Unknown(text.to_owned()));
         }
         if let Some(name) = text.strip_prefix('@') {
             return Ok(Self::Role(name.to_owned()));
@@ -440,6 +457,7 @@ mod tests {
             ("@a->rest, @b->rest", "n1+n2->n3+n4+n5"),
             ("rest->@a, rest->@b", "n3+n4+n5->n1+n2"),
             ("@others->@a, @others->@b", "n3+n4+n5->n1+n2"),
+            ("rest->@a+@b", "n3+n4+n5->n1+n2"),
             ("rest->leader", "followers->leader"),
         ] {
             assert_eq!(links(text), Ok(links(meant).expect(meant)), "{text}");
@@ -457,6 +475,7 @@ mod tests {
             "n3",
             "n1+n2",
             "@old",
+            "@a+@b<->@c+n3",
             "leader->all-of-etcd",
             "n1->@old, leader<->rest, clients->one",
         ]) {

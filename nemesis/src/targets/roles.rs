@@ -169,6 +169,13 @@ impl Resolver<'_> {
                 self.assigned[name].clone()
             }
             Target::Rest => return self.rest(&[]),
+            Target::Union(parts) => {
+                let mut nodes = BTreeSet::new();
+                for part in parts {
+                    nodes.extend(self.nodes(part, rng)?);
+                }
+                nodes.into_iter().collect()
+            }
             other => resolve(other, &self.affected)?,
         };
         // The ends of `one->one` must differ.
@@ -184,7 +191,7 @@ impl Target {
             let Self::Role(name) = end else { continue };
             match roles.get(name) {
                 None => return Err(TargetError::NoRole(name.clone())),
-                Some(wrong @ (Self::Role(_) | Self::Links(_))) => {
+                Some(wrong @ (Self::Role(_) | Self::Union(_) | Self::Links(_))) => {
                     return Err(TargetError::Definition(wrong.clone()));
                 }
                 Some(definition) => definition.check(size)?,

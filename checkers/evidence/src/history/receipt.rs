@@ -73,7 +73,7 @@ pub enum Source {
     Step,
     /// Like `Step`, for a command that only gives all nodes the same leader and log at the start of a script.
     Opening,
-    /// A link on which `hold` could not keep every message, because the nodes use UDP.
+    /// `hold` could not keep the messages of Raft, because the nodes send them over UDP.
     NotHeld,
     /// The condition of a wait that has timed out. Or why a step command, the subject, has failed.
     Expired,

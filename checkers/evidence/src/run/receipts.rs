@@ -54,7 +54,7 @@ pub fn unheld_messages(evidence: &Evidence) -> Option<&'static str> {
     let mut incidents = evidence.history.incidents().iter();
     incidents
         .any(|(_, event)| matches!(event, Event::Fault { receipt, .. } if receipt.has(Source::NotHeld)))
-        .then_some("the nodes talk over UDP, and the harness can hold only TCP")
+        .then_some("the nodes commit over UDP, and the harness can hold only TCP")
 }
 
 fn reason(receipt: &Receipt) -> String {

@@ -116,8 +116,19 @@ impl StepControl for Simulated<'_> {
         world.clients.last().is_some_and(|client| !client.has_failed)
     }
 
+    /// A simulated node neither forwards a request nor closes an idle connection, so a second request would
+    /// fail like the first.
+    fn has_request_failed(&self) -> bool {
+        false
+    }
+
     fn state(&self, node: NodeId) -> NodeState {
         self.world.borrow_mut().state(node)
+    }
+
+    /// raft-kv logs its term when it starts.
+    fn last_term(&self, node: NodeId) -> Term {
+        self.state(node).term
     }
 
     fn sync(&self, node: NodeId) -> bool {
@@ -140,5 +151,13 @@ impl StepControl for Simulated<'_> {
 
     fn installed_snapshots(&self, node: NodeId) -> u64 {
         self.world.borrow().shared.timeline.counts().get("installed_snapshots", Some(node))
+    }
+
+    fn is_any_node_starting(&self) -> bool {
+        false
+    }
+
+    fn has_other_traffic(&self) -> bool {
+        false
     }
 }

@@ -262,7 +262,7 @@ impl<'a> RunPage<'a> {
     fn tables(plan: &Plan) -> [(&'static str, Vec<(String, String)>); 3] {
         // A target that refers to a role means nothing without its script.
         let fault = |step: &Injection| match step.target {
-            Target::Role(_) | Target::Links(_) => step.fault.name.to_owned(),
+            Target::Role(_) | Target::Union(_) | Target::Links(_) => step.fault.name.to_owned(),
             _ => format!("{}:{}", step.fault.name, step.target),
         };
         let mut faults = plan.schedule.injections().map(fault).collect::<Vec<_>>();

@@ -1,6 +1,6 @@
 //! What a report says about the [tests](crate::series::rules) of a suite.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use evidence::text::count;
 use systems::shell::quoted;
@@ -86,6 +86,7 @@ impl SeriesSummary {
             notices.push(("broken", format!("{} ({})", test.rule, test.source)));
         }
         let mut by_reason = BTreeMap::<_, Vec<&str>>::new();
+        let mut ruled_out = BTreeSet::new();
         for (case, TestRow { result, .. }) in self.tests() {
             let key = match result.state {
                 TestState::Skipped => ("skipped", &*result.reason),
@@ -97,6 +98,9 @@ impl SeriesSummary {
                 TestState::Passed | TestState::Failed | TestState::NotRun => continue,
             };
             by_reason.entry(key).or_default().push(&case.name);
+            if result.state == TestState::Skipped && !result.lacks_feature {
+                ruled_out.insert(key);
+            }
         }
 
         // The headline of a night counts these tests, which do not change its status. One reason is enough
@@ -105,11 +109,22 @@ impl SeriesSummary {
             let skipped = by_reason.into_iter().filter(|((label, _), _)| *label == "skipped");
             by_reason = skipped.max_by_key(|(_, names)| names.len()).into_iter().collect();
         }
+        let has_unstaged = by_reason.keys().any(|(label, _)| *label == "unstaged");
         for ((label, reason), mut names) in by_reason {
             let tests = count(names.len(), "test");
+            // A test that the cluster's size or the machine rules out is a gap in the verdict, so it is
+            // named.
+            let is_gap = ruled_out.contains(&(label, reason)) && names.len() < self.tests().count();
             names.dedup();
-            let subject = if names.len() > TESTS_NAMED { tests } else { names.join(", ") };
+            let is_named = names.len() <= TESTS_NAMED || (is_gap && !self.header.is_night());
+            let subject = if is_named { names.join(", ") } else { tests };
             notices.push((label, format!("{subject}: {reason}")));
+        }
+        if has_unstaged && self.failures.is_empty() {
+            notices.push((
+                "see",
+                "docs/raft-rules.md, “Why a test is not staged”, for the common causes".to_owned(),
+            ));
         }
         notices
     }
