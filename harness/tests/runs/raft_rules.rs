@@ -90,7 +90,14 @@ fn a_test_does_not_pass_if_the_leader_has_refused_the_writes_that_it_is_about(va
 #[ignore = "a sweep over stores"]
 #[each(["wary-at-start", "channel", "calls"])]
 fn the_habits_of_a_store_do_not_hide_a_forgotten_vote(variant: &str) {
-    assert_variant_fails_its_test(variant, "durable-vote");
+    require_exactness();
+    require(Needs::Disks);
+    let checkout = with_ordinary(variant);
+    let (_, old, new) = MUTATIONS[1];
+    checkout.edit("kv.py", old, new);
+
+    let text = checkout.run(1, &format!("{SUITE} durable-vote durable-vote-with-pre-vote"));
+    assert_contains(&text, &["two leaders in one term"]);
 }
 
 /// Without PreVote, nothing shows that a voter still believes in its leader, and so refuses every candidate.
