@@ -2,15 +2,16 @@
 //!
 //! Objects start empty, unless the options name another state. A history cannot show whether a test began
 //! with a value or whether its first read was wrong. So if only another initial value explains a history, the
-//! verdict is unknown, and the user must confirm the value.
+//! verdict is unknown, and the user must confirm the value. If neither value explains it, the headline is an
+//! anomaly that does not depend on the guess.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::str::FromStr;
 
 use checkers::finding::UnknownReason;
 use checkers::{Finding, Verdict};
-use evidence::history::{Edn, EventIndex, History, Op, Operation, Reply, Value};
+use evidence::history::{Edn, EventIndex, EventRef, History, Op, Operation, Reply, Value};
 use evidence::text::ParseError;
 use rustc_hash::FxHashMap;
 
@@ -37,22 +38,17 @@ impl fmt::Display for InitialValue {
     }
 }
 
-/// Combines the violation that was found with empty objects and the finding for another initial value.
+/// Combines the violation that was found with empty objects and the finding for another initial value. Also
+/// returns the initial value that the result assumes.
 pub(super) fn reconsidered(
     model: ModelName,
     history: &History,
-    mut violation: Finding,
-    other: &Edn,
-    with_other: &Finding,
-) -> Finding {
+    with_empty: Finding,
+    other: Edn,
+    with_other: Finding,
+) -> (Finding, Edn) {
     let empty = if model == ModelName::Counter { "0" } else { "nil" };
-    let failed_write = history.operations().iter().find(|operation| match operation.op {
-        Op::Write { value, .. } | Op::Cas { to: value, .. } => {
-            operation.failed() && history.values().form(Some(value)) == *other
-        }
-        _ => false,
-    });
-    let other = match other {
+    let option = match &other {
         Edn::Integer(number) => number.to_string(),
         other => format!("'{}'", other.to_string().replace('\'', r"'\''")),
     };
@@ -60,50 +56,92 @@ pub(super) fn reconsidered(
         Verdict::Valid => "valid".to_owned(),
         Verdict::Unknown => format!("undecided ({})", with_other.summary),
         Verdict::Invalid => {
-            if let Some(first) = violation.violations.first_mut() {
-                first.text.push(format!(
-                    "with --initial {other}, the history is also invalid: {}",
-                    with_other.summary
-                ));
+            // The other value explains more of the first reads, so its anomalies come first.
+            let early = early_reads(history);
+            if let Some(proven) = without_early_reads(&with_other, &early) {
+                return (also_invalid(proven, empty, &with_empty), other);
             }
-            return violation;
+            let finding = without_early_reads(&with_empty, &early).unwrap_or(with_empty);
+            return (also_invalid(finding, &option, &with_other), Edn::Nil);
         }
     };
+
+    let failed_write = history.operations().iter().find(|operation| match operation.op {
+        Op::Write { value, .. } | Op::Cas { to: value, .. } => {
+            operation.failed() && history.values().form(Some(value)) == other
+        }
+        _ => false,
+    });
     let mut summary = format!(
-        "the history is invalid if objects start empty (--initial {empty}), but {result} with --initial {other}; use the option \
+        "the history is invalid if objects start empty (--initial {empty}), but {result} with --initial {option}; use the option \
          that describes the test"
     );
     if let Some(write) = failed_write {
         let line = history.line(write.invoke_event);
         summary = format!(
-            "a read returned {other}, which only the failed write in line {line} had written; {summary}"
+            "a read returned {option}, which only the failed write in line {line} had written; {summary}"
         );
     }
-    let mut finding = Finding::unknown(UnknownReason::Undecided, summary).by(&violation.checker);
-    finding.checked = violation.checked;
+    let mut finding = Finding::unknown(UnknownReason::Undecided, summary).by(&with_empty.checker);
+    finding.checked = with_empty.checked;
+    (finding, Edn::Nil)
+}
+
+/// Keeps only the violations that blame no `early` read, and so do not depend on the initial value. Returns
+/// `None` if there are none.
+fn without_early_reads(finding: &Finding, early: &BTreeSet<EventRef>) -> Option<Finding> {
+    let mut proven = finding.clone();
+    proven.violations.retain(|violation| !violation.events.iter().any(|event| early.contains(event)));
+
+    proven.total -= finding.violations.len() - proven.violations.len();
+    proven.summary = proven.violations.first()?.headline();
+    Some(proven)
+}
+
+/// Adds what the `rival` has found with the initial value `option`.
+fn also_invalid(mut finding: Finding, option: &str, rival: &Finding) -> Finding {
+    if let Some(first) = finding.violations.first_mut() {
+        first.text.push(format!("with --initial {option}, the history is also invalid: {}", rival.summary));
+    }
     finding
 }
 
+/// Returns the invocations and the completions of the reads that can show an initial value.
+fn early_reads(history: &History) -> BTreeSet<EventRef> {
+    let updated = first_updates(history);
+    let mut events = BTreeSet::new();
+    for read in accesses(history).filter(|access| access.is_read && access.is_early(&updated)) {
+        events.insert(history.locate(read.operation.invoke_event));
+        events.extend(read.operation.complete_event.map(|event| history.locate(event)));
+    }
+    events
+}
+
+/// Returns the first completion of an update of each object.
+fn first_updates(history: &History) -> FxHashMap<&str, EventIndex> {
+    let mut updated = FxHashMap::<_, EventIndex>::default();
+    for ValueUse { operation, key, .. } in accesses(history).filter(|access| !access.is_read) {
+        if let Some(completed) = operation.reply().and(operation.complete_event) {
+            updated.entry(key).and_modify(|first| *first = completed.min(*first)).or_insert(completed);
+        }
+    }
+    updated
+}
+
 /// Returns the initial value that most probably explains a recording.
-/// Only operations that began before the first update of their object returned can show its initial value.
 pub(super) fn candidate(model: ModelName, history: &History) -> Option<Edn> {
     use ModelName::{Counter, Register, Set, SetFull};
     if !matches!(model, Register | Counter | Set | SetFull) {
         return None;
     }
-    // The first invocation of an update with each value, and the first completion of an update of each
-    // object.
+    // The first invocation of an update with each value.
     let mut began = FxHashMap::default();
-    let mut updated = FxHashMap::<_, EventIndex>::default();
     for ValueUse { operation, key, value, .. } in accesses(history).filter(|access| !access.is_read) {
         began.entry((key, value)).or_insert(operation.invoke_event);
-        if let Some(completed) = operation.reply().and(operation.complete_event) {
-            updated.entry(key).and_modify(|first| *first = completed.min(*first)).or_insert(completed);
-        }
     }
-    let is_early = |access: &ValueUse<'_>| {
-        updated.get(access.key).is_none_or(|first| access.operation.invoke_event < *first)
-    };
+
+    let updated = first_updates(history);
+    let is_early = |access: &ValueUse<'_>| access.is_early(&updated);
     let lacks_source = |read: &ValueUse<'_>| {
         began.get(&(read.key, read.value)).is_none_or(|began| Some(*began) > read.operation.complete_event)
     };
@@ -152,6 +190,14 @@ struct ValueUse<'a> {
     key: &'a str,
     value: Option<Value>,
     is_read: bool,
+}
+
+impl ValueUse<'_> {
+    /// Whether the operation began before the [first update](first_updates) of its object returned. Only then
+    /// can it show the initial value.
+    fn is_early(&self, updated: &FxHashMap<&str, EventIndex>) -> bool {
+        updated.get(self.key).is_none_or(|first| self.operation.invoke_event < *first)
+    }
 }
 
 /// Returns the accesses of all operations that did not fail. A read of a set accesses nil and each element.

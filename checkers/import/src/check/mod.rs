@@ -130,13 +130,15 @@ pub fn judge(mut recording: Recording, options: &CheckOptions) -> Result<CheckOu
         }),
         None => unchecked::qualified(model, &evidence.history, &unchecked, check(&evidence)),
     };
+    let mut assumed = options.initial().unwrap_or(&Edn::Nil).clone();
     if finding.verdict() == Verdict::Invalid
         && can_guess
         && let Some(other) = initial::candidate(model, &evidence.history)
     {
         evidence.history.begin_with(&other);
-        finding = initial::reconsidered(model, &evidence.history, finding, &other, &check(&evidence));
-        evidence.history.begin_with(&Edn::Nil);
+        let with_other = check(&evidence);
+        (finding, assumed) = initial::reconsidered(model, &evidence.history, finding, other, with_other);
+        evidence.history.begin_with(&assumed);
     }
     let findings = checkers::completed(&evidence, vec![finding]);
 
@@ -144,8 +146,8 @@ pub fn judge(mut recording: Recording, options: &CheckOptions) -> Result<CheckOu
     if as_transactions {
         judged_as += &format!(", {}", options.level().name().replace('-', " "));
     }
-    if options.initial.is_some() || model == ModelName::Register {
-        judged_as += &format!(", initially {}", options.initial().unwrap_or(&Edn::Nil).shown());
+    if options.initial.is_some() || assumed != Edn::Nil || model == ModelName::Register {
+        judged_as += &format!(", initially {}", assumed.shown());
     }
     let open_options: &[&str] = match (options.model, options.level) {
         (None, None) if fits && as_transactions => &["--model", "--consistency"],
