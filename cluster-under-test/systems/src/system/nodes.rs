@@ -47,9 +47,8 @@ impl System {
         let table = &self.node;
         std::fs::create_dir_all(node.files())?;
         crate::node::create_directory(&directory)?;
-        if table.image.is_some() {
-            crate::node::create_directory(&node.data_dir)?;
-        }
+        // A wipe has removed this directory, but a node expects it as at its first start.
+        crate::node::create_directory(&node.data_dir)?;
         if self.passes("shared") {
             std::fs::create_dir_all(node.shared())?;
         }
