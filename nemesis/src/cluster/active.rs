@@ -52,6 +52,8 @@ pub struct ActiveFault {
     pub(crate) clients: BTreeSet<NodeId>,
     /// Links that are cut, each with its switch counters immediately after the cut.
     pub cut: BTreeMap<Link, LinkCounters>,
+    /// Whether a receipt of this fault has reported traffic that bypasses the relay.
+    pub(crate) is_bypassed: bool,
     /// Whether these links are cut on the only port that the nodes use among themselves.
     pub(crate) is_only_port: bool,
     /// Whether the links to the clients are cut only on a port that these do not use.

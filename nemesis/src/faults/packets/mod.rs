@@ -83,7 +83,7 @@ pub(super) fn inject(cx: &mut FaultContext<'_>, injection: &InjectionParams<'_>,
     if controls.is_empty() {
         cx.proof.note(Nemesis.saw("there is no unaffected link to compare with"));
     }
-    require_no_bypass(cx)?;
+    require_no_bypass(cx, &affected)?;
     require_clear(cx, &controls, &own)
 }
 
@@ -93,8 +93,9 @@ pub(super) fn restore(cx: &mut FaultContext<'_>, others: &ActiveFault) -> FaultR
     // The rule of this fault is the same on all links.
     let Some(&own) = cx.active.impairment.values().flatten().next() else { return Ok(()) };
     let links = cx.cluster.links().ok_or(Needs::Links)?;
+    let affected: Vec<_> = take(&mut cx.active.impairment).into_keys().collect();
     let mut clear = Vec::new();
-    for link in take(&mut cx.active.impairment).into_keys() {
+    for &link in &affected {
         let rest = others.impairment.get(&link).into_iter().flatten();
         let rest = rest.fold(Rule::OPEN, |rest, &rule| rest.and(rule));
         // If the link is cut, another fault has cut it, so it stays cut.
@@ -107,7 +108,7 @@ pub(super) fn restore(cx: &mut FaultContext<'_>, others: &ActiveFault) -> FaultR
             false => cx.proof.note(Nemesis.saw(format!("{link} stays affected by other faults"))),
         }
     }
-    require_no_bypass(cx)?;
+    require_no_bypass(cx, &affected)?;
     require_clear(cx, &sample(clear, MEASURED_MAX), &own)
 }
 

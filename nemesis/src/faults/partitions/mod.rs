@@ -193,17 +193,25 @@ fn cut(cx: &mut FaultContext<'_>, cuts: &BTreeSet<Link>) -> FaultResult {
         // The heal reports how many packets were blocked after the injection, not including the probe.
         cx.active.cut.entry(link).and_modify(|cut| cut.blocked = now.blocked);
     }
-    require_no_bypass(cx)
+    require_no_bypass(cx, &cuts.iter().copied().collect::<Vec<_>>())
 }
 
-/// Verifies that all traffic between the nodes has passed the relay. Nodes that use UDP on one link may use
-/// it on each.
-pub(super) fn require_no_bypass(cx: &mut FaultContext<'_>) -> FaultResult {
+/// Verifies that the traffic on the `affected` links has passed the relay. Nodes that use UDP on one link
+/// between them may use it on each.
+///
+/// A bypass weakens the fault, but does not keep it from ending. So a heal reports only a bypass that has
+/// begun since the injection.
+pub(super) fn require_no_bypass(cx: &mut FaultContext<'_>, affected: &[Link]) -> FaultResult {
     let nodes = cx.cluster.nodes();
     let links = cx.cluster.links().ok_or(Needs::Links)?;
-    if let Some(link) = all_links(&nodes).find(|&link| links.counters(link).bypassed > 0) {
+
+    let affects_peers = affected.iter().any(|link| is_among(&nodes, link.from) && is_among(&nodes, link.to));
+    let bypassed = all_links(&nodes).find(|&link| links.counters(link).bypassed > 0);
+    if let Some(link) = bypassed.filter(|_| affects_peers && !cx.active.is_bypassed) {
+        cx.active.is_bypassed = true;
         cx.proof.require(false, SwitchCounters.saw("UDP or a Unix socket bypasses the relay").about(link));
     }
+
     if sandbox::net::foreign::has_client_bypassed()
         && cx.active.cut.keys().any(|&link| !is_among(&nodes, link.from))
     {
@@ -221,6 +229,7 @@ pub(super) fn restore(cx: &mut FaultContext<'_>, others: &ActiveFault) -> FaultR
         return Ok(());
     }
     let links = cx.cluster.links().ok_or(Needs::Links)?;
+    let affected: Vec<_> = cx.active.cut.keys().copied().collect();
     let mut opened = Vec::new();
     for (link, then) in std::mem::take(&mut cx.active.cut) {
         let now = links.counters(link);
@@ -240,7 +249,7 @@ pub(super) fn restore(cx: &mut FaultContext<'_>, others: &ActiveFault) -> FaultR
     let (delayed, prompt): (Vec<_>, Vec<_>) =
         opened.into_iter().partition(|&link| latency(links, link) > ARRIVAL / 2);
     require_open(links, &prompt, &mut cx.proof)?;
-    require_no_bypass(cx)?;
+    require_no_bypass(cx, &affected)?;
     require_open_despite_delay(cx, &delayed)
 }
 
