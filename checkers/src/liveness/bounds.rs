@@ -52,6 +52,8 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
     let counted = counters(evidence);
     let was_scenario_completed = was_scenario_completed(evidence);
     let history = &evidence.history;
+    // After a failed step command, even a correct store may hold more elections than the scenario allows.
+    let has_left_script = receipts::has_failed_command(evidence);
     let (from, until) = (history.stage_start(RunStage::Drive).unwrap_or(0), history.last_time());
     // The share of the run that counts towards time limits: 1 without overload, and 1/5 if all of it was
     // overloaded.
@@ -99,6 +101,13 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
             let text =
                 format!("{name} was {value}, but the machine was overloaded; replay the run with less load");
             missed.push(Doubt::new(UnknownReason::Overload, text).excused_by(Exception::Overload));
+        } else if has_left_script {
+            missed.push(Doubt::new(UnknownReason::NotExercised, format!("a step has failed, and {text}")));
+        } else if bound.is_upper && value <= bound.value + own_transfers(evidence, &counted, name) {
+            missed.push(Doubt::new(
+                UnknownReason::NotExercised,
+                format!("a leader has handed over, and {text}"),
+            ));
         } else if bound.is_asserted && (bound.is_upper || was_scenario_completed) {
             // An incomplete scenario can explain that something happened too rarely, but not that it happened
             // too often.
@@ -129,6 +138,14 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
         finding = finding.without(&format!("the bound on {name}"), NO_LOGS);
     }
     finding
+}
+
+/// Returns how much of a counter is due to transfers that no scenario has asked for. A store that prefers one
+/// of its nodes hands over by itself, which costs one term and one election.
+fn own_transfers(evidence: &Evidence, counted: &BTreeMap<String, u64>, counter: &str) -> u64 {
+    let counts_elections = matches!(counter, "leader_changes" | "term_rise");
+    let is_requested = evidence.expectations.faults.iter().any(|fault| fault.name == "transfer-leadership");
+    if counts_elections && !is_requested { counted.get("transfers").copied().unwrap_or(0) } else { 0 }
 }
 
 /// Returns the line of a trace or a log that took a counter above its bound, which dates the violation.

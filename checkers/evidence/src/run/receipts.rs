@@ -57,6 +57,15 @@ pub fn unheld_messages(evidence: &Evidence) -> Option<&'static str> {
         .then_some("the nodes commit over UDP, and the harness can hold only TCP")
 }
 
+/// Whether a step command that the scenario requires has failed. A wait that has expired has no subject.
+pub fn has_failed_command(evidence: &Evidence) -> bool {
+    let is_failure = |seen: &Observation| seen.source == Source::Expired && !seen.subject.is_empty();
+    let mut incidents = evidence.history.incidents().iter();
+    incidents.any(
+        |(_, event)| matches!(event, Event::Fault { receipt, .. } if receipt.evidence.iter().any(is_failure)),
+    )
+}
+
 fn reason(receipt: &Receipt) -> String {
     contrary(receipt).map_or("without evidence".to_owned(), observation)
 }
