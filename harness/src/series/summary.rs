@@ -589,8 +589,16 @@ impl SeriesSummary {
         }
 
         let passed = self.tests().filter(|(_, row)| row.result.state == TestState::Passed).count();
-        let needed = self.tests().filter(|(_, row)| !row.result.lacks_feature).count().div_ceil(2).max(1);
+        let counted = self.tests().filter(|(_, row)| !self.is_optional(&row.result)).count();
+        let needed = counted.div_ceil(2).max(1);
         (passed < needed).then_some((passed, needed))
+    }
+
+    /// Whether a test is skipped for a feature that a store may do without. A feature that most tests need is
+    /// the subject of the suite instead, as PreVote is that of the suite `pre-vote`.
+    fn is_optional(&self, result: &TestResult) -> bool {
+        let for_same_reason = self.tests().filter(|(_, row)| row.result == *result).count();
+        result.lacks_feature && 2 * for_same_reason <= self.tests().count()
     }
 
     pub(super) fn cases_of(&self, entry: usize) -> Vec<&CaseResult> {
