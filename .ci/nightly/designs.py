@@ -32,6 +32,11 @@ def check_names():
         sys.exit(f"the store and matrix.toml do not both have these bugs: {sorted(different)}")
 
 
+def can_have(design, bug):
+    """Whether the design has the feature in which the bug is planted."""
+    return design in MATRIX["bugs"].get(bug, {}).get("designs", MATRIX["designs"])
+
+
 def run_suite(bug, design, options):
     """Returns the exit status of the suite, and the states of its tests by their names."""
     directory = options.results / design / bug
@@ -44,7 +49,7 @@ def run_suite(bug, design, options):
         description = re.sub(f"(?m)^{field} = .*\n", "", description)
     (directory / "kv.toml").write_text(description.replace("./tinykv", "../../tinykv"))
 
-    tests = [] if bug == CORRECT else [MATRIX["bugs"][bug]["test"]]
+    tests = [] if bug == CORRECT else MATRIX["bugs"][bug]["test"].split()
     command = ["harness", "suite", "raft", *tests, "--system", "./kv.toml", "--seed", str(options.seed)]
     command += ["--jobs", "1", "--shrink-budget", "0"]
     with open(directory / "output.txt", "w") as output:
@@ -93,6 +98,7 @@ def main():
         return outcome
 
     cells = itertools.product(options.bugs or all_bugs, options.design or MATRIX["designs"])
+    cells = [(bug, design) for bug, design in cells if can_have(design, bug)]
     with ThreadPoolExecutor(os.cpu_count()) as pool:
         outcomes = Counter(pool.map(judge, cells))
     print(", ".join(f"{times} {outcome}" for outcome, times in outcomes.most_common()))

@@ -30,8 +30,8 @@ pub mod timeline;
 
 pub use history::trace;
 pub use run::{
-    Bound, CheckerOutput, Consistency, Evidence, Exception, Expectations, ExpectedFault, MAIN_GROUP,
-    MajorityService, NO_LOGS, NodeGroup, Observable, Observables, Part, Quirk, RaftSettings, ServiceTimes,
-    TimeLimit, Tolerance, Topology, disturbance, gaps, level, overload, receipts, summary,
+    Bound, CheckerOutput, Consistency, Evidence, Exception, Expectations, ExpectedFault, LEASE_RATE_PERCENT,
+    MAIN_GROUP, MajorityService, NO_LOGS, NodeGroup, Observable, Observables, Part, Quirk, RaftSettings,
+    ServiceTimes, TimeLimit, Tolerance, Topology, disturbance, gaps, level, overload, receipts, summary,
 };
 pub use timeline::connectivity;

@@ -6,6 +6,7 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
+use evidence::LEASE_RATE_PERCENT;
 use evidence::disturbance::Disturbance;
 use evidence::history::trace::{PreVoteAnswer, SnapshotOrigin, TraceEvent};
 use evidence::history::{Event, NodeId, RunStage, Source, Time};
@@ -96,6 +97,7 @@ impl Circumstances<'_> {
                 && !fault.effect.skewed.is_empty()
                 && fault.effect.impaired.is_empty()
                 && !fault.effect.only_time_of_day
+                && !is_tolerable(fault)
         };
         (self.case.evidence.expectations.relies_on_clocks && self.case.faults.iter().any(is_drift))
             .then(|| "The system assumes a bound on clock drift, and a fault exceeded that bound.".to_owned())
@@ -118,11 +120,13 @@ impl Circumstances<'_> {
         let is_drift = |fault: &Disturbance| {
             !fault.effect.skewed.is_empty()
                 && !fault.effect.only_time_of_day
+                && !is_tolerable(fault)
                 && fault.touches(new.from, read_at)
         };
         self.case.faults.iter().any(is_drift).then(|| {
-            "The harness had moved the clocks apart, which no lease survives. If your reads use a lease, add \
-             `lease_reads = true` to `settings` in the description."
+            "The harness had moved the clocks apart, which no lease survives. If your store means to serve reads \
+             under a lease, add `lease_reads = true` to `settings` in the description, and the tests of leases \
+             replace `deposed-read`. A timeout after which a leader steps down is no lease."
                 .to_owned()
         })
     }
@@ -342,4 +346,9 @@ fn list(mut items: Vec<String>) -> Option<String> {
         items.push(format!("and {more} more"));
     }
     (!items.is_empty()).then(|| items.join("; "))
+}
+
+/// Whether a fault only slows clocks by an amount that every lease must tolerate.
+fn is_tolerable(fault: &Disturbance) -> bool {
+    fault.effect.clock_rate_percent.is_some_and(|percent| (LEASE_RATE_PERCENT..=100).contains(&percent))
 }

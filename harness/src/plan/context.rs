@@ -5,14 +5,14 @@
 //! [`ScheduleContext::allows`] before it uses a fault, and the answer depends on whether the user has asked
 //! for it ([`ChosenBy`]).
 
-use evidence::{NodeGroup, Observable};
-use nemesis::faults::{Fault, Needs, Params};
+use evidence::{LEASE_RATE_PERCENT, NodeGroup, Observable};
+use nemesis::faults::{CLOCK_RATE, Fault, Needs, Params};
 use nemesis::script::{Condition, Injection, Instruction, alternatives};
 use nemesis::targets::Target;
 use rand::RngExt;
 use rand::seq::IndexedRandom;
+use systems::System;
 use systems::error::{Error, Result};
-use systems::{Reads, System};
 
 use super::{Plan, RandomStream};
 use crate::spec::faults::{check_support, opt_in_reason};
@@ -116,8 +116,26 @@ impl<'a> ScheduleContext<'a> {
     }
 
     /// Returns the instruction that injects a fault, with random values for the settings that `params` lacks.
-    pub(crate) fn inject(&mut self, fault: &'static Fault, params: &Params, target: Target) -> Instruction {
-        Instruction::Inject(Injection { fault, params: params.complete(fault.params, &mut self.rng), target })
+    ///
+    /// If reads use a lease, a rate that the harness has chosen becomes the slowest that a lease must
+    /// tolerate. No clock runs fast, so no two clocks differ by more, however such faults overlap.
+    pub(crate) fn inject(
+        &mut self,
+        fault: &'static Fault,
+        params: &Params,
+        target: Target,
+        chosen: ChosenBy,
+    ) -> Instruction {
+        let mut params = params.complete(fault.params, &mut self.rng);
+
+        let has_lease = self.sides.iter().any(|(plan, _)| plan.longest_lease().is_some());
+        let is_drift = fault.name == CLOCK_RATE.name && skews_timers(fault, &params);
+        if has_lease && is_drift && chosen == ChosenBy::Seed {
+            let rate = LEASE_RATE_PERCENT.to_string();
+            params.set(fault.params, "rate_percent", &rate).expect("the rate is within its range");
+        }
+
+        Instruction::Inject(Injection { fault, params, target })
     }
 
     /// Draws from a scenario line that the planner has generated. Returns `None` for a fault that the harness
@@ -130,7 +148,7 @@ impl<'a> ScheduleContext<'a> {
                 if !matches!(target, Target::Role(_)) {
                     target.check_in(&self.plan.topology()).ok()?;
                 }
-                Some(self.inject(fault, &params, target))
+                Some(self.inject(fault, &params, target, ChosenBy::Seed))
             }
             step => Some(step),
         }
@@ -150,6 +168,11 @@ impl<'a> ScheduleContext<'a> {
     pub(crate) fn timeouts(&mut self, min: f64, max: f64) -> u64 {
         (self.rng.random_range(min..=max) * self.plan.settings.election_ms as f64) as u64
     }
+}
+
+/// Whether a fault may change the monotonic clock, by which leases are measured.
+fn skews_timers(fault: &Fault, params: &Params) -> bool {
+    fault.needs == Needs::Clocks && !params.has_word("clock", "realtime")
 }
 
 /// Returns why a fault that the user has not named must be left out.
@@ -179,9 +202,9 @@ fn risk(
         }
         let own = &plan.settings;
         let usual = &system.default_settings;
-        if fault.needs == Needs::Clocks && own.reads == Reads::Lease && !params.has_word("clock", "realtime")
-        {
-            return Some("a lease relies on clock rates");
+        // `inject` keeps a rate within the bound.
+        if plan.longest_lease().is_some() && skews_timers(fault, params) && fault.name != CLOCK_RATE.name {
+            return Some("a lease relies on a bound on clock drift");
         }
         if fault.removes_members()
             && (own.pre_vote != usual.pre_vote || own.check_quorum != usual.check_quorum)

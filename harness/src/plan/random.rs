@@ -37,6 +37,10 @@ const SILENCING: [&str; 6] =
 /// One item of `--faults`: a named fault, or the faults of a group, which are used round-robin.
 type Pool<'a> = VecDeque<&'a Choice>;
 
+fn chosen_by(choice: &Choice) -> ChosenBy {
+    if choice.group.is_some() { ChosenBy::Group } else { ChosenBy::Name }
+}
+
 impl ScheduleContext<'_> {
     /// Draws one script with two of the faults that the system must tolerate.
     pub(crate) fn overlapping(&mut self, choices: &[Choice]) -> Result<Script> {
@@ -150,11 +154,7 @@ impl ScheduleContext<'_> {
     }
 
     fn check_choice(&self, choice: &Choice) -> Result<()> {
-        self.allows(
-            choice.fault,
-            &choice.params,
-            if choice.group.is_some() { ChosenBy::Group } else { ChosenBy::Name },
-        )?;
+        self.allows(choice.fault, &choice.params, chosen_by(choice))?;
         if self.targets_of(choice).iter().all(|target| target.needs_leader() && !self.shows_leader) {
             return Err(Error::usage("its target depends on the leader, which the harness cannot observe for this system").help("choose other faults with --faults, or add a [leader] section to the description of the system"));
         }
@@ -174,8 +174,10 @@ impl ScheduleContext<'_> {
         quiet_ms: u64,
         mut fault_ms: u64,
     ) -> Script {
-        let steps =
-            vec![Instruction::Wait(quiet_ms), self.inject(first.fault, &first.params, target.clone())];
+        let steps = vec![
+            Instruction::Wait(quiet_ms),
+            self.inject(first.fault, &first.params, target.clone(), chosen_by(first)),
+        ];
         let mut script = Script { name: first.fault.name.to_owned(), steps, ..Script::default() };
         let mut has_successor =
             *target == Target::Leader && SILENCING.contains(&first.fault.name) && self.plan.nodes >= 3;
@@ -192,7 +194,7 @@ impl ScheduleContext<'_> {
             if first.fault.waits_for_writes {
                 script.steps.push(Instruction::Until(Condition::Injected, fault_ms));
             }
-            script.steps.push(self.inject(second.fault, &second.params, target));
+            script.steps.push(self.inject(second.fault, &second.params, target, chosen_by(second)));
         }
         script.steps.push(Instruction::Wait(fault_ms));
         if has_successor {

@@ -219,7 +219,7 @@ impl ScheduleContext<'_> {
             let Some(step) = step else { return Ok(None) };
             match (self.check_step(scenario, &step, chosen), step) {
                 (Ok(()), Instruction::Inject(Injection { fault, params, target })) => {
-                    return Ok(Some(self.inject(fault, &params, target)));
+                    return Ok(Some(self.inject(fault, &params, target, chosen)));
                 }
                 (Ok(()), step) => return Ok(Some(step)),
                 (Err(error), _) => refusal = error,

@@ -51,7 +51,7 @@ fn a_plain_run_is_the_tour_without_what_is_impossible() {
         ("--system quorum", &all),
         ("--nodes 2", &all),
         ("--nodes 1", &["follower-restarts", "leader-restarts", "pause", "clock-skew"]),
-        ("--reads lease", &all[..5]),
+        ("--reads lease", &all),
     ] {
         let plan = plan(options, 1).expect(options);
         let scripts: Vec<_> = plan.schedule.0.iter().map(|script| &*script.name).collect();
@@ -61,6 +61,19 @@ fn a_plain_run_is_the_tour_without_what_is_impossible() {
         let seconds_max = if plan.system().shows_leader && plan.nodes >= 3 { 35 } else { 40 };
         assert!(plan.duration().as_secs() <= seconds_max, "{options}");
     }
+}
+
+#[test]
+fn a_rate_that_the_harness_chooses_stays_within_the_bound_of_a_lease() {
+    let rates = |options| {
+        let plan = plan(options, 1).expect(options);
+        let drifts = plan.schedule.injections().filter(|injection| injection.fault.name == "clock-rate");
+        drifts.map(|injection| injection.params.number("rate_percent")).collect::<Vec<_>>()
+    };
+
+    assert_eq!(rates("--reads read-index"), [1500]);
+    assert_eq!(rates("--reads lease"), [95]);
+    assert!(rates("--reads lease --scenario slow-leader-is-cut-off").iter().any(|&rate| rate < 95));
 }
 
 #[test]

@@ -16,6 +16,7 @@ use systems::names::is_plain_name;
 use systems::{Action, Guard, MAIN_PROCESS, NODES_MAX, TIMEOUT_MAX_MS};
 
 use super::{Plan, Trial, maintenance};
+use crate::spec::faults::check_learners;
 use crate::spec::{Span, refuse_unused};
 use crate::workload::{self, Workload};
 
@@ -333,10 +334,7 @@ impl Plan {
         if is_late && params.optional_word(NAMED_PROCESS.name).is_some() {
             return Err(Error::usage("`before=boot` applies to a whole node").help("remove `process`"));
         }
-        if params.has_word("stay", "learner") && !self.system().file.has(Action::Promote) {
-            return Err(Error::usage(format!("the harness cannot promote a learner of {name}"))
-                .help("add `actions.add` and `actions.promote` to its description"));
-        }
+        check_learners(params, system)?;
         if let Some(point) = nemesis::faults::failpoint(params)
             && let Some(points) = &self.system().failpoints
             && !points.all().contains(&point)

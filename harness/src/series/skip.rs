@@ -1,17 +1,19 @@
 //! Finds out before the runs which cases and tests cannot give a result, and why.
 //!
 //! A suite passes only if half of its tests do. A test of a feature that the description lacks does not count
-//! for that. One that an option or the machine rules out does, or a store could pass almost untested.
+//! for that, unless most of the tests need this one feature. A test that an option or the machine rules out
+//! counts, or a store could pass almost untested.
 
 use evidence::timeline::Counter;
 use evidence::{Expectations, Observable};
-use nemesis::faults::Needs;
-use nemesis::script::Line;
+use nemesis::faults::{CLOCK_RATE, Needs};
+use nemesis::script::{Injection, Line};
+use systems::Reads;
 
 use super::rules::{Test, TestResult, TestState};
 use super::suite::{Suite, SuiteCase, SuiteEntry};
 use crate::plan::{Plan, Trial};
-use crate::spec::faults::{check_support, machine};
+use crate::spec::faults::{check_learners, check_support, machine};
 use crate::spec::{RunSpec, scenario};
 
 /// Returns why a case gets no runs; `None` if nothing speaks against them. `all` are the cases of the suite.
@@ -82,6 +84,14 @@ fn lacking_feature(case: &SuiteCase, entry: &SuiteEntry) -> Option<TestResult> {
             });
         }
     }
+    if entry.run.cluster.reads == Some(Reads::Lease) {
+        if fixed.reads != Reads::Lease && !system.passes("lease_reads") {
+            return Some(for_feature("the description states no `settings.lease_reads`".to_owned()));
+        }
+        if system.opt_in_faults.contains_key(CLOCK_RATE.name) {
+            return Some(for_feature("the description lists `clock-rate` under [opt_in_faults]".to_owned()));
+        }
+    }
     // The faults of a scenario last for a number of election timeouts. With a guess, no timer may fire.
     if entry.has_tests() && !system.knows_election_timeout() {
         return Some(TestState::Skipped.because("the description does not state `settings.election_ms`"));
@@ -95,7 +105,9 @@ fn lacking_feature(case: &SuiteCase, entry: &SuiteEntry) -> Option<TestResult> {
         return Some(for_feature(reason.to_owned()));
     }
     let refusal = |line: &Line| match line {
-        Line::Inject(injection, _) => check_support(injection.fault, system).err(),
+        Line::Inject(Injection { fault, params, .. }, _) => {
+            check_support(fault, system).and(check_learners(params, system)).err()
+        }
         _ => None,
     };
     for scenario in scenario::select(case.spec.scenario.as_ref()?).ok()? {
@@ -137,6 +149,11 @@ pub(super) fn for_night(base: &Plan) -> Option<TestResult> {
 
 /// Returns why no run of this plan can pass a test. It still runs once, because it can fail.
 pub(super) fn for_evidence(test: &Test, plan: &Plan) -> Option<TestResult> {
+    // A whole lease passes for a deposed leader before it is asked, so a wrong answer is unlikely.
+    if plan.longest_lease().is_some() && test.needs.iter().any(|name| name == "deposed_reads") {
+        return Some(for_feature("reads use a lease, which has tests of its own".to_owned()));
+    }
+
     let expected = &plan.expectations;
     let reason = missing_events(test, expected).or_else(|| missing_check(test, expected))?;
     // Leaders and terms are no optional feature.

@@ -78,6 +78,15 @@ pub(crate) fn check_support(fault: &Fault, system: &System) -> Result<()> {
     Err(Error::harness(format!("{name} {missing}")).help(format!("add `{action}` to its description")))
 }
 
+/// Fails if these settings of a fault make a node a learner, but the system has no learners.
+pub(crate) fn check_learners(params: &Params, system: &System) -> Result<()> {
+    if params.has_word("stay", "learner") && !system.file.has(Action::Promote) {
+        return Err(Error::usage(format!("the harness cannot promote a learner of {}", system.name))
+            .help("add `actions.add` and `actions.promote` to its description"));
+    }
+    Ok(())
+}
+
 /// Returns why a correct system, or this one, may fail under the fault. Such a fault is injected only by
 /// name.
 pub(crate) fn opt_in_reason<'a>(fault: &Fault, system: &'a System) -> Option<&'a str> {

@@ -8,7 +8,7 @@ use checkers::CHECKERS;
 use evidence::level::Level;
 use evidence::timeline::COUNTERS;
 use evidence::{Exception, Quirk};
-use harness::spec::scenario::{SCENARIOS, by_topic};
+use harness::spec::scenario::{REPRODUCTIONS, SCENARIOS, by_topic};
 use harness::workload::WORKLOADS;
 use import::MODELS;
 use nemesis::faults::{FAULTS, Needs};
@@ -283,7 +283,8 @@ fn the_book_lists_every_test_of_raft() {
     let text = |field: &serde_json::Value| field.as_str().unwrap_or_default().to_owned();
     let mut rows = Vec::new();
     for entry in suite["entries"].as_array().expect("a list") {
-        let scenario = SCENARIOS.iter().find(|scenario| entry["run"]["scenario"] == scenario.name);
+        let mut built_in = SCENARIOS.iter().chain(&*REPRODUCTIONS);
+        let scenario = built_in.find(|scenario| entry["run"]["scenario"] == scenario.name);
         let needs_disk = scenario.expect("it is built in").needs(Needs::Disks);
         for test in entry["tests"].as_array().expect("a list") {
             let without_disk = match test["rule-without-syncs"].as_str() {

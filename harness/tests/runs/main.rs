@@ -21,6 +21,7 @@ mod raft_rules;
 mod readme;
 mod scenarios;
 mod stepped;
+mod timers_and_leases;
 mod unprivileged;
 
 // Faults.

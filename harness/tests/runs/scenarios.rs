@@ -84,6 +84,8 @@ fn every_named_scenario_is_in_the_search_or_has_a_known_failure() {
     known.extend(FAILURES.iter().map(|(name, ..)| name.to_string()));
     known.extend(STEPPED_FAILURES.iter().map(|(name, ..)| name.to_string()));
     known.extend(WITH_TWO_VERSIONS.map(str::to_owned));
+    // `timers_and_leases.rs` shows its failure, which needs no bug.
+    known.push("outdated-node-campaigns-first".to_owned());
     for bug in &*raft_kv::bugs::BUGS {
         known.extend(bug.exposed_by.split([' ', ',']).map(str::to_owned));
     }

@@ -168,9 +168,11 @@ fn rise(
     };
     // A target such as `leader` can come to mean another node during the wait.
     let is_fixed = by.is_none_or(|target| !target.needs_leader());
-    if is_fixed && Counter::find(counter).is_some_and(Counter::follows_events) {
-        Awaited::counters(has_risen)
-    } else {
-        Awaited::Poll.only_if(!has_risen(&faults.injector.counts()))
+    let follows_events = Counter::find(counter).is_some_and(Counter::follows_events);
+    if is_fixed && follows_events {
+        return Awaited::counters(has_risen);
     }
+
+    let poll = if follows_events { Awaited::Poll } else { Awaited::PollClosely };
+    poll.only_if(!has_risen(&faults.injector.counts()))
 }

@@ -37,6 +37,7 @@ use sandbox::time::{Clock, ClockChange};
 use crate::Rng;
 use crate::cluster::{ActiveFault, Cluster};
 use crate::targets::{Target, TargetError};
+pub use clock::skews::CLOCK_RATE;
 use context::FaultContext;
 pub use disk::power::POWER_LOSS;
 use disk::power::PowerCut;
@@ -89,7 +90,7 @@ pub const FAULTS: &[&Fault] = &[
     &packets::impairments::FLAP,
     &hold::HOLD,
     &clock::skews::CLOCK_STEP,
-    &clock::skews::CLOCK_RATE,
+    &CLOCK_RATE,
     &clock::skews::CLOCK_FREEZE,
     &clock::skews::CLOCK_STROBE,
     &members::REMOVE_MEMBER,

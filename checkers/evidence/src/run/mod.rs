@@ -264,6 +264,10 @@ pub struct Part {
 /// The minimum [slack](Expectations::slack) in real time.
 const LOAD_SLACK_MIN: Time = 10_000_000_000;
 
+/// The slowest clock that a read lease must tolerate, in percent of the rate of any other clock. A lease of
+/// nine tenths of the election timeout, which is common, has twice the margin that this needs.
+pub const LEASE_RATE_PERCENT: i64 = 95;
+
 /// Why a promise is not checked if the run [lacks its logs](Expectations::lacks_logs).
 pub const NO_LOGS: &str = "the history came without the logs of its run";
 

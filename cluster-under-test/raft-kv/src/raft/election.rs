@@ -245,7 +245,8 @@ impl Raft {
     fn become_leader(&mut self) {
         let id = self.id();
         let members = self.members();
-        let peers = members.0.keys().copied().filter(|&peer| peer != id);
+        let is_led = |peer: NodeId| peer != id && (self.rules.leads_learners || members.is_voter(peer));
+        let peers = members.0.keys().copied().filter(|&peer| is_led(peer));
         let mut leader = LeaderState::new(peers, self.log.last_index());
         if let RoleState::Candidate(votes) = &self.state {
             for voter in &votes.given {

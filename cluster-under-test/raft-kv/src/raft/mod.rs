@@ -152,8 +152,10 @@ impl Raft {
             .map_or(LogEnd::default(), |snapshot| LogEnd { term: snapshot.term, index: snapshot.index });
         let log = MemoryLog::new(base, &entries);
         assert!(log.end().term <= hard_state.term, "a term is durable before its entries are");
-        let founders = || Members::founders(&config.voters);
-        let members = snapshot.as_ref().map_or_else(founders, |snapshot| snapshot.members.clone());
+        let members = match &snapshot {
+            Some(snapshot) if rules.recovers_members_from_snapshot => snapshot.members.clone(),
+            Some(_) | None => Members::founders(&config.voters),
+        };
         let mut configurations = Configurations::new(base.index, members);
         if rules.recovers_members_from_log {
             for entry in &entries {

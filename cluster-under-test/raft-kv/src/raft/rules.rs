@@ -225,6 +225,12 @@ pub struct Rules {
     pub(crate) transfer_waits_for_catch_up: bool,
     /// Whether a node that starts uses the latest configuration in its log, applied or not (thesis §4.1).
     pub(crate) recovers_members_from_log: bool,
+    /// Whether a node that starts takes the members from its snapshot, instead of its command line (§7).
+    pub(crate) recovers_members_from_snapshot: bool,
+    /// Whether a received snapshot replaces the members too (Figure 13, step 8).
+    pub(crate) installs_members: bool,
+    /// Whether a new leader also sends its entries to learners (thesis §4.2.1).
+    pub(crate) leads_learners: bool,
     /// Whether a leader without a quorum leaves the membership unchanged (thesis §4.1).
     pub(crate) keeps_unreachable_members: bool,
 
@@ -374,6 +380,9 @@ pub const PAPER: Rules = Rules {
     counts_learners: false,
     transfer_waits_for_catch_up: true,
     recovers_members_from_log: true,
+    recovers_members_from_snapshot: true,
+    installs_members: true,
+    leads_learners: true,
     keeps_unreachable_members: true,
     lease_begins_at_send: true,
     transfer_ends_lease: true,

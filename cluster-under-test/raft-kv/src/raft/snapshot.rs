@@ -219,7 +219,8 @@ impl Raft {
             }
             self.store(&snapshot, SnapshotOrigin::Installed, true);
             self.log.reset(end);
-            self.configurations = Configurations::new(end.index, snapshot.members.clone());
+            let members = if self.rules.installs_members { &snapshot.members } else { self.members() };
+            self.configurations = Configurations::new(end.index, members.clone());
             self.members_changed();
         }
         self.invariant(end.index > self.commit, "a snapshot never takes a node back");

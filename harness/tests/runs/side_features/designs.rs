@@ -12,16 +12,23 @@ fn declare(checkout: &Checkout, line: &str) {
 }
 
 #[apply(case)]
-fn a_lease_gets_its_line_and_then_passes_unless_it_is_too_long() {
+fn a_lease_gets_its_line_and_then_its_own_tests_which_fail_if_it_is_too_long() {
     require_exactness();
     let checkout = with_ordinary("lease");
     let suite = format!("suite raft deposed-read {OPTIONS}");
     assert_contains(&checkout.run(1, &suite), &["moved the clocks apart", "`lease_reads = true`"]);
 
     checkout.edit("kv.toml", "settings = {", "settings = { lease_reads = true,");
-    assert_contains(&checkout.run(0, &suite), &["1 test passed"]);
+    assert_contains(&checkout.run(2, &suite), &["1 test skipped", "reads use a lease"]);
+    let slow_clock = "suite raft lease-slow-clock --system kv.toml --mode stepped --election-timeout 1s";
+    assert_contains(&checkout.run(0, slow_clock), &["1 test passed"]);
 
-    checkout.edit("ordinary_variants.py", "LEASE = 0.9", "LEASE = 1.8");
+    checkout.edit("ordinary_variants.py", "LEASE = 0.9", "LEASE = 1.0");
+    let text = checkout.run(1, slow_clock);
+    assert!(text.contains("stale read") && !text.contains("exceeded that bound"), "{text}");
+
+    // `deposed-read` can still fail.
+    checkout.edit("ordinary_variants.py", "LEASE = 1.0", "LEASE = 1.8");
     let text = checkout.run(1, &suite);
     assert!(text.contains("stale read") && !text.contains("lease_reads"), "{text}");
 }

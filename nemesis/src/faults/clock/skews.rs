@@ -45,7 +45,7 @@ pub(crate) const CLOCK_STEP: Fault = Fault {
 /// A follower with a fast monotonic clock campaigns although the leader works. A leader with a slow clock
 /// still considers its lease valid when the lease has already expired for the other nodes. So a leader with a
 /// slow clock may serve stale reads.
-pub(crate) const CLOCK_RATE: Fault = Fault {
+pub const CLOCK_RATE: Fault = Fault {
     name: "clock-rate",
     noun: "drifting clock",
     about: "make the clocks of the target nodes run faster or slower",

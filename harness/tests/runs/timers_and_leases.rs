@@ -1,0 +1,121 @@
+//! The tests of the suite `raft` that concern election timers, leases and members. `.ci/nightly/designs`
+//! tries them on more designs of Raft.
+
+use crate::support::{
+    Checkout, add_switches, assert_contains, require_exactness, with_described_ordinary, with_ordinary,
+};
+
+const OPTIONS: &str = "--mode stepped --election-timeout 500ms --jobs 1 --shrink-budget 0";
+
+/// The ordinary store without PreVote and CheckQuorum, which would keep most wrong timers from doing harm.
+const TEXTBOOK: &str = "--system kv.toml --pre-vote off --check-quorum off";
+
+fn with_switches() -> Checkout {
+    let checkout = with_ordinary("correct");
+    add_switches(&checkout);
+    checkout
+}
+
+#[apply(case)]
+fn a_vote_that_leaves_the_timer_running_fails_its_test() {
+    require_exactness();
+    let checkout = with_switches();
+    let suite = format!("suite raft timer-vote {TEXTBOOK} {OPTIONS}");
+    assert_contains(&checkout.run(0, &suite), &["1 test passed"]);
+
+    let vote = "self.send(peer, \"vote\")";
+    checkout.edit("kv.py", &format!("self.reset_election_timer()\n            {vote}"), vote);
+    assert_contains(
+        &checkout.run(1, &suite),
+        &["leader_changes was 2", "a vote restarts the election timer"],
+    );
+}
+
+/// Figure 2 does not forbid this habit, so only the scenario outside of the suites may report it.
+#[apply(case)]
+fn a_timer_that_restarts_with_each_higher_term_fails_no_test_but_stalls_without_pre_vote() {
+    require_exactness();
+    let checkout = with_switches();
+    let adopt = "def adopt_term(self, term):\n";
+    let restart = "        if term > self.term:\n            self.reset_election_timer()\n";
+    checkout.edit("kv.py", adopt, &format!("{adopt}{restart}"));
+
+    let text = checkout.run(0, &format!("suite raft timer-refusal {TEXTBOOK} {OPTIONS}"));
+    assert_contains(&text, &["1 test passed"]);
+
+    let test = "test --system kv.toml --scenario outdated-node-campaigns-first --mode stepped --seed 1";
+    assert_contains(&checkout.run(1, &format!("{test} --pre-vote off")), &["successor_writes was 0"]);
+    checkout.run(0, &format!("{test} --pre-vote on"));
+}
+
+#[apply(case)]
+fn an_assertion_is_not_judged_after_a_failed_step() {
+    require_exactness();
+    let checkout = with_ordinary("correct");
+    let elections = "hold all; deliver all; elect n1; deliver all; elect n2; deliver all";
+    let assertion = "heal; assert leader_changes <= 0";
+    let test = "test --system kv.toml --scenario ./steps.toml --rate 5 --seed 1";
+
+    checkout.write_steps(3, &format!("{elections}; {assertion}"));
+    checkout.run(1, test);
+
+    checkout.write_steps(3, &format!("{elections}; deliver all until leader; {assertion}"));
+    assert_contains(&checkout.run(2, test), &["a step has failed, and leader_changes was"]);
+}
+
+#[apply(case)]
+fn a_transfer_that_the_store_makes_by_itself_explains_one_election_only() {
+    require_exactness();
+    let checkout = with_described_ordinary("priority", "full");
+    let test = "test --system kv.toml --scenario ./steps.toml --rate 5 --seed 1";
+    // n2 wins, and hands over to n1.
+    let elections = "hold all; deliver all; elect n2 by n3; heal; wait 3";
+
+    checkout.write_steps(3, &format!("{elections}; assert leader_changes <= 1"));
+    assert_contains(&checkout.run(2, test), &["a leader has handed over, and leader_changes was 2"]);
+
+    checkout.write_steps(3, &format!("{elections}; assert leader_changes <= 0"));
+    checkout.run(1, test);
+}
+
+/// `black-box` has no trace, so only the harm shows these bugs.
+#[apply(case)]
+#[each(["lease-from-reply", "lease-ignores-pause", "lease-after-transfer", "members-from-flags"])]
+fn a_planted_bug_fails_its_test(bug: &str) {
+    require_exactness();
+    let (test, harm) = match bug {
+        "lease-from-reply" => ("lease-late-answer", "stale read"),
+        "lease-ignores-pause" => ("lease-pause", "stale read"),
+        "lease-after-transfer" => ("lease-transfer", "stale read"),
+        _ => ("durable-members", "no service by a connected majority"),
+    };
+    let suite = format!("suite raft {test} --system black-box --bug {bug} --mode stepped --shrink-budget 0");
+    assert_contains(&Checkout::new().run(1, &suite), &[harm, "1 test failed"]);
+}
+
+#[apply(case)]
+fn the_tests_of_leases_are_skipped_without_a_lease_or_without_drift() {
+    require_exactness();
+    let checkout = with_ordinary("lease");
+    let suite = format!("suite raft lease-* --system kv.toml {OPTIONS}");
+    assert_contains(&checkout.run(2, &suite), &["6 tests skipped", "states no `settings.lease_reads`"]);
+
+    checkout.edit("kv.toml", "settings = {", "settings = { lease_reads = true,");
+    checkout.append("kv.toml", "[opt_in_faults]\nclock-rate = 'the lease has no margin'");
+    assert_contains(&checkout.run(2, &suite), &["6 tests skipped", "[opt_in_faults]"]);
+}
+
+#[apply(case)]
+fn the_suite_pre_vote_is_unknown_without_pre_vote() {
+    require_exactness();
+    let checkout = with_ordinary("correct");
+    checkout.edit(
+        "kv.toml",
+        "pre_vote = true, check_quorum = true",
+        "pre_vote = false, check_quorum = false",
+    );
+    checkout.edit("kv.toml", "[node]", "[node]\nenv = { PRE_VOTE = 'false', CHECK_QUORUM = 'false' }");
+
+    let text = checkout.run(2, &format!("suite pre-vote --system kv.toml {OPTIONS} --runs 1"));
+    assert_contains(&text, &["1 test passed", "22 tests: PreVote is always off"]);
+}
