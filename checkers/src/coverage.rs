@@ -141,19 +141,23 @@ fn with_unchecked_parts(evidence: &Evidence, mut finding: Finding) -> Finding {
         let missing = format!("the final reads of {keys} failed on some nodes, such as {key} on {nodes}");
         finding = finding.without("every node has every key", &missing);
     }
+
     let unread = unread_replicas(evidence);
     if !unread.is_empty() {
         let missing = format!("the harness could not read every key from {} as the leader", names(&unread));
         finding = finding.without("each replica has the right state", &missing);
     }
+
     let expected = &evidence.expectations;
     if unread.is_empty() && (expected.ending.is_some() || expected.shown.shows_states()) {
         finding = finding.with_checked("compared replicas", expected.nodes.len());
     }
+
     if expected.successor && !expected.faults.is_empty() && leadership_intervals(evidence).is_empty() {
         let missing = if expected.lacks_logs { NO_LOGS } else { "no log patterns show leaders and terms" };
         finding = finding.without("a successor takes over", missing);
     }
+
     // The tour and random faults do not aim at snapshots, and short runs rarely reach the usual threshold.
     if expected.successor
         && expected.shown.contains(Observable::SnapshotInstalled)
@@ -162,6 +166,7 @@ fn with_unchecked_parts(evidence: &Evidence, mut finding: Finding) -> Finding {
         let missing = "no node installed a snapshot; lower --snapshot-entries, or run `harness suite raft`";
         finding = finding.without("a node catches up from a snapshot", missing);
     }
+
     finding
 }
 
@@ -336,12 +341,14 @@ fn undeclared_replies(evidence: &Evidence) -> Option<Doubt> {
     let short_since = shortage::first(history).map_or(Time::MAX, |(time, _)| time);
     let mut unexplained = Vec::new();
     let mut under_overload = Vec::new();
+
     for operation in history.operations() {
         let endpoint = (operation.first_node, is_update(operation));
         if operation.reply().is_some() {
             last_success.insert(endpoint, operation.invoked_at);
         }
         let Some(reason) = operation.reason().filter(|reason| reason.undeclared) else { continue };
+
         // An outage can outlast its cause, and other checkers judge its length. So the cluster must have been
         // healthy, with one leader, since this node last served such a request.
         let from = last_success.get(&endpoint).copied().or(history.stage_start(RunStage::Drive)).unwrap_or(0);
@@ -355,10 +362,12 @@ fn undeclared_replies(evidence: &Evidence) -> Option<Doubt> {
         if has_election || has_fault || short_since <= *around.end() {
             continue;
         }
+
         let is_overloaded = overload::occurred(history, operation.invoked_at, until);
         let replies = if is_overloaded { &mut under_overload } else { &mut unexplained };
         replies.push((operation.complete_event?, reason));
     }
+
     // A node's own timeouts expire under an overload, and many systems report that with a generic error.
     let (kind, cluster) = if unexplained.len() >= UNDECLARED_MIN {
         (UnknownReason::UnreadableResponse, "a healthy cluster")
@@ -370,6 +379,7 @@ fn undeclared_replies(evidence: &Evidence) -> Option<Doubt> {
     if unexplained.len() < UNDECLARED_MIN {
         return None;
     }
+
     let &(first, reason) = unexplained.first()?;
     let text = format!(
         "{cluster} gave {} undeclared replies; the first is at {}: {}; if this error is normal, add \

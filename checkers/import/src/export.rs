@@ -26,11 +26,13 @@ pub fn to_edn(history: &History) -> String {
         values: history.values(),
         keyed: keys.next().is_some_and(|first| keys.any(|key| key != first)),
     };
+
     let mut text = if history.is_imported() {
         String::new()
     } else {
         format!("{WORKLOAD}{}\n", history.header().workload)
     };
+
     for (index, ExportedEvent { time, process, what }) in ordered(history).into_iter().enumerate() {
         let (kind, function, value, more) = match &what {
             RowEvent::Invoke(Operation { op, is_final, .. }) => {
@@ -42,6 +44,7 @@ pub fn to_edn(history: &History) -> String {
             }
             RowEvent::Fault { function, nodes } => (":info", function.as_str(), nodes.clone(), None),
         };
+
         let process = process.map_or(":nemesis".to_owned(), |process| process.to_string());
         let more = more.unwrap_or_default();
         text += &format!(
@@ -96,6 +99,8 @@ fn ordered(history: &History) -> Vec<ExportedEvent<'_>> {
             Recorded::Incident(_) => {}
         }
     }
+
+    // At equal times, completions come last, because operations with equal times are concurrent.
     rows.sort_by_key(|row| (row.time, matches!(row.what, RowEvent::Complete(..))));
     rows
 }
@@ -200,6 +205,7 @@ impl Exporter<'_> {
             _ => self.request(op),
         };
         let form = |value: Option<Value>| self.values.form(value);
+
         let result = match completion {
             // Jepsen records a compare-and-set without effect as a `fail`, and Knossos ignores operations
             // that failed.

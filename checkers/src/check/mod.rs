@@ -86,6 +86,7 @@ pub fn check(checkers: &[&Checker], evidence: &Evidence, budget: Budget) -> Vec<
     if let Some(finding) = coverage::without_visible_leader(evidence) {
         return vec![finding];
     }
+
     let workloads = evidence.by_workload();
     let all = checkers.iter().filter_map(|&checker| {
         let parts = match checker.workloads {
@@ -108,6 +109,7 @@ pub fn check(checkers: &[&Checker], evidence: &Evidence, budget: Budget) -> Vec<
         };
         survive(checker.name, &check).unwrap_or_else(|finding| Some(*finding))
     });
+
     let (skipped, mut findings) = all.partition::<Vec<_>, _>(Finding::is_skipped);
     if let Some(last) = findings.last_mut() {
         for (exception, times) in exceptions(&skipped) {

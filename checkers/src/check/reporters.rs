@@ -29,15 +29,20 @@ pub fn why_unreportable(target: Target<'_>, evidence: &Evidence, findings: &[Fin
         let name = reporters(kind)[0].name;
         return Some(format!("the check {name} did not look for “{}”: {reason}", kind.title()));
     }
+
     // One mistake with a timer shows in several checkers, so it does not matter which has used the exception.
     if target.kind.is_none_or(ViolationKind::depends_on_timers)
         && exceptions(findings).contains_key(&Exception::Load)
     {
         return Some("a possible violation was ignored, because load can cause it in real time; a stepped run decides that".to_owned());
     }
+
     if let Some(checker) = target.checker {
         return lack_of_opportunity(checker, evidence, findings);
     }
+
+    // One checker that has run, or that could run, is enough. Otherwise, the obstacle of the first checker is
+    // the reason.
     let mut first = None;
     for checker in reporters(target.kind?) {
         if findings.iter().any(|finding| finding.checker == checker.name) {

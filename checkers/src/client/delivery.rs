@@ -70,10 +70,13 @@ fn check_lost(queue: &QueueCalls<'_>, emptied: Option<&Operation>, report: &mut 
         let due = element.enqueues.iter().filter(|enqueue| enqueue.returned().is_some_and(|at| at < until));
         lost.extend(due.skip(element.dequeues.len()).map(|&enqueue| (element.value, enqueue)));
     }
+
     let Some(&(first, _)) = lost.first() else { return };
     let Some(emptied) = emptied else {
         return report.undecided("the queue was never emptied, so elements can still be in the queue");
     };
+
+    // A dequeue with an unknown outcome can have taken one element, and such a drain any number.
     let missing = report.history.values().and_more(first, lost.len());
     let open = queue.open.len() + queue.open_drains.len();
     let uncertain = format!("{} with an unknown outcome can have taken", count(open, "dequeue"));
@@ -82,6 +85,7 @@ fn check_lost(queue: &QueueCalls<'_>, emptied: Option<&Operation>, report: &mut 
             "no dequeue returned the element {missing}, but {uncertain} what is missing"
         ));
     }
+
     let proof: Vec<_> = lost.iter().take(LISTED_MAX).map(|&(_, enqueue)| enqueue).chain([emptied]).collect();
     report.checked("lost elements", lost.len());
     report.violation(ViolationKind::LostElement, &proof, &|| {

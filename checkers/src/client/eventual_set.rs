@@ -28,10 +28,12 @@ pub fn eventual_set(history: &History) -> Finding {
     let mut reads = 0;
     let mut additions = 0;
     let mut delays: Vec<(Time, Value)> = Vec::new();
+
     for operations in by_key(history.operations()).into_values() {
         let set = Elements::new(history, &operations);
         reads += set.reads.len();
         additions += set.elements.iter().filter(|element| element.attempt.is_some()).count();
+
         set.check_origins(&mut report);
         if !operations.iter().any(|operation| operation.is_final)
             || set.reads.iter().any(|read| read.operation.is_final)
@@ -42,6 +44,7 @@ pub fn eventual_set(history: &History) -> Finding {
         }
         delays.extend(delays_of_stable(&set));
     }
+
     let opportunities = if reads == 0 {
         Opportunities::new(reads, "no read returned a set")
     } else if additions == 0 {
@@ -49,11 +52,13 @@ pub fn eventual_set(history: &History) -> Finding {
     } else {
         Opportunities::new(delays.len(), "no read returned an element")
     };
+
     let stale = delays.iter().filter(|(delay, _)| *delay > 0).count();
     report.checked("reads", reads);
     report.checked("elements", additions);
     report.checked("stable elements", delays.len());
     report.checked("stale elements", stale);
+
     let mut valid = format!("no element was lost; {} stayed in the set", count(delays.len(), "element"));
     if stale > 0 {
         valid.push_str(&format!(

@@ -26,6 +26,7 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
     if elections == 0 {
         return Finding::unknown(UnknownReason::NotExercised, "not checked: no process was elected");
     }
+
     // The campaigns of the processes that consider themselves leader, each followed by the later elections of
     // its key.
     let mut claims: Vec<Vec<Elected<'_>>> = Vec::new();
@@ -55,6 +56,7 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
             _ => {}
         }
     }
+
     let valid = format!("{}, at most one at a time", count(elections, "leader"));
     Finding::new(Opportunities::new(elections, "no process was elected"), violations, valid)
         .with_checked("leaders", elections)

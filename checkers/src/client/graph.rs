@@ -65,10 +65,12 @@ impl<E: Copy + PartialEq> Graph<E> {
         let mut stack = Vec::new();
         let mut found = Vec::new();
         let mut next = 0;
+
         for root in 0..count {
             if order[root] != NONE {
                 continue;
             }
+
             // Each frame of the explicit stack contains a node and the position of the next edge of this
             // node.
             let mut frames = vec![(root, 0)];
@@ -79,6 +81,7 @@ impl<E: Copy + PartialEq> Graph<E> {
                     stack.push(node);
                     on_stack[node] = true;
                 }
+
                 if let Some(&(to, _)) = self.edges[node].get(*position) {
                     *position += 1;
                     if order[to] == NONE {
@@ -88,10 +91,14 @@ impl<E: Copy + PartialEq> Graph<E> {
                     }
                     continue;
                 }
+
+                // All edges of the node have been followed, so return to its parent.
                 frames.pop();
                 if let Some(&(parent, _)) = frames.last() {
                     low[parent] = low[parent].min(low[node]);
                 }
+
+                // A node that reaches no earlier node on the stack is the root of a component.
                 if low[node] == order[node] {
                     let start =
                         stack.iter().rposition(|&other| other == node).expect("a root is on the stack");
@@ -104,6 +111,7 @@ impl<E: Copy + PartialEq> Graph<E> {
                 }
             }
         }
+
         found.sort_unstable();
         found
     }
@@ -125,8 +133,11 @@ impl<E: Copy + PartialEq> Graph<E> {
                 if !allowed(next, reason) || reached.contains_key(&next) {
                     continue;
                 }
+
                 reached.insert(next, CycleEdge { from: node, to: next, reason });
                 if next == to {
+                    // Follow the edges back to the start. The path has at least one edge, even if both ends
+                    // are the same node.
                     let mut path = Vec::new();
                     let mut end = to;
                     while path.is_empty() || end != from {
@@ -140,6 +151,7 @@ impl<E: Copy + PartialEq> Graph<E> {
                 queue.push_back(next);
             }
         }
+
         None
     }
 

@@ -29,6 +29,7 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
     let mut skewed = 0;
     let mut violations = Vec::new();
     let mut invoked = HashMap::new();
+
     for (index, event) in history.recorded() {
         let now = event.time();
         match event {
@@ -47,6 +48,7 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
                     skewed += 1;
                     continue;
                 }
+
                 let key = operation.op.key().unwrap_or_default();
                 let [from, now] = [from, now].map(seconds);
                 let text = format!("{key} was renewed at {from} for {ttl_ms} ms, but had ended at {now}");
@@ -56,6 +58,7 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
             _ => {}
         }
     }
+
     let valid = format!("{}, and no lease ended early", count(renewals, "renewal"));
     Finding::new(Opportunities::new(renewals, "no lease was renewed"), violations, valid)
         .with_checked("renewals", renewals)

@@ -31,10 +31,12 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
     if !has_logs(evidence) {
         return Finding::skipped("no `log.command` listed the committed operations");
     }
+
     let mut invoked: FxHashMap<&Op, Vec<&Operation>> = FxHashMap::default();
     for operation in evidence.history.operations() {
         invoked.entry(&operation.op).or_default().push(operation);
     }
+
     let mut repeated = BTreeMap::new();
     let mut entries = 0;
     // Each log is counted on its own, because the nodes of some systems number their entries independently.
@@ -43,6 +45,7 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
         for (index, op) in logged(trace) {
             log.entry(op).or_default().insert(index);
         }
+
         for (op, indexes) in log {
             let Some(operations) = invoked.get(op) else { continue };
             entries += indexes.len();
@@ -51,12 +54,14 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
             }
         }
     }
+
     if entries == 0 {
         return Finding::unknown(
             UnknownReason::MissingEvidence,
             "not checked: the logs contain no operation of the history",
         );
     }
+
     let listed = listed(repeated.values(), |(operations, _, indexes)| indexes.len() > operations.len());
     let violations =
         listed.map(|(operations, node, indexes)| violation(evidence, operations, *node, indexes));
@@ -64,6 +69,7 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
     let finding =
         Finding::new(Opportunities::new(entries, "the logs are empty"), violations.collect(), valid)
             .of_total(repeated.len());
+
     let mut unread = evidence.expectations.nodes.clone();
     unread.retain(|&node| {
         !evidence.traces.iter().any(|trace| trace.node() == node && logged(trace).next().is_some())
@@ -97,6 +103,7 @@ fn violation(
     let key = op.on_key();
     let often = |times| if times == 1 { "once".to_owned() } else { count(times, "time") };
     let invoked = often(operations.len());
+
     let times = indexes.len();
     let (kind, failed) = if times > operations.len() {
         (ViolationKind::OperationRepeatedInTheLog, String::new())
@@ -104,6 +111,7 @@ fn violation(
         let failed = operations.iter().filter(|operation| operation.failed()).count();
         (ViolationKind::FailedOperationInTheLog, format!(" and it failed {}", often(failed)))
     };
+
     let times = often(times);
     let indexes = indexes.iter().map(LogIndex::to_string).collect::<Vec<_>>().join(", ");
     let events =

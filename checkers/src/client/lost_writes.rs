@@ -100,6 +100,7 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
     if !history.operations().iter().any(|operation| operation.op.is_read()) {
         return Finding::skipped("the workload has no reads");
     }
+
     let mut checked = Scope::default();
     let mut lost = Vec::new();
     let mut all = Scope::default();
@@ -109,6 +110,7 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
     let mut behind = BTreeMap::new();
     let mut is_unsettled = false;
     let mut exposed = 0;
+
     for operations in by_key(history.operations()).values() {
         let writes = writes(operations);
         all.add(writes.len());
@@ -116,11 +118,13 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
         if last.len() < majority {
             continue;
         }
+
         checked.add(writes.len());
         exposed += match history.object() {
             Object::Register => usize::from(is_last_write_exposed(operations)),
             _ => writes.len(),
         };
+
         for write in writes {
             let lacking = last.iter().filter(|(_, shown)| shown.lacks(write));
             let lacking: Vec<_> = lacking.map(|&(read, _)| read).collect();
@@ -137,6 +141,7 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
             }
         }
     }
+
     if checked.writes == 0 {
         let missing = "no key was read from a majority of the nodes at the end";
         // The run of a lone history may have had traces, and then did not need this checker. Otherwise, it
@@ -146,6 +151,7 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
         }
         return Finding::unknown(UnknownReason::MissingEvidence, format!("not checked: {missing}"));
     }
+
     lost.sort_by_key(|(write, _)| write.index);
     let unchecked = all.writes - checked.writes;
     let rest = (unchecked > 0).then(|| {
@@ -154,6 +160,7 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
             "{writes} not checked, because their keys were not read from a majority of the nodes at the end"
         )
     });
+
     let mut violations = violation(evidence, &lost, checked, all).into_iter().collect::<Vec<_>>();
     violations.iter_mut().for_each(|violation| violation.text.extend(rest.clone()));
     // A node that is still removed or cut off cannot catch up.
@@ -161,10 +168,12 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
         violations
             .extend(behind.into_iter().map(|(node, (write, read))| stays_behind(history, node, write, read)));
     }
+
     let doubt = is_unsettled.then(|| {
         let text = "the final reads lack acknowledged writes, but ended before the cluster had to settle";
         Doubt::new(UnknownReason::Incomplete, text.to_owned()).excused_by(Exception::UnfinishedRun)
     });
+
     let valid = format!("none of {} was lost", count(exposed, "acknowledged write"));
     let finding = Finding::new(
         Opportunities::new(exposed.max(lost.len()), "other writes would have hidden the loss of each write"),
@@ -292,6 +301,7 @@ fn violation(
     let acknowledged_at = |write: &Operation| write.completed_at.unwrap_or(write.invoked_at);
     let &(first, read) = lost.iter().min_by_key(|(write, _)| acknowledged_at(write))?;
     let &(last, _) = lost.iter().max_by_key(|(write, _)| acknowledged_at(write))?;
+
     let mut nodes: BTreeMap<NodeId, usize> = BTreeMap::new();
     for node in lost.iter().filter_map(|(write, _)| write.node) {
         *nodes.entry(node).or_default() += 1;
@@ -305,6 +315,7 @@ fn violation(
             format!(" by {}", listed(&shares.into_iter().collect::<Vec<_>>()))
         }
     };
+
     let seen = match read.reply() {
         Some(Reply::ReadList { values }) => evidence.history.values().list(values),
         Some(Reply::Read { value }) => evidence.history.values().show(*value),
@@ -320,6 +331,7 @@ fn violation(
             first.process.0, first.op
         ),
     ];
+
     let unchecked = match all.keys - checked.keys {
         0 => String::new(),
         keys => format!(" ({} could not be checked)", count(keys, "more key")),
@@ -328,12 +340,14 @@ fn violation(
         (1, _) => format!("an acknowledged write was lost{unchecked}"),
         (lost, all) => format!("{lost} of {all} acknowledged writes were lost{unchecked}"),
     };
+
     // The first read that misses the write shows when it was lost.
     let of_key = evidence.history.operations().iter().filter(|operation| operation.op.key() == Some(key));
     let of_key = of_key.collect::<Vec<_>>();
     let value = written(first)?;
     let mut later = of_key.iter().copied().filter(|read| read.invoked_at > acknowledged_at(first));
     let missed = later.find(|read| Shown::by(read, &of_key).is_some_and(|shown| shown.lacks((first, value))));
+
     let events = [first.complete_event, missed.unwrap_or(read).complete_event].into_iter().flatten();
     let events = events.map(|event| evidence.history.locate(event)).collect();
     Some(Violation { title, ..Violation::new(ViolationKind::LostWrite, text, events) })

@@ -69,6 +69,7 @@ fn violation(
         Completion::Ok(_) => format!("a success ({})", history.values().result(op, Some(completion))),
         Completion::Fail { reason } | Completion::Info { reason } => format!("a failure ({})", reason.text),
     };
+
     let matches = |operation: &&Operation| {
         operation.first_node == Some(node)
             && operation.op == *op
@@ -79,6 +80,7 @@ fn violation(
         [only] => history.places(&[only]),
         _ => vec![place.locate()],
     };
+
     let key = op.on_key();
     let kind = match first {
         Completion::Fail { .. } => ViolationKind::RejectedRequestAcknowledgedLater,

@@ -65,6 +65,7 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
         let text = "`workload.check` has not judged this history; `harness check` runs it";
         return Finding::unknown(UnknownReason::CheckerFailed, text);
     };
+
     let mut checked = BTreeMap::<String, usize>::new();
     let mut violations = Vec::new();
     let mut doubts = Vec::new();
@@ -85,6 +86,7 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
             }
         }
     }
+
     let total = checked.values().sum();
     let has_said_nothing = total == 0 && violations.is_empty() && doubts.is_empty();
     if let Some(failure) = failure {
@@ -95,6 +97,7 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
         let reason = if has_replies { UnknownReason::CheckerFailed } else { UnknownReason::NotExercised };
         doubts.push(Doubt::new(reason, with_output("has checked nothing", output)));
     }
+
     let held = checked.iter().map(|(what, count)| format!("{count} {what}")).collect::<Vec<_>>().join(", ");
     let finding = Finding::new(Opportunities::new(total, "it has checked nothing"), violations, held);
     checked.iter().fold(finding, |finding, (what, count)| finding.with_checked(what, *count)).doubting(doubts)

@@ -45,6 +45,7 @@ fn refusal(history: &History, violation: &Violation) -> Option<String> {
         })
     };
     let named = history.operations().iter().filter(is_named).collect::<Vec<_>>();
+
     let seen = |operation: &Operation| match (&operation.op, operation.reply()?) {
         (_, &Reply::Read { value: seen } | &Reply::NotSwapped { seen }) => seen,
         (&Op::Cas { from, .. }, Reply::Swapped) => Some(from),
@@ -59,6 +60,7 @@ fn refusal(history: &History, violation: &Violation) -> Option<String> {
         let mut writers = history.operations().iter().filter(writes);
         writers.next().filter(|first| first.failed() && writers.all(Operation::failed))
     };
+
     let failed = named.iter().copied().find(|operation| operation.failed() && is_update(operation));
     let failed = failed.or_else(|| named.iter().find_map(|reader| source(reader)))?;
     Some(format!(

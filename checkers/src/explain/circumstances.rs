@@ -38,6 +38,7 @@ impl Circumstances<'_> {
         let Some(&node) = self.extent.nodes.first() else { return Vec::new() };
         let error = self.last_error(node);
         let mut sentences: Vec<_> = self.milestones(node).into_iter().collect();
+
         // The violation of a crash already quotes its message.
         if self.violation.kind.damage_kind() != DamageKind::Crash
             && let Some((at, text)) = error
@@ -49,6 +50,7 @@ impl Circumstances<'_> {
                 printable(&readable(text), QUOTE_CHARS)
             ));
         }
+
         if let Some((is_telling, damage)) = self.damage(node, error.map_or("", |(_, text)| text)) {
             sentences.insert(if is_telling { 0 } else { sentences.len() }, damage);
         } else {
@@ -56,6 +58,7 @@ impl Circumstances<'_> {
             let members = self.case.evidence.expectations.nodes.iter();
             sentences.extend(members.filter_map(|&other| Some(self.damage(other, "")?.1)).take(NAMED_MAX));
         }
+
         sentences.extend(self.drift());
         sentences.extend(self.client_error());
         sentences.extend(
@@ -174,12 +177,15 @@ impl Circumstances<'_> {
             if effect.wiped.contains(&node) {
                 losses.clear();
             }
+
             let files = receipt
                 .evidence
                 .iter()
                 .filter(|seen| seen.source == Source::DiskLoss && seen.node == Some(node));
             losses.extend(files.map(|file| (mentions(error, &file.subject), *began, fault, file)));
         }
+
+        // Prefer a file that the error mentions, and then the latest loss.
         losses.sort_by_key(|&(mentions, began, ..)| Reverse((mentions, began)));
         let &(mentions, began, fault, _) = losses.first()?;
         let what = if mentions > 0 {
@@ -189,11 +195,13 @@ impl Circumstances<'_> {
         };
         let same = losses.iter().filter(|loss| loss.1 == began);
         let files = list(same.map(|(.., file)| format!("{} ({})", file.subject, file.seen)).collect())?;
+
         let mut answered =
             self.case.evidence.history.operations().iter().filter(|operation| operation.reply().is_some());
         let has_served_since = answered.any(|operation| {
             operation.node == Some(node) && (began..self.extent.onset_ns).contains(&operation.invoked_at)
         });
+
         Some((
             mentions > 0 || !has_served_since,
             format!("The {fault} at {} damaged {what}: {}.", seconds(began), files.trim()),
@@ -206,9 +214,11 @@ impl Circumstances<'_> {
         let mut kinds = BTreeMap::new();
         let mut has_started = false;
         let mut members = None;
+
         // The first election has refusals too, but they say nothing about the faults.
         let start = evidence.history.stage_start(RunStage::Drive).unwrap_or(0);
         let recent = self.near().saturating_sub(RECENT_NS).max(start);
+
         for (place, event) in
             evidence.events().filter(|(place, _)| evidence.time(*place) <= self.extent.proven_ns)
         {
@@ -250,11 +260,13 @@ impl Circumstances<'_> {
                 }
                 _ => continue,
             };
+
             kinds
                 .entry((event.name(), by == node, is_installed))
                 .or_insert_with(Vec::new)
                 .push((evidence.time(place), text));
         }
+
         let mut last: Vec<_> =
             kinds.values().filter_map(|all| Some((all.iter().max()?, all.len()))).collect();
         last.sort();
@@ -278,6 +290,7 @@ impl Circumstances<'_> {
             .of_node(node)
             .filter(|(_, event)| matches!(event, TraceEvent::Boot { .. }))
             .map(|(at, _)| at);
+
         // A process may have died before it traced its boot.
         let kills = self
             .case
@@ -286,6 +299,7 @@ impl Circumstances<'_> {
             .filter(|fault| !fault.is_unexpected_exit() && fault.effect.down.contains(&node))
             .map(|fault| fault.began);
         let started = boots.chain(kills).filter(|at| *at <= proven).max().unwrap_or(0);
+
         // A node has served despite its warnings before the first fault, such as those about the settings of
         // the kernel.
         let first_fault =

@@ -67,6 +67,7 @@ impl Counterexample {
         let named: Vec<&EventRef> = violation.events.iter().collect();
         let history = &evidence.history;
         let named_lines = lines_of(history.name(), &named);
+
         let operation = |operation: &Operation| {
             let events = std::iter::once(operation.invoke_event).chain(operation.complete_event);
             let lines = events.map(|event| history.line(event));
@@ -83,6 +84,7 @@ impl Counterexample {
             })
         };
         let operations = history.operations().iter().filter_map(operation).collect();
+
         let mut trace = Vec::new();
         for (place, event) in evidence.traces.iter().flat_map(|trace| trace.named(&named)) {
             let EventRef { file, line } = place.locate();
@@ -96,6 +98,7 @@ impl Counterexample {
             });
         }
         trace.sort_by_key(|event| (event.time_ns, event.node));
+
         Counterexample { operations, trace }
     }
 

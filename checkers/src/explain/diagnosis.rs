@@ -84,6 +84,7 @@ impl Diagnosis {
         let surroundings = Circumstances { case: &case, violation, extent: &extent };
         let hint = surroundings.undeclared_lease();
         let mut circumstances: Vec<_> = hint.iter().cloned().chain(surroundings.sentences()).collect();
+
         let mut observed = violation.text.first().unwrap_or(&violation.title).clone();
         let event = case.event_at(violation.at);
         if let Some(event) = &event {
@@ -97,6 +98,7 @@ impl Diagnosis {
                 }
             }
         }
+
         let is_stale_read = violation.kind == ViolationKind::StaleRead;
         let replaced_leader = if is_stale_read { case.replaced_leader() } else { None };
         Self {

@@ -21,6 +21,7 @@ pub fn to_json(findings: &[Finding], evidence: &Evidence) -> String {
         not_checked: Vec<&'a NotChecked>,
         judged_events: BTreeMap<String, usize>,
     }
+
     #[derive(Serialize)]
     struct WrittenFinding<'a> {
         checker: &'a str,
@@ -36,12 +37,14 @@ pub fn to_json(findings: &[Finding], evidence: &Evidence) -> String {
         #[serde(skip_serializing_if = "Option::is_none")]
         limit_ns: Option<u64>,
     }
+
     #[derive(Serialize)]
     struct WrittenViolation<'a> {
         #[serde(flatten)]
         violation: &'a Violation,
         counterexample: Counterexample,
     }
+
     let mut entries = Vec::new();
     for finding in findings {
         let Finding { checker, summary, doubts, exceptions, violations, checked, .. } = finding;
@@ -62,6 +65,7 @@ pub fn to_json(findings: &[Finding], evidence: &Evidence) -> String {
             limit_ns: finding.limit_ns,
         });
     }
+
     let file = File {
         format: FINDINGS_FORMAT,
         verdict: verdict(findings),

@@ -65,6 +65,7 @@ pub fn explain(
         true => format!("{} · {workload}: {verdict}\n", one_line(evidence.history.name())),
         false => format!("{system} · {workload} · seed {}: {verdict}\n", header.seed),
     };
+
     let failures = diagnose(evidence, findings);
     let mut section = |title: &str, lines: Vec<String>| {
         if lines.is_empty() {
@@ -76,16 +77,19 @@ pub fn explain(
             text.push('\n');
         }
     };
+
     let shown = failures.iter().flatten().nth(shown);
     let happened: Vec<_> =
         narrative::all(evidence, wordings, &failures, shown).iter().map(ToString::to_string).collect();
     let recorded = recorded::headings(evidence, &failures);
+
     let Some(diagnosis) = shown else {
         section("Recorded violation", recorded);
         section("Result", result_without_failure(findings));
         section("What happened", happened);
         return text;
     };
+
     section(&format!("Symptom: {}", diagnosis.heading()), diagnosis.sentences().cloned().collect());
     let mut list = Vec::new();
     for (position, symptom) in failures.iter().flat_map(|failure| failure.iter().enumerate()) {
@@ -97,15 +101,18 @@ pub fn explain(
     }
     section("Also recorded, but not provable from the history alone", recorded);
     section("What happened", happened);
+
     let violation = diagnosis.violation();
     let name = &diagnosis.checker;
     let case = ViolationCase::new(evidence, violation);
+
     // The first line of a crash has its message and its place. The rest is mostly a stack, which would hide
     // the events.
     let mut proof = violation.text.clone();
     let is_crash = violation.kind.damage_kind() == DamageKind::Crash && !proof.is_empty();
     let log = if is_crash { proof.split_off(1) } else { Vec::new() };
     section(&format!("Evidence ({name}: {})", violation.title), proof);
+
     let (from, until) = (seconds(case.from), seconds(case.until));
     // Of another tool's history, only the operations are read, so nothing is known about its faults and
     // leaders.
@@ -114,6 +121,7 @@ pub fn explain(
         section(&format!("Events around the violation, {from} to {until}"), case.timeline());
         section("Leaders", case.leaders());
     }
+
     let promise = checkers.iter().filter(|checker| checker.name == name);
     let promise = promise.map(|checker| format!("{name}: {}", checker.about));
     section("Violated promise", promise.chain(case.role_of_reader().unwrap_or_default()).collect());
@@ -213,6 +221,7 @@ impl<'a> ViolationCase<'a> {
     pub(crate) fn new(evidence: &'a Evidence, violation: &Violation) -> Self {
         let core = Counterexample::new(evidence, violation);
         let mut times = core.times();
+
         let incidents = evidence.history.incidents().iter().filter_map(|(index, event)| {
             let (Event::UnexpectedExit { time, node, .. }
             | Event::NodeError { time, node, .. }
@@ -227,6 +236,7 @@ impl<'a> ViolationCase<'a> {
         times.extend(incidents.iter().map(|incident| incident.at));
         let stall = violation.stall;
         times.extend(stall.iter().flat_map(|stall| [stall.from, stall.until]));
+
         let last = evidence.history.last_time();
         let first = times.iter().copied().min().unwrap_or(0);
         let until = times.iter().copied().max().unwrap_or(last);
@@ -335,6 +345,7 @@ impl<'a> ViolationCase<'a> {
         let mut onset_ns = self.events().map(|event| event.at).min().unwrap_or(0);
         let shown_by = self.event_at(violation.at).and_then(|event| event.node);
         let mut nodes = self.involved();
+
         if let Some(stall) = self.stall {
             onset_ns = stall.from;
         } else if let (Some(at), Some(node)) = (violation.at, shown_by) {
@@ -349,9 +360,11 @@ impl<'a> ViolationCase<'a> {
             }
             nodes = vec![node];
         }
+
         if nodes.is_empty() {
             nodes.clone_from(&self.evidence.expectations.nodes);
         }
+
         if violation.kind.damage_kind() == DamageKind::Outage {
             // The nodes without a fault should have served, above all their leader.
             let leader = self.leaders_between(self.until, self.until).pop().map(|leader| leader.node);
@@ -359,6 +372,7 @@ impl<'a> ViolationCase<'a> {
         } else {
             nodes.sort_by_key(|&node| Some(node) != shown_by);
         }
+
         Extent { nodes, onset_ns, proven_ns: self.until }
     }
 
@@ -385,6 +399,7 @@ impl<'a> ViolationCase<'a> {
                 false => format!("{} was in force since {since}", fault.label()),
             });
         }
+
         if lines.is_empty() {
             let faults = self.faults.iter().filter(|fault| !fault.is_unexpected_exit());
             let healed = faults.filter_map(|fault| Some((fault.ended.filter(|ended| *ended <= at)?, fault)));
@@ -397,6 +412,7 @@ impl<'a> ViolationCase<'a> {
                 None => "no fault had been injected".to_owned(),
             });
         }
+
         let leaders = self.leaders_between(at, at);
         for interval @ LeadershipInterval { node, from, .. } in &leaders {
             let replaced = leaders.last().is_some_and(|newest| self.has_replaced(newest, interval));
@@ -410,6 +426,7 @@ impl<'a> ViolationCase<'a> {
         if leaders.is_empty() && self.evidence.shows_leaders() {
             lines.push("there was no leader".to_owned());
         }
+
         lines
     }
 
@@ -516,6 +533,7 @@ impl<'a> ViolationCase<'a> {
             };
             lines.push((Rank::Other, at, text));
         }
+
         for CoreEvent { node, time_ns, event, line, .. } in &self.core.trace {
             lines.push((Rank::Violation, *time_ns, format!("{node} {event}   ◀ line {line} of its trace")));
         }

@@ -27,6 +27,7 @@ impl ViolationCase<'_> {
         let Some(Completion::Ok(Reply::Read { value })) = &read.completion else { return None };
         let (old, new) =
             self.deposed(node, read.invoked_ns).filter(|(old, _)| old.touches(answered, answered))?;
+
         // If the value was already overwritten before the new leader took over, the answer is stale for
         // another reason. If the time of an election comes from a log line, the election was up to
         // `LOG_DELAY` earlier.
@@ -36,6 +37,7 @@ impl ViolationCase<'_> {
             operation.op.kind() != OpKind::Read && (elected..=read.invoked_ns).contains(&ended)
         };
         self.core.operations.iter().find(is_since)?;
+
         let change = if self.has_replaced(new, old) {
             format!("the others elected {} in place of {node}, but {node} had not noticed", new.node)
         } else {
@@ -94,6 +96,7 @@ impl ViolationCase<'_> {
         let node = read.node?;
         let invoked = read.invoked_ns;
         let answered = read.completed_ns?;
+
         if let Some((old, new)) = self.deposed(node, invoked)
             && old.touches(answered, answered)
         {
@@ -110,9 +113,11 @@ impl ViolationCase<'_> {
             }
             return Some(lines);
         }
+
         if !self.evidence.shows_leaders() {
             return None;
         }
+
         let before = self.evidence.of_node(node).take_while(|(at, _)| *at <= answered);
         let roles = before.filter_map(|(_, event)| match *event {
             TraceEvent::Role { role, term } => Some((role, term)),
@@ -120,6 +125,7 @@ impl ViolationCase<'_> {
             _ => None,
         });
         let (role, term) = roles.last()?;
+
         let has_term = term > 0 && self.evidence.shows(Observable::Term);
         let role = match role {
             Role::Leader if !has_term => {
@@ -131,6 +137,7 @@ impl ViolationCase<'_> {
             Role::Follower => "a follower",
             Role::PreCandidate | Role::Candidate => "a candidate",
         };
+
         let leader = self
             .newest(answered)
             .filter(|newest| newest.node != node && newest.touches(answered, answered))

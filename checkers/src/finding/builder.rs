@@ -49,12 +49,14 @@ impl<'a> FindingBuilder<'a> {
         {
             return;
         }
+
         let mut text = text();
         if let Some(key) =
             proof.iter().find_map(|operation| operation.op.key()).filter(|key| *key != ONLY_KEY)
         {
             text[0] += &format!(" (key {key})");
         }
+
         let mut indexes: Vec<usize> = proof.iter().map(|operation| operation.index).collect();
         indexes.sort_unstable();
         indexes.dedup();
@@ -63,6 +65,7 @@ impl<'a> FindingBuilder<'a> {
         let more = indexes.len() - listed.len();
         let more = (more > 0).then(|| format!("  … and {}", count(more, "more operation")));
         text.splice(1..1, listed.iter().map(|operation| self.history.row(operation)).chain(more));
+
         // One defect can cause thousands of violations of one kind, so the list begins with one of each kind.
         let is_repeated =
             |at: &usize| self.violations[..*at].iter().any(|other| other.kind == self.violations[*at].kind);

@@ -22,6 +22,7 @@ pub fn judge<M: Model>(initial: &M, calls: &[ModelCall<M>], budget: Budget) -> O
     if budget.is_stopped() {
         return ObjectJudgement::Unknown { configurations: 0, ordered: Vec::new() };
     }
+
     let pick =
         |core: Vec<usize>| core.into_iter().map(|position| calls[position].clone()).collect::<Vec<_>>();
     match initial.judge_without_search(calls, Some(budget)) {
@@ -32,6 +33,7 @@ pub fn judge<M: Model>(initial: &M, calls: &[ModelCall<M>], budget: Budget) -> O
         Some(judgement) => return judgement,
         None => {}
     }
+
     match zones(initial, calls) {
         Zones::Linearizable(_) => return ObjectJudgement::Linearizable,
         Zones::Overwritten(core) => {
@@ -49,6 +51,8 @@ pub fn judge<M: Model>(initial: &M, calls: &[ModelCall<M>], budget: Budget) -> O
         }
         Zones::NotApplicable => {}
     }
+
+    // No shortcut has decided, so the search must.
     let SearchResult { outcome, configurations, refuted_at } =
         search(initial, calls, budget, Reductions::ALL);
     match outcome {

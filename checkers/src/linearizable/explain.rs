@@ -78,6 +78,7 @@ impl Explanation<'_> {
             });
             (!written).then_some((call, value))
         })?;
+
         let saw = self.history.phrase(self.operations[observer.id]);
         let on = format!("{saw} on {}{}", self.key, self.through(observer));
         let writers: Vec<&Operation> =
@@ -85,6 +86,7 @@ impl Explanation<'_> {
         if let Some(argument) = self.overwritten(observer, value, &writers) {
             return Some(argument);
         }
+
         let (kind, why) = match writers.first() {
             None => (
                 ViolationKind::ValueFromNowhere,
@@ -108,6 +110,7 @@ impl Explanation<'_> {
                 ),
             ),
         };
+
         // A failed write is not part of the core. But its error shows whether the client was right to call it
         // a failure.
         let failed = writers.iter().filter(|writer| kind == ViolationKind::AbortedRead && writer.failed());
@@ -131,6 +134,7 @@ impl Explanation<'_> {
         let earlier =
             |writer: &&&Operation| Some(writer.invoked_at) <= observer.returned && !had_no_effect(writer);
         let last = writers.iter().filter(earlier).max_by_key(|writer| writer.completed_at)?;
+
         let late = self.operations[observer.id];
         let write = self.operations[overwriter.id];
         let headline = format!(
@@ -140,6 +144,7 @@ impl Explanation<'_> {
             self.through(observer),
             self.history.phrase(write),
         );
+
         let all = writers.iter().filter(earlier).count();
         let value = self.history.values().show(value);
         let wrote = if all == 1 {
@@ -155,6 +160,7 @@ impl Explanation<'_> {
                 self.history.start(write)
             ),
         ];
+
         let kind = self.read_kind(view(overwriter).writes(), observer);
         Some(CoreReasons { kind, headline, reasons })
     }
@@ -166,6 +172,7 @@ impl Explanation<'_> {
         for call in self.core.iter().filter(|call| call.returned.is_some()) {
             let RegisterView::Swap { from, .. } = view(call) else { continue };
             let Some(first) = swaps.insert(from, call) else { continue };
+
             let first = self.operations[first.id];
             let second = self.operations[call.id];
             let writer = writers.get(&from);
@@ -176,6 +183,7 @@ impl Explanation<'_> {
                     format!("{from} was written once, by {}", self.history.phrase(self.operations[writer.id]))
                 },
             );
+
             return Some(CoreReasons {
                 kind: ViolationKind::LostUpdate,
                 headline: format!(
@@ -201,6 +209,7 @@ impl Explanation<'_> {
         if !self.core.iter().all(is_plain) {
             return None;
         }
+
         let blocks = self.blocks()?;
         for (index, a) in blocks.iter().enumerate() {
             if let Some(argument) = self.broken_chain(a) {
@@ -228,6 +237,7 @@ impl Explanation<'_> {
         let late = stale.last_call.expect("a block that must come first has an operation that came last");
         let cause = fresh.first_return.expect("a block that comes before another has a return");
         let late_operation = self.operations[late.id];
+
         let kind = match (view(late), fresh.stages.as_slice()) {
             (RegisterView::Read(_), stages) => {
                 let newest = stages.iter().rfind(|stage| self.is_observed_after(stage.value, late));
@@ -242,6 +252,7 @@ impl Explanation<'_> {
                 _,
             ) => ViolationKind::NotLinearizable,
         };
+
         let headline = format!(
             "{} on {}{} began after {} had returned",
             self.history.phrase(late_operation),
@@ -249,6 +260,7 @@ impl Explanation<'_> {
             self.through(late),
             self.history.phrase(self.operations[cause.id]),
         );
+
         let mut reasons: Vec<String> = self.links(a);
         reasons.extend(self.links(b));
         reasons.push(self.reason(a, b));
@@ -258,6 +270,7 @@ impl Explanation<'_> {
             self.label(a),
             self.label(b)
         ));
+
         CoreReasons { kind, headline, reasons }
     }
 
@@ -301,6 +314,7 @@ impl Explanation<'_> {
                 }
                 let early = first_return?;
                 let late = last_call?;
+
                 let mut reasons = self.links(block);
                 let labels = format!(
                     "the value {} must be older than {}",
@@ -308,6 +322,7 @@ impl Explanation<'_> {
                     self.history.values().show(earlier.value)
                 );
                 reasons.push(self.real_time(&labels, early, late));
+
                 let kind = match view(late) {
                     RegisterView::Read(_) => self.read_kind(later.value, late),
                     RegisterView::Write(_)
@@ -316,6 +331,7 @@ impl Explanation<'_> {
                     | RegisterView::Clear
                     | RegisterView::Opaque => ViolationKind::NotLinearizable,
                 };
+
                 let headline = format!(
                     "{} on {}{} began after {} had returned",
                     self.history.phrase(self.operations[late.id]),
@@ -350,6 +366,7 @@ impl Explanation<'_> {
             .iter()
             .map(|&position| self.history.phrase(self.operations[self.core[position].id]))
             .collect();
+
         // If the core could not be reduced within the budget, the longest valid order can be long. The text
         // then shows only the last operations of this order.
         let not_applicable = names.len().saturating_sub(LISTED_MAX);
@@ -359,6 +376,7 @@ impl Explanation<'_> {
         } else {
             format!("the longest valid order has {} operations; the last ones are: {shown}", names.len())
         }];
+
         let stuck = (0..self.core.len())
             .filter(|position| !longest.contains(position))
             .map(|position| &self.core[position]);
@@ -373,8 +391,10 @@ impl Explanation<'_> {
                 ));
             }
         }
+
         let headline =
             format!("no valid order exists for these {} operations on {}", self.core.len(), self.key);
+
         // A refused compare-and-set has read some other value than the expected one. If a single write
         // contradicts that, the node has missed this write.
         let has_missed_write = self.core.len() == 2
@@ -450,6 +470,7 @@ impl Explanation<'_> {
     /// operations do not form blocks.
     fn blocks(&self) -> Option<Vec<Block<'_>>> {
         let writers = self.writers()?;
+
         let mut successors: BTreeMap<u64, u64> = BTreeMap::new();
         for call in self.core {
             if let RegisterView::Swap { from, to } = view(call)
@@ -458,11 +479,14 @@ impl Explanation<'_> {
                 return None;
             }
         }
+
         let roots = writers.iter().filter(|(_, call)| matches!(view(call), RegisterView::Write(_)));
         if self.initial.is_some_and(|value| writers.contains_key(&value)) {
             return None;
         }
         let roots = std::iter::once(self.initial).chain(roots.map(|(&value, _)| Some(value)));
+
+        // Each block follows the chain of compare-and-sets that begins at its root value.
         let mut blocks = Vec::new();
         for root in roots {
             let mut stages = vec![self.stage(root, &writers)];
@@ -474,6 +498,7 @@ impl Explanation<'_> {
                 }
                 stages.push(self.stage(last, &writers));
             }
+
             let calls = || stages.iter().flat_map(|stage| stage.calls.iter().copied());
             let first_return = first_return(calls());
             let last_call = last_call(calls());

@@ -56,6 +56,7 @@ impl LiveCheck {
                 }));
             }
         }
+
         let &Event::Complete { time, process, ref completion, .. } = event else { return None };
         let (key, position) = self.open.remove(&process)?;
         let KeyCalls { calls, due } = self.keys.get_mut(&key).filter(|key| key.calls.len() < CALLS_MAX)?;
@@ -67,6 +68,8 @@ impl LiveCheck {
             (Completion::Fail { .. }, call) => *call = None,
             _ => return None,
         }
+
+        // Checks of a key become rarer as its history grows, and end once a check exceeds its budget.
         if time < *due {
             return None;
         }

@@ -64,11 +64,13 @@ fn check(evidence: &Evidence, budget: Budget) -> Finding {
     if let Some(reason) = object.unsupported_reason(history) {
         return Finding::unknown(UnknownReason::CheckerFailed, reason);
     }
+
     let has_ended = history.stage_start(RunStage::FinalReads).is_some();
     let is_plain_write = |operation: &Operation| matches!(operation.op, Op::Write { .. });
     if has_ended && !history.operations().is_empty() && history.operations().iter().all(is_plain_write) {
         return Finding::skipped("the workload has no reads");
     }
+
     let keys = by_key(history.operations());
     let mut report = FindingBuilder::new(history);
     let by_search = |report: &mut FindingBuilder<'_>,
@@ -81,6 +83,7 @@ fn check(evidence: &Evidence, budget: Budget) -> Finding {
                     check: fn(&[&Operation], Budget, &mut FindingBuilder<'_>)| {
         keys.values().for_each(|operations| check(operations, budget, report));
     };
+
     match object {
         Object::Register => by_search(&mut report, judge_register),
         Object::List => by_search(&mut report, objects::judge_key::<List>),
@@ -91,6 +94,8 @@ fn check(evidence: &Evidence, budget: Budget) -> Finding {
         Object::Counter => by_rules(&mut report, counter::check),
         Object::Queue => by_rules(&mut report, queue::check),
     }
+
+    // Only a reply that shows the state of the object counts as an opportunity.
     let checked = history.operations().len();
     let replies = history.operations().iter().filter_map(Operation::reply);
     let shows_state = |reply: &Reply| match reply {
@@ -105,6 +110,7 @@ fn check(evidence: &Evidence, budget: Budget) -> Finding {
         format!("no operation returned the content of a {}", object.name())
     };
     let opportunities = Opportunities::new(replies.filter(|reply| shows_state(reply)).count(), &missing);
+
     report.checked("operations", checked);
     report.checked("keys", keys.len());
     let valid = format!(
@@ -135,6 +141,7 @@ fn undecided(
     for &position in ordered {
         is_ordered[position] = true;
     }
+
     let completed = operations.iter().filter(|operation| operation.reply().is_some()).count();
     let open = operations.iter().filter(|op| op.reply().is_none() && !op.failed()).count();
     let stuck = operations
@@ -143,6 +150,7 @@ fn undecided(
         .filter(|(operation, ordered)| operation.reply().is_some() && !**ordered)
         .map(|(operation, _)| operation)
         .min_by_key(|operation| operation.completed_at);
+
     let mut text = vec![format!("no verdict for key {key} after {configurations} configurations")];
     let mut events = Vec::new();
     if let Some(operation) = stuck {
@@ -158,6 +166,7 @@ fn undecided(
         ));
         events.push(history.locate(operation.invoke_event));
     }
+
     text.push(format!("the key has {completed} completed operations and {open} that never returned"));
     text.push(
         "try a larger budget, fewer clients per key, shorter histories per key or fewer timeouts".to_owned(),

@@ -64,6 +64,7 @@ fn explain<M: ObjectModel>(
     let object = history.object().name();
     let mut text =
         vec![format!("no valid order exists for these {} on {object} {key}", count(core.len(), "operation"))];
+
     // If the order is long, the text shows only its last operations.
     let not_applicable = longest.len().saturating_sub(LISTED_MAX);
     if not_applicable > 0 {
@@ -75,6 +76,7 @@ fn explain<M: ObjectModel>(
         text.push("  the longest valid order is".to_owned());
     }
     text.extend(longest[not_applicable..].iter().map(|&position| history.row(operations[core[position].id])));
+
     let stuck = core.iter().enumerate().filter(|(position, _)| !longest.contains(position));
     for (_, call) in stuck.take(3) {
         if let Some(ret) = &call.ret
@@ -90,6 +92,7 @@ fn explain<M: ObjectModel>(
             text.push(history.row(operations[call.id]));
         }
     }
+
     text.truncate(15);
     let proof: Vec<_> = core.iter().map(|call| operations[call.id]).collect();
     Violation::new(ViolationKind::NotLinearizable, text, history.places(&proof))

@@ -103,10 +103,13 @@ fn shortest_prefix<M: Model>(
     if let Some(core) = earliest.and_then(|end| probe.still_illegal(prefix(calls, end))) {
         return core;
     }
+
     let is_late = |returned: &u64| earliest.is_none_or(|earliest| *returned >= earliest);
     let mut returns: Vec<u64> = calls.iter().filter_map(|call| call.returned).filter(is_late).collect();
     returns.sort_unstable();
     returns.dedup();
+
+    // Bisect the times of the returns.
     let mut illegal = calls.to_vec();
     let (mut low, mut high) = (0, returns.len().saturating_sub(1));
     while low < high {

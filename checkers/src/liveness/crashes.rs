@@ -46,6 +46,7 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
     let mut exits = Vec::new();
     let mut excused = 0;
     let mut retries = BTreeMap::<NodeId, usize>::new();
+
     for &(index, ref event) in incidents {
         match event {
             // Each injection or heal can be a new reason why a node cannot join, so the count starts again.
@@ -84,6 +85,7 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
                     seconds(began),
                     cpu_ms / 1000
                 );
+
                 // A long computation is a violation only if both its CPU time and its duration reach the
                 // recovery limit.
                 if cpu_ms.min(time.saturating_sub(began) / MILLISECOND)
@@ -107,6 +109,7 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
             Event::UnexpectedExit { time, node, status, crash, cause, intent, log } => {
                 let retries = retries.entry(*node).or_default();
                 *retries += usize::from(*intent == Some(ExitIntent::Retry));
+
                 // The harness may notice an unexpected exit only after a fault was healed. So use the time at
                 // which the node died.
                 let died = faults.iter().find(|exit| exit.event == index).map_or(*time, |exit| exit.began);
@@ -115,6 +118,7 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
                     excused += 1;
                     continue;
                 }
+
                 let mut headline = format!("{node} died at {} with {status}", seconds(*time));
                 if *intent == Some(ExitIntent::Retry) {
                     headline += &format!(", after the limit of {RETRIES_MAX} retries");
@@ -124,6 +128,7 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
                 }
                 let log = log.iter().map(|line| format!("{node}: {}", readable(line)));
                 let text = [headline].into_iter().chain(log).collect();
+
                 let kind =
                     if *crash { ViolationKind::NodeCrashed } else { ViolationKind::NodeExitedWithoutACrash };
                 let violation = Violation {
@@ -136,6 +141,7 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
             _ => {}
         }
     }
+
     let total = crashes.len() + exits.len();
     // Nodes are supervised during the whole run, so any recorded event shows that a crash would have been
     // noticed.
@@ -143,6 +149,7 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
         Opportunities::new(incidents.len() + evidence.history.operations().len(), "the history is empty");
     let mut finding =
         Finding::new(events, crashes, "no node crashed").with_checked("exits", total).doubting(doubts);
+
     // An exit without a crash is listed, but only makes the verdict unknown. Exits with the same cause give
     // one reason.
     for exit in listed(exits, |exit| exit.identity.clone()) {
@@ -152,6 +159,7 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
         }
         finding.violations.push(exit);
     }
+
     finding.excusing(Exception::ExpectedExit, excused)
 }
 

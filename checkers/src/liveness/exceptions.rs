@@ -286,6 +286,7 @@ impl Outage<'_> {
         for (voter, _) in self.answers(PreVoteAnswer::LeaderAlive) {
             *refusals.entry(voter).or_default() += 1;
         }
+
         let could_lead: BTreeSet<NodeId> = self.period.could_lead().collect();
         let mut text = Vec::new();
         for LeadershipInterval { node: leader, term, .. } in self.leaders() {
@@ -295,6 +296,7 @@ impl Outage<'_> {
                 ));
                 continue;
             }
+
             // This leader cannot commit. But followers that still receive its heartbeats reject PreVotes, so
             // no other node can win.
             let refusing = refusals
@@ -310,11 +312,13 @@ impl Outage<'_> {
                 ));
             }
         }
+
         let campaigns: Vec<String> =
             self.campaigns().iter().map(|(node, times)| format!("{node} {times}")).collect();
         if !campaigns.is_empty() {
             text.push(format!("campaigns during this time: {}", campaigns.join(", ")));
         }
+
         text
     }
 }

@@ -85,6 +85,7 @@ impl ClientTimes {
             if end <= begin {
                 continue;
             }
+
             // The interval continues the current gap, unless a request has succeeded since the gap began, or
             // clients have paused. A client that waits for its timeout sends nothing, so only a longer
             // silence is a pause.
@@ -95,6 +96,7 @@ impl ClientTimes {
             let mut gap =
                 continued.unwrap_or(ServiceGap { from: begin, until: end, event: operation.invoke_event });
             gap.until = gap.until.max(end);
+
             current = Some(gap);
             if longest.is_none_or(|known| known.length() < gap.length()) {
                 longest = Some(gap);

@@ -50,6 +50,7 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
             "the plan contains no nodes that should recover",
         );
     }
+
     let mut recovery = Recovery {
         evidence,
         deadline: Deadline::new(history, healed_at, expected.recovery_limit_ms.saturating_mul(MILLISECOND)),
@@ -58,6 +59,7 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
         late: Vec::new(),
         undecided: Vec::new(),
     };
+
     for node in expected.topology().servers() {
         recovery.judge_node(node);
     }
@@ -65,12 +67,14 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
     recovery.judge_kinds();
     recovery.judge_queries();
     recovery.judge_final_reads();
+
     // If exits have left no majority, they explain the outage of the surviving nodes too.
     if !exits_spare_majority(evidence) {
         for violation in &mut recovery.late {
             violation.identity = AFTER_AN_EXIT.to_owned();
         }
     }
+
     for violation in super::stuck::nodes(evidence, recovery.deadline.limit, recovery.only_writer.is_none()) {
         // A node that is still stuck after the final heal is reported once.
         let node_of = |violation: &Violation| violation.stall.and_then(|stall| stall.node);
@@ -78,6 +82,7 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
             recovery.late.push(violation);
         }
     }
+
     recovery.finding()
 }
 
@@ -180,6 +185,7 @@ impl Recovery<'_> {
         if counted_between(history, healed_at, history.last_time()) < limit {
             return;
         }
+
         let first_fault = disturbances(self.evidence).first().map_or(healed_at, |fault| fault.began);
         let leaders = leadership_intervals(self.evidence);
         let follower_answered = |operations: &[&Operation], period: Range<Time>| {
@@ -192,10 +198,12 @@ impl Recovery<'_> {
             }
             nodes.iter().any(|node| led.iter().all(|interval| interval.node != *node))
         };
+
         let mut kinds = BTreeMap::<&str, Vec<&Operation>>::new();
         for operation in history.operations() {
             kinds.entry(operation.op.name()).or_default().push(operation);
         }
+
         for (name, operations) in kinds {
             let needs_each_node = operations[0].op.is_read()
                 || follower_answered(&operations, 0..first_fault)
@@ -203,11 +211,13 @@ impl Recovery<'_> {
             if !needs_each_node && answering(&operations, 0..healed_at).is_empty() {
                 continue;
             }
+
             let after = answering(&operations, healed_at..Time::MAX);
             for (&node, &served) in &self.served {
                 if after.contains(&node) || !(needs_each_node || after.is_empty()) {
                     continue;
                 }
+
                 // Earlier errors belong to an outage that has been judged already.
                 let from = served.max(first_write);
                 let mut errors = operations.clone();
@@ -256,6 +266,7 @@ impl Recovery<'_> {
         if !self.late.is_empty() {
             return;
         }
+
         for &node in self.served.keys() {
             let reads = history
                 .operations()
@@ -264,11 +275,13 @@ impl Recovery<'_> {
             let failed: Vec<_> = reads.rev().take_while(|read| read.reason().is_some()).collect();
             let (Some(last), Some(first)) = (failed.first(), failed.last()) else { continue };
             let (Some(until), Some(reason)) = (last.completed_at, last.reason()) else { continue };
+
             let from = first.invoked_at;
             // The reader's own timer starts a moment before its first request.
             if counted_between(history, from, until) < limit - limit / 10 {
                 continue;
             }
+
             let text = vec![
                 format!(
                     "{node} answered no read of {} from {} to {}, although all faults were healed",
@@ -425,6 +438,7 @@ fn stayed_down(history: &History, node: NodeId, healed_at: Time) -> bool {
 fn only_writer(evidence: &Evidence, healed_at: Time) -> Option<NodeId> {
     let first_fault = disturbances(evidence).first().map_or(healed_at, |fault| fault.began);
     let leaders: BTreeSet<_> = leadership_intervals(evidence).iter().map(|interval| interval.node).collect();
+
     let mut asked = BTreeSet::new();
     let mut writers = BTreeSet::new();
     for operation in evidence.history.operations() {
@@ -434,6 +448,7 @@ fn only_writer(evidence: &Evidence, healed_at: Time) -> Option<NodeId> {
         if is_write(operation) && !leaders.is_empty() && !leaders.contains(&node) {
             return None;
         }
+
         if !is_update(operation) || operation.completed_at.is_none_or(|at| at >= first_fault) {
             continue;
         }
@@ -446,6 +461,7 @@ fn only_writer(evidence: &Evidence, healed_at: Time) -> Option<NodeId> {
             asked.insert(node);
         }
     }
+
     if writers.len() == 1 && asked.len() > 1 { writers.first().copied() } else { None }
 }
 

@@ -57,11 +57,13 @@ pub(super) fn doubt(evidence: &Evidence) -> Option<Doubt> {
             tests.push(*index);
         }
     }
+
     let leaders = leadership_intervals(evidence);
     for pause in disturbances(evidence).iter().filter(|fault| tests.contains(&fault.event)) {
         let Some(election) = leaders.iter().find(|leader| pause.touches(leader.from, leader.from)) else {
             continue;
         };
+
         let mut needed = evidence.expectations.nodes.clone();
         let leader = leaders.iter().rfind(|leader| leader.from < pause.began).map(|leader| leader.node);
         needed.retain(|&node| !pause.nodes.contains(&node) && Some(node) != leader);
@@ -72,6 +74,7 @@ pub(super) fn doubt(evidence: &Evidence) -> Option<Doubt> {
             seconds(pause.began),
             seconds(election.from)
         );
+
         if overload::occurred(&evidence.history, pause.began, election.from) {
             let text = format!("{text}, but the machine was overloaded");
             return Some(Doubt::new(UnknownReason::Overload, text).excused_by(Exception::Overload));

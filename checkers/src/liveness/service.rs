@@ -91,6 +91,7 @@ impl<'a> Service<'a> {
         let began = history.stage_start(RunStage::Drive).unwrap_or(0);
         let healed = history.stage_start(RunStage::Recovery).unwrap_or(Time::MAX);
         let written = self.served(|operation| is_update(operation) && is_write(operation));
+
         let mut opportunities = 0;
         // A period that is no longer than the planned limit cannot contain a violation.
         for period in &self.health.periods(planned.total()) {
@@ -98,16 +99,19 @@ impl<'a> Service<'a> {
             if !period.settled || period.from < began || period.until > healed {
                 continue;
             }
+
             // Only updates that were sent to a node that must serve can show a gap, but a write on any node
             // ends it. Without a majority, the gap is still measured, so that an exception can be counted.
             let demand = Demand::in_period(period);
             let updates = self.late.iter().copied().filter(|operation| demand.includes(operation));
             let gap = self.times.longest_gap(updates, &written, (period.from, period.until));
+
             let mut limit = self.extended_limit(planned, &demand);
             let without_elections = limit.total();
             if let Some(gap) = &gap {
                 limit.add("elections that no node won", self.failed_elections(&demand, gap));
             }
+
             match gap {
                 Some(gap) if gap.length() > limit.total() => {
                     self.judge_outage(&demand, &gap, &limit);
@@ -121,6 +125,7 @@ impl<'a> Service<'a> {
                 }
                 _ => {}
             }
+
             if period.until - period.from > limit.total() && self.could_have_failed(&demand, &written) {
                 opportunities += 1;
             }
@@ -211,6 +216,7 @@ impl<'a> Service<'a> {
             self.ignored.entry(exception).or_default().push(gap.length());
             return;
         }
+
         let mut what = demand.describe();
         if self.may_have_unseen_elections(gap, limit) {
             let text = format!(
@@ -221,6 +227,7 @@ impl<'a> Service<'a> {
             self.doubt = Some(doubt.excused_by(Exception::AmbiguousEvidence));
             return;
         }
+
         let mut causes = outage.cause();
         if let nodes @ [_, ..] = &outage.stepped_back()[..] {
             what += &format!(", and the time of day has stepped back on {}", joined(nodes, ", "));
@@ -266,6 +273,7 @@ impl<'a> Service<'a> {
         let history = &self.evidence.history;
         let length = gap.length();
         let headline = format!("{what} for {}, the limit is {}", seconds(length), seconds(limit));
+
         // After the heal, the harness can wait longer for an overloaded cluster. A gap under a fault ends
         // with the fault, so a real outage may be only slightly longer than the limit, and a short overload
         // would hide it. Therefore an overload must both bring the gap within the limit and cover at least
@@ -277,6 +285,7 @@ impl<'a> Service<'a> {
             self.doubt = Some(Doubt::new(UnknownReason::Overload, text).excused_by(Exception::Overload));
             return;
         }
+
         let requests = format!("clients sent requests from {} to {}", seconds(gap.from), seconds(gap.until));
         let mut text = [vec![headline, requests], causes].concat();
         for fault in
@@ -285,6 +294,7 @@ impl<'a> Service<'a> {
             let until = fault.ended.map_or_else(|| "the end".to_owned(), seconds);
             text.push(format!("{} from {} to {until}", fault.label(), seconds(fault.began)));
         }
+
         let stall = Some(Stall { node: None, from: gap.from, until: gap.until });
         self.violations
             .push(Violation { stall, ..Violation::new(kind, text, vec![history.locate(gap.event)]) });
@@ -320,10 +330,12 @@ impl<'a> Service<'a> {
                 groups.entry((operation.op.kind(), node)).or_default().push(operation);
             }
         }
+
         let connectivity = self.health.periods(limit);
         for ((kind, node), requests) in groups {
             let served =
                 self.served(|operation| operation.first_node == Some(node) && operation.op.kind() == kind);
+
             // Unlike for a majority, only a success of the same kind on the same node ends a gap.
             let periods = connectivity.iter().filter(|period| period.must_serve(node));
             let longest = periods.filter_map(|period| {
@@ -334,6 +346,7 @@ impl<'a> Service<'a> {
             else {
                 continue;
             };
+
             let what = format!("{node} served no {kind}");
             self.add(ViolationKind::UnavailableForTooLong, &what, Vec::new(), &gap, limit);
         }

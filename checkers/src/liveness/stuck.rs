@@ -25,6 +25,7 @@ pub(super) fn nodes(evidence: &Evidence, limit: Time, all_write: bool) -> Vec<Vi
     {
         return Vec::new();
     }
+
     let service = Service::from_evidence(evidence);
     let mut violations = Vec::new();
     for node in evidence.expectations.topology().servers() {
@@ -35,11 +36,13 @@ pub(super) fn nodes(evidence: &Evidence, limit: Time, all_write: bool) -> Vec<Vi
                 gaps.extend(service.longest_gap_in_writes(node, window).map(|gap| ("write", gap)));
             }
         }
+
         let Some((what, gap)) = gaps.into_iter().find(|(_, gap)| {
             counted_between(history, gap.from, gap.until) > limit && !was_severe(history, gap.from, gap.until)
         }) else {
             continue;
         };
+
         let line = format!(
             "{node} served no {what} from {} to {}, although no fault was in force; the limit is {}",
             seconds(gap.from),

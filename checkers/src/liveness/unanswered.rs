@@ -54,15 +54,18 @@ pub(super) fn obstacle(evidence: &Evidence) -> Option<&'static str> {
 pub(super) fn requests(evidence: &Evidence) -> Option<Violation> {
     let history = &evidence.history;
     let MajorityService::Required(times) = &evidence.expectations.majority_service else { return None };
+
     // A working cluster must answer within one election timeout, so the plan sets `answer_ms` to that.
     let election = times.answer_ms.saturating_mul(MILLISECOND);
     // A user's client program gives up after nine tenths of the timeout, so that wait must already count as
     // the full timeout.
     let timeout = times.operation_timeout_ms.saturating_mul(MILLISECOND / 10 * 9);
     let patient = timeout.min(election.saturating_mul(PATIENT_TIMEOUTS)).max(PATIENT_MIN);
+
     let leaders = leadership_intervals(evidence);
     // If no log shows a leader, elections cannot be seen, and any of them could explain a lost request.
     leaders.first()?;
+
     let health = Health::from_evidence(evidence);
     let operations = history.operations();
     let mut overtaken = Vec::new();
@@ -75,6 +78,7 @@ pub(super) fn requests(evidence: &Evidence) -> Option<Violation> {
         else {
             continue;
         };
+
         // Look only at the first `patient` of the wait. A fault that begins later does not explain the
         // silence until then.
         let from = operation.invoked_at;
@@ -83,6 +87,7 @@ pub(super) fn requests(evidence: &Evidence) -> Option<Violation> {
         if waited < (election / 2).min(patient) {
             continue;
         }
+
         // A leadership that lasts until the end of the history has not ended, so the leader has not changed.
         let around = from.saturating_sub(election)..=until.saturating_add(election);
         let has_election = leaders.iter().any(|leader| {
@@ -91,6 +96,7 @@ pub(super) fn requests(evidence: &Evidence) -> Option<Violation> {
         });
         // An overloaded machine can delay any single request.
         let is_overloaded = overload::occurred(history, from, until);
+
         let overtakes = |later: &Operation| {
             (later.node, later.op.kind()) == (operation.node, operation.op.kind())
                 && later.reply().is_some()
@@ -106,13 +112,16 @@ pub(super) fn requests(evidence: &Evidence) -> Option<Violation> {
             overtaken.push((operation, reason, ended));
         }
     }
+
     if overtaken.len() < OVERTAKEN_MIN {
         return None;
     }
+
     // The shorter waits only show that it happens repeatedly. At least one request must have waited long
     // enough to be dropped.
     let &(example, reason, ended) =
         overtaken.iter().find(|(operation, _, ended)| ended - operation.invoked_at >= patient)?;
+
     let text = vec![
         format!(
             "a healthy cluster left {} unanswered, while the same nodes answered later ones",
@@ -126,6 +135,7 @@ pub(super) fn requests(evidence: &Evidence) -> Option<Violation> {
             printable(&reason.text, 200)
         ),
     ];
+
     let stall = Some(Stall { node: example.node, from: example.invoked_at, until: ended });
     Some(Violation {
         stall,

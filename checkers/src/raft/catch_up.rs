@@ -43,17 +43,20 @@ pub(super) fn judge<'a>(evidence: &'a Evidence, violations: &mut Violations<'a>)
     if !super::conditions::has_all_faults(evidence) {
         return 0;
     }
+
     let healed = history.stage_start(RunStage::Recovery).unwrap_or(history.last_time());
     // A link or a disk that is still faulty after its heal can keep any node behind.
     if history.incidents().iter().any(|(_, event)| receipts::failed_heal(event).is_some()) {
         return 0;
     }
+
     let limit = limit(evidence);
     let mut periods = Health::from_evidence(evidence).periods(limit);
     periods.retain(|period| period.settled && began <= period.from && period.until <= healed);
     if periods.is_empty() {
         return 0;
     }
+
     let all: Vec<Vec<Report<'_>>> = evidence.traces.iter().map(|trace| reports(evidence, trace)).collect();
     let mut judged = 0;
     for period in &periods {
@@ -64,6 +67,7 @@ pub(super) fn judge<'a>(evidence: &'a Evidence, violations: &mut Violations<'a>)
             if committer(&all, period.from, period.until).is_some() {
                 judged += 1;
             }
+
             for (last, from, until) in stalled_periods(evidence, own, period) {
                 if counted_between(history, from, until) <= limit {
                     continue;
@@ -72,6 +76,7 @@ pub(super) fn judge<'a>(evidence: &'a Evidence, violations: &mut Violations<'a>)
                 if ahead.index <= last.index {
                     continue;
                 }
+
                 let role = if period.is_voter(trace.node()) { "voter" } else { "learner" };
                 let text = vec![
                     format!(
@@ -88,6 +93,7 @@ pub(super) fn judge<'a>(evidence: &'a Evidence, violations: &mut Violations<'a>)
                         seconds(ahead.at)
                     ),
                 ];
+
                 let reached =
                     own.iter().find(|report| report.index == last.index).map_or(from, |first| first.at);
                 violations.add_stall(

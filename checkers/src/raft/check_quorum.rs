@@ -34,6 +34,7 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
         return Finding::skipped("a leader without a term may refuse writes and keep its role");
     }
     let Some(run) = &Conditions::new(evidence) else { return without_settings(evidence) };
+
     let mut violations = Violations::new(evidence);
     for tenure in &run.events().tenures {
         let Some((period, silent)) = late_step_down(run, tenure) else { continue };
@@ -49,6 +50,7 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
             ),
             format!("{} became leader", when(evidence, elected)),
         ];
+
         // A leader that never steps down exits with the run, which proves nothing.
         let end = evidence.history.stage_start(RunStage::End).unwrap_or(Time::MAX);
         let ended = tenure.ended.filter(|event| event.at < end).map(|event| event.place);
@@ -56,8 +58,10 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
         let places: Vec<_> = [elected].into_iter().chain(ended).collect();
         violations.add_text(ViolationKind::LeaderWithoutAQuorum, Some(period.until), &places, text);
     }
+
     let excused = run.leaders_that_stay(limit(run) + run.election).saturating_sub(violations.found);
     violations.excuse(Exception::UnhealthyPeriod, excused);
+
     let leaders = run.events().tenures.len();
     let valid = format!("{}, none for too long without a majority", count(leaders, "leader"));
     // A leader that has stepped down has kept the promise, even if it was cut off for less than the limit.
@@ -132,6 +136,7 @@ pub(super) fn lacking_voters(
     {
         return None;
     }
+
     let configurations = match run.events().voters_until {
         // The system changes its voters by itself.
         0 => return None,
@@ -139,6 +144,8 @@ pub(super) fn lacking_voters(
         // A log does not show the voters, but the receipts of the faults do.
         _ => possible_voters(&run.evidence.expectations.nodes, run.faults(period), period.from, period.until),
     };
+
+    // The silent voters must prevent a majority in every configuration that the leader may have used.
     let mut lacking = BTreeSet::new();
     for voters in configurations {
         let silent: Vec<NodeId> = voters.iter().copied().filter(|&voter| is_silent(voter)).collect();

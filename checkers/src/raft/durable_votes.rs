@@ -28,6 +28,7 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
     if evidence.events().any(|(_, event)| *event == TraceEvent::SharedTerms) {
         return Finding::skipped("this variant of Raft allows several votes in a term");
     }
+
     let mut violations = Violations::new(evidence);
     let mut votes = one_receiver(evidence, &mut violations);
     let mut restarts = kept_votes(evidence, &mut violations);
@@ -44,6 +45,7 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
         let granted = one_grant(evidence, &mut violations);
         votes = if shows_votes(evidence) { votes } else { granted };
     }
+
     let valid = format!("{} kept across {}", count(votes, "vote"), count(restarts, "restart"));
     let finding = violations.finding(Opportunities::new(votes, NO_VOTES), valid);
     let finding = finding.with_checked("votes", votes).with_checked("restarts", restarts);
@@ -102,6 +104,7 @@ impl<'a> Voter<'a> {
     fn boot(&mut self, violations: &mut Violations<'_>, place: Place<'a>, term: Term, vote: Option<NodeId>) {
         self.boots += 1;
         self.pending.clear();
+
         if let Some((persisted, shown)) = self.persisted
             && term < persisted
         {
@@ -109,6 +112,7 @@ impl<'a> Voter<'a> {
             let proof = [(shown, format!("was in term {persisted}"))];
             violations.add(ViolationKind::TermLostAtARestart, place, &what, &proof);
         }
+
         match self.votes.get(&term) {
             Some(&(candidate, cast)) if vote != Some(candidate) && cast.at_ns() >= self.wiped_at_ns => {
                 let found = vote.map_or_else(|| "no vote".to_owned(), |node| format!("a vote for {node}"));
@@ -124,6 +128,7 @@ impl<'a> Voter<'a> {
                 }
             }
         }
+
         self.persist(term, place);
     }
 
@@ -252,6 +257,7 @@ fn kept_votes(evidence: &Evidence, violations: &mut Violations<'_>) -> usize {
                         false if term < voted_in && has_restarted => ViolationKind::TermLostAtARestart,
                         false => continue,
                     };
+
                     let proof = [(voted, format!("voted for {candidate} in term {voted_in}"))];
                     violations.add(kind, place, &format!("showed {shown} in term {term}"), &proof);
                     cast = None;

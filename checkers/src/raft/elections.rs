@@ -31,6 +31,7 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
     if gaps::in_logs(evidence).is_none() {
         invented_votes(evidence, &mut violations);
     }
+
     let (mut leaders, unjudged) = received_majorities(evidence, &mut violations);
     let mut missing = "no leader was elected after the boot";
     if evidence.is_traced() {
@@ -40,10 +41,12 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
     } else if !shows_votes(evidence) {
         missing = NO_VOTES;
     }
+
     let valid = format!("{} elected by a majority", count(leaders, "leader"));
     let mut finding = violations
         .finding(Opportunities::new(leaders + compared, missing), valid)
         .with_checked("leaders", leaders);
+
     if leaders == 0 {
         return finding.without("leaders have a majority of votes", missing);
     }
@@ -62,6 +65,7 @@ fn traced_events(evidence: &Evidence, violations: &mut Violations<'_>) -> usize 
     let mut campaigns: Vec<_> = events.all().filter(|event| may_campaign(event)).collect();
     campaigns.sort_by_key(|event| event.term);
     let mut judge = ElectionCheck { events, campaigns, violations };
+
     for node in &events.nodes {
         let mut log_at_term_start = None;
         for event in &node.events {
@@ -85,6 +89,7 @@ fn traced_events(evidence: &Evidence, violations: &mut Violations<'_>) -> usize 
             }
         }
     }
+
     events.tenures.len()
 }
 
@@ -198,6 +203,7 @@ fn invented_votes(evidence: &Evidence, violations: &mut Violations<'_>) {
     });
     let votes: BTreeSet<_> = votes.into_iter().collect();
     let shows_own_votes = evidence.events().any(|(_, event)| matches!(event, TraceEvent::VoteShown { .. }));
+
     for (place, event) in evidence.events().filter(|(place, _)| evidence.time(*place) > booted_at(evidence)) {
         match *event {
             TraceEvent::VoteShown { term, vote: Some(candidate) }
@@ -219,6 +225,7 @@ fn invented_votes(evidence: &Evidence, violations: &mut Violations<'_>) {
                         && overload::counted_between(&evidence.history, at.min(received), at.max(received))
                             < super::LOGGED_WITHIN
                 };
+
                 if !votes.contains(&(voter, term, place.node()))
                     && votes.iter().any(|(node, _, candidate)| *node == voter && node != candidate)
                 {
@@ -260,6 +267,7 @@ fn received_majorities(evidence: &Evidence, violations: &mut Violations<'_>) -> 
     if fixed_voters(evidence).0.is_empty() || !shows_votes(evidence) {
         return (0, 0);
     }
+
     let electorates = electorates(evidence);
     let mut leaders = 0;
     let mut unjudged = 0;
@@ -271,6 +279,7 @@ fn received_majorities(evidence: &Evidence, violations: &mut Violations<'_>) -> 
             continue;
         };
         leaders += 1;
+
         votes.retain(|_, (is_own, _)| !*is_own);
         // A name that belongs to no known node may be that of any voter.
         let counted = |voters: &BTreeSet<NodeId>| {
@@ -281,6 +290,7 @@ fn received_majorities(evidence: &Evidence, violations: &mut Violations<'_>) -> 
         if possible.iter().any(|voters| 2 * counted(voters) > voters.len()) {
             continue;
         }
+
         let results = possible.iter().map(|voters| {
             let named = if possible.len() > 1 {
                 format!(" ({})", names(&voters.iter().copied().collect::<Vec<_>>()))
@@ -301,5 +311,6 @@ fn received_majorities(evidence: &Evidence, violations: &mut Violations<'_>) -> 
             &proof.into_iter().collect::<Vec<_>>(),
         );
     }
+
     (leaders, unjudged)
 }

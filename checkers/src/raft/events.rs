@@ -84,6 +84,7 @@ impl<'a> NodeEvents<'a> {
         let mut log = None::<LogEnd>;
         let mut committed = None;
         let mut progress = None;
+
         for (place, event) in trace.events() {
             let kind = match *event {
                 TraceEvent::Append { first_index, ref entries, .. } => {
@@ -150,15 +151,19 @@ impl<'a> NodeEvents<'a> {
                 TraceEvent::Exit | TraceEvent::Failpoint { .. } => ElectionEvent::Exit,
                 _ => continue,
             };
+
             let at = evidence.time(place);
             let voters = if at < until { voters } else { &[] };
             events.push(NodeEvent { place, at, kind, term, role, voters, log, progress });
         }
+
+        // The reason for a term shows only in later events, so a second pass fills the reasons in.
         for index in 0..events.len() {
             if let ElectionEvent::Term { previous, .. } = events[index].kind {
                 events[index].kind = ElectionEvent::Term { previous, reason: reason(&events[index + 1..]) };
             }
         }
+
         Self { id: trace.node(), trace, events }
     }
 

@@ -60,14 +60,17 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
             log.follow(event);
         }
     }
+
     if intervals == 0 && evidence.is_traced() {
         return Finding::unknown(UnknownReason::MissingEvidence, "not checked: no node became leader");
     }
+
     let within = count(intervals, "leadership interval");
     let finding = violations.finding(
         Opportunities::new(intervals, "no node became leader"),
         format!("{within}, in which no entry was removed or overwritten"),
     );
+
     // At a low log level, a library may not show any truncation.
     let can_fail = evidence.is_traced()
         || evidence.events().any(|(_, event)| matches!(event, TraceEvent::Truncate { .. }));

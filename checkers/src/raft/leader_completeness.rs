@@ -22,6 +22,7 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
     let committed = committed(evidence);
     let mut violations = Violations::new(evidence);
     let compared = reported_indexes(evidence, &mut violations);
+
     if !evidence.is_traced() {
         let valid = format!("{}, each with a log that reaches the last commit", count(compared, "leader"));
         return violations
@@ -29,6 +30,8 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
             .with_checked("leaders", compared)
             .without("the entries of new leaders are the committed ones", NO_ENTRIES);
     }
+
+    // Reconstruct the log of each node, and check the log whenever the node becomes leader.
     let mut leaders = 0;
     for trace in &evidence.traces {
         let mut log = LogView::default();
@@ -40,12 +43,14 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
             }
         }
     }
+
     if leaders == 0 {
         return Finding::unknown(UnknownReason::MissingEvidence, "not checked: no node became leader");
     }
     if committed.is_empty() {
         return Finding::unknown(UnknownReason::MissingEvidence, "not checked: no entry was committed");
     }
+
     let valid = format!("{}, each with all entries committed before its election", count(leaders, "leader"),);
     violations
         .finding(Opportunities::new(leaders - 1, "the leader did not change"), valid)
@@ -95,6 +100,7 @@ fn committed(evidence: &Evidence) -> Vec<(LogIndex, Committed<'_>)> {
             }
         }
     }
+
     let mut committed: Vec<_> = committed.into_iter().collect();
     committed.sort_unstable_by_key(|(index, _)| *index);
     committed
@@ -115,6 +121,7 @@ fn check_leader(
             EntryAtIndex::Missing { last } => format!("its log ended at {last}"),
             EntryAtIndex::Term(_) | EntryAtIndex::Unknown => continue,
         };
+
         let votes = wrong_votes(violations.evidence, log, place, term);
         let entry_term = entry.entry_term;
         let mut what = format!(
@@ -166,6 +173,7 @@ fn reported_indexes(evidence: &Evidence, violations: &mut Violations<'_>) -> usi
     let mut campaign = None::<Place<'_>>;
     let mut last = None;
     let mut won = None;
+
     for (place, event) in evidence.events() {
         match *event {
             TraceEvent::Role { role: Role::Leader, term } => won = Some((term, place)),
@@ -177,6 +185,9 @@ fn reported_indexes(evidence: &Evidence, violations: &mut Violations<'_>) -> usi
             TraceEvent::Progress(Progress { last: Some(index), .. }) => last = last.or(Some((index, place))),
             _ => continue,
         }
+
+        // Judge each won campaign once, against the highest commit that was reported before the campaign
+        // began.
         let (Some(began), Some((index, shown)), Some((term, elected))) = (campaign, last, won) else {
             continue;
         };
@@ -186,6 +197,7 @@ fn reported_indexes(evidence: &Evidence, violations: &mut Violations<'_>) -> usi
             earlier.filter_map(|(place, progress)| Some((progress.commit.or(progress.applied)?, place)));
         let Some((commit, committed)) = commits.max_by_key(|(commit, _)| *commit) else { continue };
         leaders += 1;
+
         if index < commit {
             let what = format!(
                 "had a log that ended at {index}, without the committed entry {commit}, and led term {term}"

@@ -67,6 +67,7 @@ impl<'a> LeaderLogs<'a> {
         let mut leader_logs = Self::default();
         // The parent of the first entry of each term, in the log of each node.
         let mut parents: Vec<(Term, EntryId)> = Vec::new();
+
         for trace in &evidence.traces {
             let mut leads = None;
             for (place, event) in trace.events() {
@@ -101,6 +102,8 @@ impl<'a> LeaderLogs<'a> {
                 }
             }
         }
+
+        // In a tree, all logs agree with the leader of a term on the parent of the term's first entry.
         let agrees = |(term, parent): &(Term, EntryId)| {
             leader_logs.branches.get(term).is_none_or(|branch| branch.parent == *parent)
         };

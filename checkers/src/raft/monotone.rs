@@ -51,6 +51,7 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
     if !evidence.shows(Observable::StepDown) {
         return Finding::skipped(super::POLLED);
     }
+
     let mut violations = Violations::new(evidence);
     let mut restarts = 0;
     let mut steps = 0;
@@ -66,6 +67,7 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
         recovered += node.recovered;
         doubt = doubt.or(node.doubt);
     }
+
     let is_logged = !evidence.is_traced();
     let what = if is_logged { "terms" } else { "terms and commit indexes" };
     let valid = format!("{what} never decreased, with {}", count(restarts, "restart"));
@@ -74,6 +76,7 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
         valid,
     );
     let mut finding = finding.with_checked("restarts", restarts).with_checked("steps", steps).doubting(doubt);
+
     if !is_logged {
         return finding;
     }
@@ -185,6 +188,7 @@ impl<'a> NodeRecord<'a> {
         last_index: LogIndex,
     ) {
         self.boots += 1;
+
         let evidence = violations.evidence;
         let probable = self.held_term(evidence, place).into_iter().chain(self.stored_term(evidence, place));
         self.held = probable.max_by_key(|&(term, _)| term).or(self.held);
@@ -196,10 +200,12 @@ impl<'a> NodeRecord<'a> {
             self.snapshot = None;
             self.stored = None;
         }
+
         self.terms.clear();
         self.own_terms.clear();
         self.enter(place, violations, term, false);
         self.commit = None;
+
         // If the traces do not contain truncations, a shorter log can be correct.
         let parts = [
             (ViolationKind::DurableEntriesLost, "log", self.durable, last_index),
@@ -213,6 +219,7 @@ impl<'a> NodeRecord<'a> {
                 violations.add(kind, place, &what, &[(shown, format!("had a durable {part} up to {index}"))]);
             }
         }
+
         // From now on, expect only the data that the restart found, so that each loss is reported only
         // once.
         self.durable = Some((last_index, place));
@@ -225,14 +232,17 @@ impl<'a> NodeRecord<'a> {
         if term == 0 && !is_exact && !violations.evidence.is_traced() {
             return;
         }
+
         let last = self.terms.last().copied();
         if last.is_none_or(|(last, _)| last != term) {
             self.terms.push((term, place));
         }
+
         let held = self.held.take();
         if self.stored.is_none_or(|(stored, _)| stored <= term) {
             self.doubt_if_lower(violations.evidence, place, term, held);
         }
+
         let Some((from, entered)) = last.or(self.stored.take()) else { return };
         self.changes += usize::from(term != from);
         self.recovered += usize::from(last.is_none());

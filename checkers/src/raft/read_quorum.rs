@@ -27,6 +27,7 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
         return without_settings(evidence);
     }
     let Some(run) = &Conditions::new(evidence) else { return without_settings(evidence) };
+
     let mut violations = Violations::new(evidence);
     let mut reads = 0;
     let mut has_leases = false;
@@ -42,6 +43,7 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
             };
             reads += 1;
             has_leases |= lease_age_ms.is_some();
+
             let period = Window::ending(run.time(line), run.slack + lease_age_ms.map_or(0, |_| run.election));
             if committed_at < period.from
                 && let Some(state) = node.before(period.until).filter(|state| state.role == Role::Leader)
@@ -59,11 +61,13 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
             }
         }
     }
+
     if has_leases {
         for node in &run.events().nodes {
             restarts(run, node, &mut violations);
         }
     }
+
     let valid = format!("{}, none without a quorum", count(reads, "read"));
     violations
         .finding(Opportunities::new(reads, "no node recorded a read"), valid)

@@ -29,6 +29,7 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
     if !evidence.events().any(|(_, event)| matches!(event, TraceEvent::Read { .. })) {
         return Finding::skipped("no node recorded a read");
     }
+
     let mut reads = 0;
     for trace in &evidence.traces {
         let mut node = ReadServer::default();
@@ -44,6 +45,7 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
             }
         }
     }
+
     let valid = format!("{}, none served too early or under an ended lease", count(reads, "read"));
     violations
         .finding(Opportunities::new(reads, "no node recorded a read"), valid)
@@ -136,6 +138,7 @@ impl<'a> ReadServer<'a> {
             }
             (None, _) => "continued without an entry of this term",
         };
+
         self.no_op = None;
         let what = format!("became leader of term {term}, but did not append a no-op");
         violations.add(

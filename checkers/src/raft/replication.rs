@@ -33,17 +33,20 @@ pub(crate) const CHECKER: Checker = Checker {
 fn check(evidence: &Evidence, _budget: Budget) -> Finding {
     let mut violations = Violations::new(evidence);
     let periods = catch_up::judge(evidence, &mut violations);
+
     // A learner that never catches up is not promoted, so its heal has no proof, and the last reports would
     // not be judged.
     if violations.found == 0 && evidence.shows(Observable::Status) {
         return last_reports(evidence, violations);
     }
+
     let Some(run) = &Conditions::new(evidence).filter(super::conditions::Conditions::is_exact) else {
         let limit = seconds(catch_up::limit(evidence));
         let missing = format!("the cluster never committed for {limit} without a change of faults");
         return violations
             .finding(Opportunities::new(periods, &missing), format!("no member stalled for {limit}"));
     };
+
     let events = run.events();
     for tenure in &events.tenures {
         for follower in events.nodes.iter().filter(|node| node.id != tenure.leader()) {
@@ -65,6 +68,7 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
             );
         }
     }
+
     let valid = format!("{}, no follower stalled", count(events.tenures.len(), "leader"));
     violations
         .finding(Opportunities::new(events.tenures.len(), "no node became leader"), valid)
@@ -85,6 +89,7 @@ fn stall<'a>(
         matches!(line.event, TraceEvent::Append { .. } | TraceEvent::Commit { .. }) || is_chunk(line)
     };
     let progress = run.lines(follower.trace, Window { from, until }).iter().filter(is_progress);
+
     for next in progress.map(|line| run.time(line)).chain([until]) {
         while from + STALL_TIMEOUTS * run.election < next {
             let period = Window { from, until: from + STALL_TIMEOUTS * run.election };
@@ -135,6 +140,8 @@ fn last_reports(evidence: &Evidence, mut violations: Violations<'_>) -> Finding 
     if let Some(doubt) = history.incidents().iter().find_map(|(_, event)| receipts::heal(event)) {
         return Finding::skipped(&doubt);
     }
+
+    // The target is the highest index among the last reports of the nodes before the final reads.
     let reports = || {
         evidence.progress().filter_map(|(place, progress)| Some((place.node(), (progress.reached()?, place))))
     };
@@ -145,6 +152,7 @@ fn last_reports(evidence: &Evidence, mut violations: Violations<'_>) -> Finding 
             "not checked: no node answered `actions.status`; see steps.log of the nodes",
         );
     };
+
     let mut undecided = Vec::new();
     let limit = expected.recovery_limit_ms.saturating_mul(MILLISECOND);
     for &node in &expected.nodes {
@@ -153,6 +161,7 @@ fn last_reports(evidence: &Evidence, mut violations: Violations<'_>) -> Finding 
             undecided.push(node);
             continue;
         };
+
         let since =
             own().find(|(reached, _)| *reached == index).map_or(from, |(_, first)| evidence.time(first));
         if index >= target {
@@ -163,6 +172,7 @@ fn last_reports(evidence: &Evidence, mut violations: Violations<'_>) -> Finding 
             undecided.push(node);
             continue;
         }
+
         let text = vec![
             format!(
                 "{} was still at index {index}, which it had reached at {}, although no fault was in force",
@@ -177,6 +187,7 @@ fn last_reports(evidence: &Evidence, mut violations: Violations<'_>) -> Finding 
             text,
         );
     }
+
     if violations.found == 0 && !undecided.is_empty() {
         let nodes = names(&undecided);
         return Finding::unknown(
@@ -184,6 +195,8 @@ fn last_reports(evidence: &Evidence, mut violations: Violations<'_>) -> Finding 
             format!("no status of {nodes} shows index {target}; see steps.log, or increase --recovery-limit"),
         );
     }
+
+    // An index that never changes suggests that the patterns match the wrong number.
     let mut indexes = evidence.progress().filter_map(|(_, progress)| progress.reached());
     if violations.found == 0 && indexes.all(|index| index == target) {
         return Finding::unknown(
@@ -191,6 +204,7 @@ fn last_reports(evidence: &Evidence, mut violations: Violations<'_>) -> Finding 
             format!("not checked: `actions.status` always reported index {target}; check its patterns"),
         );
     }
+
     let valid = format!("{} reached index {target}", count(expected.nodes.len(), "node"));
     violations
         .finding(Opportunities::new(expected.nodes.len().saturating_sub(1), "there is only one node"), valid)

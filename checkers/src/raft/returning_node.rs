@@ -48,6 +48,7 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
     if let MajorityService::NotJudged(reason) = &evidence.expectations.majority_service {
         return Finding::skipped(reason);
     }
+
     let mut violations = Violations::new(evidence);
     let mut doubts = Vec::new();
     let mut returns = 0;
@@ -65,6 +66,7 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
             None => returns += usize::from(absence.could_have_deposed(leader)),
         }
     }
+
     let opportunities =
         Opportunities::new(returns, "no node timed out behind a partition and returned to a working leader");
     let valid = format!("{} deposed no leader", count(returns, "return"));
@@ -131,6 +133,7 @@ impl<'a> Absence<'a> {
             && run.evidence.expectations.declares(Quirk::TermAfterResignation);
         // Until then, a node may act on messages that had arrived before the cut. No timer fires that soon.
         let settled = overload::after(&run.evidence.history, self.period.start, run.election / 2);
+
         for node in run.events().nodes.iter().filter(|node| self.nodes.contains(&node.id)) {
             let mut highest = node.before(settled).map_or(old_term, |event| event.term.max(old_term));
             for event in node.between(settled, self.period.end.min(self.judged_until)) {
@@ -142,6 +145,7 @@ impl<'a> Absence<'a> {
                     violations.excuse(Exception::Quirk, 1);
                     continue;
                 }
+
                 let since = seconds(self.period.start);
                 let what = format!(
                     "raised its term to {} despite PreVote, although it was cut off from the majority since {since}",
@@ -200,9 +204,11 @@ impl<'a> Absence<'a> {
             seconds(self.period.end),
             leader.leader()
         );
+
         if let Some(doubt) = super::transfers::doubt(run, leader, deposal.at) {
             return Some(doubt);
         }
+
         let is_defended = self.is_defended(leader);
         if has_kept_writing(run, leader, deposal.at) || (is_defended && run.is_punctual()) {
             let proof = [(leader.elected.place, format!("became leader of term {term}"))];

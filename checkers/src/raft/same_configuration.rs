@@ -36,6 +36,8 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
     if let Some(doubt) = evidence.history.incidents().iter().find_map(|(_, event)| receipts::heal(event)) {
         return Finding::unknown(UnknownReason::UnprovenHeal, format!("not checked, because {doubt}"));
     }
+
+    // The nodes must agree on the members, and all expected nodes must be voters.
     let expected = Members { voters: evidence.expectations.nodes.clone(), learners: Vec::new() };
     let mut violations = Vec::new();
     let members = difference(&reports, |reported| shown(&reported.members));
@@ -45,6 +47,7 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
         let text = format!("the nodes report {} instead of {}", shown(&first.members), shown(&expected));
         violations.push((ViolationKind::WrongMembers, text));
     }
+
     let settings = reports.iter().flat_map(|(_, reported)| reported.settings.keys()).collect::<BTreeSet<_>>();
     for &name in &settings {
         let value = |reported: &ReportedSettings| {
@@ -53,12 +56,15 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
         let text = difference(&reports, value).map(|each| format!("the setting `{name}` differs: {each}"));
         violations.extend(text.map(|text| (ViolationKind::DifferentSettings, text)));
     }
+
+    // Agreement proves too little if a node has reported nothing.
     let mut silent = expected.voters;
     silent.retain(|node| reports.iter().all(|(place, _)| place.node() != *node));
     if violations.is_empty() && !silent.is_empty() {
         let summary = format!("not checked: no configuration reported by {}", names(&silent));
         return Finding::unknown(UnknownReason::MissingEvidence, summary);
     }
+
     let violations = violations.into_iter().map(|(kind, text)| {
         Violation::new(kind, vec![text], reports.iter().map(|(place, _)| place.locate()).collect())
     });

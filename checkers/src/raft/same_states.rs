@@ -41,6 +41,7 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
         TraceEvent::UnsettledState { index, .. } => Some(index),
         _ => None,
     });
+
     let mut finding = compare(evidence);
     for (_, event) in evidence.events() {
         if let TraceEvent::IncomparableStates { positions } = event {
@@ -53,6 +54,7 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
                     .excused_by(Exception::AmbiguousEvidence)]);
         }
     }
+
     match unsettled {
         Some(index) if finding.proven_violations().next().is_none() => {
             let text = format!(
@@ -74,10 +76,12 @@ fn compare(evidence: &Evidence) -> Finding {
     if evidence.expectations.nodes.len() == 1 {
         return Finding::skipped("the cluster has only one node");
     }
+
     let mut by_index: BTreeMap<LogIndex, Vec<(Place<'_>, Digest)>> = BTreeMap::new();
     for (place, index, state) in reported_states(evidence) {
         by_index.entry(index).or_default().push((place, state));
     }
+
     let mut violations = Vec::new();
     let mut compared = 0;
     for (index, states) in &by_index {
@@ -86,6 +90,8 @@ fn compare(evidence: &Evidence) -> Finding {
         if states.iter().all(|(_, state)| *state == first) {
             continue;
         }
+
+        // If a majority agrees on a state, the headline names the nodes that differ from the majority.
         let mut groups: BTreeMap<Digest, Vec<NodeId>> = BTreeMap::new();
         for (place, state) in states {
             groups.entry(*state).or_default().push(place.node());
@@ -104,6 +110,7 @@ fn compare(evidence: &Evidence) -> Finding {
                 format!("the nodes have {} different states at position {index} of the log", groups.len())
             }
         };
+
         let each = states.iter().map(|(place, state)| format!("{}: {state}", place.node()));
         // The affected node is one with the rarest state.
         let rarest = states.iter().min_by_key(|(_, state)| groups[state].len());
@@ -116,6 +123,7 @@ fn compare(evidence: &Evidence) -> Finding {
             )
         });
     }
+
     let missing = missing(evidence);
     if violations.is_empty() && (compared == 0 || !missing.is_empty()) {
         let summary = match &missing[..] {
@@ -124,6 +132,7 @@ fn compare(evidence: &Evidence) -> Finding {
         };
         return Finding::unknown(UnknownReason::MissingEvidence, summary);
     }
+
     let valid = format!("{} compared, all equal", count(compared, "state"));
     Finding::new(Opportunities::new(compared, "no states were compared"), violations, valid)
         .with_checked("states compared", compared)

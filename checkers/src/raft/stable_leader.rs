@@ -42,6 +42,7 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
             Finding::skipped(NO_EXACT_TIMES)
         };
     }
+
     // `challenge` judges the support for a campaign only with exact timers and PreVote.
     if run.settings.check_quorum && !(run.is_exact() && run.settings.pre_vote) {
         let repeated = repeated_challenges(run);
@@ -49,13 +50,16 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
             return repeated;
         }
     }
+
     if run.heartbeat > run.election / 2 {
         return Finding::skipped("with so few heartbeats, normal latency can cause an election");
     }
+
     let mut violations = Violations::new(evidence);
     for tenure in &run.events().tenures {
         step_down(run, tenure, &mut violations);
     }
+
     let mut campaigns = 0;
     let mut doubts = Vec::new();
     let unrequested = Campaigns::from_run(run);
@@ -75,6 +79,7 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
             doubts.extend(challenge(run, event, event.term, &mut violations));
         }
     }
+
     let valid = format!("{}, no leader disturbed without a cause", count(campaigns, "campaign"));
     violations
         .finding(Opportunities::new(campaigns + run.events().tenures.len(), "no node sought election"), valid)
@@ -122,11 +127,13 @@ fn challenge(
     let leader = tenure.leader();
     let candidate = event.place.node();
     let period = explaining(run, event);
+
     // From this time on, every node that is connected to the leader follows it.
     let established = tenure.elected.at.max(period.from) + run.heartbeat + run.slack;
     if candidate == leader || !(established..=tenure.until()).contains(&event.at) {
         return None;
     }
+
     // A PreVote that was granted before the leader was established may arrive at any later time.
     let granted = ElectionEvent::Answer { term: term + 1, candidate, answer: PreVoteAnswer::Granted };
     let refuses = |voter| {
@@ -141,6 +148,8 @@ fn challenge(
     } else {
         return None;
     };
+
+    // A leadership transfer is a legitimate cause, even a transfer that the logs do not show.
     if events.is_transferred(candidate, term, event.at) {
         return None;
     }
@@ -151,6 +160,7 @@ fn challenge(
     {
         return Some(doubt);
     }
+
     let action = if is_campaign { "campaigned" } else { "requested PreVotes" };
     let what =
         format!("{action}, although no fault separated {connected} from {leader}, the leader of term {term}");
@@ -171,11 +181,13 @@ fn repeated_challenges(run: &Conditions<'_>) -> Finding {
             "it needs `settings.pre_vote = true` or `leader.pre_vote_refused` in a description",
         );
     }
+
     let events = run.events();
     let campaigns = Campaigns::from_run(run);
     let mut violations = Violations::new(evidence);
     let mut deposed = RepeatedViolations::default();
     let mut challenges = 0;
+
     for event in
         events.all().filter(|event| event.kind == ElectionEvent::PreVote || campaigns.contains(event))
     {
@@ -188,6 +200,7 @@ fn repeated_challenges(run: &Conditions<'_>) -> Finding {
             }
             continue;
         }
+
         let node = event.place.node();
         let before = Window::ending(event.at, run.election);
         let is_working = |tenure: &&Tenure<'_>| {
@@ -198,10 +211,12 @@ fn repeated_challenges(run: &Conditions<'_>) -> Finding {
         };
         let Some(tenure) = events.tenures.iter().rfind(is_working) else { continue };
         let leader = tenure.leader();
+
         if run.seem_connected(leader, node, Window::ending(event.at, 2 * run.election)) {
             deposed.right += 1;
             continue;
         }
+
         challenges += 1;
         let mut won =
             events.tenures.iter().filter(|won| (won.leader(), won.elected.term) == (node, event.term));
@@ -221,6 +236,7 @@ fn repeated_challenges(run: &Conditions<'_>) -> Finding {
             deposed.wrong.insert(led, (event.place, what));
         }
     }
+
     let can_fail = challenges >= deposed.threshold();
     deposed.report(ViolationKind::CampaignAgainstAWorkingLeader, Exception::Load, &mut violations);
     let finding = violations.finding(

@@ -20,6 +20,7 @@ pub(super) fn doubt(run: &Conditions<'_>, old: &Tenure<'_>, ended: Time) -> Opti
     if run.evidence.shows(Observable::Transfer) {
         return None;
     }
+
     let new = run.events().tenure(old.elected.term + 1)?;
     let history = &run.evidence.history;
     // Without a transfer, followers wait for a whole election timeout after the last heartbeat.
@@ -32,6 +33,7 @@ pub(super) fn doubt(run: &Conditions<'_>, old: &Tenure<'_>, ended: Time) -> Opti
     if new.leader() == old.leader() || !is_prompt || !is_reachable || has_timed_out {
         return None;
     }
+
     let text = format!(
         "{} took over from the working leader {}; that is a violation unless it was a leadership transfer, \
          which `leader.transfer` in the description would show",

@@ -52,6 +52,7 @@ impl Appendix {
             #[serde(flatten)]
             event: &'a TraceEvent,
         }
+
         let mut events = Vec::new();
         for trace in traces {
             // The events of a node keep their order, even if a timestamp is earlier than the previous one.
@@ -64,11 +65,13 @@ impl Appendix {
             }
         }
         events.sort_by_key(|(latest, _)| *latest);
+
         let mut text = String::new();
         for (_, event) in events {
             text += &serde_json::to_string(&event).expect("an event has string keys only");
             text.push('\n');
         }
+
         let time = history.last_time();
         let verdict = json!(verdict);
         let symptoms = serde_json::to_string(symptoms).expect("a symptom has string keys only");

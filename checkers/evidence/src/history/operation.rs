@@ -419,6 +419,7 @@ impl HistoryBuilder {
             field: Some(field.to_owned()),
             problem,
         };
+
         let time = event.time();
         let latest = self.events.last_time;
         if time < latest {
@@ -427,6 +428,7 @@ impl HistoryBuilder {
                 format!("{time} is before {latest}, the time of the event above"),
             ));
         }
+
         let Events { count, operations, completions, incidents, last_time } = &mut self.events;
         let event_index = EventIndex(*count);
         match event {
@@ -443,9 +445,11 @@ impl HistoryBuilder {
                         return Err(inconsistency("process", problem));
                     }
                 }
+
                 if contains_results(&op) {
                     return Err(inconsistency("ops", "a read in a request must be null".to_owned()));
                 }
+
                 operations.push(Operation {
                     index: operations.len(),
                     process,
@@ -467,11 +471,13 @@ impl HistoryBuilder {
                         format!("process {} has no open operation", process.0),
                     ));
                 };
+
                 let operation = &mut operations[open];
                 if !operation.op.can_end(&completion) {
                     let problem = format!("this reply does not match a {}", operation.op.kind());
                     return Err(inconsistency("reply", problem));
                 }
+
                 *state = match completion {
                     Completion::Info { .. } => ProcessState::Retired,
                     Completion::Ok(_) | Completion::Fail { .. } => ProcessState::Idle,
@@ -484,6 +490,7 @@ impl HistoryBuilder {
             }
             _ => incidents.push((event_index, event)),
         }
+
         *count += 1;
         *last_time = time;
         Ok(())

@@ -177,6 +177,7 @@ impl HistoryReader {
             return Err(self.at_next_line("the line is empty"));
         }
         self.has_empty_end |= rest.len() < text.len();
+
         if self.header.is_none() {
             let (first, events) = split_lines(rest, 1);
             let mut lines = json::lines(first, &self.events.name);
@@ -185,6 +186,7 @@ impl HistoryReader {
             }
             rest = events;
         }
+
         let threads = thread::available_parallelism().map_or(1, usize::from);
         let mut read = Vec::new();
         while !rest.is_empty() || !read.is_empty() {
@@ -194,6 +196,7 @@ impl HistoryReader {
                 blocks.push(block);
                 rest = after;
             }
+
             let name = self.events.name.clone();
             read = thread::scope(|scope| {
                 let reading: Vec<_> =
@@ -206,6 +209,7 @@ impl HistoryReader {
                 Ok(read.expect("reading a line never panics"))
             })?;
         }
+
         Ok(())
     }
 
@@ -309,6 +313,7 @@ fn read_event(line: &Line<'_>, kind: &str, time: Time) -> Result<Event, Malforme
             completion,
         })
     };
+
     match kind {
         "invoke" => Ok(Event::Invoke {
             time,
@@ -384,12 +389,14 @@ fn read_began(line: &Line<'_>, time: Time) -> Result<Time, Malformed> {
 fn read_op(line: &Line<'_>) -> Result<Op, Malformed> {
     let function = line.text("f")?;
     let key = || line.field("key");
+
     // A user's own operation may have any name, also that of a built-in one.
     if let writes @ Some(_) = line.optional("writes")? {
         let value = line.field("value")?;
         let other = OtherOp { function: function.into(), key: key()?, value, writes, partial: None };
         return Ok(Op::Other(Box::new(other)));
     }
+
     let value = || line.field("value");
     match &*function {
         "read" => Ok(Op::Read { key: key()? }),

@@ -131,6 +131,7 @@ pub fn disturbances(evidence: &Evidence) -> Vec<Disturbance> {
                         returned.extend(healed.effect.removed.iter().copied());
                     }
                 }
+
                 // The proof that a node has left and returned since then ends this doubt.
                 for earlier in open(&mut all) {
                     if earlier.heal.is_some() && earlier.effect.removed.is_subset(&returned) {
@@ -160,6 +161,7 @@ pub fn disturbances(evidence: &Evidence) -> Vec<Disturbance> {
             _ => {}
         }
     }
+
     all.sort_by_key(|disturbance| disturbance.began);
     all
 }

@@ -31,18 +31,21 @@ pub fn in_logs(evidence: &Evidence) -> Option<String> {
     if leaders.is_empty() {
         return None;
     }
+
     let faults = disturbances(evidence);
     let are_all_silent = faults.first().is_some_and(|first| {
         !evidence
             .events()
             .any(|(place, event)| is_about_election(event) && evidence.time(place) > first.began)
     });
+
     for period in &Health::from_evidence(evidence).periods(0) {
         let is_uncertain =
             faults.iter().any(|fault| !fault.shown && fault.touches(period.from, period.until));
         if !period.settled || is_uncertain {
             continue;
         }
+
         let logs = LogsInPeriod { evidence, leaders: &leaders, period, are_all_silent };
         let gap =
             logs.missing_leader().or_else(|| logs.missing_campaign()).or_else(|| logs.missing_step_down());
@@ -100,6 +103,7 @@ impl LogsInPeriod<'_> {
                     && (leader.from <= completed || !self.exceeds(completed, self.absent_at(leader), 0))
             })
         })?;
+
         let has_other_leaders = self
             .evidence
             .events()
@@ -107,6 +111,7 @@ impl LogsInPeriod<'_> {
         if has_other_leaders {
             return None;
         }
+
         Some(format!(
             "{node} acknowledged a write at {}, when no log showed a leader that it could reach",
             seconds(completed)
@@ -118,6 +123,7 @@ impl LogsInPeriod<'_> {
         let raft = expected.raft?;
         let shows_rounds = self.evidence.shows(Observable::PreCandidate);
         let shows_campaigns = self.evidence.shows(Observable::Candidate) && !raft.pre_vote;
+
         let StablePeriod { from, until, running, .. } = self.period;
         let is_overdue = if !expected.bounds.is_empty() && (shows_rounds || shows_campaigns) {
             // A scenario counts on the timers of Raft. Even if the node is only slow or overloaded, the
@@ -136,6 +142,7 @@ impl LogsInPeriod<'_> {
         if !is_overdue {
             return None;
         }
+
         let node = running.iter().copied().find(|&node| {
             let hears = |other: NodeId| self.period.receives_from(node, other);
             let has_leader = self.period.possible_leaders().any(hears)

@@ -239,6 +239,8 @@ impl Level {
         };
         let same_order = isolations.iter().map(|&isolation| Level { isolation, ..self });
         let mut weaker: Vec<Level> = same_order.collect();
+
+        // Some weaker levels are not in the table above, because they depend on the order.
         match (self.isolation, self.order) {
             (I::ReadAtomic, Order::None) => {
                 weaker.push(Level { isolation: I::MonotonicAtomicView, order: Order::None });
@@ -254,6 +256,8 @@ impl Level {
             }
             _ => {}
         }
+
+        // The same isolation is weaker with a weaker order.
         match self.order {
             Order::RealTime => weaker.push(Level { order: Order::Session, ..self }),
             Order::Session if self.isolation.orders().contains(&Order::None) => {

@@ -58,12 +58,14 @@ impl TimeLimit {
             if majority.is_some_and(|nodes| !nodes.is_disjoint(&fault.effect.down)) {
                 booting = booting.max(boot.saturating_sub(since));
             }
+
             // Delayed packets arrive after their heal, and TCP keeps its long timeouts for a while.
             let delay = fault.effect.packet_delay_ms.unwrap_or(0).saturating_mul(MILLISECOND);
             if since < self.total().saturating_add(delay) {
                 in_flight = in_flight.max(delay);
             }
         }
+
         let mut limit = self.clone();
         limit.add("the boot of a restarted node", booting);
         limit.add("packets that a healed delay still holds", in_flight);

@@ -39,6 +39,7 @@ fn without_numbers(text: &str) -> String {
     let characters = text.chars().collect::<Vec<_>>();
     let mut result = String::new();
     let mut after_number = None;
+
     for token in characters.chunk_by(|one, other| one.is_alphanumeric() == other.is_alphanumeric()) {
         let token: String = token.iter().collect();
         let name = token.trim_end_matches(|character: char| character.is_ascii_digit());
@@ -47,6 +48,7 @@ fn without_numbers(text: &str) -> String {
         let continues_number = after_number.is_some_and(|end| &result[end..] == "-");
         let is_number = token.contains(|character: char| character.is_ascii_digit())
             || (is_hexadecimal && (token.len() >= 8 || continues_number));
+
         if !is_number {
             result += &token;
         } else if name.len() > 3 && !is_hexadecimal && name.chars().all(char::is_alphabetic) {

@@ -79,11 +79,13 @@ fn is_redis_notice(line: &str) -> bool {
 pub fn readable(line: &str) -> String {
     const TIMES: [&str; 5] = ["t", "ts", "time", "timestamp", "@timestamp"];
     const PLACES: [&str; 5] = ["caller", "@caller", "func", "stack", "stacktrace"];
+
     let mut fields = json_fields(line);
     let mut take = |names: &[&str]| {
         let position = fields.iter().position(|(name, _)| names.contains(&name.as_str()))?;
         Some(fields.remove(position).1)
     };
+
     let Some(Value::String(mut text)) = take(&["msg", "message", "@message"]) else { return line.to_owned() };
     if let Some(level) = take(&["level", "@level", "severity", "s"]) {
         text = format!("{} {text}", level_name(&level));
@@ -91,6 +93,7 @@ pub fn readable(line: &str) -> String {
     if let Some(Value::Object(attributes)) = take(&["attr"]) {
         fields.splice(..0, attributes);
     }
+
     for (name, value) in &fields {
         // slog calls the caller `source`, and logrus calls it `file`. Programs also use these names for their
         // data.
@@ -104,6 +107,7 @@ pub fn readable(line: &str) -> String {
             _ => format!(" {name}={value}"),
         };
     }
+
     text.replace(char::is_control, " ")
 }
 

@@ -93,6 +93,8 @@ impl Health<'_> {
         let faults: Vec<_> = self.fault_periods.iter().map(|acting| &acting.fault).collect();
         let traced = Traced::from_evidence(evidence);
         let changing = changing(evidence, &faults);
+
+        // Collect the edges: the times at which one period ends and the next begins.
         let mut edges = BTreeSet::from([0, evidence.history.last_time()]);
         let stages =
             evidence.history.incidents().iter().filter(|(_, event)| matches!(event, Event::Stage { .. }));
@@ -104,6 +106,7 @@ impl Health<'_> {
             edges.extend(fault.healing.into_iter().flat_map(<[Time; 2]>::from));
         }
         edges.extend(traced.configurations.values().flatten().map(|(at, _)| *at));
+
         // If a fault restarts a node repeatedly, these restarts do not start new periods.
         let steady = |node: NodeId, at: Time| {
             !faults.iter().any(|fault| {
@@ -114,6 +117,7 @@ impl Health<'_> {
         };
         let boots = traced.boots.iter().flat_map(|(&node, boots)| boots.iter().map(move |&at| (node, at)));
         edges.extend(boots.filter(|&(node, at)| steady(node, at)).map(|(_, at)| at));
+
         // The step of a clock wears off before its heal. This begins a period only if the rest is long enough
         // to be judged.
         for end in self.fault_periods.iter().map(|acting| acting.window.until) {
@@ -121,6 +125,7 @@ impl Health<'_> {
                 edges.insert(end);
             }
         }
+
         let edges: Vec<Time> =
             edges.into_iter().filter(|edge| *edge <= evidence.history.last_time()).collect();
         let period = |pair: &[Time]| {
@@ -180,6 +185,7 @@ impl StablePeriod {
     ) -> Self {
         self.topology = evidence.expectations.topology();
         self.running = self.topology.all().into_iter().collect();
+
         for FaultPeriod { fault, impact, .. } in fault_periods.clone() {
             let effect = &fault.effect;
             if fault.healing.is_none_or(|(_, healed)| self.from < healed) {
@@ -192,6 +198,8 @@ impl StablePeriod {
                 self.outside.extend(effect.removed.difference(&effect.learners));
             }
         }
+
+        // The configurations in the traces take precedence over those that the faults make possible.
         let possible = possible_voters(
             &self.topology.voters(),
             fault_periods.map(|acting| &acting.fault),

@@ -86,6 +86,7 @@ impl Impact {
         {
             return Self { slight_delay: delay, ..Self::default() };
         }
+
         let mut degraded = BTreeSet::new();
         for nodes in [&effect.faulty_disk, &effect.lost_unsynced, &effect.wiped] {
             degraded.extend(nodes);
@@ -99,6 +100,7 @@ impl Impact {
         if effect.impaired_links.is_empty() {
             degraded.extend(&effect.impaired);
         }
+
         Self {
             halted: &effect.down | &effect.stopped,
             degraded,
@@ -156,6 +158,7 @@ impl<'a> Health<'a> {
             MajorityService::NotJudged(_) => expected.raft.map_or(0, |raft| raft.election_ms),
         };
         let faults = disturbances(evidence);
+
         // The faults are ordered by their start, so all that can be in force at the start of one have been
         // classified before it.
         let mut fault_periods: Vec<FaultPeriod> = Vec::new();
@@ -164,6 +167,7 @@ impl<'a> Health<'a> {
             let slight_delays = earlier.map(|acting| acting.impact.slight_delay).sum();
             let mut impact =
                 Impact::new(&fault.effect, slight_delays, election_ms.saturating_mul(MILLISECOND));
+
             // A request without a lasting effect, such as a transfer, acts on the nodes that receive it.
             if fault.effect.is_empty() {
                 impact.dismissed.extend(&fault.nodes);
@@ -171,6 +175,7 @@ impl<'a> Health<'a> {
             if expected.declares(Quirk::TimeOfDay) {
                 impact.degraded.extend(&fault.effect.skewed);
             }
+
             let backlog = backlog(fault, &faults);
             for window in windows(fault, expected) {
                 let until = overload::after(&evidence.history, window.extended(backlog).until, SETTLING);
@@ -182,6 +187,7 @@ impl<'a> Health<'a> {
                 });
             }
         }
+
         Self { evidence, fault_periods }
     }
 

@@ -43,6 +43,7 @@ pub fn leadership_intervals(evidence: &Evidence) -> Vec<LeadershipInterval> {
             .timed(trace)
             .filter_map(|(at, event)| Some((at, NodeState::default().after(event)?)))
             .peekable();
+
         while let Some((from, state)) = changes.next() {
             if state.leads() {
                 let next = changes.peek().map_or(Time::MAX, |(at, _)| *at);
@@ -57,6 +58,7 @@ pub fn leadership_intervals(evidence: &Evidence) -> Vec<LeadershipInterval> {
             }
         }
     }
+
     intervals.sort_by_key(|interval| (interval.from, interval.node));
     intervals
 }

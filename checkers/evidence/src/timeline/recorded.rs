@@ -139,6 +139,7 @@ fn events(evidence: &Evidence) -> Vec<(Time, TimelineEvent<'_>)> {
         };
         events.push((time, TimelineEvent::Incident(event)));
     }
+
     for operation in evidence.history.operations() {
         // Only the main workload shows service. The renewal of a lease, for example, needs no commit.
         if evidence.history.header().workload_of(operation.process) > 0 {
@@ -151,6 +152,7 @@ fn events(evidence: &Evidence) -> Vec<(Time, TimelineEvent<'_>)> {
             events.push((time, TimelineEvent::Answer { first_node, node, write }));
         }
     }
+
     for trace in &evidence.traces {
         // The lines of a trace keep their order, even if a timestamp is earlier than the previous one.
         let mut latest = 0;
@@ -162,6 +164,7 @@ fn events(evidence: &Evidence) -> Vec<(Time, TimelineEvent<'_>)> {
             events.push((time, TimelineEvent::Traced(trace.node(), &TraceEvent::Exit)));
         }
     }
+
     events.sort_by_key(|(time, _)| *time);
     events
 }

@@ -200,12 +200,14 @@ impl ClusterState {
             TimelineEvent::Request(node, op) => {
                 self.awaits_request &= self.links.unreachable.contains(&node);
                 let Some(failover) = &mut self.failover else { return false };
+
                 // If clients never talk to the old leader, any node may pass their request on to it.
                 let is_hidden = self.links.topology.group_of(failover.old).is_some_and(|group| !group.serves);
                 let may_arrive = failover.old == node || is_hidden;
                 if !may_arrive || !op.keys().into_iter().any(|key| failover.written.contains(key)) {
                     return false;
                 }
+
                 failover.is_asked = true;
                 failover.is_read_as_leader |= !is_hidden && self.nodes[&node].leads() && op.is_read_only();
                 true
@@ -285,6 +287,7 @@ impl ClusterState {
                 if receipt.has(Source::RejoinTest) {
                     self.terms_ahead_before_test = self.terms_ahead_before_test.or(self.terms_ahead());
                 }
+
                 let identity = (*injection, fault.clone(), nodes.clone());
                 // An injection without evidence of its effect may still have had one, so only a skipped one
                 // is not in force.
@@ -308,6 +311,7 @@ impl ClusterState {
             }
             _ => return,
         }
+
         // Faults overlap, so a heal cannot simply restore its links. Derive them again from all faults that
         // are in force.
         let effects: Vec<_> = self.faults.iter().map(|fault| fault.effect.clone()).collect();

@@ -181,9 +181,11 @@ fn validate_options(model: ModelName, options: &CheckOptions) -> Result<(), Stri
         };
         return Err(no_effect("--consistency") + stricter);
     }
+
     if model == ModelName::Register && options.level() != Level::STRICT_SERIALIZABLE {
         return Err(format!("--consistency: {REGISTER_TRANSACTIONS}"));
     }
+
     let Some(initial) = options.initial() else { return Ok(()) };
     let (fits, expected) = match model {
         ModelName::Register => return Ok(()),

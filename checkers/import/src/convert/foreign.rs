@@ -51,6 +51,7 @@ impl ForeignWorkload {
         let returns_maps = stats.replies.contains(&Shape::Map);
         let returns_collections = returns_maps || stats.replies.contains(&Shape::Collection);
         let counts = stats.has(&["inc", "increment", "dec", "decrement", "subtract"]);
+
         if stats.has(&["transfer"]) || stats.has_only_reads() && returns_maps {
             Some(BANK)
         } else if stats.has(&["generate"]) {

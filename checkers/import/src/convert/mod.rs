@@ -55,14 +55,17 @@ pub(crate) fn convert(
 ) -> Converted {
     let mut converter =
         Converter { model, stats, values: Values::default(), keys: FxHashMap::default(), problem: None };
+
     // If clients write only nil, the tool did not record the values.
     if model == ModelName::Register && stats.requests == (true, true) {
         converter.values.number(&Edn::Nil);
     }
+
     let mut builder = HistoryBuilder::new(&recording.name, recording.operation_count());
     let mut add = |event, line, is_final| {
         builder.import(event, line, is_final).expect("the events are paired and sorted");
     };
+
     let mut misfit = recording.contradiction.clone();
     let mut has_versions = false;
     let is_foreign = ForeignWorkload::from_stats(stats).is_some();
@@ -78,6 +81,7 @@ pub(crate) fn convert(
         } else {
             converter.known(model.object(), operation, &key)
         };
+
         misfit = misfit.take().or_else(|| fit::misfit(model, operation)).or_else(|| {
             let shown = || operation.reply().unwrap_or(&operation.request).shown();
             let is_unknown = known.is_none() && !operation.failed();
@@ -86,19 +90,23 @@ pub(crate) fn convert(
             Some((invoked.line, converter.problem.take().or(general)?))
         });
         has_versions |= operation.has_version;
+
         let process = ProcessId(operation.process);
         let (op, completion) = known.unwrap_or_else(|| other(operation, key));
+
         // At equal times, an invocation comes first, because operations with equal times are concurrent.
         while let Some(earliest) = open.first_entry().filter(|earliest| *earliest.key() < invoked.time) {
             let (event, line) = earliest.remove();
             add(event, line, false);
         }
+
         add(Event::Invoke { time: invoked.time, process, node: None, op }, invoked.line, is_final);
         open.extend(completed.map(|at| {
             (at.time, (Event::Complete { time: at.time, process, node: None, completion }, at.line))
         }));
     });
     open.into_values().for_each(|(event, line)| add(event, line, false));
+
     let workload = model.object().name().to_owned();
     let mut history = builder
         .finish(Header { origin_ns: 0, system: "unknown".to_owned(), workload, seed: 0 }, converter.values);
@@ -173,6 +181,7 @@ impl Converter<'_> {
         let values = &mut self.values;
         let amount =
             |sign: i128| Some(Edn::Integer(sign * if *request == Edn::Nil { 1 } else { request.integer()? }));
+
         let op = match (object, operation.function) {
             (_, function) if !self.model.knows(function) => return None,
             (_, "read" | "get") => Op::Read { key },
@@ -209,6 +218,7 @@ impl Converter<'_> {
             (Object::Election, "resign") => Op::Resign { key },
             _ => return None,
         };
+
         // A tool that records no results writes nil for every reply. Otherwise, nil is a counter that does
         // not exist yet.
         let has_results = match object {
@@ -216,6 +226,7 @@ impl Converter<'_> {
             Object::Counter => self.stats.replies.iter().any(|shape| *shape != Shape::Nil),
             _ => true,
         };
+
         let reply = match (&op, &operation.outcome) {
             (Op::Read { .. }, _) if !has_results => None,
             (_, RecordedOutcome::Ok(reply)) => Some(self.reply(object, &op, operation, reply)?),
@@ -229,6 +240,7 @@ impl Converter<'_> {
             },
             _ => None,
         };
+
         Some((op, reply.map_or_else(|| without_reply(&operation.outcome), Completion::Ok)))
     }
 
@@ -287,6 +299,7 @@ impl Converter<'_> {
     fn transaction(&mut self, operation: &RecordedOperation<'_>, outer: &str) -> Option<(Op, Completion)> {
         let accesses = accesses(operation)?;
         let has_results = operation.reply().is_some();
+
         let mut request = Vec::with_capacity(accesses.len());
         let mut reply = Vec::with_capacity(accesses.len());
         for access in accesses {
@@ -294,6 +307,7 @@ impl Converter<'_> {
                 Some(inner) if operation.key.is_some() => format!("{outer}/{inner}"),
                 inner => inner.unwrap_or_else(|| outer.to_owned()),
             };
+
             let asked = match access.action {
                 RecordedAction::Append => {
                     MicroOp::Append { key: key.clone(), value: self.values.number(access.value) }
@@ -304,6 +318,7 @@ impl Converter<'_> {
                 }
                 RecordedAction::Read => MicroOp::Read { key: key.clone(), values: None },
             };
+
             reply.push(match access.action {
                 RecordedAction::Read if has_results => {
                     MicroOp::Read { key, values: Some(self.elements(access.value)?) }
@@ -312,6 +327,7 @@ impl Converter<'_> {
             });
             request.push(asked);
         }
+
         let completion = if has_results {
             Completion::Ok(Reply::Txn { ops: reply })
         } else {

@@ -85,11 +85,13 @@ impl ModelName {
         if !stats.micro_ops.is_empty() {
             return ModelName::ListAppend;
         }
+
         // Likewise, only the sets of the harness are known to show their elements at once.
         let set = if workload.is_some() { ModelName::Set } else { ModelName::SetFull };
         let has = |names: &[&str]| stats.has(names);
         let reads_collections = stats.replies.contains(&Shape::Collection);
         let only_reads = stats.has_only_reads();
+
         if has(&["drain"]) {
             ModelName::TotalQueue
         } else if has(&["enqueue", "dequeue"]) {

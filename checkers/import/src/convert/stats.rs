@@ -56,12 +56,14 @@ impl<'a> OperationStats<'a> {
         self.functions.insert(function);
         self.has_final |= operation.is_final;
         self.writes_collection |= *function == "write" && request.elements().is_some();
+
         for micro_op in operation.micro_ops().into_iter().flatten().filter_map(Edn::elements) {
             if let Some(name) = micro_op[0].word().filter(|name| !self.micro_ops.contains(*name)) {
                 self.micro_ops.insert(name.to_owned());
             }
             self.has_micro_op_with_collection |= micro_op.get(2).and_then(Edn::elements).is_some();
         }
+
         if let Some(reply) = operation.reply() {
             self.replies.insert(match reply {
                 Edn::Nil => Shape::Nil,
@@ -76,6 +78,8 @@ impl<'a> OperationStats<'a> {
             }
             self.has_update_results |= !operation.is_read() && reply != request && reply.integer().is_some();
         }
+
+        // Note whether clients request nil, other values, or both.
         let requested = match *function {
             "write" | "put" => Some((request, request)),
             "cas" | "compare-and-set" => request.pair(),
@@ -84,6 +88,7 @@ impl<'a> OperationStats<'a> {
         for value in requested.into_iter().flat_map(<[&Edn; 2]>::from) {
             *if *value == Edn::Nil { &mut self.requests.0 } else { &mut self.requests.1 } = true;
         }
+
         if let Edn::Text(piece) = request {
             self.pieces.entry(key.clone()).or_default().add(piece);
         }
@@ -136,6 +141,7 @@ pub(super) fn accesses<'a>(operation: &'a RecordedOperation<'_>) -> Option<Vec<R
             _ => None,
         }
     };
+
     let value = operation.reply().unwrap_or(&operation.request);
     let micro_ops: Option<Vec<_>> =
         value.elements().and_then(|micro_ops| micro_ops.iter().map(micro_op).collect());

@@ -40,6 +40,9 @@ impl Pieces {
         if self.has_empty {
             return None;
         }
+
+        // Working backwards, find the ways to split the rest of the string from each position. A single way
+        // is stored as the length of its first piece.
         let bytes = text.len();
         let mut ways = vec![Ways::None; bytes + 1];
         // There is one way to split the empty string: into no pieces.
@@ -58,6 +61,7 @@ impl Pieces {
         if ways[0] == Ways::None {
             return Some(vec![text]);
         }
+
         let mut pieces = Vec::new();
         let mut start = 0;
         while start < bytes {

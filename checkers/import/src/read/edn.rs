@@ -182,6 +182,7 @@ impl<'a> EdnReader<'a> {
         if depth > DEPTH_MAX {
             return Err(self.unreadable(format!("nested deeper than {DEPTH_MAX} levels")));
         }
+
         self.skip_blank(depth)?;
         let Some(first) = self.rest.chars().next() else { return Err(self.unfinished()) };
         match first {
@@ -253,6 +254,7 @@ impl<'a> EdnReader<'a> {
 
     fn text(&mut self) -> Result<String, Unreadable> {
         self.advance();
+
         // Most strings have no escape, and are copied at once.
         if let Some((text, rest)) = self.rest.split_once('"')
             && !text.contains('\\')
@@ -261,6 +263,7 @@ impl<'a> EdnReader<'a> {
             self.line += text.matches('\n').count();
             return Ok(text.to_owned());
         }
+
         let mut text = String::new();
         loop {
             match self.advance().ok_or_else(|| self.unfinished())? {

@@ -41,6 +41,7 @@ impl Format {
         // The plan at the end of a header may contain any word.
         let first_line =
             start.lines().next().and_then(|line| line.split("\"plan\"").next()).unwrap_or_default();
+
         // The first key of an object is a string in JSON, and nearly always a keyword in EDN.
         let object = start.strip_prefix('[').unwrap_or(start).trim_start().strip_prefix('{');
         if object.is_some_and(|object| object.trim_start().starts_with('"')) {
@@ -102,10 +103,12 @@ impl Recording {
             field: None,
             problem: problem.to_owned(),
         };
+
         // Counting in bytes lets the compiler use vector instructions.
         let in_chunk =
             |chunk: &[u8]| chunk.iter().fold(0_u8, |sum, byte| sum.wrapping_add((*byte == b'\n').into()));
         let lines = |bytes: &[u8]| bytes.chunks(128).map(|chunk| usize::from(in_chunk(chunk))).sum::<usize>();
+
         let mut bytes = Vec::new();
         let mut line = 1;
         let mut begun = None;
@@ -117,6 +120,7 @@ impl Recording {
                 input.take(wanted).read_to_end(&mut bytes).and_then(|_| input.read_until(b'\n', &mut bytes));
             let is_last = read.and_then(|_| Ok(input.fill_buf()?.is_empty()));
             let is_last = is_last.map_err(|error| malformed(line, &error.to_string()))?;
+
             let whole = std::str::from_utf8(&bytes).map_err(|error| {
                 let problem = "not UTF-8 text; of the files of a Jepsen test, use history.edn or history.txt";
                 malformed(line + lines(&bytes[..error.valid_up_to()]), problem)
@@ -128,11 +132,13 @@ impl Recording {
                     "the file is empty; expected events such as {:process 0, :type :invoke, …}",
                 ));
             }
+
             // The first event of a log can come after a long setup.
             if begun.is_none() && !is_last && Format::from_text(text) == Format::Edn && !begins_with_map(text)
             {
                 continue;
             }
+
             // Porcupine's operations are in no order, so they are read at once.
             if begun.is_none() && Format::from_text(text) == Format::Porcupine {
                 if is_last {
@@ -140,6 +146,7 @@ impl Recording {
                 }
                 continue;
             }
+
             let (format, mut rows) = begun.take().unwrap_or_else(|| {
                 workload =
                     text.strip_prefix(WORKLOAD).and_then(|rest| rest.lines().next()).map(str::to_owned);
@@ -147,6 +154,7 @@ impl Recording {
                 let is_json = matches!(format, Format::Json | Format::JsonLines);
                 (format, RowList::new(name, if is_json { Notation::Json } else { Notation::Edn }))
             });
+
             let used = if format == Format::Log {
                 rows.read_log(text, line)?
             } else {
@@ -155,6 +163,8 @@ impl Recording {
             if is_last {
                 return Ok(Recording { workload, ..pairing::pair(rows) });
             }
+
+            // Drop the bytes that were used. An incomplete event stays for the next part.
             let used = used + whole.len() - text.len();
             line += lines(&bytes[..used]);
             bytes.drain(..used);

@@ -14,20 +14,25 @@ use super::rows::{Row, RowKind, RowList, Stamp};
 pub(super) fn pair(rows: RowList) -> Recording {
     let RowList { file, mut rows, store, clients, has_nemesis_results, mut warnings, .. } = rows;
     let disorder = sort(&mut rows);
+
     let mut pairing = Pairing::new(store, clients);
     pairing.pairs.reserve(rows.iter().filter(|row| row.kind == RowKind::Invoke).count());
     let mut latest: Option<Time> = None;
     for row in rows {
+        // Times must increase strictly, so a row with a missing or earlier time is placed just after the
+        // previous row.
         let after = latest.map_or(0, |latest| latest + 1);
         let time = row.time.as_ref().and_then(Stamp::nanoseconds).map_or(after, |time| time.max(after));
         latest = Some(time);
         let moment = EventPosition { time, line: row.line };
+
         if row.kind == RowKind::Invoke {
             pairing.invoke(&row, moment);
         } else {
             pairing.complete(&row, moment);
         }
     }
+
     let Pairing { store, mut pairs, notes, mismatch, lacks_invocations, .. } = pairing;
     let mut unchecked: Vec<_> =
         has_nemesis_results.then_some("the results of the process :nemesis").into_iter().collect();
@@ -35,9 +40,11 @@ pub(super) fn pair(rows: RowList) -> Recording {
         unchecked.push("the real-time order of operations without an invocation");
         pairs.sort_by_key(|pair| pair.invoked);
     }
+
     let warning = |(line, text)| Warning { file: file.clone(), line, text, lacks_end: false };
     warnings.extend(notes.into_iter().flatten().map(warning));
     let contradiction = disorder.or(mismatch);
+
     let mut recording = Recording {
         name: file,
         store,
@@ -208,6 +215,7 @@ impl Pairing {
             self.unnamed.push(position);
             self.new_process()
         };
+
         let function = self.function(row);
         let is_final = row.is_final;
         self.pairs.push(Pair { process, function, request: row.values, invoked, completion: None, is_final });
@@ -269,6 +277,7 @@ impl Pairing {
                 self.mismatch.get_or_insert((completed.line, problem));
             }
         }
+
         self.note(Note::NeverInvoked, completed.line, || {
             "this completion has no invocation; the operation counts as invoked just after the previous operation of its \
              process"
@@ -277,6 +286,7 @@ impl Pairing {
         if row.kind == RowKind::Fail {
             return;
         }
+
         self.lacks_invocations = true;
         let process = match client.map(|client| (client, self.clients[client])) {
             Some((_, Some((process, None)))) => process,
@@ -287,6 +297,7 @@ impl Pairing {
         if let Some(client) = client {
             self.clients[client] = Some((process, (row.kind != RowKind::Ok).then_some(self.pairs.len())));
         }
+
         let previous = self.idle_since.insert(process, completed);
         let invoked =
             EventPosition { time: previous.map_or(0, |moment| moment.time + 1), line: completed.line };

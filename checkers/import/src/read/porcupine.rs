@@ -126,6 +126,7 @@ fn operation(line: usize, form: &Edn) -> Result<Operation, String> {
         Edn::Map(_) => fields(&output, "`Output`", ["Value", "Err", "Error"])?,
         value => [value, Edn::Nil, Edn::Nil],
     };
+
     let Edn::Text(function) = function else {
         return Err(format!(
             "`Op` is {}, but only a name such as \"get\" says what the operation does",
@@ -133,6 +134,7 @@ fn operation(line: usize, form: &Edn) -> Result<Operation, String> {
         ));
     };
     let function = function.to_ascii_lowercase();
+
     let time = |form: &Edn, name: &str| {
         form.integer()
             .and_then(|time| i64::try_from(time).ok())
@@ -145,10 +147,12 @@ fn operation(line: usize, form: &Edn) -> Result<Operation, String> {
     if returned.is_some_and(|returned| returned < call) {
         return Err("`Return` is before `Call`; omit it if the operation never returned".to_owned());
     }
+
     // Go writes an unset string as "", which is also the content of a key that was never written.
     let set = |form: Edn| Some(form).filter(|form| *form != Edn::Nil && form.word() != Some(""));
     let is_read = matches!(function.as_str(), "get" | "read");
     let request = if is_read { Edn::Nil } else { set(request).unwrap_or(Edn::Nil) };
+
     // The zero value of a type means that there was no error. `ErrNoKey` is the result of a read of an absent
     // key.
     let is_error = |error: &Edn| match error.word() {
@@ -156,6 +160,7 @@ fn operation(line: usize, form: &Edn) -> Result<Operation, String> {
         Some("ErrNoKey") => !is_read,
         _ => !matches!(error, Edn::Nil | Edn::Integer(0)),
     };
+
     Ok(Operation {
         line,
         client: client.integer().unwrap_or(0),

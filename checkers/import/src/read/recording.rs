@@ -179,6 +179,9 @@ impl Recording {
         let (mut result, error, key_of_result) =
             completion.map_or((Edn::Nil, None, None), |(_, at, _)| self.store.get(at));
         let kind = completion.map(|(kind, ..)| kind);
+
+        // Remove the wrappers around the values. The wrapper of a request holds a key. If only the reply has
+        // one, the wrapper holds a version.
         let mut has_other_key = key_of_result.is_some() && key_of_result != key;
         let mut has_version = false;
         for _ in 0..self.wrappers {
@@ -194,6 +197,7 @@ impl Recording {
             }
             key = key.or(of_request);
         }
+
         let (outcome, partial) = match kind {
             Some(RowKind::Ok) => (RecordedOutcome::Ok(result), Edn::Nil),
             Some(RowKind::Fail) => (RecordedOutcome::Fail(error), result),

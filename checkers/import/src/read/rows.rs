@@ -134,6 +134,7 @@ impl RowList {
     pub(super) fn read_maps(&mut self, text: &str, line: usize, is_last: bool) -> Result<usize, Malformed> {
         let mut reader = EdnReader::at_line(text, self.store.notation, line);
         let last_line = || line + text.lines().count().saturating_sub(1);
+
         loop {
             let used = text.len() - reader.rest().len();
             let before = (self.rows.len(), self.events);
@@ -148,8 +149,10 @@ impl RowList {
                 Ok(false) => return Ok(text.len()),
                 Err(failure) => failure,
             };
+
             let (line, field, problem) = match failure {
                 RowError::Syntax(Unreadable { unfinished_since: Some(_), .. }) if !is_last => {
+                    // The event continues in the next part, so undo its rows and leave its text unused.
                     self.rows.truncate(before.0);
                     self.events = before.1;
                     return Ok(used);
@@ -167,6 +170,7 @@ impl RowList {
                 ),
                 RowError::Event(line, field, problem) => (line, field, problem),
             };
+
             return Err(Malformed {
                 file: self.file.clone(),
                 line,
@@ -205,6 +209,7 @@ impl RowList {
             );
             return Err(RowError::Event(line, None, problem));
         }
+
         // A wrong field counts only if the map is complete, because the file can end in the middle of a
         // field.
         let mut wrong = None;
@@ -218,11 +223,13 @@ impl RowList {
         let mut key = None;
         let mut is_final = false;
         let mut is_test = false;
+
         while !reader.accept('}')? {
             let name = reader.key()?;
             if reader.accept('}')? {
                 Err(reader.unreadable(format!("the map has a key `:{name}` without a value")))?;
             }
+
             if name == "history"
                 && (can_be_test, self.events, kind) == (true, 0, None)
                 && let Some(closing) = reader.open()?
@@ -233,12 +240,14 @@ impl RowList {
                 is_test = true;
                 continue;
             }
+
             if name == "value" {
                 if value.replace(reader.inner_text()?).is_some() {
                     wrong = Some((":value", "occurs twice".to_owned()));
                 }
                 continue;
             }
+
             match (&*name, reader.inner_form()?) {
                 ("type", (form, _)) => {
                     kind = form.word().and_then(RowKind::from_word);
@@ -257,10 +266,12 @@ impl RowList {
                 _ => {}
             }
         }
+
         let wrong = wrong.or((kind.is_none() && !is_test).then(|| (":type", "missing".to_owned())));
         if let Some((field, problem)) = wrong {
             return Err(RowError::Event(line, Some(field), problem));
         }
+
         let Some(kind) = kind else { return Ok(()) };
         let values = self.store.add([value, error, key]);
         self.add(process, Row { line, index, client: None, kind, function, values, time, is_final });

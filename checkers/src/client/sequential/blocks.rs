@@ -107,6 +107,8 @@ impl Stages {
 
     fn order(&self, operations: &[&Operation]) -> Result<Vec<usize>, BlockReason> {
         let (positions, values) = self.positions()?;
+
+        // The operations of each process order the blocks, and must not go backwards within a block.
         let mut graph = Graph::new(values.len());
         let mut last: HashMap<ProcessId, (usize, Position)> = HashMap::new();
         for (later, position) in positions.iter().enumerate() {
@@ -125,6 +127,7 @@ impl Stages {
                 }
             }
         }
+
         (1..values.len()).for_each(|block| graph.add(0, block, BlockOrder::Initial));
         let Some(order) = graph.order() else {
             let component = &graph.components()[0];
@@ -136,6 +139,8 @@ impl Stages {
             let edges = edges.expect("every node of a component lies on a cycle");
             return Err(BlockReason::Cycle { edges, values });
         };
+
+        // Sort by block, and then by stage. Within a stage, the write precedes the reads.
         let mut rank = vec![0; order.len()];
         order.iter().enumerate().for_each(|(position, &block)| rank[block] = position);
         let mut ordered: Vec<(usize, usize, bool, usize)> = positions
@@ -160,12 +165,15 @@ impl Stages {
                 return Err(BlockReason::TwoSuccessors { first, second: id, value: from });
             }
         }
+
+        // Each plain write begins a block, and each compare-and-set in its chain adds a stage.
         let mut stages: BTreeMap<Held, (usize, usize)> = BTreeMap::from([(None, (0, 0))]);
         let mut values = vec![None];
         for (&root, &writer) in &self.writers {
             if !matches!(self.views[writer], Some(RegisterView::Write(_))) {
                 continue;
             }
+
             let block = values.len();
             values.push(Some(root));
             let mut value = root;
@@ -179,6 +187,7 @@ impl Stages {
                 stages.insert(Some(value), (block, stage));
             }
         }
+
         let position_of =
             |(id, view): (usize, &Option<RegisterView>)| -> Result<Option<Position>, BlockReason> {
                 let Some(view) = *view else { return Ok(None) };
@@ -212,6 +221,7 @@ fn drop_unneeded(operations: &[&Operation], views: &mut [Option<RegisterView>]) 
             open.entry(value).or_default().push(*view);
         }
     }
+
     let mut needed = HashSet::new();
     while let Some(value) = unexplored.pop() {
         if needed.insert(value) {
@@ -219,6 +229,7 @@ fn drop_unneeded(operations: &[&Operation], views: &mut [Option<RegisterView>]) 
             unexplored.extend(writers.filter_map(|view| view.needs().flatten()));
         }
     }
+
     for (id, view) in views.iter_mut().enumerate() {
         if !returned(id) && view.and_then(RegisterView::writes).is_some_and(|value| !needed.contains(&value))
         {

@@ -44,6 +44,7 @@ fn check(evidence: &Evidence, budget: Budget) -> Finding {
     if let Some(reason) = object.unsupported_reason(history) {
         return Finding::unknown(UnknownReason::CheckerFailed, reason);
     }
+
     let judge = match object {
         Object::Register => judge_registers,
         Object::List => judge::<List>,
@@ -54,6 +55,7 @@ fn check(evidence: &Evidence, budget: Budget) -> Finding {
         Object::Lease | Object::Custom => return Finding::skipped("this workload has its own checker"),
         Object::Election => judge::<Election>,
     };
+
     // Leave out failed operations, because they had no effect.
     let operations: Vec<&Operation> = history
         .operations()
@@ -66,6 +68,7 @@ fn check(evidence: &Evidence, budget: Budget) -> Finding {
             "no operation succeeded, so there is nothing to check",
         );
     }
+
     let all = count(operations.len(), "operation");
     let finding = match judge(history, &operations, budget) {
         Ok(violations) => Finding::new(

@@ -68,6 +68,7 @@ pub(super) fn shrink<'a, M: ObjectModel>(operations: &[&'a Operation], budget: B
         left = left.saturating_sub(configurations.max(candidate.len() as u64));
         matches!(searched, Searched::Impossible { .. })
     };
+
     let keys: std::collections::BTreeSet<&str> =
         core.iter().filter_map(|operation| operation.op.key()).collect();
     for key in keys {
@@ -76,6 +77,8 @@ pub(super) fn shrink<'a, M: ObjectModel>(operations: &[&'a Operation], budget: B
             core = rest;
         }
     }
+
+    // Drop the operations that change nothing, in chunks that halve in size.
     let is_pure = |operation: &Operation| M::is_pure(&M::op(operation), operation.reply());
     let mut chunk = core.len().div_ceil(2).max(1);
     loop {
@@ -94,6 +97,7 @@ pub(super) fn shrink<'a, M: ObjectModel>(operations: &[&'a Operation], budget: B
                 position = end;
             }
         }
+
         if chunk == 1 {
             return core;
         }
@@ -150,12 +154,14 @@ impl<'a, M: ObjectModel> Search<'a, M> {
             if key == fresh {
                 pending_reads.push(M::default().register_value().map(|_| HashMap::new()));
             }
+
             let op = M::op(operation);
             let view = M::register_view(&op, operation.reply());
             let is_pure = M::is_pure(&op, operation.reply());
             if operation.reply().is_none() && is_pure {
                 continue;
             }
+
             let needs = operation.reply().and(view.needs());
             let writes = match view {
                 RegisterView::Clear => Some(None),
@@ -168,9 +174,11 @@ impl<'a, M: ObjectModel> Search<'a, M> {
                 needs.iter().for_each(|held| pending_reads.entry(*held).or_default().0 += 1);
                 writes.iter().for_each(|held| pending_reads.entry(*held).or_default().1 += 1);
             }
+
             let item = Item { id, operation, op, key, is_pure, needs, writes };
             processes.entry(operation.process).or_default().push(item);
         }
+
         let processes: Vec<_> = processes.into_values().collect();
         Search {
             position: vec![0; processes.len()],
@@ -195,6 +203,7 @@ impl<'a, M: ObjectModel> Search<'a, M> {
             if configurations >= budget.configurations || bytes > budget.bytes {
                 return Searched::OutOfBudget { configurations };
             }
+
             let choices = self.choices();
             if let Some(taken) = (rank..choices.len()).find(|&rank| self.try_call(choices[rank], rank)) {
                 assert!(taken >= rank);
@@ -207,6 +216,8 @@ impl<'a, M: ObjectModel> Search<'a, M> {
                 }
             }
         }
+
+        // The stack records the process of each call, so replay the stack to find the operations.
         let mut position = vec![0; self.processes.len()];
         let order = self.stack.iter().map(|call| {
             position[call.process] += 1;

@@ -150,6 +150,7 @@ fn judge_updates(
         returned: operation.reply().and(operation.completed_at),
     };
     let updates = operations.iter().enumerate().filter(|(_, operation)| is_update(operation)).map(call);
+
     match judge(&Register::default(), &updates.collect::<Vec<_>>(), budget) {
         ObjectJudgement::Linearizable => Ok(None),
         ObjectJudgement::Unknown { .. } => {
@@ -200,17 +201,20 @@ impl<'a> Overwrites<'a> {
                 RegisterView::Swap { from, to } => replaced.entry(from).or_default().push(to),
                 _ => {}
             }
+
             if let Some(value) = view.writes()
                 && writers.insert(value, operation).is_some()
             {
                 return None;
             }
+
             let value = view.writes().or(view.needs().flatten());
             if let (Some(value), Some(_), Some(at)) = (value, operation.reply(), operation.completed_at) {
                 let first = shown.entry(value).or_insert(at);
                 *first = at.min(*first);
             }
         }
+
         // `by_invocation` contains the writes whose values were shown, in the order of their invocations. For
         // each of these writes, `earliest` contains the write whose value was shown first among this write
         // and all later writes.
@@ -222,12 +226,14 @@ impl<'a> Overwrites<'a> {
             deletes.iter().filter_map(|&delete| Some((delete.invoked_at, delete.returned()?, delete))),
         );
         by_invocation.sort_by_key(|&(invoked, shown, writer)| (invoked, shown, writer.index));
+
         let mut earliest: Vec<(Time, &Operation)> = Vec::with_capacity(by_invocation.len());
         for &(_, shown, writer) in by_invocation.iter().rev() {
             let best = earliest.last().copied().filter(|&(best, _)| best <= shown);
             earliest.push(best.unwrap_or((shown, writer)));
         }
         earliest.reverse();
+
         let after = |time: Option<Time>| {
             let start = match time {
                 Some(time) => by_invocation.partition_point(|&(invoked, ..)| invoked <= time),
@@ -235,6 +241,9 @@ impl<'a> Overwrites<'a> {
             };
             earliest.get(start).copied()
         };
+
+        // For the initial value and each value that was shown, find the overwriting operation that was shown
+        // first.
         let mut overwritten = BTreeMap::new();
         let shown_values = shown.iter().map(|(&value, &at)| (Some(value), Some(at)));
         for (value, at) in std::iter::once((None, None)).chain(shown_values) {
@@ -245,6 +254,7 @@ impl<'a> Overwrites<'a> {
                 overwritten.insert(value, first);
             }
         }
+
         let deletes = deletes
             .iter()
             .map(|delete| (delete.invoked_at, delete.returned().and_then(|at| after(Some(at)))));
@@ -263,6 +273,9 @@ impl<'a> Overwrites<'a> {
                 Some(_) => {}
             }
         }
+
+        // Nil can come from the initial state or from any delete that began before the read ended. So nil is
+        // overwritten only when all of these are.
         let mut overwritten = self.overwritten.get(&held).copied();
         for &(invoked, of_delete) in &self.deletes {
             if held.is_none() && read.completed_at.is_none_or(|at| invoked <= at) {
@@ -270,6 +283,7 @@ impl<'a> Overwrites<'a> {
                     overwritten.zip(of_delete).map(|(one, other)| max_by_key(one, other, |&(at, _)| at));
             }
         }
+
         match overwritten {
             Some((at, overwriter)) if at < read.invoked_at => {
                 ReadAge::Stale { age: read.invoked_at - at, overwriter }

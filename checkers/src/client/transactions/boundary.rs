@@ -34,6 +34,7 @@ impl Boundary {
             Level::all().filter(|level| !level.is_guarantee() && !level.implies(violated)).collect();
         let mut left = (budget.configurations / 2 + work(budget, transactions) / 16)
             .min(budget.configurations.saturating_mul(4));
+
         // Each answer also decides all weaker or all stronger levels. So ask first about a level in the
         // middle.
         while let Some(&level) = open.iter().max_by_key(|level| {
@@ -45,6 +46,7 @@ impl Boundary {
             left -= share;
             let answer = is_satisfied(transactions, level, budget, &mut share);
             left += share;
+
             match answer {
                 Some(true) => {
                     open.retain(|other| !level.implies(*other));
@@ -60,8 +62,11 @@ impl Boundary {
                 }
             }
         }
+
+        // A later answer may have decided a level whose own search gave no answer.
         undecided.retain(|&level| !satisfied.iter().any(|other| other.implies(level)));
         undecided.retain(|level| !refuted.iter().any(|&other| level.implies(other)));
+
         let strongest =
             |level: &Level| !satisfied.iter().any(|other| other != level && other.implies(*level));
         let weakest = |level: &Level| !refuted.iter().any(|other| other != level && level.implies(*other));

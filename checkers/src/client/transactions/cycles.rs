@@ -42,6 +42,7 @@ pub(super) fn forbidden(
 fn in_graph(dependencies: &Dependencies, work: &mut u64) -> Vec<Cycle> {
     let graph = &dependencies.graph;
     *work = work.saturating_sub((graph.len() + graph.edge_count()) as u64);
+
     let mut paths = PathSearch::new(graph.len());
     let mut found = Vec::new();
     for nodes in graph.components() {
@@ -49,6 +50,7 @@ fn in_graph(dependencies: &Dependencies, work: &mut u64) -> Vec<Cycle> {
             nodes.iter().filter_map(|&node| dependencies.owners[node]).collect();
         component.dedup();
         let component: Rc<[TransactionId]> = component.into();
+
         let mut limit = COMPONENT_WORK;
         let inside = |node: usize, _: Edge| nodes.binary_search(&node).is_ok();
         let mut cycles: Vec<Vec<CycleEdge<Dependency>>> = Vec::new();
@@ -56,6 +58,7 @@ fn in_graph(dependencies: &Dependencies, work: &mut u64) -> Vec<Cycle> {
             if limit == 0 && !cycles.is_empty() {
                 break;
             }
+
             // The first search has no limit, because each node of a component lies on a cycle.
             let mut unlimited = u64::MAX;
             let allowed = if cycles.is_empty() { &mut unlimited } else { &mut limit };
@@ -67,6 +70,7 @@ fn in_graph(dependencies: &Dependencies, work: &mut u64) -> Vec<Cycle> {
             }
             limit = limit.saturating_sub(u64::MAX - unlimited);
         }
+
         *work = work.saturating_sub(COMPONENT_WORK - limit);
         cycles.sort_by_key(Vec::len);
         found.extend(cycles.into_iter().map(|edges| Cycle { edges, component: component.clone() }));
@@ -97,6 +101,7 @@ pub(super) fn shortened(edges: &[CycleEdge<Dependency>], one_point: bool) -> Vec
             }
             _ => None,
         };
+
         let (from, to) = (edges[position].from, edges[next].to);
         match joined {
             Some(reason) if from != to => {
@@ -139,6 +144,7 @@ impl PathSearch {
         work: &mut u64,
     ) -> Option<Vec<CycleEdge<Edge>>> {
         self.search += 1;
+
         // Edges that continue a dependency have length 0, so they are examined before all others.
         let mut queue = VecDeque::from([from]);
         let mut is_first = true;
@@ -150,6 +156,7 @@ impl PathSearch {
                 continue;
             }
             is_first = false;
+
             for &(next, edge) in dependencies.graph.edges(node) {
                 if *work == 0 {
                     return None;
@@ -158,6 +165,7 @@ impl PathSearch {
                 if self.settled[next] == self.search || !allowed(next, edge) {
                     continue;
                 }
+
                 let has_length = dependencies.begins(node, edge);
                 if self.reached[next].0 == self.search && has_length {
                     continue;

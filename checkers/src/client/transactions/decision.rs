@@ -50,6 +50,7 @@ pub(super) fn decide(
             return decision;
         }
     }
+
     // Each corrected pair of versions, with the cycle that the opposite order has.
     let mut corrections = BTreeMap::new();
     // Whether every correction was the only way to avoid its cycle.
@@ -66,6 +67,7 @@ pub(super) fn decide(
             let mildest = opposite.chain([cycle]).max_by_key(|cycle| severity(&cycle.edges));
             return Decision::Forbidden(mildest.unwrap_or(cycle).clone());
         }
+
         if rules.separate_writers && observed.keys.iter().any(|versions| versions.unordered.len() > 1) {
             pairs.extend(guess(observed, &Dependencies::new(transactions, observed, &pairs, rules)));
             cycles = forbidden(transactions, observed, &pairs, rules, work);
@@ -73,6 +75,7 @@ pub(super) fn decide(
         if cycles.is_empty() && (*work > 0 || rules.sees == Visibility::Nothing) {
             return Decision::Allowed;
         }
+
         is_forced &= correct(observed, cycles, &mut corrections);
     }
     Decision::Undecided

@@ -74,6 +74,7 @@ impl Dependencies {
             one_point: rules.one_point,
             tested: Vec::new(),
         };
+
         let mut builder = Builder { dependencies, transactions, observed, rules };
         builder.add_transactions();
         builder.add_versions();
@@ -90,6 +91,7 @@ impl Dependencies {
         if rules.real_time {
             builder.add_real_time();
         }
+
         builder.dependencies
     }
 
@@ -195,6 +197,7 @@ impl Builder<'_> {
         let sees_elements =
             matches!(self.rules.sees, Visibility::EarlierReads | Visibility::Writers | Visibility::History);
         let shown = if sees_elements { self.add_shown() } else { HashMap::new() };
+
         let mut previous: Option<(TransactionId, usize)> = None;
         for (id, read) in self.observed.reads.iter().enumerate() {
             let start = self.dependencies.start(read.reader);
@@ -209,10 +212,12 @@ impl Builder<'_> {
                 (start, Some(start))
             };
             self.dependencies.tested.push(tested);
+
             let Some(version) = read.source else { continue };
             if self.observed.versions[version].writer == read.reader {
                 continue;
             }
+
             let reason = Label::Reason(Dependency::WriteRead { version, read: id });
             if let Some(&node) = shown.get(&version) {
                 self.add(node, end, Label::ReadBy(id), true);
@@ -256,6 +261,7 @@ impl Builder<'_> {
                 let reason = Dependency::ReadWrite { read: id, missed };
                 builder.add(start, to, Label::Reason(reason), false);
             };
+
             if let Some(&next) = ordered.get(length) {
                 // If the reader itself wrote the next version, the order of the versions implies the rest.
                 if self.observed.versions[next].writer != reader {
@@ -263,6 +269,8 @@ impl Builder<'_> {
                 }
                 continue;
             }
+
+            // The read saw all ordered versions, so it missed the unordered versions of other transactions.
             if rest.is_empty() {
                 continue;
             }
@@ -304,12 +312,14 @@ impl Builder<'_> {
         // For each process, the node that sees all its transactions, and the node that sees what they saw.
         let (mut made, mut seen): (HashMap<u32, usize>, HashMap<u32, usize>) = Default::default();
         let reason = Label::Reason(Dependency::Process);
+
         for (index, transaction) in self.transactions.list.iter().enumerate() {
             if !self.observed.took_effect[index] {
                 continue;
             }
             let start = self.dependencies.start(index);
             let commit = self.dependencies.commit(index);
+
             if sessions.own_writes || sessions.writes_in_order {
                 let next = self.helper();
                 if let Some(before) = made.insert(transaction.process, next) {
@@ -325,6 +335,7 @@ impl Builder<'_> {
                     self.add(commit, next, reason, true);
                 }
             }
+
             if sessions.own_reads || sessions.writes_after_reads {
                 let next = self.helper();
                 if let Some(before) = seen.insert(transaction.process, next) {
@@ -354,6 +365,7 @@ impl Builder<'_> {
             }
         }
         events.sort_unstable();
+
         let mut completed: Vec<usize> = Vec::new();
         let mut now: Option<usize> = None;
         for (_, is_completion, index) in events {
@@ -361,6 +373,7 @@ impl Builder<'_> {
                 completed.push(self.dependencies.commit(index));
                 continue;
             }
+
             if !completed.is_empty() {
                 let next = self.helper();
                 now.into_iter().for_each(|now| self.link(now, next));
@@ -369,6 +382,7 @@ impl Builder<'_> {
                 }
                 now = Some(next);
             }
+
             if let Some(now) = now {
                 self.link(now, self.dependencies.start(index));
             }

@@ -31,6 +31,7 @@ impl Explainer<'_> {
         let seen = format!("{key} = {}", self.list(&violation.seen));
         let value = violation.value.map(|value| self.value(value)).unwrap_or_default();
         let expected = self.list(&violation.expected);
+
         let (kind, headline) = match violation.kind {
             ReadViolationKind::FromNowhere => (
                 ViolationKind::ValueFromNowhere,
@@ -72,10 +73,12 @@ impl Explainer<'_> {
                 format!("T1 read {seen}; T2 appended {expected} to it, in this order and in one step"),
             ),
         };
+
         let transactions: Vec<TransactionId> =
             std::iter::once(violation.reader).chain(violation.other).collect();
         let mut text = vec![headline];
         text.extend(transactions.iter().enumerate().map(|(number, &index)| self.line(number, index)));
+
         let mut found = Violation::new(kind, text, self.events(&transactions));
         match violation.kind {
             ReadViolationKind::AbortedRead => found.title += " (G1a)",
@@ -130,6 +133,7 @@ impl Explainer<'_> {
         let next = number(edge.to) + 1;
         let key = |version: VersionId| &self.transactions.keys[self.observed.versions[version].key];
         let value = |version: VersionId| self.value(self.observed.versions[version].value);
+
         match edge.reason {
             Dependency::WriteWrite { earlier, later } => {
                 let key = key(later);

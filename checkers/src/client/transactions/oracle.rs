@@ -156,6 +156,7 @@ impl<'a> CommitOrder<'a> {
                 all[writer].micro_ops.iter().any(|micro_op| written(micro_op, key) == Some(value))
             })
         };
+
         micro_ops.iter().enumerate().all(|(position, micro_op)| {
             let TxnMicroOp::ReadList { key, .. } = *micro_op else { return true };
             let own: Vec<Value> =
@@ -189,6 +190,7 @@ impl<'a> CommitOrder<'a> {
         let latest = |read: &OrderedRead, before: usize| {
             self.writers[read.key].iter().filter(|writer| **writer < before).count() == read.versions
         };
+
         match self.level.isolation {
             Isolation::ReadUncommitted | Isolation::ReadCommitted => true,
             Isolation::Serializable => reads.iter().all(|read| latest(read, read.reader)),
@@ -244,12 +246,15 @@ impl<'a> CommitOrder<'a> {
         for read in reads {
             self.read_from(read).into_iter().for_each(|writer| sees[writer][read.reader] = true);
         }
+
         use Isolation as I;
         let isolation = self.level.isolation;
         let sees_own = !matches!(isolation, I::MonotonicReads | I::MonotonicWrites | I::WritesFollowReads);
         let keeps = matches!(isolation, I::MonotonicReads | I::Pram);
         let in_order = matches!(isolation, I::MonotonicWrites | I::Pram);
         let is_transitive = matches!(isolation, I::Causal | I::ParallelSnapshot);
+
+        // Apply the rules until the relation stops growing.
         loop {
             let before = sees.clone();
             for (a, b) in (0..count).flat_map(|a| (0..count).map(move |b| (a, b))) {

@@ -38,11 +38,14 @@ pub(super) fn find_violations(
 ) -> Result<(Vec<Violation>, usize), String> {
     let observed = Observations::new(transactions, level.isolation);
     let explainer = Explainer { history, transactions, observed: &observed };
+
     let decision = match observed.violations.is_empty().then(|| serial::find(transactions, &observed, budget))
     {
         None => None,
         Some(Serial::Found) => Some(Decision::Allowed),
         Some(Serial::StuckAt(position)) => {
+            // In a long history, first look for a violation around the place at which the serial order got
+            // stuck.
             if transactions.list.len() > WHOLE_MAX
                 && level.isolation != Isolation::ReadUncommitted
                 && let Some(part) = serial::excerpt(transactions, &observed, position)
@@ -54,6 +57,7 @@ pub(super) fn find_violations(
                 ));
                 return Ok((violations, total));
             }
+
             Some(decide(
                 transactions,
                 &observed,
@@ -63,6 +67,7 @@ pub(super) fn find_violations(
             ))
         }
     };
+
     let cycle = match (decision, observed.repeated.first()) {
         (None, _) => None,
         (Some(Decision::Forbidden(cycle)), _) => Some(cycle),
@@ -78,12 +83,14 @@ pub(super) fn find_violations(
             return Err("the check reached its limit, or found no order for the appends that no read returned; use Elle (elle-cli)".to_owned());
         }
     };
+
     let is_cheap = observed.violations.is_empty() || transactions.list.len() <= WHOLE_MAX;
     let cycles = if is_cheap { certain_cycles(transactions, &observed, level, budget) } else { Vec::new() };
     let direct = listed(&observed.violations, |violation| violation.kind)
         .map(|violation| explainer.violation(violation));
     let all = direct.chain(cycles.iter().map(|cycle| explainer.cycle(&cycle.edges)));
     let violations: Vec<Violation> = listed(all, |violation| violation.kind).collect();
+
     Ok(match cycle {
         Some(cycle) if violations.is_empty() => (vec![explainer.cycle(&cycle.edges)], 1),
         _ => (violations, observed.violations.len() + cycles.len()),
@@ -106,6 +113,7 @@ fn certain_cycles(
             if !level.implies(weaker) {
                 continue;
             }
+
             let rules = LevelRules::from_level(weaker);
             for cycle in forbidden(transactions, observed, &[], rules, &mut work) {
                 let is_known = |other: &Cycle| {

@@ -77,6 +77,7 @@ impl LevelRules {
                 Visibility::Nothing
             }
         };
+
         let none = SessionRule::default();
         let sessions = match level.isolation {
             I::MonotonicReads => SessionRule { own_reads: true, ..none },
@@ -85,6 +86,7 @@ impl LevelRules {
             I::Pram => SessionRule { own_writes: true, own_reads: true, writes_in_order: true, ..none },
             _ => SessionRule { own_writes: level.order >= Order::Session, ..none },
         };
+
         LevelRules {
             one_point: matches!(level.isolation, I::ReadUncommitted | I::ReadCommitted | I::Serializable),
             reads: level.isolation != I::ReadUncommitted,

@@ -143,12 +143,15 @@ pub(super) fn excerpt(
     if !observed.repeated.is_empty() {
         return None;
     }
+
     let near = position.saturating_sub(EXCERPT)..position + EXCERPT;
     let writer = |version: &VersionId| observed.versions[*version].writer;
     let mut is_whole: Vec<bool> = (0..transactions.list.len()).map(|id| near.contains(&id)).collect();
     for read in observed.reads.iter().filter(|read| read.reader >= near.end) {
         is_whole[read.reader] |= read.source.as_ref().map_or(0, writer) <= position;
     }
+
+    // The writers of the versions that these transactions read are kept too, but only with their appends.
     let mut is_kept = is_whole.clone();
     for read in observed.reads.iter().filter(|read| is_whole[read.reader]) {
         if let Some(source) = &read.source {
@@ -156,6 +159,7 @@ pub(super) fn excerpt(
             earlier.chain([source]).for_each(|version| is_kept[writer(version)] = true);
         }
     }
+
     let keep = |id: TransactionId| {
         let mut transaction: Transaction = transactions.list[id].clone();
         transaction

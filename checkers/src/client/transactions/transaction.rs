@@ -79,6 +79,7 @@ impl Transactions {
         let list = Vec::with_capacity(history.operations().len());
         let mut found = Transactions { list, keys: Vec::new() };
         let mut numbers: FxHashMap<&str, Key> = FxHashMap::default();
+
         for operation in history.operations() {
             let mut number = |name| {
                 *numbers.entry(name).or_insert_with(|| {
@@ -97,6 +98,7 @@ impl Transactions {
                     history.values().request(&operation.op)
                 ));
             };
+
             let outcome = match operation.reply() {
                 Some(_) => CommitOutcome::Committed,
                 None if operation.failed() => CommitOutcome::Aborted,
@@ -112,6 +114,7 @@ impl Transactions {
                 micro_ops,
             });
         }
+
         Ok(found)
     }
 }

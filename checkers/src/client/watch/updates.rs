@@ -27,6 +27,7 @@ pub(super) fn check(history: &History, watched: &Watched<'_>, violations: &mut V
     let order = RevisionOrder::from_writes(located.values().copied().collect());
     let covered = covered(watched);
     let mut unchecked = 0;
+
     for update in history.operations() {
         let Some((key, value)) = change(update) else { continue };
         if let Some(&write) = value.and_then(|value| located.get(&(key, value))) {
@@ -36,6 +37,7 @@ pub(super) fn check(history: &History, watched: &Watched<'_>, violations: &mut V
         if update.reply().is_none() {
             continue;
         }
+
         // A delete of a missing key has no event. But after a write of the key, this delete or another one
         // has an event.
         let before = if value.is_some() {
@@ -47,6 +49,8 @@ pub(super) fn check(history: &History, watched: &Watched<'_>, violations: &mut V
             let Some(last) = earlier.max_by_key(|(revision, _)| *revision) else { continue };
             Some(last)
         };
+
+        // A missing event is a violation only if watches covered every revision that the update can have.
         let low = before.map_or(0, |(revision, _)| revision);
         let is_covered = |&(high, _): &Located<'_>| {
             low < high && covered.range(..=low + 1).next_back().is_some_and(|(_, until)| *until >= high)
@@ -55,6 +59,7 @@ pub(super) fn check(history: &History, watched: &Watched<'_>, violations: &mut V
             unchecked += usize::from(value.is_some());
             continue;
         };
+
         if !watched.log.range(low..high).any(|(_, (event, _))| event.key == key && event.value == value) {
             let text = format!(
                 "the {} on key {key} by {} was acknowledged between revisions {low} and {high}, but no watch received its event",
@@ -66,6 +71,7 @@ pub(super) fn check(history: &History, watched: &Watched<'_>, violations: &mut V
             violations.push(WatchViolation::new(LOST, text, proof));
         }
     }
+
     unchecked
 }
 
@@ -94,6 +100,7 @@ fn locate<'h>(
             unused.entry(change).or_default().push(operation);
         }
     }
+
     let mut located: BTreeMap<_, Located<'h>> = BTreeMap::new();
     for (&revision, &(event, watch)) in &watched.log {
         let written = event.value.map(|value| (event.key.as_str(), value));

@@ -33,8 +33,10 @@ pub(super) fn timed(
     if !fault.effect.is_empty() {
         healed = fault.heal.and_then(|heal| start(evidence, leaders, &fault, heal)).or(fault.ended);
     }
+
     let recorded = fault.began..=healed.unwrap_or(Time::MAX);
     fault.began = start(evidence, leaders, &fault, fault.event).unwrap_or(fault.began);
+
     // Several nodes die one after the other, and a crash point is only armed when its fault begins. But a
     // node that shuts down in order acts before it exits.
     let mut from = fault.began;
@@ -46,6 +48,7 @@ pub(super) fn timed(
             from = exit.map_or(from, |(at, _)| at.max(from));
         }
     }
+
     TimedFault { fault, wording, from, healed: healed.map(|at| at.max(from)) }
 }
 
@@ -60,6 +63,7 @@ fn start(
     record: EventIndex,
 ) -> Option<Time> {
     let &Event::Fault { began, time, action, .. } = incident(evidence, record)? else { return None };
+
     let mut awaited = Vec::new();
     for (_, event) in evidence.history.incidents().iter().take_while(|(index, _)| *index < record) {
         // Heals do not wait for each other.
@@ -69,16 +73,19 @@ fn start(
             awaited.push(time);
         }
     }
+
     for leader in leaders {
         // A node that resumes can win at once, with the votes that it got during its pause.
         if action == FaultAction::Inject || !fault.effect.stopped.contains(&leader.node) {
             awaited.push(leader.from.saturating_add(1));
         }
     }
+
     if action == FaultAction::Inject || fault.effect.stopped.is_empty() {
         let answers = evidence.history.operations().iter().filter_map(Operation::returned);
         awaited.extend(answers.map(|at| at.saturating_add(1)));
     }
+
     let latest = time.min(began.saturating_add(ROUNDING - 1));
     Some(awaited.into_iter().filter(|at| *at <= latest).fold(began, Time::max))
 }
@@ -96,6 +103,7 @@ pub(super) fn lines(
         Phrases::Transfer => (transfer(fault, nodes), String::new()),
         Phrases::OfEffect => phrases_of_effect(evidence, faults, number, nodes),
     };
+
     // A crash that waits for a disk operation spares the targets that do not reach one.
     let mut hit = fault.nodes.clone();
     if hit.iter().any(|node| fault.effect.down.contains(node)) {
@@ -113,6 +121,7 @@ pub(super) fn lines(
         let was = if hit.len() == 1 { "was" } else { "were" };
         phrase.replace("PACKETS", &packets).replace("NODES", &targets).replace("WAS", was)
     };
+
     let mut text = fill(&injection, &|node| nodes.role_at(node, fault.began));
     let delay_ms = fault.effect.sync_delay_ms.or(fault.effect.packet_delay_ms).unwrap_or(0);
     match wording.remark {
@@ -126,6 +135,7 @@ pub(super) fn lines(
     if !fault.shown {
         text += " (not confirmed)";
     }
+
     let mut lines = vec![Line::new(*from, Topic::Fault(number), text)];
     for &node in &fault.effect.lost_unsynced {
         lines.extend(lost_files(evidence, fault, node).map(|text| Line::new(*from, Topic::Loss, text)));
@@ -174,6 +184,7 @@ fn phrases_of_effect(
     let fault = &faults[number].fault;
     let effect = &fault.effect;
     let both = |injection: &str, heal: &str| (injection.to_owned(), heal.to_owned());
+
     if let Some(percent) = effect.clock_rate_percent {
         both(&format!("the clock of NODES ran at {percent} %"), "the clock of NODES ran normally again")
     } else if let Some(step_ms) = effect.clock_step_ms.filter(|ms| *ms != 0) {
@@ -221,6 +232,7 @@ fn phrases_of_effect(
 fn end_of_cut(evidence: &Evidence, faults: &[TimedFault], number: usize, nodes: &Nodes<'_>) -> String {
     let TimedFault { fault, from, healed, .. } = &faults[number];
     let Some(healed) = *healed else { return String::new() };
+
     let mut still_cut = BTreeSet::new();
     for (position, other) in faults.iter().enumerate() {
         // Heals with the same time are listed in the order of their faults.
@@ -229,6 +241,7 @@ fn end_of_cut(evidence: &Evidence, faults: &[TimedFault], number: usize, nodes: 
         }
     }
     let remaining = links(&still_cut).map(|links| format!(", but another partition still cut {links}"));
+
     let is_restored = |&(one, other): &(NodeId, NodeId)| {
         !still_cut.contains(&(one, other)) && !still_cut.contains(&(other, one))
     };
@@ -243,6 +256,7 @@ fn end_of_cut(evidence: &Evidence, faults: &[TimedFault], number: usize, nodes: 
             remaining.unwrap_or_default()
         );
     }
+
     match remaining {
         Some(remaining) => format!("the partition that began at {} ended{remaining}", tenths(*from)),
         None => "all nodes were connected again".to_owned(),

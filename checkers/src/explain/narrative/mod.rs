@@ -172,10 +172,12 @@ pub fn all(
     if !evidence.history.has_times() {
         return Vec::new();
     }
+
     let mut lines = events(evidence, &timed_faults(evidence, wordings));
     if !failures.is_empty() {
         lines.extend(steps(evidence, Source::Step));
     }
+
     // Without other events, these lines would only repeat the proof that every report has.
     if let Some(shown) = shown
         && !lines.is_empty()
@@ -183,8 +185,10 @@ pub fn all(
         lines.extend(violations::proof(evidence, shown, &lines));
     }
     lines.extend(violations::lines(evidence, failures, shown));
+
     lines.sort_by_key(|line| line.at);
     summarize_opening(evidence, &mut lines);
+
     let Expectations { about, parts, .. } = &evidence.expectations;
     if !about.is_empty() {
         // This replaces the heading with the name of the scenario.
@@ -195,6 +199,7 @@ pub fn all(
         }
         lines.insert(0, Line::new(0, Topic::About, about));
     }
+
     lines
 }
 

@@ -233,6 +233,8 @@ impl<'a> Nodes<'a> {
     fn pre_votes(&self, node: NodeId, from: Time, until: Time) -> Option<Line> {
         let rounds = self.pre_vote_rounds(node, from, until);
         let &at = rounds.last()?;
+
+        // A few rounds that end with an election are the usual course of a failover, and need no line.
         let own_fault =
             self.faults.iter().find(|timed| timed.is_in_force(from) && timed.fault.nodes.contains(&node));
         let ends_failover = |leader: &LeadershipInterval| {
@@ -242,6 +244,7 @@ impl<'a> Nodes<'a> {
         if rounds.len() <= USUAL_ROUNDS && self.leaders.iter().any(ends_failover) {
             return None;
         }
+
         let has_asked_before =
             own_fault.is_some_and(|timed| self.pre_vote_rounds(node, timed.from, until).len() > rounds.len());
         let mut text = match (rounds.len(), has_asked_before) {
@@ -250,6 +253,7 @@ impl<'a> Nodes<'a> {
             (number, false) => format!("{node} had asked for PreVotes {number} times"),
             (number, true) => format!("{node} had asked for PreVotes {number} more times"),
         };
+
         let mut refusers = BTreeSet::new();
         for &(_, by, event) in self.between(rounds[0], until) {
             if let TraceEvent::PreVoteAnswer { candidate, answer, .. } = *event
@@ -262,6 +266,7 @@ impl<'a> Nodes<'a> {
         if !refusers.is_empty() {
             text += &format!(", with refusals from {}", listed(&refusers.into_iter().collect::<Vec<_>>()));
         }
+
         Some(Line::new(at, Topic::Detail, text))
     }
 
@@ -270,6 +275,7 @@ impl<'a> Nodes<'a> {
         let earlier = self.of_node(node, 0, from.saturating_sub(1)).rev().map(|(_, event)| event);
         let since_wipe = earlier.take_while(|event| **event != TraceEvent::Reset);
         let mut highest = since_wipe.filter_map(TraceEvent::entered_term).find_map(|term| self.known(term));
+
         let mut kinds = BTreeMap::<&str, (Line, usize)>::new();
         for (at, event) in self.of_node(node, from, until) {
             let (topic, predicate) = match *event {
@@ -303,9 +309,11 @@ impl<'a> Nodes<'a> {
                 }
                 _ => continue,
             };
+
             let line = Line::new(at, topic, format!("{node} {predicate}"));
             kinds.entry(event.name()).or_insert((line, 0)).1 += 1;
         }
+
         kinds.into_values().map(first_of).collect()
     }
 

@@ -37,6 +37,7 @@ pub(super) fn lines(
             }
         }
     }
+
     for (kind, recorded) in unconfirmed(evidence, failures) {
         if let Some((_, proven)) = recorded.period {
             lines.push(line(proven, "recorded violation", &kind.title(), &recorded.nodes));
@@ -67,6 +68,7 @@ pub(super) fn proof(evidence: &Evidence, symptom: &Diagnosis, story: &[Line]) ->
         let node = operation.node.map_or("the system".to_owned(), |node| node.to_string());
         let verb = if is_write(recorded) { "acknowledged" } else { "answered" };
         let mut text = format!("proof: {node} {verb} {}{}", operation.text, operation.op.on_key());
+
         // A request that has waited through a fault or an election is often the clue.
         let sent = tenths(recorded.invoked_at);
         if sent != tenths(at) && story.iter().any(|line| (recorded.invoked_at..at).contains(&line.at)) {
@@ -74,6 +76,7 @@ pub(super) fn proof(evidence: &Evidence, symptom: &Diagnosis, story: &[Line]) ->
         }
         lines.push(Line::new(at, Topic::Proof, text));
     }
+
     for event in &core.trace {
         if !story.iter().any(|line| line.topic == Topic::Election && line.at == event.time_ns) {
             lines.push(Line::new(
@@ -83,6 +86,7 @@ pub(super) fn proof(evidence: &Evidence, symptom: &Diagnosis, story: &[Line]) ->
             ));
         }
     }
+
     if lines.len() <= PROOF_LINES_MAX { lines } else { Vec::new() }
 }
 

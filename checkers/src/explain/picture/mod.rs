@@ -275,6 +275,7 @@ impl<'a> Picture<'a> {
                 self.svg.shade("fault", (left, top), ((right - left).max(2.0), bottom - top));
             }
         }
+
         let mut moments: Vec<_> = self.core.trace.iter().map(|event| event.time_ns).collect();
         for operation in &self.core.operations {
             moments.push(operation.invoked_ns);
@@ -283,6 +284,8 @@ impl<'a> Picture<'a> {
             }
         }
         moments.sort_unstable();
+
+        // Every moment gets a line, but a label only if the label does not overlap the previous one.
         self.svg.line("rule", (LEFT, bottom), (RIGHT, bottom));
         let mut free = LEFT;
         for moment in moments {
@@ -295,6 +298,7 @@ impl<'a> Picture<'a> {
                 free = x + half + 8.0;
             }
         }
+
         self.row_name("time", bottom + 2.0);
         self.y = bottom + 40.0;
     }

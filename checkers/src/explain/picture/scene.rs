@@ -55,6 +55,7 @@ pub(super) fn arrows(operations: &[CoreOperation]) -> Vec<Arrow> {
             }
         }
     }
+
     let mut writers: HashMap<(Option<&str>, u64), usize> = HashMap::new();
     for (index, operation) in operations.iter().enumerate() {
         if let Some(value) = written(&operation.op) {
@@ -72,6 +73,7 @@ pub(super) fn arrows(operations: &[CoreOperation]) -> Vec<Arrow> {
             }
         }
     }
+
     arrows
 }
 

@@ -101,6 +101,7 @@ impl<'d, 'a, M: Model> Sets<'d, 'a, M> {
         current.clear(0);
         let masks = Masks { ignore_pure: reductions.breaks(Reduction::Antichain), ..Masks::default() };
         current.insert(&[head(INITIAL, NONE)], &masks);
+
         Sets {
             dense,
             budget,
@@ -139,6 +140,7 @@ impl<'d, 'a, M: Model> Sets<'d, 'a, M> {
         {
             return TurnResult::Refuted;
         }
+
         let allowance = self.dense.calls.len() as u64 / LONG_CALLS * FREE_CONFIGURATIONS;
         while work > 0 {
             if self.configurations > self.budget.configurations.saturating_add(allowance)
@@ -147,6 +149,9 @@ impl<'d, 'a, M: Model> Sets<'d, 'a, M> {
                 self.remember_longest();
                 return TurnResult::OutOfBudget;
             }
+
+            // While a return is being processed, the configurations on the stack are extended before the next
+            // event is read.
             if let Some(slot) = self.closing {
                 work = work.saturating_sub(EXPANSION_COST);
                 if let Some(row) = self.stack.pop() {
@@ -163,6 +168,7 @@ impl<'d, 'a, M: Model> Sets<'d, 'a, M> {
                 }
                 continue;
             }
+
             work -= 1;
             let Some(&event) = self.dense.events.get(self.event) else {
                 let row = self.current.iter().next().expect("a set without configurations ends the search");
@@ -219,6 +225,7 @@ impl<'d, 'a, M: Model> Sets<'d, 'a, M> {
         self.future.invoke(self.dense, index);
         let slot = self.take_slot(call);
         let (word, bit) = (slot as usize / 64, 1 << (slot % 64));
+
         let antichain = self.reductions.has(Reduction::Antichain);
         if self.dense.calls[index].never_returned() {
             self.add_unreturned(index, slot);
@@ -230,6 +237,7 @@ impl<'d, 'a, M: Model> Sets<'d, 'a, M> {
             if antichain {
                 self.masks.pure[word] |= bit;
             }
+
             // Add the pure call to every configuration in which the model allows the call. Adding a pure call
             // early is sound, because in every valid order, the call can be moved forward to this position.
             // The pure call does not change the state, and no remaining call has to come before it.
@@ -244,6 +252,7 @@ impl<'d, 'a, M: Model> Sets<'d, 'a, M> {
         } else {
             self.updates[word] |= bit;
         }
+
         self.masks.key[word] |= bit & !(self.masks.pure[word] | self.masks.unreturned[word]);
     }
 
@@ -357,6 +366,7 @@ impl<'d, 'a, M: Model> Sets<'d, 'a, M> {
         scratch.row.clear();
         scratch.row.extend_from_slice(self.visited.row(row));
         let state = state_of(&scratch.row);
+
         scratch.candidates.clear();
         scratch.candidates.extend(missing(&self.updates, &scratch.row));
         scratch.dead_stores.clear();
@@ -373,6 +383,7 @@ impl<'d, 'a, M: Model> Sets<'d, 'a, M> {
             }
             self.add_unreturned_candidates(state, &mut scratch);
         }
+
         let candidates = std::mem::take(&mut scratch.candidates);
         let dead_stores = std::mem::take(&mut scratch.dead_stores);
         for &slot in &candidates {
@@ -382,6 +393,7 @@ impl<'d, 'a, M: Model> Sets<'d, 'a, M> {
                 if matches!(self.effect(slot), RegisterEffect::Write(_)) { &dead_stores } else { &[] };
             self.try_row(&mut scratch, first, slot, target);
         }
+
         scratch.candidates = candidates;
         scratch.dead_stores = dead_stores;
         self.scratch = scratch;
@@ -393,12 +405,14 @@ impl<'d, 'a, M: Model> Sets<'d, 'a, M> {
         let call = |slot: u32| self.slots[slot as usize];
         let state = state_of(&scratch.row);
         let Some(after) = self.dense.after(state, call(slot) as usize) else { return };
+
         scratch.next.clone_from(&scratch.row);
         scratch.added.clear();
         for &slot in first.iter().chain([&slot]) {
             add(&mut scratch.next, slot);
             scratch.added.push(call(slot));
         }
+
         if after != state || !first.is_empty() {
             // Copy the missing bits of a word before the inner loop, because this loop changes the row.
             for word in 0..self.pure.len() {
@@ -414,6 +428,9 @@ impl<'d, 'a, M: Model> Sets<'d, 'a, M> {
                 }
             }
         }
+
+        // A configuration that contains the returned call is complete. Any other new configuration must be
+        // extended further.
         scratch.next[0] = head(after, 0);
         let is_complete = has(&scratch.next, target);
         let layer = if is_complete { &mut self.complete } else { &mut self.visited };
@@ -584,6 +601,7 @@ impl OrderTree {
 
     /// Removes the nodes that are not part of any of the given orders. Updates the references to the orders.
     pub(super) fn collect(&mut self, trails: &mut [u32]) {
+        // Mark the nodes that the orders reach.
         let mut moved = vec![NONE; self.nodes.len()];
         for &trail in &*trails {
             let mut trail = trail;
@@ -592,6 +610,8 @@ impl OrderTree {
                 trail = self.nodes[trail as usize].1;
             }
         }
+
+        // Move the marked nodes to the front, and record their new positions.
         let mut kept: u32 = 0;
         for node in 0..self.nodes.len() {
             if moved[node] == NONE {
@@ -604,6 +624,7 @@ impl OrderTree {
             kept += 1;
         }
         self.nodes.truncate(kept as usize);
+
         for trail in trails.iter_mut().filter(|trail| **trail != NONE) {
             *trail = moved[*trail as usize];
         }

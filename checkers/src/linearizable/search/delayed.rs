@@ -117,6 +117,7 @@ impl<'d, 'a, M: Model> Delayed<'d, 'a, M> {
         if dense.values == 0 || dense.values > VALUES_MAX {
             return None;
         }
+
         let now = Frontier {
             event: 0,
             current: vec![DelayedConfiguration { state: INITIAL, trail: NONE, bits: Vec::new() }],
@@ -129,6 +130,7 @@ impl<'d, 'a, M: Model> Delayed<'d, 'a, M> {
             masks: Vec::new(),
             future: FutureNeeds::new(dense),
         };
+
         Some(Delayed {
             dense,
             budget,
@@ -153,9 +155,12 @@ impl<'d, 'a, M: Model> Delayed<'d, 'a, M> {
             {
                 return TurnResult::OutOfBudget;
             }
+
             let Some(&event) = self.dense.events.get(self.now.event) else {
                 return TurnResult::Found(self.order(self.now.current[0].trail));
             };
+
+            // Store a moment at regular intervals, so that the search can go back after a failure.
             if self.now.event.is_multiple_of(MOMENT_EVENTS)
                 && self.earlier.last().is_none_or(|last| last.event < self.now.event)
             {
@@ -164,12 +169,14 @@ impl<'d, 'a, M: Model> Delayed<'d, 'a, M> {
                 }
                 self.earlier.push(self.now.clone());
             }
+
             self.now.event += 1;
             if event.is_multiple_of(2) {
                 self.invoke(event / 2);
             } else {
                 self.complete(self.slot_of[event as usize / 2]);
             }
+
             if self.now.current.is_empty() && !self.go_back() {
                 return TurnResult::OutOfBudget;
             }
@@ -235,12 +242,14 @@ impl<'d, 'a, M: Model> Delayed<'d, 'a, M> {
         let dense = self.dense;
         let DenseCall { effect, returned, is_pure, .. } = dense.calls[call as usize];
         let is_optional = dense.calls[call as usize].never_returned();
+
         if is_optional && self.list(effect).len() > UNRETURNED_MAX {
             self.forget_used(effect);
             if self.list(effect).len() > UNRETURNED_MAX {
                 return;
             }
         }
+
         let slot = self.now.free.pop().unwrap_or_else(|| {
             self.now.slots.push(NONE);
             u32::try_from(self.now.slots.len() - 1).expect("the number of calls fits in 32 bits")
@@ -251,6 +260,7 @@ impl<'d, 'a, M: Model> Delayed<'d, 'a, M> {
             self.now.masks.push((0, 0));
             self.now.current.iter_mut().for_each(|configuration| configuration.bits.extend([0, 0]));
         }
+
         let (word, bit) = (slot as usize / 64, 1 << (slot % 64));
         if !is_optional && !matches!(effect, RegisterEffect::Write(_)) {
             self.now.masks[word].0 |= bit;
@@ -258,10 +268,13 @@ impl<'d, 'a, M: Model> Delayed<'d, 'a, M> {
         if matches!(effect, RegisterEffect::Write(_)) || is_optional {
             self.now.masks[word].1 |= bit;
         }
+
+        // Keep the list sorted by the times at which its calls return.
         let mut list = std::mem::take(self.list(effect));
         let returns = |slot: u32| dense.calls[self.now.slots[slot as usize] as usize].returned;
         list.insert(list.partition_point(|&other| returns(other) <= returned), slot);
         *self.list(effect) = list;
+
         for configuration in &mut self.now.current {
             let state = configuration.state;
             let is_possible = is_pure && dense.after(state, call as usize).is_some();
@@ -302,10 +315,13 @@ impl<'d, 'a, M: Model> Delayed<'d, 'a, M> {
                 self.extend(&configuration, slot, &mut next);
             }
         }
+
         let effect = self.effect(slot);
         self.list(effect).retain(|&other| other != slot);
         self.free_slot(slot);
         next.iter_mut().for_each(|configuration| configuration.set(slot, false, false));
+
+        // Keep only a few distinct configurations: those in which the least work remains.
         let width = WIDTHS[self.width];
         if next.len() > 1 {
             next.sort_by_cached_key(|configuration| self.remaining(configuration));
@@ -318,6 +334,8 @@ impl<'d, 'a, M: Model> Delayed<'d, 'a, M> {
             });
         }
         self.now.current = next;
+
+        // Free the trails that no configuration uses, either now or at a stored moment.
         if !self.trails.is_full() {
             return;
         }
@@ -430,10 +448,12 @@ impl<'d, 'a, M: Model> Delayed<'d, 'a, M> {
                 state = self.add(&mut next, state, slot, past)?;
             }
         }
+
         if past {
             self.add_swaps(&mut next, state, past);
             return Some(next);
         }
+
         next.state = state;
         let is_lost = state != from.state
             && self.now.future.is_due_before_next_write(from.state)

@@ -86,6 +86,7 @@ impl<'a, M: Model> Dense<'a, M> {
             .filter(|&position| matters(&originals[position as usize]))
             .collect();
         kept.sort_by_key(|&position| originals[position as usize].invoked);
+
         let mut values = ValueNumbers { ids: HashMap::default() };
         let held = initial.register_value();
         let mut is_register = held.is_some();
@@ -104,9 +105,12 @@ impl<'a, M: Model> Dense<'a, M> {
                 }
             })
             .collect();
+
+        // A single opaque call means that the object cannot be treated as a register.
         if !is_register {
             calls.iter_mut().for_each(|call| call.effect = RegisterEffect::Opaque);
         }
+
         let has_differs = calls.iter().any(|call| matches!(call.effect, RegisterEffect::Differs(_)));
         let mut dense = Dense {
             events: Vec::new(),
@@ -117,6 +121,7 @@ impl<'a, M: Model> Dense<'a, M> {
             states: RefCell::new(States { ids: HashMap::new(), all: Vec::new() }),
         };
         dense.states.borrow_mut().intern(initial.clone());
+
         if reductions.has(Reduction::Unobservable) {
             dense.drop_unobservable(reductions);
         }
@@ -151,10 +156,12 @@ impl<'a, M: Model> Dense<'a, M> {
         if self.values == 0 || self.has_differs && !reductions.breaks(Reduction::Unobservable) {
             return;
         }
+
         let mut needed = vec![0_u32; self.values];
         for value in self.calls.iter().filter_map(|call| call.effect.needs()) {
             needed[value as usize] += 1;
         }
+
         loop {
             let before = self.calls.len();
             let mut no_longer_needed = Vec::new();
@@ -166,6 +173,7 @@ impl<'a, M: Model> Dense<'a, M> {
                 }
                 keep
             });
+
             for value in no_longer_needed {
                 needed[value as usize] -= 1;
             }

@@ -40,6 +40,9 @@ impl FutureNeeds {
         if dense.values == 0 {
             return future;
         }
+
+        // Going backwards, the times in `future` always describe the calls that are invoked after the current
+        // call.
         let mut all_after_invocation = vec![(NEVER, NEVER); dense.calls.len()];
         for (index, call) in dense.calls.iter().enumerate().rev() {
             let after_invocation = &mut all_after_invocation[index];
@@ -56,6 +59,7 @@ impl FutureNeeds {
                 after_invocation.1 = std::mem::replace(next_write, dense.invoked(index));
             }
         }
+
         future.after_invocation = all_after_invocation.into();
         future
     }

@@ -127,6 +127,7 @@ impl Layer {
     /// without the pure calls that A already contains.
     pub(super) fn insert(&mut self, row: &[u64], masks: &Masks) -> Option<u32> {
         let fresh = u32::try_from(self.next.len()).expect("the budget ends a search before 2³² rows");
+
         let mut slot = None;
         let mut newest = NONE;
         if self.index.is_empty() {
@@ -147,12 +148,14 @@ impl Layer {
                 other = self.next[other as usize];
             }
         }
+
         self.rows.extend_from_slice(row);
         self.next.push(newest);
         self.alive += 1;
         if let Some(slot) = slot {
             self.index[slot] = fresh;
         }
+
         let count = self.next.len();
         if count > SCANNED_MAX && 2 * count > self.index.len() {
             self.reindex(masks);
@@ -167,6 +170,7 @@ impl Layer {
         if state_of(old) == DEAD {
             return false;
         }
+
         let mut old_subsumes = true;
         let mut new_subsumes = true;
         for word in 0..self.words {
@@ -181,6 +185,7 @@ impl Layer {
             old_subsumes &= old & !new & unreturned == 0;
             new_subsumes &= new & !old & unreturned == 0;
         }
+
         if !old_subsumes && new_subsumes {
             let stride = self.words + 1;
             self.rows[other as usize * stride] = head(DEAD, 0);

@@ -99,14 +99,18 @@ pub(crate) fn search_by<M: Model>(
         }
         Engine::DepthFirst | Engine::Sets => budget,
     };
+
     let mut sets: Option<Sets<'_, '_, M>> = None;
     let mut delayed: Option<Delayed<'_, '_, M>> = None;
     let mut depth_first: Option<DepthFirst<'_, '_, M>> = None;
+
     // An engine that has used up its budget stops in the middle of a step, and must not get another turn.
     let start = |is_used| if is_used { TurnResult::Searching } else { TurnResult::OutOfBudget };
     let mut depth_turn = start(engine != Engine::Sets);
     let mut sets_turn = start(engine != Engine::DepthFirst);
     let mut delayed_turn = start(engine == Engine::All);
+
+    // The engines take turns until one engine decides or all engines have used up their budgets.
     loop {
         let is_decided = |turn: &TurnResult| matches!(turn, TurnResult::Found(_) | TurnResult::Refuted);
         if depth_turn == TurnResult::Searching {
@@ -124,6 +128,7 @@ pub(crate) fn search_by<M: Model>(
             let engine = sets.get_or_insert_with(|| Sets::new(&dense, share, reductions));
             sets_turn = engine.run(SETS_TURN);
         }
+
         let configurations = delayed.as_ref().map_or(0, Delayed::configurations)
             + sets.as_ref().map_or(0, Sets::configurations)
             + depth_first.as_ref().map_or(0, DepthFirst::configurations);
@@ -140,6 +145,7 @@ pub(crate) fn search_by<M: Model>(
             let call = sets.as_ref()?.last_return()?;
             Some(dense.calls[call as usize].returned)
         };
+
         let turns = [&delayed_turn, &sets_turn, &depth_turn];
         let found = turns.iter().find_map(|turn| match turn {
             TurnResult::Found(order) => Some(order),

@@ -98,10 +98,12 @@ impl<'d, 'a, M: Model> DepthFirst<'d, 'a, M> {
             self.remember_longest();
             return TurnResult::OutOfBudget;
         }
+
         for _ in 0..entries {
             if self.unordered == 0 {
                 return TurnResult::Found(self.order());
             }
+
             if self.entry != NONE && self.entry.is_multiple_of(2) {
                 if self.try_call(self.entry / 2) {
                     if self.memo.len() >= self.budget.configurations || self.bytes() > self.budget.bytes {
@@ -161,6 +163,7 @@ impl<'d, 'a, M: Model> DepthFirst<'d, 'a, M> {
             // identical calls that never returned, the search tries only the oldest call.
             return false;
         }
+
         let Some(state) = dense.after(self.state, index) else { return false };
         // Skip a call that never returned if it does not change the current state. The search can still
         // append the call later.
@@ -173,6 +176,7 @@ impl<'d, 'a, M: Model> DepthFirst<'d, 'a, M> {
         {
             return false;
         }
+
         if !self.memo.insert(call, state) {
             return false;
         }
@@ -242,6 +246,7 @@ impl<'d, 'a, M: Model> DepthFirst<'d, 'a, M> {
                     self.prev[after as usize] = entry;
                 }
             }
+
             self.memo.flip(call);
             let index = call as usize;
             self.unordered += usize::from(!self.dense.calls[index].never_returned());
@@ -250,6 +255,7 @@ impl<'d, 'a, M: Model> DepthFirst<'d, 'a, M> {
                 pending_reads.mark_unordered(index);
             }
             self.state = state_before;
+
             if !eager {
                 return Some(call);
             }
@@ -364,6 +370,7 @@ impl IdenticalCalls {
         if dense.values == 0 || !reductions.has(Reduction::Identical) {
             return IdenticalCalls { positions: Vec::new(), used: Vec::new() };
         }
+
         let mut groups: HashMap<_, u32, FxBuildHasher> = HashMap::default();
         let mut used = Vec::new();
         let mut counts: Vec<u32> = Vec::new();
@@ -376,16 +383,19 @@ impl IdenticalCalls {
                 RegisterEffect::Swap { from, .. } => Some(from),
                 _ => None,
             };
+
             let fresh = u32::try_from(counts.len()).expect("the number of groups fits in 32 bits");
             let group = *groups.entry((from, written)).or_insert(fresh);
             if group == fresh {
                 counts.push(0);
                 used.push(0);
             }
+
             let position = counts[group as usize];
             counts[group as usize] += 1;
             (group, position)
         });
+
         IdenticalCalls { positions: positions.collect(), used }
     }
 

@@ -45,6 +45,7 @@ pub(super) fn overwritten<M: Model>(held: Held, calls: &[ModelCall<M>]) -> Optio
         if call.returned.is_none() && M::is_pure(&call.op, None) {
             continue;
         }
+
         let view = M::register_view(&call.op, call.ret.as_ref());
         let invoked = at(call.invoked);
         let returned = call.returned.map_or(NEVER, at);
@@ -57,6 +58,7 @@ pub(super) fn overwritten<M: Model>(held: Held, calls: &[ModelCall<M>]) -> Optio
         if let Some(value) = written {
             writers.entry(value).or_default().push(ValueWriter { invoked, returned });
         }
+
         if returned == NEVER {
             continue;
         }
@@ -67,6 +69,8 @@ pub(super) fn overwritten<M: Model>(held: Held, calls: &[ModelCall<M>]) -> Optio
             needs.push((returned, invoked, value, position));
         }
     }
+
+    // Give each writer the latest return among the writers of its value that were invoked up to this writer.
     for of_value in writers.values_mut() {
         of_value.sort_unstable_by_key(|writer| writer.invoked);
         let mut latest = BEGINNING;
@@ -75,6 +79,9 @@ pub(super) fn overwritten<M: Model>(held: Held, calls: &[ModelCall<M>]) -> Optio
             writer.returned = latest;
         }
     }
+
+    // Give each plain write the return and the position of the write that returned first, among this write
+    // and the writes that were invoked later.
     writes.sort_unstable_by_key(|write| write.invoked);
     for index in (1..writes.len()).rev() {
         if writes[index].returned < writes[index - 1].returned {
@@ -82,6 +89,7 @@ pub(super) fn overwritten<M: Model>(held: Held, calls: &[ModelCall<M>]) -> Optio
             writes[index - 1] = PlainWrite { returned, position, ..writes[index - 1] };
         }
     }
+
     let refuted = |&(returned, invoked, value, position): &(u64, u64, Held, usize)| {
         let of_value = writers.get(&value).map_or(&[][..], Vec::as_slice);
         let in_time = of_value.partition_point(|writer| writer.invoked <= returned);

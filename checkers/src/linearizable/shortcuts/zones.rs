@@ -225,10 +225,12 @@ impl<'a, M: Model> ZoneBlocks<'a, M> {
         self.reads.clear();
         self.failed_swaps.clear();
         self.nil_reads.clear();
+
         self.stages.push(ZoneStage { first_return: BEGINNING, ..ZoneStage::EMPTY });
         if let Some(value) = self.held {
             self.stage_of.insert(value, INITIAL);
         }
+
         for (position, call) in self.calls.iter().enumerate() {
             if call.invoked > end {
                 continue;
@@ -238,6 +240,7 @@ impl<'a, M: Model> ZoneBlocks<'a, M> {
             if returned.is_none() && M::is_pure(&call.op, None) {
                 continue;
             }
+
             let position = u32::try_from(position).ok().filter(|&position| position < NONE)?;
             let (value, from) = match M::register_view(&call.op, ret) {
                 RegisterView::Read(held) => {
@@ -263,12 +266,15 @@ impl<'a, M: Model> ZoneBlocks<'a, M> {
                 RegisterView::Swap { from, to } if from != to => (to, self.find_or_add_stage(from)?),
                 RegisterView::Swap { .. } | RegisterView::Clear | RegisterView::Opaque => return None,
             };
+
+            // The call writes `value`, and must be the only writer of this value.
             let stage = self.find_or_add_stage(value)?;
             let is_initial = stage == INITIAL;
             let stage = &mut self.stages[stage as usize];
             if is_initial || stage.writer != NONE {
                 return None;
             }
+
             stage.writer = position;
             stage.from = from;
             stage.writer_invoked = at(call.invoked);
@@ -366,6 +372,7 @@ impl<'a, M: Model> ZoneBlocks<'a, M> {
                     let invoked_last = self.stages[latest as usize].invoked_last;
                     return Err(self.core(&[stage.returned_first, invoked_last], &[current]));
                 }
+
                 zone.first_return = zone.first_return.min(stage.first_return);
                 if stage.last_invocation > zone.last_invocation {
                     zone.last_invocation = stage.last_invocation;
@@ -375,6 +382,8 @@ impl<'a, M: Model> ZoneBlocks<'a, M> {
             }
             zones.push(zone);
         }
+
+        // A stage that took effect but was reached from no root lies on a cycle of compare-and-sets.
         let took_effect = self.stages.iter().filter(|stage| stage.took_effect()).count();
         if reached == took_effect { Ok(zones) } else { Err(self.cycle()) }
     }
@@ -452,6 +461,7 @@ impl<'a, M: Model> ZoneBlocks<'a, M> {
         for &call in &core {
             needed.extend(self.stage_of_call(call));
         }
+
         let mut done = vec![false; self.stages.len()];
         for stage in needed {
             // Find an operation that observed the value, directly or through later compare-and-sets.
@@ -459,6 +469,7 @@ impl<'a, M: Model> ZoneBlocks<'a, M> {
             while witness != NONE && self.stages[witness as usize].returned_first == NONE {
                 witness = self.stages[witness as usize].next;
             }
+
             let mut current = if witness == NONE { stage } else { witness };
             if witness != NONE && self.stages[stage as usize].first_return == NEVER {
                 core.push(self.stages[witness as usize].returned_first);
@@ -467,6 +478,8 @@ impl<'a, M: Model> ZoneBlocks<'a, M> {
             if !writer_returned(&self.stages[current as usize]) {
                 core.push(self.stages[current as usize].returned_first);
             }
+
+            // Add the writers of the chain, back to its root or to a stage that is already in the core.
             while !std::mem::replace(&mut done[current as usize], true) {
                 let ZoneStage { writer, from, .. } = self.stages[current as usize];
                 core.push(writer);
@@ -476,6 +489,7 @@ impl<'a, M: Model> ZoneBlocks<'a, M> {
                 current = from;
             }
         }
+
         core.retain(|&call| call != NONE);
         core.sort_unstable();
         core.dedup();
@@ -526,6 +540,8 @@ impl<'a, M: Model> ZoneBlocks<'a, M> {
         reads.sort_unstable_by_key(|&(stage, position)| {
             (stage, self.calls[position as usize].invoked, position)
         });
+
+        // The sorted reads of a stage lie between `starts[stage]` and `starts[stage + 1]`.
         let mut starts = vec![0_u32; self.stages.len() + 1];
         for &(stage, _) in &reads {
             starts[stage as usize + 1] += 1;
@@ -533,6 +549,7 @@ impl<'a, M: Model> ZoneBlocks<'a, M> {
         for stage in 0..self.stages.len() {
             starts[stage + 1] += starts[stage];
         }
+
         let mut order = Vec::with_capacity(self.calls.len());
         // For each stage, the range of positions in the order at which the register holds the value of the
         // stage. The range begins after the writer of the stage and ends before the writer of the next stage.
@@ -553,6 +570,7 @@ impl<'a, M: Model> ZoneBlocks<'a, M> {
                 current = stage.next;
             }
         }
+
         if self.failed_swaps.is_empty() { order } else { self.insert_failed_swaps(&order, &ranges) }
     }
 
@@ -567,6 +585,7 @@ impl<'a, M: Model> ZoneBlocks<'a, M> {
             let returned = self.calls[position].returned.unwrap_or(NEVER);
             first_returns[position_in_order] = first_returns[position_in_order + 1].min(returned);
         }
+
         let mut inserted: Vec<(usize, u64, usize)> = Vec::with_capacity(self.failed_swaps.len());
         for &(held, position) in &self.failed_swaps {
             let call = &self.calls[position as usize];
@@ -581,6 +600,8 @@ impl<'a, M: Model> ZoneBlocks<'a, M> {
             inserted.push((position_in_order.min(order.len()), call.invoked, position as usize));
         }
         inserted.sort_unstable();
+
+        // Merge the failed compare-and-sets into the order.
         let mut upcoming = inserted.into_iter().peekable();
         let mut all = Vec::with_capacity(order.len() + self.failed_swaps.len());
         for position_in_order in 0..=order.len() {

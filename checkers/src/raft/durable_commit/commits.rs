@@ -56,14 +56,19 @@ impl<'a> Commits<'a> {
                 }
             }
         }
+
         for commits in of_leaders.values_mut() {
             commits.sort_by_key(|commit| commit.at_ns);
         }
+
+        // A follower's commit needs no check of its own if the leader of its term had committed the same
+        // entry by then.
         of_followers.retain(|commit| {
             let Some(known) = of_leaders.get(&commit.term) else { return true };
             let same = known.binary_search_by_key(&commit.entry, |known| known.entry);
             !same.is_ok_and(|same| known[same].at_ns <= commit.at_ns)
         });
+
         Self { of_leaders, of_followers }
     }
 
@@ -115,6 +120,7 @@ impl<'a> Commits<'a> {
                 known.entry.0 >= index
                     && (is_same(known.entry.1) || leader_logs.term(known.entry, index).is_none_or(is_same))
             };
+
             // The leader of the same term almost always has the commit, so it comes first.
             let leaders = [of_leader].into_iter().chain(self.of_leaders.values());
             let by_then =
@@ -122,6 +128,7 @@ impl<'a> Commits<'a> {
             if by_then.clone().any(includes) {
                 continue;
             }
+
             let highest = by_then.max_by_key(|known| known.entry);
             let proof = highest.map(|&Commit { entry: (index, term), place, .. }| {
                 (place, format!("had committed its log up to entry {index} of term {term}"))

@@ -50,11 +50,13 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
             "not checked: no node recorded what it has on disk",
         );
     }
+
     let all_commits = Commits::from_evidence(evidence);
     let commits = all_commits.earliest();
     if commits.is_empty() {
         return Finding::unknown(UnknownReason::MissingEvidence, "not checked: no entry was committed");
     }
+
     let all_nodes = all_nodes(evidence);
     let all_silent = silent_nodes(evidence);
     let mut violations = Violations::new(evidence);
@@ -63,18 +65,22 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
     if all_silent.is_empty() {
         all_commits.judge_followers(evidence, &mut violations);
     }
+
     for &&Commit { entry: (index, term), place, voters, .. } in &commits {
         // Only copies on the voters of the latest configuration count (Raft thesis, §4.1).
         let voters = voters.unwrap_or(&all_nodes);
         let nodes = voters.len();
         let quorum = voters.len() / 2 + 1;
         let silent = voters.iter().filter(|voter| all_silent.contains(voter)).count();
+
+        // A voter that left no trace may have stored the entry, so such a voter counts as a copy.
         let disks = disks.iter().filter(|disk| voters.contains(&disk.node));
         let stored = disks.clone().filter_map(|disk| disk.stored(index, term));
         let in_time = stored.clone().filter(|stored| stored.at_ns() <= place.at_ns()).take(quorum).count();
         if in_time + silent >= quorum {
             continue;
         }
+
         let copies = format!("{in_time} of {nodes} copies on disk; a majority is {quorum}");
         let mut text =
             vec![format!("{} committed entry {index} of term {term} with {copies}", when(evidence, place))];
@@ -83,6 +89,7 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
         let places: Vec<_> = [place].into_iter().chain(stored).collect();
         violations.add_text(ViolationKind::CommittedBeforeAMajorityHadItOnDisk, Some(at), &places, text);
     }
+
     let valid =
         format!("{}, each reported durable by a majority before the commit", count(commits.len(), "commit"));
     violations
@@ -117,6 +124,7 @@ impl<'a> StoredEntries<'a> {
             unknown: Vec::new(),
             snapshots: Vec::new(),
         };
+
         let mut log = LogView::default();
         // The entries up to this index have already been recorded in `disk`.
         let mut confirmed = 0;
@@ -142,6 +150,7 @@ impl<'a> StoredEntries<'a> {
                 _ => {}
             }
         }
+
         disk
     }
 

@@ -63,6 +63,7 @@ impl<'a> Winners<'a> {
         // The leaders that have restarted, and have not campaigned since.
         let mut restarted = BTreeMap::new();
         let mut has_candidates = false;
+
         for (place, event) in evidence.events() {
             let (group, role, term) = match event {
                 TraceEvent::Role { role, term } if has_terms => (None, *role, *term),
@@ -73,6 +74,7 @@ impl<'a> Winners<'a> {
                 }
                 _ => continue,
             };
+
             let key = (place.node(), group);
             // Where a log does not show campaigns, nothing proves a second election.
             let may_resume = evidence.expectations.declares(Quirk::ResumedLeader)
@@ -83,12 +85,14 @@ impl<'a> Winners<'a> {
             if role == Role::Leader && resumed == Some(term) {
                 winners.excused += 1;
             }
+
             if role != Role::Leader {
                 leading.remove(&key);
             } else if leading.insert(key, term).or(resumed) != Some(term) {
                 winners.by_term.entry((group, term)).or_default().push(place);
             }
         }
+
         winners.may_hide_reelection = winners.excused > 0 && !has_candidates;
         winners
     }

@@ -45,6 +45,7 @@ pub const CHECKER: Checker = Checker {
 fn check(evidence: &Evidence, _budget: Budget) -> Finding {
     let mut check = KnownEntries { entries: entry_map(), violations: Violations::new(evidence) };
     let truncations = commits_stay(evidence, &mut check.violations);
+
     if !evidence.is_traced() {
         let valid = format!("{}, none of a committed entry", count(truncations, "truncation"));
         return check
@@ -53,6 +54,7 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
             .with_checked("truncations", truncations)
             .without("equal terms mean equal entries", NO_ENTRIES);
     }
+
     let leader_logs = OnceCell::new();
     for trace in &evidence.traces {
         let mut removals = Removals::new(&leader_logs);
@@ -64,10 +66,12 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
         }
         check.recoveries(trace);
     }
+
     let entries = check.entries.len();
     if entries == 0 && check.violations.found == 0 {
         return Finding::unknown(UnknownReason::MissingEvidence, "not checked: no node recorded an entry");
     }
+
     let valid = format!("{}, each identified by its index and term", count(entries, "entry"));
     check
         .violations
@@ -153,6 +157,7 @@ impl<'a> KnownEntries<'a> {
     ) {
         let fresh = Known { digest, digest_place: place, predecessor: previous.map(|term| (term, place)) };
         let known = self.entries.entry((index, term)).or_insert(fresh);
+
         if known.digest != digest {
             let first = known.digest_place;
             let one = first.node();
@@ -165,6 +170,8 @@ impl<'a> KnownEntries<'a> {
                 sides,
             );
         }
+
+        // Logs that share an entry must also agree on the term of the preceding entry.
         match (known.predecessor, previous) {
             (Some((first_term, first)), Some(term_here)) if first_term != term_here => {
                 let one = first.node();

@@ -17,6 +17,7 @@ pub(super) fn judge(leader_logs: &LeaderLogs<'_>, trace: &Trace, violations: &mu
     let mut committed = (0, 0);
     // The latest change of the log that has not been checked yet.
     let mut change: Option<(&str, Place<'_>)> = None;
+
     for (place, event) in trace.events() {
         if begins_action(event)
             && let (Some((did, changed)), Some(used), Some(end)) = (change.take(), in_use, end)
@@ -30,6 +31,7 @@ pub(super) fn judge(leader_logs: &LeaderLogs<'_>, trace: &Trace, violations: &mu
             // Report each wrong configuration only once.
             in_use = None;
         }
+
         match *event {
             TraceEvent::Boot { last_index, last_term, .. } => {
                 in_use = None;

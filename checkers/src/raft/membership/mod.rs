@@ -65,6 +65,8 @@ impl<'a> MemberView<'a> {
     fn judge(mut self, trace: &'a Trace, violations: &mut Violations<'_>) -> usize {
         let mut changes = 0;
         for (place, event) in trace.events() {
+            // If a truncation has removed the configuration in use, the next event must replace that
+            // configuration.
             if let (Some(cut), Some(kept)) = (self.cut.take(), self.in_force)
                 && !matches!(event, TraceEvent::Members { .. })
                 && !event.ends_process()
@@ -73,6 +75,7 @@ impl<'a> MemberView<'a> {
                 let proof = [(kept.place, format!("began to use the voters {}", names(kept.voters)))];
                 violations.add(ViolationKind::RemovedConfigurationStillInUse, cut, &what, &proof);
             }
+
             match event {
                 TraceEvent::Boot { snapshot_index, .. } => {
                     self = MemberView { commit_index: *snapshot_index, ..MemberView::default() };
@@ -114,17 +117,20 @@ impl<'a> MemberView<'a> {
             let proof = [(before.place, format!("began to use the voters {}", names(before.voters)))];
             violations.add(kind, fresh.place, &what, &proof);
         };
+
         let only_in =
             |one: &[NodeId], other: &[NodeId]| one.iter().filter(|node| !other.contains(node)).count();
         if only_in(before.voters, fresh.voters) + only_in(fresh.voters, before.voters) > 1 {
             let flaw = format!("; the previous voters were {}", names(before.voters));
             report(ViolationKind::MoreThanOneVoterChangedAtOnce, flaw);
         }
+
         if before.index > self.commit_index {
             let flaw =
                 format!(", although its previous change, entry {}, was not committed yet", before.index);
             report(ViolationKind::MembershipChangedBeforeThePreviousChangeWasCommitted, flaw);
         }
+
         if self.commit_term != term {
             let flaw = format!(", but had not committed an entry of its term {term} yet");
             report(ViolationKind::MembershipChangedBeforeAnEntryOfTheTermWasCommitted, flaw);

@@ -75,6 +75,7 @@ fn grant(run: &Conditions<'_>, answer: &Answer<'_>, violations: &mut Violations<
         // In real time, the lines of two logs may be read in the wrong order.
         return;
     };
+
     if event.role == Role::Leader && (has_all_answers(run) || run.settings.check_quorum) {
         violations.add(
             WRONG_GRANT,
@@ -196,10 +197,12 @@ fn answers_to_former_leaders(run: &Conditions<'_>, answers: &[Answer<'_>], viola
         let Some(led) = run.events().last_tenure(event.at).filter(|led| led.leader() == candidate) else {
             continue;
         };
+
         // The voter may still follow an older leader, if there is one.
         let earlier = run.events().tenures.iter().filter(|tenure| tenure.elected.at <= event.at);
         let since = earlier.map(Tenure::until).max().unwrap_or(Time::MAX);
         let period = Window { from: since, until: event.at };
+
         // A leader that was killed sends nothing late. Any other fault on a link of the voter may have held
         // back a heartbeat.
         let may_delay = |FaultPeriod { fault, impact, .. }: &FaultPeriod| {
@@ -214,6 +217,7 @@ fn answers_to_former_leaders(run: &Conditions<'_>, answers: &[Answer<'_>], viola
         {
             continue;
         }
+
         if kind == PreVoteAnswer::LeaderAlive {
             let what = format!(
                 "refused a PreVote to {candidate} because of a live leader, although {candidate} had not led since {}",
@@ -226,5 +230,6 @@ fn answers_to_former_leaders(run: &Conditions<'_>, answers: &[Answer<'_>], viola
             refusals.right += 1;
         }
     }
+
     refusals.report(WRONG_REFUSAL, Exception::Load, violations);
 }

@@ -204,6 +204,8 @@ pub(super) fn judge_terms(run: &Conditions<'_>, violations: &mut Violations<'_>)
     let mut entered = RepeatedViolations::default();
     let mut begun: BTreeSet<_> =
         events.all().filter(|event| event.role == Role::Candidate).map(|event| event.term).collect();
+
+    // With this quirk, a leader that resigns enters the next term without a campaign.
     if run.evidence.expectations.declares(Quirk::TermAfterResignation) {
         let next: BTreeSet<_> =
             events.tenures.iter().map(|led| (led.leader(), led.elected.term + 1)).collect();
@@ -215,6 +217,7 @@ pub(super) fn judge_terms(run: &Conditions<'_>, violations: &mut Violations<'_>)
             }
         }
     }
+
     for event in events.all().filter(|event| event.term > 1 && !begun.contains(&event.term)) {
         if matches!(event.kind, ElectionEvent::Term { reason: Reason::Message, .. }) {
             let what = format!("entered term {}, in which no node had campaigned", event.term);
@@ -222,6 +225,7 @@ pub(super) fn judge_terms(run: &Conditions<'_>, violations: &mut Violations<'_>)
         }
     }
     entered.right = events.tenures.iter().filter(|tenure| !begun.contains(&tenure.elected.term)).count();
+
     // A node can end after it has stored its term, and before it has logged its campaign.
     let first_exit =
         events.all().filter(|event| event.kind == ElectionEvent::Exit).map(|event| event.at).min();
@@ -229,5 +233,6 @@ pub(super) fn judge_terms(run: &Conditions<'_>, violations: &mut Violations<'_>)
         && entered.wrong.values().any(|(place, _)| {
             (booted_at(run.evidence)..first_exit.unwrap_or(Time::MAX)).contains(&run.evidence.time(*place))
         });
+
     entered.report(ViolationKind::TermWithoutACandidate, Exception::UnhealthyPeriod, violations);
 }

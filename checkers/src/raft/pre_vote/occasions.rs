@@ -25,6 +25,7 @@ pub(super) fn count(run: &Conditions<'_>, answers: &[Answer<'_>]) -> [(&'static 
             to_former_leaders += 1;
         }
     }
+
     let events = run.events().nodes.iter().flat_map(NodeEvents::with_earlier);
     let rounds = events.filter(|(event, _)| event.kind == ElectionEvent::PreVote && event.at >= booted_at);
     [

@@ -38,6 +38,7 @@ fn missing_round(
     {
         return;
     }
+
     // Go back through its answers to a grant after which its timer must have expired.
     let answers = earlier.iter().rev().take_while(|other| matches!(other.kind, ElectionEvent::Answer { .. }));
     let mut first = None;
@@ -52,6 +53,7 @@ fn missing_round(
         }
     }
     let Some(first) = first else { return };
+
     let period = Window { from: first.at, until: event.at };
     // A heartbeat resets the timer, too, but then the node grants nothing for an election timeout.
     if (gap_max < run.election / 2 || is_leaderless(run, node, period)) && run.is_steady(node, period) {
@@ -85,6 +87,7 @@ fn outdated_round(
     if overload::was_severe(history, first.at, event.at) {
         return violations.excuse(Exception::Load, 1);
     }
+
     let period = Window { from: first.at, until: event.at };
     // Some libraries grant a PreVote if they are one term ahead.
     let granting_term_max = if has_all_answers(run) || run.is_exact() { event.term } else { event.term + 1 };
@@ -95,6 +98,7 @@ fn outdated_round(
         if ahead.term <= granting_term_max {
             continue;
         }
+
         let is_reached = if run.is_exact() {
             run.are_connected(node.id, voter, period)
         } else {
@@ -104,6 +108,7 @@ fn outdated_round(
             );
             has_asked && run.seem_connected(node.id, voter, period)
         };
+
         if is_reached {
             let what = format!(
                 "still requested PreVotes for term {}, although it was connected to {}, which had reached term {}",

@@ -93,6 +93,7 @@ impl<'a> Lists<'a> {
                     } else {
                         elements.into()
                     };
+
                     let mut internal = |value, expected| {
                         self.observed.violations.push(ReadViolation {
                             kind: ReadViolationKind::Internal,
@@ -104,10 +105,12 @@ impl<'a> Lists<'a> {
                             expected,
                         });
                     };
+
                     if !seen.ends_with(own) {
                         internal(Some(own[0]), own.clone());
                         continue;
                     }
+
                     let external = seen.len() - own.len();
                     let is_same = before.as_ref().is_some_and(|before| *before == seen[..external]);
                     // The read shows nothing new, unless the transaction has appended in the meantime.
@@ -117,6 +120,7 @@ impl<'a> Lists<'a> {
                     if let (Some(before), false, true) = (&before, is_same, self.rules.repeatable) {
                         internal(None, [before.as_slice(), own].concat());
                     }
+
                     *before = Some(seen[..external].to_vec());
                     reads.entry(*key).or_default().push(ListRead {
                         reader,
@@ -142,11 +146,13 @@ impl<'a> Lists<'a> {
         // Of several results with the maximum length, take the first one, so that the text is deterministic.
         let longest = reads.iter().rev().max_by_key(|read| read.seen.len());
         let longest = longest.expect("a list is here because it was read");
+
         let before = self.observed.violations.len();
         self.judge_elements(key, longest);
         let is_clean = self.observed.violations.len() == before;
         let writers: Option<Vec<TxnWrite>> =
             longest.seen.iter().map(|&element| self.writer(key, element)).collect();
+
         let mut agree = longest.seen.iter().collect::<FxHashSet<_>>().len() == longest.seen.len();
         for read in reads {
             let is_prefix = longest.seen.starts_with(&read.seen);
@@ -157,6 +163,7 @@ impl<'a> Lists<'a> {
                 _ if std::ptr::eq(read, longest) => {}
                 _ => self.judge_elements(key, read),
             }
+
             if !is_prefix {
                 agree = false;
                 let differing = read.seen.iter().zip(longest.seen.iter()).find(|(a, b)| a != b);
@@ -170,6 +177,7 @@ impl<'a> Lists<'a> {
                 );
             }
         }
+
         let Some(writers) = writers else { return false };
         if !agree || !self.appends_are_in_order(key, longest, &writers) {
             return false;

@@ -89,6 +89,7 @@ fn check_from_start(counter: &CounterCalls<'_>, report: &mut FindingBuilder<'_>)
     let began_down = began(-1);
     let returned_up = returned(1);
     let returned_down = returned(-1);
+
     for read in &counter.reads {
         let start = read.operation.invoked_at;
         let end = just_after(read.operation);
@@ -97,6 +98,7 @@ fn check_from_start(counter: &CounterCalls<'_>, report: &mut FindingBuilder<'_>)
         if (low..=high).contains(&read.value) {
             continue;
         }
+
         let is_low = read.value < low;
         let bound = if is_low { format!("at least {low}") } else { format!("at most {high}") };
         let kind = if is_low { ViolationKind::ValueTooLow } else { ViolationKind::ValueTooHigh };
@@ -132,16 +134,19 @@ impl Pairs<'_> {
         let mut earlier: Vec<&CounterRead<'_>> = self.counter.reads.iter().collect();
         earlier.sort_by_key(|read| returned(read.operation));
         let count_before = |time: Time| earlier.partition_point(|read| returned(read.operation) < time);
+
         let mut additions: Vec<&Addition<'_>> = self.counter.additions.iter().collect();
         additions.retain(|addition| addition.operation.returned().is_some());
         additions.sort_by_key(|addition| returned(addition.operation));
         let mut additions = additions.into_iter().peekable();
+
         let mut least = Prefixes::new(earlier.iter().map(|read| read.value * self.sign));
         for read in &self.counter.reads {
             let began = read.operation.invoked_at;
             while let Some(addition) = additions.next_if(|addition| returned(addition.operation) < began) {
                 least.add(count_before(addition.operation.invoked_at), addition.amount * self.sign);
             }
+
             if let Some((least, position)) = least.max(count_before(began))
                 && read.value * self.sign < least
             {
@@ -166,6 +171,7 @@ impl Pairs<'_> {
         let count_before = |time: Time| reads.partition_point(|read| read.operation.invoked_at < time);
         let mut by_return: Vec<&CounterRead<'_>> = reads.iter().collect();
         by_return.sort_by_key(|read| read.operation.returned());
+
         let mut additions = self.counter.additions.iter().peekable();
         // The minimum of the bounds is the maximum of the opposite numbers.
         let mut most = Prefixes::new(reads.iter().map(|read| -read.value * self.sign));
@@ -175,6 +181,7 @@ impl Pairs<'_> {
                 let returned = just_after(addition.operation);
                 most.add(count_before(returned), -addition.amount * self.sign);
             }
+
             if let Some((most, position)) = most.max(count_before(end))
                 && read.value * self.sign > -most
             {

@@ -71,6 +71,9 @@ fn calls(counter: &CounterCalls<'_>, returns_old: bool) -> Vec<ModelCall<Sum>> {
 pub(super) fn check(counter: &CounterCalls<'_>, budget: Budget, report: &mut FindingBuilder<'_>) {
     let judged = |returns_old| judge(&Sum(counter.initial), &calls(counter, returns_old), budget);
     let mut judgement = judged(false);
+
+    // An addition may return the value before it instead of the value after it. A violation must hold under
+    // both interpretations.
     let has_results = counter.additions.iter().any(|addition| addition.result.is_some());
     if has_results && !matches!(judgement, ObjectJudgement::Linearizable) {
         let other = judged(true);
@@ -78,6 +81,7 @@ pub(super) fn check(counter: &CounterCalls<'_>, budget: Budget, report: &mut Fin
             judgement = other;
         }
     }
+
     match judgement {
         ObjectJudgement::Linearizable => {}
         ObjectJudgement::NotLinearizable(core) => {

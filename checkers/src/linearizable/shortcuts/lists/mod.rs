@@ -137,6 +137,7 @@ fn places(
             Some((_, other)) => return Err(vec![*other, position]),
         }
     }
+
     let mut places: HashMap<Value, ListPosition, FxBuildHasher> = HashMap::default();
     for (values, read) in longest {
         let mut before = None;
@@ -150,12 +151,14 @@ fn places(
             if !is_possible {
                 return Err(vec![read]);
             }
+
             if let Some(other) = places.insert(value, ListPosition { before, read }) {
                 return Err(vec![other.read, read]);
             }
             before = Some(value);
         }
     }
+
     Ok(places)
 }
 
@@ -167,6 +170,7 @@ fn as_register(
 ) -> Vec<ModelCall<Register>> {
     let state = |last: Option<Value>| last.map_or(EMPTY, |element| writers[&element] as u64 + 1);
     let key = String::new;
+
     let call = |call: &ModelCall<List>| {
         let (op, reply) = match call.op {
             Op::Append { value, .. } if places.contains_key(&value) => {
@@ -184,6 +188,7 @@ fn as_register(
         let ret = call.ret.is_some().then_some(reply);
         ModelCall { id: call.id, op, ret, invoked: call.invoked, returned: call.returned }
     };
+
     calls.iter().map(call).collect()
 }
 
@@ -237,6 +242,8 @@ fn reduce(calls: &[ModelCall<List>], proof: &[usize], budget: Budget) -> Vec<Mod
     if !is_illegal(&relevant.calls) {
         relevant = Relevant::from_calls(calls.to_vec());
     }
+
+    // Try to remove chunks of calls, and halve the size of the chunks until no single call can be removed.
     let mut kept: Vec<usize> = (0..relevant.calls.len()).collect();
     let mut core = relevant.calls.clone();
     let mut work = 0;
@@ -248,6 +255,7 @@ fn reduce(calls: &[ModelCall<List>], proof: &[usize], budget: Budget) -> Vec<Mod
             if work > WORK_MAX || budget.is_stopped() {
                 return core;
             }
+
             let end = kept.len().min(start + size);
             let rest = [&kept[..start], &kept[end..]].concat();
             let smaller = relevant.only(&rest);
@@ -259,6 +267,7 @@ fn reduce(calls: &[ModelCall<List>], proof: &[usize], budget: Budget) -> Vec<Mod
                 start = end;
             }
         }
+
         if size > 1 {
             size = size.div_ceil(2);
         } else if kept.len() == before {
@@ -321,11 +330,14 @@ impl Relevant {
                 is_kept[writer] = true;
             }
         }
+
+        // Calls that write the same element are kept or left out together.
         for (position, call) in self.calls.iter().enumerate() {
             if let Some(element) = element(call) {
                 is_kept[position] = is_kept[self.writers[&element]];
             }
         }
+
         let remains = |element: &Value| self.writers.get(element).is_none_or(|&writer| is_kept[writer]);
         let call = |call: &ModelCall<List>| {
             let mut call = call.clone();

@@ -135,6 +135,8 @@ fn assign(calls: &[ModelCall<List>], writers: &[usize], occurrences: &mut [Repea
         }
         return Some(());
     }
+
+    // A writer that is the only candidate for one occurrence cannot have written another occurrence.
     for _ in 0..occurrences.len() {
         for index in 0..occurrences.len() {
             if let [writer] = occurrences[index].writers[..] {
@@ -144,6 +146,7 @@ fn assign(calls: &[ModelCall<List>], writers: &[usize], occurrences: &mut [Repea
             }
         }
     }
+
     if occurrences.iter().any(|occurrence| occurrence.writers.is_empty()) {
         // The calls have no valid order, whatever the writers are.
         for occurrence in occurrences.iter_mut() {
@@ -151,5 +154,6 @@ fn assign(calls: &[ModelCall<List>], writers: &[usize], occurrences: &mut [Repea
             occurrence.writers.truncate(1);
         }
     }
+
     occurrences.iter().all(|occurrence| occurrence.writers.len() == 1).then_some(())
 }

@@ -68,6 +68,7 @@ impl<'a> QueueCalls<'a> {
                 _ => {}
             }
         }
+
         for element in &mut queue.elements {
             element.dequeues.sort_by_key(|dequeue| dequeue.complete_event);
         }
@@ -94,6 +95,7 @@ impl<'a> QueueCalls<'a> {
         for element in &self.elements {
             let values = report.history.values();
             let value = || values.show(element.value);
+
             // If a queue may return an element again, only the first dequeue needs a source.
             let checked = if duplicates == Duplicates::Allowed { 1 } else { usize::MAX };
             for (position, &dequeue) in element.dequeues.iter().enumerate().take(checked) {
@@ -123,6 +125,7 @@ impl<'a> QueueCalls<'a> {
                         (ViolationKind::ElementFromNowhere, None, "which no operation had enqueued")
                     }
                 };
+
                 let proof: Vec<_> = other.into_iter().chain([dequeue]).collect();
                 report.violation(kind, &proof, &|| {
                     vec![format!("{} returned {}, {why}", dequeue.label(), value())]

@@ -37,12 +37,16 @@ pub(crate) fn check(operations: &[&Operation], budget: Budget, report: &mut Find
     if report.total() > before {
         return;
     }
+
     let is_unique = queue.elements.iter().all(|element| element.enqueues.len() <= 1);
     let has_open = !queue.open.is_empty() || !queue.open_drains.is_empty();
     if is_unique {
         check_order(&queue, report);
         check_drains(&queue, &queue.drains, report);
     }
+
+    // The rules suffice if the elements are unique and all outcomes of dequeues are known. Otherwise, the
+    // search may have to decide.
     if is_unique && !has_open {
         check_empty(&queue, &queue.empty, report);
         check_empty(&queue, &queue.drains, report);
@@ -84,6 +88,7 @@ fn check_order(queue: &QueueCalls<'_>, report: &mut FindingBuilder<'_>) {
         let is_earlier = element.dequeues[0].complete_event < earliest.dequeues[0].complete_event;
         first_out.push(if is_earlier { element } else { earliest });
     }
+
     let mut missing = Vec::new();
     for element in &queue.elements {
         let Some(enqueued) = enqueued(element) else { continue };
@@ -96,6 +101,7 @@ fn check_order(queue: &QueueCalls<'_>, report: &mut FindingBuilder<'_>) {
             None => missing.push((out, element, other)),
         }
     }
+
     // Each element that must have come out needs its own dequeue with an unknown outcome that began in time.
     if queue.open_drains.is_empty() {
         missing.sort_by_key(|&(out, ..)| out);
@@ -161,6 +167,7 @@ fn check_empty(queue: &QueueCalls<'_>, dequeues: &[&Operation], report: &mut Fin
     });
     let mut filled: Vec<_> = filled.collect();
     filled.sort_by_key(|&(enqueued, ..)| enqueued);
+
     // The times during which the queue was not empty.
     let mut spans: Vec<(Time, Time, &QueueElement<'_>)> = Vec::new();
     for (start, end, element) in filled {
@@ -169,12 +176,14 @@ fn check_empty(queue: &QueueCalls<'_>, dequeues: &[&Operation], report: &mut Fin
             _ => spans.push((start, end, element)),
         }
     }
+
     for &dequeue in dequeues {
         let began = dequeue.invoked_at;
         let span = spans.partition_point(|&(start, ..)| start < began).checked_sub(1).map(|last| spans[last]);
         let Some((_, _, element)) = span.filter(|&(_, end, _)| Some(end) > dequeue.returned()) else {
             continue;
         };
+
         let proof: Vec<_> =
             [element.enqueues[0], dequeue].into_iter().chain(element.dequeues.first().copied()).collect();
         report.violation(ViolationKind::QueueNotEmpty, &proof, &|| {

@@ -117,6 +117,7 @@ impl<'a> Elements<'a> {
                 });
             }
         }
+
         for element in &self.elements {
             let Some(read) = element.first_seen else { continue };
             if element.is_initial
@@ -124,6 +125,7 @@ impl<'a> Elements<'a> {
             {
                 continue;
             }
+
             let value = report.history.values().show(element.value);
             let (kind, other, why) = match (element.attempt, element.failed) {
                 (Some(late), _) => {

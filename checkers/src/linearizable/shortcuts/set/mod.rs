@@ -55,6 +55,7 @@ fn check_missing(set: &Elements<'_>, report: &mut FindingBuilder<'_>) {
             let missed = missed.iter().filter(|&&position| last_seen(position).is_none() == is_lost);
             let missed: Vec<usize> = missed.copied().collect();
             let Some(&first) = missed.first() else { continue };
+
             let element = &set.elements[first];
             // Reports blame the last read of a proof, so the later read, which is correct, is no part of it.
             let proof: Vec<_> = element.proof().into_iter().chain([read.operation]).collect();
@@ -106,12 +107,14 @@ fn check_order_of_additions(set: &Elements<'_>, report: &mut FindingBuilder<'_>)
             if element.is_initial { None } else { element.attempt.map(|attempt| attempt.invoked_at) }
         };
         let Some(&last) = read.elements.iter().max_by_key(|position| began(position)) else { continue };
+
         // At most as many elements are skipped as the read returned.
         let missed = known.iter().find(|(_, position)| read.elements.binary_search(position).is_err());
         let Some(&(since, missed)) = missed else { continue };
         if began(&last).is_none_or(|began| began <= since) {
             continue;
         }
+
         let missed = &set.elements[missed];
         let last = &set.elements[last];
         let proof: Vec<_> = missed.proof().into_iter().chain(last.attempt).chain([read.operation]).collect();
