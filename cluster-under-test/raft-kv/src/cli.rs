@@ -174,10 +174,12 @@ fn run(
     let id = settings.membership.id;
     let listen_peers = listen_peer.unwrap_or(settings.membership.peers[&id]);
     let data_dir = paths.data_dir.display().to_string();
+
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(|error| {
         let what = format!("failed to start n{id}: start the runtime: {}", describe(&error));
         (CliError { what, help: "raise the limit of open files (ulimit -n)".into() }, 1)
     })?;
+
     runtime.block_on(async {
         let peers = listen(id, "peers", listen_peers, "--peers").await.map_err(|error| (error, 1))?;
         let clients =
@@ -186,6 +188,7 @@ fn run(
         tracing::info!(
             "n{id} serves clients on {listen_client} and peers on {listen_peers}, data in {data_dir}{bug}"
         );
+
         // Run the node as a task. The runtime would wake a future that runs directly in `block_on` through
         // the kernel, which is slower.
         let node = tokio::spawn(process::run(settings, paths, clients, peers));
@@ -240,6 +243,7 @@ fn settings(cli: &NodeCli) -> Result<RaftKvSettings, CliError> {
     let require = |holds: bool, what: String, help: &str| {
         holds.then_some(()).ok_or(CliError { what, help: help.into() })
     };
+
     let NodeArgs { id, .. } = cli.node;
     let mut peers = BTreeMap::new();
     for (id, address) in &cli.node.peers {
@@ -248,6 +252,7 @@ fn settings(cli: &NodeCli) -> Result<RaftKvSettings, CliError> {
         let is_new = peers.insert(*id, *address).is_none();
         require(is_new, format!("--peers: node {id} is listed twice"), "give each node its own number")?;
     }
+
     let what = format!("--id {id}: no such node in --peers");
     require(peers.contains_key(&id), what, "list all nodes in --peers, including this one")?;
     for founder in &cli.founders {
@@ -258,6 +263,7 @@ fn settings(cli: &NodeCli) -> Result<RaftKvSettings, CliError> {
         [] => peers.keys().copied().collect(),
         founders => founders.iter().copied().collect(),
     };
+
     let tick_ms = TICK.subsec_millis();
     let NodeCli { heartbeat_ms, election_ms, lease_margin, .. } = cli;
     let what = format!("--heartbeat-ms {heartbeat_ms}: shorter than a tick of {tick_ms} ms");
@@ -265,6 +271,7 @@ fn settings(cli: &NodeCli) -> Result<RaftKvSettings, CliError> {
     let what = format!("--election-ms {election_ms}: less than two heartbeats of {heartbeat_ms} ms");
     let help = "otherwise one lost heartbeat starts an election; ten heartbeats are usual";
     require(election_ms / 2 >= *heartbeat_ms, what, help)?;
+
     let lease_margin = (cli.reads == ReadsOption::Lease).then_some(*lease_margin);
     if let Some(margin) = lease_margin {
         let what = "--reads lease: leases need CheckQuorum, which prevents votes against a working leader";
@@ -272,6 +279,7 @@ fn settings(cli: &NodeCli) -> Result<RaftKvSettings, CliError> {
         let what = format!("--lease-margin {margin}: not a valid fraction");
         require(margin > 0.0 && margin <= 1.0, what, "choose a value above 0 and up to 1")?;
     }
+
     Ok(RaftKvSettings {
         joins: cli.join,
         logs: true,

@@ -87,6 +87,8 @@ fn open(stream: TcpStream, handler: Handler, limits: Limits) -> LimitedConnectio
     if let Err(error) = stream.set_nodelay(true) {
         tracing::debug!("set TCP_NODELAY for a client: {error}");
     }
+
+    // The connection counts as idle except while a request is being handled.
     let idle_since = Arc::new(Mutex::new(Some(Instant::now())));
     let request_state = Arc::clone(&idle_since);
     let service = service_fn(move |request| {
@@ -99,6 +101,7 @@ fn open(stream: TcpStream, handler: Handler, limits: Limits) -> LimitedConnectio
             Ok::<_, Infallible>(answer)
         }
     });
+
     let connection = http1::Builder::new()
         .timer(TokioTimer::new())
         .header_read_timeout(limits.idle_max)

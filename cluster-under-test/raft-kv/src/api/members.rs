@@ -24,6 +24,7 @@ pub(super) fn add(
     let suffrage = if fields.flag("is_learner")? { Suffrage::Learner } else { Suffrage::Voter };
     let id = fields.number("ID")?;
     fields.finish()?;
+
     let [url] = urls.as_slice() else {
         return Err(Invalid("peerURLs: expected one URL such as http://10.0.0.4:2380".into()));
     };
@@ -31,6 +32,8 @@ pub(super) fn add(
         .strip_prefix("http://")
         .and_then(|address| address.trim_end_matches('/').parse().ok())
         .ok_or_else(|| Invalid(format!("peerURLs: expected http://IP:PORT, found {url:?}")))?;
+
+    // Without an ID, the address identifies the node.
     let known = addresses.iter().find(|(_, known)| **known == address).map(|(&node, _)| node);
     let node = match (id, known) {
         (0, Some(node)) => node,
@@ -41,6 +44,7 @@ pub(super) fn add(
         }
         (id, _) => node_id("ID", id)?,
     };
+
     Ok(MemberChange::Add { node, member: Member { suffrage, address: address.to_string() } })
 }
 

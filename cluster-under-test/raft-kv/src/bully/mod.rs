@@ -81,15 +81,18 @@ pub(crate) async fn run(
 ) -> io::Result<()> {
     let mut terminate = signal(SignalKind::terminate())?;
     let mut interrupt = signal(SignalKind::interrupt())?;
+
     let trace = match &settings.trace {
         Some(path) => TraceWriter::open(path, settings.id)?,
         None => TraceWriter::none(settings.id),
     };
+
     let identity = HeaderIds { cluster: 1, member: settings.id };
     let (api_sender, mut api_requests) = mpsc::channel(API_REQUESTS_MAX);
     let gateway = api::Gateway { identity, addresses: settings.peers.clone(), rules: &PAPER };
     let server = api::serve(clients, gateway, api_sender, settings.reply_timeout * 5);
     let node = Arc::new(BullyNode::start(settings, trace));
+
     tokio::select! {
         served = server => served,
         served = peers::serve(listener, Arc::clone(&node)) => served,

@@ -107,6 +107,7 @@ impl Kv {
         let succeeded = self.holds(&txn.compares);
         let revision = self.revision + 1;
         let mut changed = false;
+
         let branch = if succeeded { &txn.success } else { &txn.failure };
         let results = branch
             .iter()
@@ -127,6 +128,7 @@ impl Kv {
                 }
             })
             .collect();
+
         if changed {
             self.revision = revision;
         }

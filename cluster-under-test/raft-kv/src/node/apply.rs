@@ -36,6 +36,7 @@ impl Node {
             host.flush_trace()?;
             self.failpoints.hit(failpoint::BEFORE_APPLY);
         }
+
         self.applied_index = entry.index;
         let mut executed = None;
         match &entry.payload {
@@ -54,6 +55,7 @@ impl Node {
                 }
             }
         }
+
         if let Some(request) = self.appended.remove(&entry.index)
             && let Some(Waiting { txn, reply, .. }) = self.take_waiting(request)
         {
@@ -61,6 +63,7 @@ impl Node {
             let outcome = self.kv.clone().apply(&txn, 0);
             self.effects.push(NodeEffect::Applied(reply, Done { outcome, term: self.raft.term() }));
         }
+
         host.trace(TraceEvent::Apply {
             index: entry.index,
             entry_term: entry.term,

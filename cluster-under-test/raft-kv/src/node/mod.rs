@@ -165,6 +165,7 @@ impl Node {
         host.trace(boot(&recovered, torn_bytes));
         host.flush_trace()?;
         failpoints.hit(failpoint::AFTER_RECOVERY);
+
         let (raft, mut outputs) = Raft::new(settings.raft(), settings.rules(), recovered);
         let mut node = Self {
             is_refused_by_all: false,
@@ -191,6 +192,7 @@ impl Node {
             snapshot_index: 0,
             is_taking_snapshot: false,
         };
+
         node.carry_out(&mut outputs, host)?;
         Ok(node)
     }
@@ -226,17 +228,22 @@ impl Node {
                 _ => {}
             }
         }
+
+        // From time to time, forget the requests whose clients no longer wait, and retry writes.
         if self.ticks >= self.sweep_at {
             self.waiting.retain(|_, waiting| !waiting.reply.is_closed());
             self.admin_replies.retain(|_, reply| !reply.is_closed());
             self.sweep_at = self.ticks + SWEEP_TICKS;
             self.retry_writes(inputs);
         }
+
         self.raft.observe_clock(match self.rules.lease_clock {
             LeaseClock::Monotonic => host.monotonic_ms(),
             LeaseClock::Realtime => host.realtime_ms(),
             LeaseClock::Ticks => self.ticks * u64::from(TICK.subsec_millis()),
         });
+
+        // A change of leadership can add retried writes to the inputs, which then need another step.
         while !inputs.is_empty() {
             let before = self.leadership;
             let mut outputs = self.raft.step(inputs.drain(..));
@@ -246,6 +253,7 @@ impl Node {
                 self.retry_writes(inputs);
             }
         }
+
         self.take_snapshot(host);
         Ok(())
     }
@@ -255,12 +263,14 @@ impl Node {
         for output in outputs.drain(..) {
             self.perform(output, host)?;
         }
+
         self.leadership =
             Leadership { role: self.raft.role(), term: self.raft.term(), leader: self.raft.leader() };
         host.flush_trace()?;
         if !led && self.leadership.role == Role::Leader {
             self.failpoints.hit(failpoint::AFTER_LEADER_ELECTED);
         }
+
         let mut effects = std::mem::take(&mut self.effects);
         for effect in effects.drain(..) {
             match effect {
@@ -287,6 +297,7 @@ impl Node {
                 NodeEffect::Answer(reply, answer) => drop(reply.send(answer)),
             }
         }
+
         self.effects = effects;
         Ok(())
     }

@@ -124,6 +124,7 @@ fn start(
     if torn_bytes > 0 {
         tracing::warn!("removed {torn_bytes} bytes of an incomplete record from the write-ahead log");
     }
+
     let open_trace = || match &paths.trace {
         None => Ok(TraceWriter::none(id)),
         Some(path) => {
@@ -134,6 +135,7 @@ fn start(
         None => ArmedFailpoints::default(),
         Some(path) => ArmedFailpoints::watch(path, open_trace()?),
     };
+
     let storage = storage.with_failpoints(failpoints.clone());
     let files = storage.files().clone();
     let persisted = report.clone();
@@ -141,12 +143,14 @@ fn start(
         let _ = persisted.send(outcome.map(|seq| Input::Persisted { seq }));
     })
     .map_err(|source| NodeError::Runtime { action: "start the storage thread", source })?;
+
     // The transport has its own random stream, so that connection attempts do not change the election
     // timeouts.
     let rng = Pcg64::seed_from_u64(settings.seed ^ id.rotate_left(32));
     let election_timeout = Duration::from_millis(settings.election_ms.into());
     let (transport, received) =
         Transport::start(&settings.membership, peers, election_timeout, rng, settings.rules());
+
     let mut process = ProcessHost {
         trace: open_trace()?,
         trace_path: paths.trace.clone().unwrap_or_default(),
@@ -157,6 +161,7 @@ fn start(
         started: Instant::now(),
         snapshot_task: None,
     };
+
     // The monotonic clock does not go back while the machine runs, and a start at the same nanosecond after a
     // reboot is very unlikely.
     let incarnation = monotonic_ns();

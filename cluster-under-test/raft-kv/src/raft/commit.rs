@@ -16,6 +16,9 @@ impl Raft {
         if self.commit >= self.log.last_index() {
             return;
         }
+
+        // Collect the match indexes of the nodes that count. The leader's own entries count only once they
+        // are durable.
         let members = self.members();
         let counts = |node: &NodeId| {
             members.is_voter(*node) || (members.0.contains_key(node) && self.rules.counts_learners)
@@ -30,6 +33,7 @@ impl Raft {
             matched.sort_unstable_by(|a, b| b.cmp(a));
             matched.truncate(members.voters().len());
         }
+
         let index = (self.rules.quorum_index)(self.rules, &matched);
         if index <= self.commit {
             return;
@@ -37,6 +41,7 @@ impl Raft {
         if self.rules.commits_only_current_term && self.log.term(index) != Some(self.term) {
             return;
         }
+
         self.commit_to(index);
         // A follower that forwarded a request answers its client when it applies the entry. Send the commit
         // index now, so that the client does not wait for the next heartbeat.

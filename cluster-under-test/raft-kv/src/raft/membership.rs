@@ -256,6 +256,7 @@ impl Raft {
         if self.configurations.latest_index() > self.commit && self.rules.changes_one_at_a_time {
             return Err(RejectReason::ChangePending);
         }
+
         let members = self.members().after(change)?;
         let RoleState::Leader(leader) = &self.state else { unreachable!("only a leader makes changes") };
         if let MemberChange::Promote { node } = change
@@ -263,6 +264,7 @@ impl Raft {
         {
             return Err(RejectReason::NotInSync);
         }
+
         // A quorum of the new configuration must be active. Otherwise, the leader could commit neither this
         // membership change nor a change that reverts it.
         let is_active = |node: &NodeId| {
@@ -275,6 +277,7 @@ impl Raft {
         if !(self.rules.is_quorum)(active, voters.len()) {
             return Err(RejectReason::TooFewActive);
         }
+
         Ok(members)
     }
 

@@ -146,12 +146,16 @@ impl Raft {
     /// Panics if the configuration is invalid or the recovered state is inconsistent.
     pub fn new(config: Config, rules: &'static Rules, recovered: Recovered) -> (Self, Vec<Output>) {
         check_config(&config);
+
         let Recovered { hard_state, snapshot, entries } = recovered;
         let base = snapshot
             .as_ref()
             .map_or(LogEnd::default(), |snapshot| LogEnd { term: snapshot.term, index: snapshot.index });
         let log = MemoryLog::new(base, &entries);
         assert!(log.end().term <= hard_state.term, "a term is durable before its entries are");
+
+        // Rebuild the configurations: first the one of the snapshot or of the founders, then those in the
+        // log.
         let members = match &snapshot {
             Some(snapshot) if rules.recovers_members_from_snapshot => snapshot.members.clone(),
             Some(_) | None => Members::founders(&config.voters),
@@ -164,6 +168,7 @@ impl Raft {
                 }
             }
         }
+
         // Each node uses its own random stream: equal timeouts would cause split votes.
         let seed = Hasher::default().number(config.seed).number(config.id).finish();
         let mut rng = Pcg32::seed_from_u64(seed);
@@ -190,6 +195,7 @@ impl Raft {
             config,
             rules,
         };
+
         if let Some(snapshot) = raft.snapshot.clone() {
             raft.outputs.push(Output::Restore(snapshot));
         }
@@ -319,6 +325,7 @@ impl Raft {
         if to != self.id() || from == self.id() {
             return;
         }
+
         match message {
             // `PreVote` requests and the replies that grant them carry the term in which the sender of the
             // request would campaign. The receiver must not adopt this term, because the sender has not

@@ -57,9 +57,11 @@ impl Raft {
             }
             return;
         }
+
         if !self.rules.pre_vote_keeps_term {
             self.become_follower(term);
         }
+
         let led = (self.has_active_leader() && self.rules.refuses_pre_vote_despite_leader)
             || (self.leader == Some(from) && !self.rules.grants_pre_vote_to_former_leader);
         if led || !(self.rules.is_up_to_date)(end, self.log.end()) {
@@ -68,6 +70,7 @@ impl Raft {
             self.send(from, Message::PreVoteReply { granted: false });
             return;
         }
+
         if !self.rules.pre_vote_keeps_timer {
             self.restart_timer();
         }

@@ -187,6 +187,7 @@ impl Raft {
         let Some(progress) = leader.progress.get_mut(&from) else { return };
         progress.active = true;
         progress.last_reply_at = Some(self.now);
+
         match outcome {
             // Limit the index to the end of the leader's log. With a planted bug, a follower may report a
             // higher index.
@@ -213,6 +214,7 @@ impl Raft {
                 progress.decrease_next(rejected_index, here.map_or(first_index, |last| last + 1));
             }
         }
+
         self.on_round_reply(from, round);
         self.send_updates(from);
         self.advance_transfer();
@@ -240,6 +242,7 @@ impl Raft {
             // entries again later.
             return;
         }
+
         let is_heartbeat = entries.is_empty();
         let checked = prev.index + entries.len() as u64;
         let base = self.log.base;
@@ -249,10 +252,12 @@ impl Raft {
             entries.retain(|entry| entry.index > base.index);
             prev = base;
         }
+
         if !(self.rules.prev_log_matches)(self.log.term(prev.index), prev.term) {
             self.reply_conflict(from, prev.index, round);
             return;
         }
+
         self.append_new_entries(&entries, checked);
         let commit = (self.rules.follower_commit)(leader_commit, checked, self.log.last_index());
         self.commit_to(commit);

@@ -153,6 +153,7 @@ impl Raft {
         let Some(progress) = leader.progress.get_mut(&from) else { return };
         progress.active = true;
         progress.last_reply_at = Some(self.now);
+
         if installed {
             progress.installed(index.min(last_index));
             self.advance_commit();
@@ -164,6 +165,7 @@ impl Raft {
         {
             self.send_chunk(from, next_offset);
         }
+
         self.on_round_reply(from, round);
     }
 }
@@ -176,11 +178,14 @@ impl Raft {
         if !self.rules.snapshot_keeps_later_entries && self.log.term(index) == Some(end.term) {
             self.truncate(index + 1);
         }
+
         if index <= self.commit && self.rules.keeps_newer_state {
             self.incoming = None;
             self.reply_installed(from, index, round);
             return;
         }
+
+        // A chunk of a different snapshot discards the chunks that were received so far.
         let incoming = match self.incoming.take() {
             Some(incoming) if incoming.end == end => incoming,
             Some(_) | None => PartialSnapshot { end, data: Vec::new() },
@@ -189,6 +194,7 @@ impl Raft {
         if is_next {
             self.trace(TraceEvent::SnapshotChunk { index, offset: chunk.offset });
         }
+
         let incoming = self.incoming.insert(incoming);
         if is_next {
             incoming.data.extend_from_slice(&chunk.data);
@@ -200,6 +206,8 @@ impl Raft {
                 return;
             }
         }
+
+        // Tell the leader where to continue, even if this chunk was not the expected one.
         let next_offset = incoming.data.len() as u64;
         self.send(from, Message::SnapshotReply { index, next_offset, installed: false, round });
     }
@@ -223,6 +231,7 @@ impl Raft {
             self.configurations = Configurations::new(end.index, members.clone());
             self.members_changed();
         }
+
         self.invariant(end.index > self.commit, "a snapshot never takes a node back");
         let before = self.commit;
         self.commit = end.index;
@@ -233,6 +242,7 @@ impl Raft {
         ));
         self.trace(TraceEvent::Commit { term: self.term, index: end.index, entry_term: end.term });
         self.trace_committed_members(before);
+
         self.configurations.compact(end.index);
         self.outputs.push(Output::Restore(snapshot.clone()));
         self.snapshot = Some(snapshot);

@@ -46,12 +46,14 @@ impl Raft {
             self.reject(request, RejectReason::Transferring);
             return;
         }
+
         if self.rules.transfer_ends_lease {
             leader.lease.end();
         }
         let deadline = self.now + u64::from(self.config.election_ticks);
         self.transfer = Some(Transfer { request, to, term: self.term, deadline, sent: false });
         self.trace_transfer(to, self.term, TransferProgress::Requested);
+
         self.send_updates(to);
         self.advance_transfer();
     }

@@ -126,6 +126,7 @@ impl Storage {
         };
         let hard_state = plan.recovered.hard_state;
         let snapshot = plan.recovered.snapshot.as_ref().map(|snapshot| (snapshot.index, snapshot.term));
+
         if !plan.superfluous.is_empty() {
             // Sync the directory first. The previous process may have crashed after it renamed a snapshot,
             // which made these files superfluous, and before it synced the directory. Remove the superfluous
@@ -135,6 +136,8 @@ impl Storage {
                 files.remove(name)?;
             }
         }
+
+        // Continue the last segment. Create a segment if there is none, or if the last one is unusable.
         let mut segments = VecDeque::from(plan.segments);
         let (file, synced_bytes) = match plan.good_bytes {
             Some(good_bytes) => {
@@ -150,8 +153,10 @@ impl Storage {
                 segment::create(&files, sequence, carry)?
             }
         };
+
         // Sync the removal of files, and also a rename that a crashed process may not have synced.
         files.sync_dir()?;
+
         let mut storage = Self {
             files,
             segment_bytes,
@@ -192,6 +197,7 @@ impl Storage {
                 // The snapshot file contains the data, and the record only refers to this file.
                 snapshot.data = Vec::new().into();
             }
+
             let snapshot = write.snapshot.as_ref().map(|snapshot| (snapshot.index, snapshot.term));
             write.reset_log &= self.files.rules.snapshot_resets_stored_log;
             if let Some(HardState { term, vote: Some(_) }) = write.hard_state
@@ -201,6 +207,7 @@ impl Storage {
                 record::encode(self.synced_bytes, &[only_term], &mut batch);
                 self.append(&mut batch)?;
             }
+
             let changes = record::changes(write);
             if self.synced_bytes + batch.len() as u64 >= self.segment_bytes {
                 self.append(&mut batch)?;
@@ -210,11 +217,13 @@ impl Storage {
             for change in &changes {
                 self.note(change);
             }
+
             if snapshot.is_some() {
                 self.append(&mut batch)?;
                 self.remove_superseded()?;
             }
         }
+
         self.append(&mut batch)
     }
 

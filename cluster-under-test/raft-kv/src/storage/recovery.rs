@@ -183,6 +183,7 @@ impl Replay {
         if self.first_index > index + 1 {
             return Err(format!("the log begins at {}, the snapshot ends at {index}", self.first_index));
         }
+
         // A node may crash after it has written a snapshot and before it has recorded the snapshot in the
         // log. The log may then end before the snapshot or conflict with the snapshot. The snapshot then
         // replaces the log, as if the leader had just sent the snapshot (Raft paper, Figure 13, steps 6 and
@@ -194,12 +195,14 @@ impl Replay {
         } else {
             self.entries.clear();
         }
+
         // A snapshot becomes durable just before the log record with the node's new term. After a crash
         // between these two writes, the term in the log can be too old.
         let newest_term = self.entries.last().map_or(term, |entry| entry.term);
         if newest_term > self.hard_state.term {
             self.hard_state = HardState { term: newest_term, vote: None };
         }
+
         Ok(Recovered { hard_state: self.hard_state, snapshot, entries: self.entries })
     }
 }

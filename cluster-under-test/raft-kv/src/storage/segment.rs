@@ -70,6 +70,8 @@ pub(super) struct Scan {
 pub(super) fn scan(files: &Files, sequence: u64, position: SegmentPosition) -> Result<Scan, StorageError> {
     let bytes = files.read(&name(sequence))?;
     let written = bytes.iter().rposition(|&byte| byte != 0).map_or(0, |last| last + 1);
+
+    // Decode records up to the end of the data, or up to the first damage.
     let mut records = Vec::new();
     let mut good = 0;
     let damage = match check_header(files, &bytes, sequence)? {
@@ -90,11 +92,13 @@ pub(super) fn scan(files: &Files, sequence: u64, position: SegmentPosition) -> R
             }
         }
     };
+
     let Some(what) = damage else { return Ok(Scan { records, good_bytes: good, torn_bytes: 0 }) };
     let was_synced = position == SegmentPosition::Earlier || record::damage_is_proven(&bytes, good);
     if was_synced && files.rules.refuses_damaged_log {
         return Err(StorageError::Damaged { path: files.path(&name(sequence)), offset: good as u64, what });
     }
+
     // If the header is incomplete, no zeros were written after it, so all bytes belong to the incomplete
     // write.
     let end = if good == 0 { bytes.len() } else { written };

@@ -79,6 +79,7 @@ pub(super) fn read(files: &Files, index: Index, term: Term) -> Result<Snapshot, 
     let bytes = files.read(&name)?;
     let path = files.path(&name);
     let damaged = |what: String| StorageError::Damaged { path: path.clone(), offset: 0, what };
+
     if bytes.len() < HEADER_BYTES || &bytes[..8] != MAGIC {
         return Err(damaged("not a snapshot".into()));
     }
@@ -86,16 +87,19 @@ pub(super) fn read(files: &Files, index: Index, term: Term) -> Result<Snapshot, 
     if version != FORMAT {
         return Err(StorageError::Version { path, found: version, known: FORMAT });
     }
+
     let expected = u32_at(&bytes, 12);
     let actual = crc32fast::hash(&bytes[CHECKED_FROM..]);
     if expected != actual {
         return Err(damaged(format!("checksum {actual:08x} instead of {expected:08x}")));
     }
+
     let found_index = u64_at(&bytes, 16);
     let found_term = u64_at(&bytes, 24);
     if (found_index, found_term) != (index, term) {
         return Err(damaged(format!("a snapshot of index {found_index}, term {found_term}: it was renamed")));
     }
+
     let members_length = u64_at(&bytes, 32);
     let data_length = u64_at(&bytes, 40);
     let body = &bytes[HEADER_BYTES..];
@@ -103,6 +107,7 @@ pub(super) fn read(files: &Files, index: Index, term: Term) -> Result<Snapshot, 
         let expected = format!("{members_length} of members and {data_length} of data");
         return Err(damaged(format!("{} bytes instead of {expected}", body.len())));
     }
+
     let (members, data) = body.split_at(usize::try_from(members_length).expect("it is less than the file"));
     let members =
         postcard::from_bytes(members).map_err(|error| damaged(format!("unreadable members: {error}")))?;

@@ -229,12 +229,14 @@ impl Sender {
         // Log only the first of several failed connection attempts.
         let mut unreachable = false;
         let mut dropped = 0;
+
         loop {
             let attempt = connect(self.source, self.address, self.unacknowledged_max);
             let attempt = drop_messages_until(&mut self.waiting, &mut dropped, attempt).await;
             let is_refused =
                 attempt.as_ref().is_err_and(|error| error.kind() == io::ErrorKind::ConnectionRefused);
             self.refuses.store(is_refused, Ordering::Relaxed);
+
             let error = match attempt {
                 Ok(stream) => {
                     if unreachable {
@@ -254,11 +256,13 @@ impl Sender {
                 }
                 Err(error) => error,
             };
+
             if !unreachable {
                 let reason = describe(&error);
                 tracing::info!("no connection to n{to} at {}: {reason}; trying again", self.address);
                 unreachable = true;
             }
+
             // After a timeout, the next connection attempt needs no further delay.
             if error.kind() != io::ErrorKind::TimedOut {
                 let backoff = backoff(refusals);
@@ -276,6 +280,7 @@ impl Sender {
         let mut buffer = Vec::new();
         self.encoder.hello(&mut buffer);
         let mut end = [0];
+
         loop {
             let mut rest = buffer.as_slice();
             while !rest.is_empty() {
@@ -287,6 +292,7 @@ impl Sender {
                 rest = &rest[written..];
             }
             buffer.clear();
+
             tokio::select! {
                 envelope = self.waiting.recv() => match envelope {
                     Some(envelope) => self.encoder.message(&envelope, &mut buffer),
@@ -298,6 +304,8 @@ impl Sender {
                     return Err(io::Error::new(io::ErrorKind::ConnectionReset, "closed by the peer"));
                 }
             }
+
+            // Add the other waiting messages, so that one write sends several messages.
             while buffer.len() < WRITE_BYTES
                 && let Ok(envelope) = self.waiting.try_recv()
             {
@@ -353,6 +361,7 @@ async fn accept(
     let mut connections: BTreeMap<NodeId, JoinHandle<()>> = BTreeMap::new();
     let (hello_sender, mut hellos) = mpsc::channel::<(NodeId, Incoming)>(16);
     let places = Arc::new(Semaphore::new(PENDING_HELLOS_MAX));
+
     loop {
         tokio::select! {
             accepted = listener.accept() => match accepted {

@@ -167,6 +167,8 @@ impl DescriptionFile {
         let text = self.perform(Action::Members, asked, Vec::new())?.text;
         let CommandSpec { list, id, learner, .. } =
             self.specs(Action::Members).last().cloned().unwrap_or_default();
+
+        // Split the output into one item for each member.
         let subject = Subject::new(&text);
         let shown = |item: &Json| item.as_str().map_or_else(|| item.to_string(), str::to_owned);
         let items: Vec<String> =
@@ -185,6 +187,7 @@ impl DescriptionFile {
                 printable(&text, QUOTED_CHARS)
             )));
         }
+
         let mut members = BTreeMap::new();
         for item in &items {
             let subject = Subject::new(item);
@@ -192,6 +195,7 @@ impl DescriptionFile {
             if id.is_some() && own.is_none() {
                 return Err(ActionError::Output(format!("`id` does not match {item}")));
             }
+
             let Some((node, _)) = asked.member_in(item).or_else(|| asked.member_in(own.as_ref()?)) else {
                 return Err(ActionError::Output(format!(
                     "the member {item} has neither the address nor the name of a node"

@@ -30,11 +30,13 @@ impl DescriptionFile {
         if let Some(store) = self.description.client.store() {
             self.check_client_calls(store)?;
         }
+
         for (field, _, spec) in self.description.all_specs() {
             let Some(line) = &spec.request else { continue };
             let Some(call) = self.call(line).map_err(FieldError::at(&field))? else { continue };
             // A placeholder outside of quotes can have any type, so only the names are checked.
             call.parse(&example(&spec.body)).map_err(FieldError::at(&field))?;
+
             let own = spec.expect.iter().chain(spec.save.values()).flat_map(Pattern::pointers);
             let mut pointers: Vec<_> = own.chain(&spec.list).cloned().collect();
             if let Some(list) = &spec.list {
@@ -45,6 +47,7 @@ impl DescriptionFile {
                 .iter()
                 .try_for_each(|pointer| call.check_pointer(pointer))
                 .map_err(FieldError::at(&field))?;
+
             for table in self.description.leader.iter().filter(|table| table.status_spec() == Some(spec)) {
                 for (name, pattern) in table.patterns() {
                     check_pointers(pattern, &[&call]).map_err(FieldError::at(&format!("leader.{name}")))?;
@@ -59,6 +62,7 @@ impl DescriptionFile {
         if store.proto.is_some() {
             self.schema().map_err(at("proto"))?;
         }
+
         let checked = |[field, body_field]: [&str; 2], line: Option<&RequestLine>, body: &str| {
             let call = line.map_or(Ok(None), |line| self.call(line)).map_err(at(field))?;
             call.iter().try_for_each(|call| call.encode(&example(body)).map(drop)).map_err(at(body_field))?;
@@ -73,12 +77,15 @@ impl DescriptionFile {
             None => None,
         };
         checked(["local_read", "read_body"], store.local_read.as_ref(), &store.read_body)?;
+
         let has_refusal = store.not_leader.is_some() || store.refused != HttpKvOptions::default().refused;
         if write.is_some() && !has_refusal && store.redirect.iter().flat_map(Pattern::pointers).count() > 0 {
             return Err(FieldError::at(&self.description.client.field("redirect"))(
                 "a response with the status OK is not a redirect; add `not_leader`",
             ));
         }
+
+        // Check the JSON pointers of each pattern against the calls to whose responses the pattern applies.
         let calls = [read, write, delete, cas];
         for (field, pattern, calls) in [
             ("value", Some(&store.value), &calls[..1]),

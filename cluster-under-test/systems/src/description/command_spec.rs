@@ -100,6 +100,7 @@ impl CommandSpec {
     ) -> Result<CommandOutput, ActionError> {
         self.texts().try_for_each(|text| values.require(text))?;
         let limit = Duration::from_secs(self.limit_s.unwrap_or(limit_s));
+
         let (sent, result) = match (&self.command, &self.request) {
             (Some(command), _) => (values.arguments(command).join(" "), run(values, field, command, limit)),
             (None, request) => {
@@ -107,6 +108,9 @@ impl CommandSpec {
                 (values.fill(&request.0), self.send(values, request, limit, OF_ONE_NODE.contains(&field)))
             }
         };
+
+        // If there is a pattern `expect`, that pattern alone decides whether the command or the request has
+        // succeeded.
         let result = result.and_then(|(is_success, text, errors)| {
             let subject = Subject::new(&text);
             let refusal = |reason: &str| {
@@ -121,6 +125,7 @@ impl CommandSpec {
             });
             Ok(CommandOutput { saved: saved.collect::<Result<_, _>>()?, text })
         });
+
         log(values.node, field, &sent, &result);
         result.map_err(ActionError::Failed)
     }
@@ -138,11 +143,13 @@ impl CommandSpec {
             let send = || self.send(values, request, limit, is_query);
             return std::thread::scope(|scope| scope.spawn(send).join().expect("a request does not panic"));
         }
+
         // An idle connection would block a server that takes one at a time, but not at the port where the
         // clients keep theirs.
         let client = &values.file.description.client;
         let port = request.parts().and_then(|(_, port, _)| port).or(client.port());
         let keeps_connection = is_query && !client.is_program() && port == client.port();
+
         let deadline = (Instant::now() + limit).into();
         let exchange = |mut session: Session| {
             session.deadline = deadline;
@@ -158,6 +165,7 @@ impl CommandSpec {
             }
             Ok((response.is_success, response.text, String::new()))
         };
+
         // The node may have closed an idle connection, or restarted. So only a query, which can be repeated,
         // reuses one.
         match keeps_connection.then(|| QUERY_SESSION.take()).flatten() {
@@ -181,6 +189,7 @@ fn run(values: Placeholders<'_>, field: &str, command: &[CommandArgument], limit
     let create =
         || NamedTempFile::new_in(values.node.trace.with_file_name("")).map_err(|error| error.to_string());
     let files = [create()?, create()?];
+
     let wait = |mut command: Command| {
         command.stdin(Stdio::null()).stdout(files[0].reopen()?).stderr(files[1].reopen()?);
         let mut child = command.process_group(0).spawn()?;
@@ -196,6 +205,7 @@ fn run(values: Placeholders<'_>, field: &str, command: &[CommandArgument], limit
         child.wait()
     };
     let status = values.command(field, command).and_then(wait);
+
     let [output, errors] =
         files.map(|file| String::from_utf8_lossy(&fs::read(file).unwrap_or_default()).into_owned());
     match status {
@@ -239,6 +249,7 @@ impl DescriptionFile {
             {
                 continue;
             }
+
             let field = format!("step {}", index + 1);
             let output = loop {
                 match spec.perform(&field, values, self.description.node.boot_limit_s) {
@@ -251,6 +262,7 @@ impl DescriptionFile {
                     }
                 }
             };
+
             let mut run = node.run.lock();
             run.saved.extend(output.saved);
             run.done.insert((node.id, index));

@@ -114,11 +114,13 @@ impl DescriptionFile {
         let index = if self.takes(Action::Digest, "index") { different.states[0].index } else { 0 };
         let began = Instant::now();
         let mut unchanged_since = began;
+
         while elapsed(began) < SETTLED_WITHIN {
             // Each sample may start several programs, so they become rarer.
             std::thread::sleep(began.elapsed().clamp(PERIOD_MIN, PERIOD_MAX));
             let has_lasted = elapsed(unchanged_since) >= LAG_MAX;
             let Ok(sample) = self.sample(nodes, index) else { continue };
+
             if sample.has_digests_of(&different) {
                 if has_lasted {
                     return StateComparison::Different(different.states);
@@ -131,6 +133,7 @@ impl DescriptionFile {
                 unchanged_since = Instant::now();
             }
         }
+
         StateComparison::Unsettled(different.states)
     }
 

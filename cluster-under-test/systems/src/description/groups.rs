@@ -127,6 +127,7 @@ impl Description {
                 )?;
                 continue;
             }
+
             let is_word = !name.is_empty() && name.chars().all(|c| c.is_ascii_alphanumeric() || c == '_');
             require(is_word, field, "a name consists of letters, digits and `_`")?;
             require(
@@ -134,6 +135,7 @@ impl Description {
                 field,
                 "this name is reserved",
             )?;
+
             require(
                 (1..NODES_MAX).contains(&group.count),
                 field,
@@ -150,6 +152,7 @@ impl Description {
                 "write `serves = true` if clients talk to its nodes, or else `serves = false`",
             )?;
             require(group.node.is_some(), field, "write `node.command` or `node.image`")?;
+
             let is_polled = group.leader.as_ref().is_some_and(|leader| leader.status.is_some());
             require(
                 !is_polled,
@@ -164,11 +167,13 @@ impl Description {
                 "all members perform the same [actions], so either all of them or none must have an image",
             )?;
         }
+
         let total: usize = self.groups.values().map(|group| usize::from(group.count)).sum();
         require(total < NODES_MAX.into(), "groups", format!("a cluster has at most {NODES_MAX} nodes"))?;
         let topology = self.topology(NODES_MAX);
         require(!topology.voters().is_empty(), "groups", "some group needs `votes = true`")?;
         require(!topology.servers().is_empty(), "groups", "some group needs `serves = true`")?;
+
         for (name, value) in &self.values {
             for list in value.lists() {
                 let help = format!(

@@ -166,6 +166,7 @@ impl HttpKvOptions {
         let response = &Subject::new(text);
         let decoded = |text: &str| String::from_utf8(STANDARD.decode(text).ok()?).ok()?.parse().ok();
         let is_absent = self.absent.is_match(response);
+
         match self.value.extract(response).and_then(|text| text.parse().ok().or_else(|| decoded(&text))) {
             // A loose pattern, such as `404` for `200 1404`, would make a correct read look like a lost
             // write. The value 0 is no contradiction, because many encodings send it for a field that is not
@@ -294,6 +295,7 @@ impl HttpKv {
     async fn perform(&mut self, op: &Op) -> OpResult<Reply> {
         self.session.deadline = Instant::now() + self.options.timeout;
         self.session.last_address = None;
+
         let store = self.store;
         let mut own = vec![("key".to_owned(), op.key().unwrap_or_default().to_owned())];
         let (request, value, from, success) = match (op, &store.cas, store.delete_request()) {
@@ -311,6 +313,9 @@ impl HttpKv {
         };
         let text = |value| self.options.padding.text(op.key().unwrap_or_default(), value);
         own.extend([("value".to_owned(), text(value)), ("from".to_owned(), text(from.unwrap_or(0)))]);
+
+        // Read first if a compare-and-swap needs the revision, or if an earlier write was redirected. The
+        // write then goes to the node that has answered the read.
         let revision = if from.is_some() { store.revision.as_ref() } else { None };
         let mut to = None;
         if revision.is_some() || self.reads_first {
@@ -329,11 +334,13 @@ impl HttpKv {
                 own.push(("revision".to_owned(), revision));
             }
         }
+
         let Response { text, is_redirect, is_success, .. } = match self.send(request, &own, to, false).await {
             Ok(response) => response,
             Err(error) if error.may_have_effect => return info(error.reason),
             Err(error) => return fail(error.reason),
         };
+
         let response = Subject::new(&text);
         match from {
             // Another write may have stored the same value, so a new revision says nothing about the value.

@@ -208,6 +208,7 @@ impl LinesClient {
             Ok(running) => running,
             Err(reason) => return Completion::Fail { reason: reason.into() },
         };
+
         // A lock or a session that an unknown outcome may have left behind ends with its program.
         let may_continue = !matches!(self.options.object, Object::Lock | Object::Election);
         let asked = running.ask(self.options, op, &mut self.second_responses);
@@ -261,6 +262,7 @@ impl Running {
             serde_json::to_string(&request)
         };
         let line = line.expect("an operation has only string keys") + "\n";
+
         self.input.write_all(line.as_bytes()).await.map_err(|error| failed(&error))?;
         let response = self.response(second_responses).await?;
         let completion = parse_completion(&response, object).map_err(|error| {
@@ -268,6 +270,7 @@ impl Running {
                 "cannot parse the response `{response}` of the client program: {error}"
             ))
         })?;
+
         let reply = if let Completion::Ok(reply) = &completion { Some(reply) } else { None };
         if !op.can_end(&completion) || !(matches!(op, Op::Txn { .. }) || object.supports(op, reply)) {
             return Err(FailureReason::invalid_response(&format!(

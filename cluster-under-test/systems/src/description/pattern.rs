@@ -211,6 +211,8 @@ impl Alternative {
             let value = subject.field(pointer).filter(|value| !["null", "false", ""].contains(&&**value))?;
             return Some(Groups(vec![(String::new(), value)]));
         }
+
+        // All parts must match, and each part contributes its groups.
         let mut groups = Groups::default();
         for (pointer, regex) in &self.parts {
             let field = match pointer {
@@ -225,6 +227,7 @@ impl Alternative {
                 Some((name.unwrap_or_default().to_owned(), text?.as_str().to_owned()))
             }));
         }
+
         let value = |name: &str| match groups.named(name) {
             Some(text) => Some(text.to_owned()),
             None if name == "own_id" => subject.own_id.clone(),
@@ -268,6 +271,7 @@ fn alternatives(written: &WrittenPattern) -> Result<Vec<Alternative>, ParseError
             }
         }
     }
+
     let is_group = |name: &&str| *name == "own_id" || alternative.has_group(name);
     if let Some(name) = alternative
         .filter
@@ -282,6 +286,7 @@ fn alternatives(written: &WrittenPattern) -> Result<Vec<Alternative>, ParseError
     if alternative.parts.is_empty() {
         return Err(ParseError("the table needs `text`, or a JSON pointer such as \"/msg\"".to_owned()));
     }
+
     Ok(vec![alternative])
 }
 

@@ -255,6 +255,7 @@ impl DescriptionFile {
         };
         let name = super::fill(name, &|placeholder| self.value(placeholder, program));
         let missing = format!("{}: {field}: program `{name}` not found", self.path.display());
+
         if name.contains('/') {
             let path = if name.starts_with('/') { name.into() } else { self.directory()?.join(name) };
             if path.is_file() {
@@ -264,6 +265,7 @@ impl DescriptionFile {
                 "a relative path such as ./bin/server is relative to the directory of the description file",
             ));
         }
+
         let path = self.search_path(program);
         let found =
             std::env::split_paths(&path).map(|directory| directory.join(&name)).find(|path| path.is_file());

@@ -53,6 +53,7 @@ impl DescriptionFile {
         let mut tables = self.tables().collect::<Vec<_>>();
         // If the node does not write a trace file, the harness observes no events.
         let Some((_, main)) = tables.first() else { return Observe::Trace(node.trace.clone()) };
+
         let logs = match main.log {
             _ if main.status.is_some() => vec![status_log(node)],
             Some(OutputStream::Stderr) => vec![node.stderr()],
@@ -62,12 +63,14 @@ impl DescriptionFile {
             Some(OutputStream::Stdout) => vec![node.stdout()],
             Some(OutputStream::Both) | None => vec![node.stderr(), node.stdout()],
         };
+
         // The leaders of nodes that are not members are those of an extra election.
         tables[0].0 =
             node.topology.group_of(node.id).filter(|group| !group.is_member).map(|group| group.name.clone());
         for pattern in tables.iter_mut().flat_map(|(_, table)| table.patterns_mut().flatten()) {
             pattern.retain(&|condition| values.holds(condition));
         }
+
         let translator = LogReader {
             node: node.clone(),
             tables,
@@ -265,6 +268,7 @@ impl GroupState {
             None | Some(Role::PreCandidate) => None,
             Some(_) => self.next.take(),
         };
+
         let entered = match logged {
             Some(term) if term < self.last && role.is_none() && self.term != Some(term) => {
                 let is_new = self.older.replace(term) != Some(term);
@@ -275,6 +279,7 @@ impl GroupState {
             None if is_acting => announced.or(self.older),
             None => None,
         };
+
         let mut events = Vec::new();
         if let Some(term) = entered {
             self.older = None;
@@ -283,6 +288,7 @@ impl GroupState {
                 events.push(TraceEvent::Term { term });
             }
         }
+
         let Some(role) = role else { return events };
         let term = self.term.unwrap_or(0);
         self.led = role == Role::Leader;
@@ -325,12 +331,14 @@ impl LogReader {
     fn roles(&mut self, table: usize, line: &Subject<'_>) -> Option<(Vec<TraceEvent>, Option<String>)> {
         let (name, table) = &self.tables[table];
         let find = |pattern: &Option<Pattern>| pattern.as_ref()?.find(line);
+
         // Terms of different Raft groups are unrelated. So a line that does not name its group is ignored.
         let group = match &table.group {
             Some(pattern) => Some(name.clone().unwrap_or_default() + &pattern.extract(line)?),
             None => name.clone(),
         };
         let state = self.groups.entry(group.clone()).or_default();
+
         let roles = [
             (Role::Leader, &table.leader),
             (Role::PreCandidate, &table.pre_candidate),
@@ -344,12 +352,14 @@ impl LogReader {
         self.has_terms_beside_roles |= role.is_some() && term.is_some();
         let announced = find(&table.next_term).and_then(|groups| term_in(&groups, true));
         state.next = announced.or(state.next);
+
         if table.terms == Some(Terms::None) && role == Some(Role::Leader) {
             // A leader that restarts as leader keeps its number, because a successor may have replaced it.
             let leaders = &mut self.node.run.lock().leaders;
             *leaders += u64::from(!state.led);
             term = Some(if state.led { state.last } else { *leaders });
         }
+
         let mut events = state.follow(term, role);
         let term = state.term.unwrap_or(0);
         if table.status.is_some() && role == Some(Role::Leader) && events.is_empty() {
@@ -363,12 +373,15 @@ impl LogReader {
         if matches!(events.last(), Some(TraceEvent::Role { role: Role::Candidate, .. })) {
             events.push(TraceEvent::Vote { term, candidate: self.node.id });
         }
+
+        // The main group is the first group in which a line of the main table shows a role, on any node.
         let has_role = name.is_none() && role.is_some();
         let further = group.filter(|group| {
             let main = &mut self.node.run.lock().main_group;
             *main = main.take().or(has_role.then(|| group.clone()));
             main.as_ref() != Some(group)
         });
+
         if further.is_none() {
             events.extend(self.votes(line, term));
             events.extend(self.replication(line, term));
@@ -485,6 +498,7 @@ impl LogReader {
             let index = number(groups, "index").unwrap_or(0);
             Some(TraceEvent::Snapshot { index, entry_term: 0, origin, data: Digest(0), members: None })
         };
+
         add(&table.last_index, &|groups| {
             Some(TraceEvent::Progress(Progress {
                 last: Some(number(groups, "index")?),
@@ -513,6 +527,7 @@ impl LogReader {
             })
         });
         add(&table.shared_terms, &|_| (!self.shares_terms).then_some(TraceEvent::SharedTerms));
+
         self.shares_terms |= events.contains(&TraceEvent::SharedTerms);
         events
     }
@@ -561,8 +576,11 @@ impl Translator for LogReader {
             self.own_id = Some(id);
         }
         subject.own_id.clone_from(&self.own_id);
+
         let is_reset = self.tables[0].1.reset.as_ref().is_some_and(|reset| reset.is_match(&subject));
         let mut events = if is_reset { self.start(true) } else { Vec::new() };
+
+        // Of a group other than the main one, keep only the roles and the leaders without a term.
         for (changes, further) in (0..self.tables.len()).filter_map(|table| self.roles(table, &subject)) {
             events.extend(changes.into_iter().filter_map(|event| match (event, further.clone()) {
                 (TraceEvent::Role { role, term }, Some(group)) => {
@@ -575,6 +593,7 @@ impl Translator for LogReader {
         if events.is_empty() {
             return LogLine::default();
         }
+
         let mut patterns = Vec::new();
         for (name, table) in &self.tables {
             for (field, pattern) in table.patterns() {

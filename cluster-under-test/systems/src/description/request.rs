@@ -102,6 +102,7 @@ impl FilledRequest {
     ) -> Result<Self, grpc::GrpcError> {
         let client = &values.file.description.client;
         let (method, port, path) = line.parts().expect("the line was checked");
+
         // A startup command may precede the one that saves the token of the clients.
         let inherited = client
             .store()
@@ -119,6 +120,8 @@ impl FilledRequest {
             body: values.fill(body).into(),
             call: values.file.call(line)?,
         };
+
+        // A gRPC call has its own path, additional headers and an encoded body.
         if let Some(call) = &request.call {
             request.path = format!("/{}", call.name());
             request.headers.extend(grpc::HEADERS.map(|(name, text)| (name.to_owned(), text.to_owned())));
@@ -186,6 +189,8 @@ impl Session {
         if !own.is_not_leader || !self.follows_redirects {
             return Ok(own);
         }
+
+        // After a success, `guess` stays at the node that has answered, so the next search begins there.
         let servers = values.node.topology.servers();
         let members: Vec<_> = values.node.members.iter().filter(|(id, _)| servers.contains(id)).collect();
         for _ in &members {
@@ -203,6 +208,7 @@ impl Session {
                 _ => {}
             }
         }
+
         self.last_address = Some(own.from);
         Ok(own)
     }
@@ -234,6 +240,8 @@ impl Session {
                     format!("{} {}", head.status.as_u16(), String::from_utf8_lossy(&bytes)),
                 ),
             };
+
+            // Find out whether the node has refused the request, and which host the response names instead.
             let subject = Subject::new(&text);
             let location = if head.status.is_redirection() { head.headers.get("location") } else { None };
             let location = location.and_then(|location| location.to_str().ok()?.parse::<Uri>().ok());
@@ -256,6 +264,7 @@ impl Session {
                     host = pattern.extract(&subject);
                 }
             }
+
             let node = match host {
                 Some(host) if self.follows_redirects => values.node.member_in(&host),
                 _ => None,
@@ -269,6 +278,7 @@ impl Session {
                     return Ok(Response { is_redirect, from: to, text, is_success, is_not_leader });
                 }
             };
+
             to = (address, location.as_ref().and_then(Uri::port_u16).unwrap_or(request.port)).into();
             if let Some(path) = location.as_ref().and_then(Uri::path_and_query) {
                 request.path = path.to_string();

@@ -146,6 +146,7 @@ impl Description {
         all.add("node.directory", &node.directory);
         all.add("node.logs", node.logs.iter().flat_map(Texts::all));
         all.add("node.member", [&node.member]);
+
         for (name, text) in &node.env {
             all.add(&format!("node.env.{name}"), [text]);
         }
@@ -159,9 +160,11 @@ impl Description {
             all.add("node.prepare.command", words(&prepare.command));
             all.add("node.prepare.creates", [&prepare.creates]);
         }
+
         for (name, process) in &self.processes {
             all.add(&format!("processes.{name}"), words(&process.command).chain(process.env.values()));
         }
+
         for (name, value) in &self.values {
             let field = format!("values.{name}");
             let (texts, conditions) = value.parts();
@@ -172,6 +175,7 @@ impl Description {
                 all.0.push(Template::condition(&field, condition, &[]));
             }
         }
+
         all.0
     }
 
@@ -231,6 +235,7 @@ impl Description {
                 if store.revision.is_some() {
                     of_cas.push("revision");
                 }
+
                 all.add_with(&field("read"), [&store.read.0], &["key"]);
                 all.add_with(&field("read_body"), [&store.read_body], &["key"]);
                 all.add_with(&field("local_read"), store.local_read.iter().map(|line| &line.0), &["key"]);
@@ -258,6 +263,7 @@ impl Description {
                 format!("it is part of a directory name; {help}"),
             )?;
         }
+
         for (field, is_set) in [("version", self.version.is_some()), ("program", self.program.is_some())] {
             require(
                 !is_set || self.download.is_empty(),
@@ -270,14 +276,18 @@ impl Description {
                 .check()
                 .or_else(|error| require(false, &format!("download.{}", index + 1), error.message))?;
         }
+
         if let Some(time_ms) = self.settings.step_down_ms {
             let help = format!("use 1 to {TIMEOUT_MAX_MS} milliseconds");
             require((1..=TIMEOUT_MAX_MS).contains(&time_ms), "settings.step_down_ms", help)?;
         }
+
         self.check_tolerances()?;
         self.check_groups()?;
         self.check_program()?;
         self.check_nodes()?;
+
+        // Check each further group as a description of its own, and name the group in the field of an error.
         let known = self.check_placeholders()?;
         for (name, group) in self.further_groups() {
             let own = self.of_group(group);
@@ -285,6 +295,7 @@ impl Description {
             checked
                 .map_err(|error| FieldError { field: format!("groups.{name}.{}", error.field), ..error })?;
         }
+
         self.check_actions()?;
         self.check_client()?;
         self.check_workload()
@@ -328,6 +339,7 @@ impl Description {
                 )?;
             }
         }
+
         let defaults = &self.defaults;
         if let Some(text) = &defaults.consistency {
             text.parse::<evidence::Consistency>().map_err(FieldError::at("defaults.consistency"))?;
@@ -335,6 +347,7 @@ impl Description {
         for fault in &defaults.tolerates {
             nemesis::faults::find(fault).map_err(FieldError::at("defaults.tolerates"))?;
         }
+
         for (exception, reason) in &self.exceptions {
             let field = &format!("exceptions.{exception}");
             require(!reason.trim().is_empty(), field, "write why the system needs this exception")?;
@@ -369,6 +382,7 @@ impl Description {
         }
         commands.extend(self.tools());
         commands.extend(self.workload_commands());
+
         for (field, command) in commands {
             let help = r#"the first element must be the program, as a string: ["./server", "--id", "{id}"]"#;
             require(
@@ -377,6 +391,7 @@ impl Description {
                 help,
             )?;
         }
+
         for name in self.processes.keys() {
             let help = format!(
                 "a name consists of letters, digits and `-`, and `{MAIN_PROCESS}` is the process of `node.command`"
@@ -416,6 +431,7 @@ impl Description {
         let declared = self.parameters.keys().map(|name| ("parameters".to_owned(), name));
         let mut known = RESERVED.to_vec();
         let used = self.placeholders();
+
         for (table, name) in
             declared.chain(self.values.keys().map(|name| ("values".to_owned(), name))).chain(saved)
         {
@@ -436,6 +452,7 @@ impl Description {
             require(used.contains(name), &field, help)?;
             known.push(name);
         }
+
         for (name, Parameter { values, default, tries, .. }) in &self.parameters {
             let are_accepted = tries.iter().all(|value| values.resolve(value, usize::MAX).is_some());
             require(are_accepted, &format!("parameters.{name}.try"), format!("choose {values}"))?;
@@ -445,6 +462,7 @@ impl Description {
                 format!("choose {values}"),
             )?;
         }
+
         known.extend(FURTHER);
         known.extend(
             self.saved_names().map(String::as_str).filter(|name| !known.contains(name)).collect::<Vec<_>>(),
@@ -510,6 +528,7 @@ impl Description {
             field,
             format!("limit_s: use 1 to {LIMIT_MAX_S} seconds"),
         )?;
+
         let has_port = |line: &RequestLine| {
             line.parts().is_some_and(|(_, port, _)| port.or(self.client.port()).is_some())
         };
@@ -518,6 +537,7 @@ impl Description {
             field,
             "the request needs a port, as in `GET :8080/status`",
         )?;
+
         let is_startup_command = self.steps.iter().any(|known| std::ptr::eq(known, spec));
         let misplaced = [
             (
@@ -561,9 +581,11 @@ impl Description {
                 format!("this action is used only together with `{needed}`"),
             )?;
         }
+
         for (&action, specs) in &self.actions {
             check_saved(action, specs)?;
         }
+
         let shows_learners =
             self.actions.get(&Members).is_some_and(|specs| specs.0.iter().any(|spec| spec.learner.is_some()));
         require(
@@ -600,6 +622,7 @@ impl Description {
         let Some(store) = self.client.store() else { return Ok(()) };
         let field = |name: &str| self.client.field(name);
         require(store.port != 0, &field("port"), "missing field `port`")?;
+
         if let Protocol::Grpc(_) = self.client {
             // These defaults are those of HTTP.
             let default = HttpKvOptions::default();
@@ -614,6 +637,8 @@ impl Description {
                 require(is_set, &field(name), format!("missing field `{name}`"))?;
             }
         }
+
+        // Each request must send the placeholders that it needs, in its request line, its body or a header.
         let read = [&store.read.0, &store.read_body];
         let write = [&store.write.0, &store.body];
         let mut requests = vec![("read", read, "key"), ("write", write, "key"), ("write", write, "value")];
@@ -628,6 +653,7 @@ impl Description {
                 .any(|name| name == needed);
             require(is_sent, &field(name), format!("the request or its body must contain {{{needed}}}"))?;
         }
+
         for (name, pattern) in [
             ("value", Some(&store.value)),
             ("revision", store.revision.as_ref()),
@@ -641,6 +667,7 @@ impl Description {
             &field("headers"),
             "a header has an invalid name",
         )?;
+
         let Some(cas) = &store.cas else {
             return require(
                 store.cas_body.is_none() && store.revision.is_none(),
@@ -648,6 +675,7 @@ impl Description {
                 "`cas_body` and `revision` need this request",
             );
         };
+
         let condition = if store.revision.is_some() { "revision" } else { "from" };
         let is_conditional = [&cas.0]
             .into_iter()
@@ -664,6 +692,7 @@ impl Description {
         let libraries = PRESETS.iter().map(|(name, _)| *name).collect::<Vec<_>>();
         let is_known = self.library.as_deref().is_none_or(|library| libraries.contains(&library));
         require(is_known, "library", format!("choose one of {}", libraries.join(", ")))?;
+
         let Some(table) = self.leader_table() else {
             return require(
                 self.elections.is_empty(),
@@ -671,6 +700,7 @@ impl Description {
                 "extra elections need `library` or the table [leader]",
             );
         };
+
         let help = "remove `library` and this table, or remove {trace} from [node]: the trace file already reports the leader";
         require(!self.uses_placeholder("trace"), "leader", help)?;
         require(
@@ -690,6 +720,7 @@ impl Description {
         )?;
         require(table.follower.is_some(), "leader", "missing field `follower`")?;
         table.check("leader")?;
+
         for (name, table) in &self.elections {
             let field = format!("elections.{name}");
             let own = ["group", "term", "next_term", "leader", "follower", "candidate"];

@@ -160,6 +160,7 @@ impl<'a> Placeholders<'a> {
         let Self { file, node, own } = *self;
         let description = &file.description;
         let settings = &node.settings;
+
         if let Some((_, value)) = own.iter().rfind(|(known, _)| known == name) {
             return Some(value.clone());
         }
@@ -169,6 +170,7 @@ impl<'a> Placeholders<'a> {
         if let Some(defined) = description.values.get(name) {
             return Some(self.define(defined));
         }
+
         Some(match name {
             _ if description.saves(name) => node.run.lock().saved.get(name)?.clone(),
             "id" => node.id.0.to_string(),

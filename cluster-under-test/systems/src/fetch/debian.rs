@@ -69,6 +69,7 @@ impl Apt {
                 format!("install the package debian-archive-keyring, or set {KEYRING_VARIABLE} to a file with the keys"),
             )
         })?;
+
         for directory in ["lists/partial", "archives/partial", "empty"] {
             create_directory(&state.join(directory))?;
         }
@@ -77,6 +78,8 @@ impl Apt {
         };
         let apt = Self { configuration: state.join("apt.conf") };
         write(&apt.configuration, &configuration(state))?;
+
+        // Try the mirrors in order. If all of them fail, report the first error.
         let mut first_error = None;
         for mirror in mirrors()? {
             let source =
@@ -87,6 +90,7 @@ impl Apt {
                 Err(error) => first_error = first_error.or(Some(error.message)),
             }
         }
+
         let message = first_error.unwrap_or_else(|| "apt knows no Debian mirror on this machine".to_owned());
         Err(Error::harness(message)
             .help(format!("set {MIRROR_VARIABLE} to the URL of a Debian mirror that has {suite}\nthe keys that sign {suite} must be in {}, or in {KEYRING_VARIABLE}", keyring.display())))

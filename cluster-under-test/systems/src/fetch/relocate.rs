@@ -22,6 +22,8 @@ pub(super) fn relocate(root: &Path) -> Result<()> {
     for link in &links {
         relink(root, link).map_err(|error| Error::file("change the link", link, &error))?;
     }
+
+    // Run `patchelf` with the loader and the libraries in `root`, instead of those of this machine.
     let loader = files.iter().find(|path| name(path).starts_with("ld-linux"));
     let loader = loader.ok_or_else(|| Error::harness("the packages do not contain a dynamic loader"))?;
     let architecture = name(loader.parent().expect("the loader is inside the root"));
@@ -30,6 +32,7 @@ pub(super) fn relocate(root: &Path) -> Result<()> {
     let patchelf = |options: &[&str], file: &Path| {
         run(Command::new(loader).args(["--library-path", &libraries]).arg(&tool).args(options).arg(file))
     };
+
     for file in files.iter().filter(|&file| *file != tool && begins_with(file, *b"\x7fELF")) {
         // The query fails for a statically linked program, which needs no change.
         let Ok(old) = patchelf(&["--print-rpath"], file) else { continue };

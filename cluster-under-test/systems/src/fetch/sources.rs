@@ -27,6 +27,8 @@ impl Download<'_> {
             command.arg(&self.root).args(named).args(self.pins.keys().filter_map(exact));
             self.run(command.env("CONDA_PKGS_DIRS", &self.state).env("CONDA_REGISTER_ENVS", "false"))
         };
+
+        // Download without installing, so that the packages can be verified first.
         create("--download-only")?;
         // The directories with `info` are the contents of the packages.
         let is_unpacked = |file: &Path| {
@@ -44,6 +46,7 @@ impl Download<'_> {
         if entries(&self.packages)?.is_empty() {
             return Err(Error::harness("CONDA_PKGS_DIRS was ignored, so the files cannot be verified"));
         }
+
         self.verify()?;
         create("--offline")
     }
@@ -101,6 +104,7 @@ impl Download<'_> {
         // own.
         let python =
             Some(self.root.join("bin/python3")).filter(|python| python.exists()).unwrap_or("python3".into());
+
         let release = Regex::new(r"^(.+?)-(\d[^-]*)(?:-.*\.whl|\.tar\.gz)$").expect("the pattern is valid");
         let pinned = self.pins.keys().filter_map(|file| release.captures(file));
         let constraints = self.state.join("constraints.txt");
@@ -109,6 +113,7 @@ impl Download<'_> {
             pinned.map(|found| format!("{}=={}\n", &found[1], &found[2])).collect::<String>(),
         )
         .map_err(|error| Error::file("write", &constraints, &error))?;
+
         let pip = |action: &str| {
             let mut command = Command::new(&python);
             command.args(["-m", "pip", action, "--no-input", "--disable-pip-version-check"]);
@@ -123,6 +128,7 @@ impl Download<'_> {
                 .arg("--dest")
                 .arg(&self.packages),
         )?;
+
         self.verify()?;
         let added = entries(&self.packages)?.into_iter().filter(|file| !before.contains(file));
         self.run(pip("install").args(["--no-deps", "--target"]).arg(&self.root).args(added))

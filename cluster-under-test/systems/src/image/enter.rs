@@ -110,6 +110,7 @@ impl Entry {
         let root = root_of(&self.container);
         let failed =
             |target: &Path, error| io::Error::other(format!("cannot mount {}: {error}", target.display()));
+
         let mut mounts = Vec::new();
         for (source, target) in
             same.map(|path| (path, path)).chain(volume.map(|volume| (&*self.data, &**volume)))
@@ -125,6 +126,8 @@ impl Entry {
                 Err(_) => {}
             }
         }
+
+        // The mounts happen in a private namespace, so the machine does not see them.
         let none = None::<&str>;
         unshare(CloneFlags::CLONE_NEWNS)?;
         mount(none, "/", none, MsFlags::MS_REC | MsFlags::MS_PRIVATE, none)?;
@@ -132,6 +135,7 @@ impl Entry {
             mount(Some(source), &point, none, MsFlags::MS_BIND | MsFlags::MS_REC, none)
                 .map_err(|error| failed(target, error.into()))?;
         }
+
         // This needs no directory for the old root: see the notes in pivot_root(2).
         std::env::set_current_dir(root)?;
         pivot_root(".", ".")?;
@@ -146,6 +150,7 @@ impl Entry {
     fn change_user(&self, image: &Image, volume: Option<&PathBuf>) -> io::Result<String> {
         let named = self.user.as_deref().or(image.config.user.as_deref()).filter(|name| !name.is_empty());
         let mut user = User::find(named.unwrap_or("0"))?;
+
         // Many entry points begin as root, and switch to the owner of the volume unless they already are
         // another user. If no process can switch, they begin as that owner.
         if let Some((id, group)) =
@@ -156,6 +161,7 @@ impl Entry {
         {
             user = User::find(&format!("{id}:{group}"))?;
         }
+
         if user.id != 0 {
             let maps =
                 [("uid_map", user.id, geteuid().as_raw()), ("gid_map", user.group, getegid().as_raw())];
@@ -173,6 +179,7 @@ impl Entry {
                 }
             }
         }
+
         Ok(user.home)
     }
 }

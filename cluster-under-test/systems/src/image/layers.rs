@@ -79,12 +79,14 @@ pub(super) fn apply(
         if format!("sha256:{}", hasher.finish()) != layer.diff_id {
             return Err(io::Error::other("it is damaged: its content has another digest"));
         }
+
         // A whiteout concerns only lower layers, wherever it stands in its own. So all of them come first.
         for_each_entry(&layer.path, &mut |_, name| white_out(name, root))?;
         for_each_entry(&layer.path, &mut |entry, name| {
             if whiteout_of(name).is_some() {
                 return Ok(());
             }
+
             let header = entry.header();
             let id = |id: io::Result<u64>| id.ok().and_then(|id| id.try_into().ok()).unwrap_or(0);
             let owner = (id(header.uid()), id(header.gid()));
@@ -93,9 +95,11 @@ pub(super) fn apply(
             if header.entry_type().is_dir() && owner != (0, 0) {
                 owners.insert(path, owner);
             }
+
             unpack(entry, name, root)
         })
     };
+
     apply().map_err(|error| format!("the layer {:.19}: {error}", layer.diff_id))
 }
 

@@ -92,6 +92,8 @@ pub(super) fn read(directory: &Path) -> Result<Manifest> {
             Some(hash) if is_hash(hash) => file(directory, &format!("blobs/sha256/{hash}")),
             _ => Err(format!("`{}` is not a SHA-256 digest", descriptor.digest)),
         };
+
+        // Follow the indexes down to the manifest for this platform.
         let mut document: Document = parse(&file(directory, INDEX)?)?;
         // A file cannot contain its own digest, so this ends.
         while let Some(mut manifests) = document.manifests {
@@ -102,6 +104,7 @@ pub(super) fn read(directory: &Path) -> Result<Manifest> {
         let config = document.config.ok_or("its manifest has no configuration")?;
         (blob(&config)?, document.layers.iter().map(blob).collect::<Result<_>>()?)
     };
+
     let Configuration { platform, config: settings, rootfs } = parse(&config)?;
     if !platform.is_ours() {
         return Err(format!("it is for {}/{}, not for this machine", platform.os, platform.architecture));
@@ -109,6 +112,7 @@ pub(super) fn read(directory: &Path) -> Result<Manifest> {
     if rootfs.diff_ids.len() != layers.len() {
         return Err(format!("it is damaged: it has {} of {} layers", layers.len(), rootfs.diff_ids.len()));
     }
+
     Ok(Manifest {
         id: format!("sha256:{}", sha256(&config).map_err(|error| error.message)?),
         config: settings.unwrap_or_default(),

@@ -128,6 +128,7 @@ impl Package {
                 "program: `{program}` must be a path inside the packages, like usr/bin/server"
             )));
         }
+
         if self.sources().next().is_none() || debian.as_ref().is_some_and(|debian| debian.packages.is_empty())
         {
             return Err(Error::usage(
@@ -139,6 +140,7 @@ impl Package {
         }) {
             return Err(Error::usage("archive.sha256: write the 64 digits that `sha256sum` prints"));
         }
+
         if let Some(name) = self.go.keys().find(|name| !is_plain_name(name)) {
             return Err(Error::usage(format!("go: `{name}` is not the name of a program")));
         }
@@ -146,11 +148,13 @@ impl Package {
         if let Some(name) = names.find(|name| !is_plain_name(name)) {
             return Err(Error::usage(format!("debian: `{name}` is not the name of a suite or a package")));
         }
+
         for (field, _, names) in self.sources() {
             // Compiling a pattern takes longer than reading the rest of a description.
             if names.is_empty() {
                 continue;
             }
+
             let (form, pattern) = match field {
                 "conda" => ("NAME==VERSION", "N==N"),
                 "pypi" => ("NAME==VERSION or NAME[EXTRA]==VERSION", r"N(\[N(,N)*\])?==N"),
@@ -165,6 +169,7 @@ impl Package {
                 return Err(Error::usage(format!("{field}: write `{name}` as {form}")));
             }
         }
+
         Ok(())
     }
 }

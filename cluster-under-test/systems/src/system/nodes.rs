@@ -101,6 +101,7 @@ impl System {
                 ))
             }
         };
+
         match &self.expected_errors {
             Some(pattern) => Box::new(ExpectingErrors(client, pattern)),
             None => client,

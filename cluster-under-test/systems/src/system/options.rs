@@ -29,6 +29,7 @@ impl System {
             ("--unsafe-no-fsync", "unsafe_no_fsync", requested.unsafe_no_fsync),
             ("--reads", "lease_reads", ![defaults.reads, Reads::Serializable].contains(&requested.reads)),
         ];
+
         let system = &self.name;
         let file = self.file.path.display();
         if let Some((option, name, _)) =
@@ -40,6 +41,7 @@ impl System {
                  otherwise omit the option, and state a fixed value under [settings]"
                 )));
         }
+
         let has_local_reads = match client {
             Protocol::HttpKv(store) | Protocol::Grpc(store) => store.local_read.is_some(),
             Protocol::Lines(_) => self.passes("local_reads"),
@@ -51,6 +53,7 @@ impl System {
                     "add `local_read` to the client's table, or pass {local_reads} to the client program",
                 ));
         }
+
         if requested.bug.is_some() && !self.passes("bug") {
             return Err(Error::usage(format!("--bug: {system} has no planted bugs; only raft-kv has them")));
         }
@@ -101,6 +104,7 @@ impl System {
         let description = &self.file.description;
         let is_replaced = description.node.image.is_some()
             || (description.download.is_empty() && description.program.is_none());
+
         let mut commands = Vec::new();
         if !is_replaced {
             commands.push(("node.command".to_owned(), &description.node.command[..]));
@@ -112,6 +116,7 @@ impl System {
             commands.extend(description.tools());
         }
         commands.extend(description.workload_commands());
+
         for (field, command) in commands {
             let node = NodeSpec {
                 program: program.cloned(),
@@ -119,12 +124,14 @@ impl System {
                 ..NodeSpec::new(NodeId(1), Vec::new(), Path::new("."))
             };
             let found = Placeholders::new(&self.file, &node).program(&field, command);
+
             // Not every version of a downloaded system has all tools. An action that lacks one fails when it
             // is needed.
             if description.download.is_empty() || !description.is_action(command) {
                 found?;
             }
         }
+
         Ok(())
     }
 }

@@ -79,6 +79,8 @@ pub(super) async fn post(
     if status == 200 {
         return Ok(body);
     }
+
+    // Only a refused request is known to have had no effect.
     let message = body["message"].as_str().or_else(|| body["error"].as_str()).unwrap_or("no message");
     let is_refused = REFUSED.contains(&status) || body["effect"] == "none" || message.contains(NOT_TRIED);
     let undeclared = !is_refused && !UNAVAILABLE.contains(&status);

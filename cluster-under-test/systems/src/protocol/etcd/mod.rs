@@ -333,6 +333,8 @@ impl EtcdGateway {
     async fn transact(&mut self, ops: &[MicroOp]) -> OpResult<Reply> {
         let keys: Vec<&str> = ops.iter().map(MicroOp::key).collect::<BTreeSet<_>>().into_iter().collect();
         let appends = ops.iter().any(|op| matches!(op, MicroOp::Append { .. }));
+
+        // Read all lists in one transaction.
         let range = |key: &&str| {
             let range = wire::range(key);
             wire::request_op("request_range", if appends { range } else { self.with_consistency(range) })
@@ -344,6 +346,7 @@ impl EtcdGateway {
             (held.len() == keys.len()).then_some(held)
         };
         let held = self.ask(TXN, body, read).await?;
+
         let lists = keys.iter().zip(&held).map(|(&key, held)| Some((key, held.list()?)));
         let Some(mut lists) = lists.collect::<Option<HashMap<_, _>>>() else {
             return fail(FailureReason::invalid_response(&format!(
@@ -351,6 +354,9 @@ impl EtcdGateway {
                 keys.join(", ")
             )));
         };
+
+        // Apply the operations locally. The changed lists are written only if no list has changed since the
+        // read.
         let done = ops.iter().map(|op| apply(op, &mut lists)).collect();
         if appends {
             let compare = keys.iter().zip(&held).map(|(key, held)| wire::unchanged(key, held.revision));
@@ -362,6 +368,7 @@ impl EtcdGateway {
                 return fail("another client has changed a list in the meantime");
             }
         }
+
         Ok(Reply::Txn { ops: done })
     }
 }

@@ -86,6 +86,7 @@ impl Call {
                 format!("UNKNOWN the response has the HTTP status {}, but no gRPC status", head.status),
             ));
         };
+
         if status != "OK" {
             let mut text = format!("{status} {}", header("grpc-message").unwrap_or_default());
             for name in head.headers.keys().map(hyper::header::HeaderName::as_str) {
@@ -95,6 +96,7 @@ impl Call {
             }
             return Ok((false, text));
         }
+
         let output = self.0.output();
         let message = unframe(body, &header("grpc-encoding").unwrap_or_default())?;
         let options = SerializeOptions::new().use_proto_field_name(true).skip_default_fields(false);
@@ -102,6 +104,7 @@ impl Call {
             .map_err(|error| GrpcError::Response(format!("the response is no {}: {error}", output.name())))?
             .serialize_with_options(serde_json::value::Serializer, &options)
             .map_err(|error| GrpcError::Response(error.to_string()))?;
+
         if wrapped(&output).is_some() {
             json = serde_json::json!({ "value": json });
         }
@@ -124,6 +127,7 @@ impl Call {
             if is_well_known(message) {
                 break;
             }
+
             let field = message.get_field_by_name(part).ok_or_else(|| unknown_field(message, part))?;
             if field.is_map() {
                 parts.next();
@@ -136,6 +140,7 @@ impl Call {
             }
             kind = item_kind(&field);
         }
+
         Ok(())
     }
 }

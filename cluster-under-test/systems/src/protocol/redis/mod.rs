@@ -275,11 +275,13 @@ impl RedisClient {
             Err(error) if error.may_have_effect => return info(error.reason),
             Err(error) => return fail(error.reason),
         };
+
         let had_effect = !matches!(reply, Reply::NotSwapped { .. } | Reply::Dequeue { value: None });
         if had_effect && self.wait_replicas > 0 {
             wait(redirected.as_mut().unwrap_or(&mut connection), self.wait_replicas.into(), self.deadline)
                 .await?;
         }
+
         self.master = Some(connection);
         Ok(reply)
     }
@@ -326,11 +328,14 @@ impl RedisClient {
                 None => self.connect(self.port).await,
             };
         };
+
+        // The known master is kept while the sentinel has announced no change.
         if let Some(master) = known
             && self.master_changes.as_ref().is_some_and(RedisConnection::is_quiet)
         {
             return Ok(master);
         }
+
         // Subscribe to changes of the master before requesting the address of the master. In the opposite
         // order, the client could miss a change between the two requests.
         let mut master_changes = self.connect(port).await?;
@@ -338,6 +343,7 @@ impl RedisClient {
             return fail(format!("request to the sentinel failed: {}", error.reason.text));
         }
         self.master_changes = Some(master_changes);
+
         let mut sentinel = self.connect(port).await?;
         let words = ["SENTINEL", "GET-MASTER-ADDR-BY-NAME", &name];
         let address = match sentinel.ask(&words, self.deadline).await {
@@ -345,6 +351,8 @@ impl RedisClient {
             Err(error) => return fail(format!("request to the sentinel failed: {}", error.reason.text)),
         };
         let Some(address) = address else { return fail("the sentinel does not report a master") };
+
+        // The answer of the sentinel may be out of date, so the server must confirm its role.
         let mut master = RedisConnection::open(address, self.deadline).await.or_else(fail)?;
         match master.ask(&["ROLE"], self.deadline).await {
             Ok(Frame::Array(Some(role))) if role.first().and_then(Frame::as_str) == Some("master") => {
