@@ -110,6 +110,7 @@ impl<I: Injector> Nemesis<'_, I> {
     /// majority, Raft promises no progress.
     fn await_majority_write(&mut self, last_request: Time) -> Result<Option<bool>, ScheduleAbort> {
         let Some(failover) = self.execution.failover else { return Ok(None) };
+
         let began = self.time_source.now();
         let mut result = None;
         let mut is_failover = false;
@@ -119,6 +120,7 @@ impl<I: Injector> Nemesis<'_, I> {
         {
             // The write is recorded as a failover only if the leader was lost, and only once for each loss.
             is_failover |= self.failover_watch.loss.take().is_some();
+
             // The limit counts from the last injection or heal, which began the current period of unchanged
             // faults. One that is still in progress can move it.
             let end = self.faults.records.changed_at + failover.limit;
@@ -129,12 +131,14 @@ impl<I: Injector> Nemesis<'_, I> {
                 result = Some(false);
             }
         }
+
         let waited = self.time_source.now() - began;
         self.failover_watch.waited += waited;
         if result == Some(true) && is_failover {
             let seen = format!("a write succeeded; the faults were extended by {} ms", waited.as_millis());
             self.faults.records.waits.push(Source::Failover.saw(seen));
         }
+
         if result == Some(false) {
             self.failover_watch.expired += 1;
             // If no fault is active, no heal can end this outage, and another fault could destroy its
@@ -143,6 +147,7 @@ impl<I: Injector> Nemesis<'_, I> {
                 return Err(ScheduleAbort::NotReady);
             }
         }
+
         Ok(result)
     }
 

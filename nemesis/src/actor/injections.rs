@@ -299,9 +299,11 @@ impl<'a, I: Injector> Injections<'a, I> {
         } else {
             self.resolver().resolve(target, &mut rng)
         };
+
         open.params = params.complete(fault.params, &mut rng);
         open.leader = self.injector.leader();
         open.began = self.time_source.now();
+
         let skip = |reason| TaskState::Ended(Box::new((Ok(skipped(reason)), I::Changes::default())));
         let state = match resolved {
             Err(error) => skip(error.to_string()),
@@ -329,9 +331,11 @@ impl<'a, I: Injector> Injections<'a, I> {
                 }
             }
         }
+
         if fault.needs != Needs::Membership {
             return None;
         }
+
         // The heal of a removal adds the node again. Wait for that before another removal, or another change
         // of the same node.
         let mut left = self.injector.topology().members();
@@ -346,6 +350,7 @@ impl<'a, I: Injector> Injections<'a, I> {
                 _ => left.retain(|node| !other.nodes.contains(node)),
             }
         }
+
         let leaves_none = fault.removes_members() && left.iter().all(|node| nodes.contains(node));
         leaves_none.then(|| "no member would be left".to_owned())
     }
@@ -364,6 +369,7 @@ impl<'a, I: Injector> Injections<'a, I> {
                 return Ok(());
             }
         };
+
         open.changes = changes;
         if let Ok(receipt) = &mut result {
             if let Some(last_skip) = &open.last_skip {
@@ -372,6 +378,7 @@ impl<'a, I: Injector> Injections<'a, I> {
             if !open.params.is_empty() {
                 receipt.evidence.insert(0, Source::Params.saw(open.params.to_string()));
             }
+
             // A retry is safe only if this attempt has left nothing to undo.
             if receipt.outcome == Outcome::Skipped && open.changes.is_empty() {
                 open.last_skip = result.ok();
@@ -379,11 +386,13 @@ impl<'a, I: Injector> Injections<'a, I> {
                 return Ok(());
             }
         }
+
         // The injection is complete. Note what the final heal, later targets and the failover logic need, and
         // record it.
         let Injection { fault, target, .. } = open.injection;
         let effect = open.changes.effect();
         self.removed.extend(&effect.removed);
+
         if open.nodes.len() < self.injector.nodes().len()
             && !open.changes.is_empty()
             && fault.needs != Needs::Steps
@@ -395,6 +404,7 @@ impl<'a, I: Injector> Injections<'a, I> {
             self.last_installed = self.last_installed.max(Some(open.number));
         }
         self.new_effects.push((effect.clone(), open.leader));
+
         let record = FaultRecord { effect, ..open.record(FaultAction::Inject) };
         let error =
             self.records.add(record, open.changes.began().unwrap_or(open.began), result, Some(target));
@@ -441,6 +451,7 @@ impl<'a, I: Injector> Injections<'a, I> {
             .filter(|(_, (_, stage))| stage.due() <= now)
             .map(|(number, _)| *number)
             .collect();
+
         for number in due {
             let Some((mut open, stage)) = self.open.remove(&number) else { continue };
             match stage {

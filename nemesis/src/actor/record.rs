@@ -87,6 +87,7 @@ impl Records<'_> {
         let nodes = &record.nodes;
         let error = result.map(|result| *receipt = result).err();
         receipt.evidence.extend(error.as_ref().map(|error| Source::Error.saw(error.to_string())));
+
         // A fault counts as having taken effect only with an observation of the cluster. Evidence that only
         // repeats the settings of the fault (`Source::Params`) does not count as one.
         let is_observed = receipt.evidence.iter().any(|seen| seen.source != Source::Params);
@@ -94,6 +95,8 @@ impl Records<'_> {
             receipt.outcome = Outcome::Indeterminate;
             receipt.evidence.push(Source::Error.saw("success was reported without evidence"));
         }
+
+        // The steps and waits since the previous record go before the evidence of the injection or heal.
         let now = self.time_source.now();
         let steps = self.steps.drain(..).map(|(began, step)| Observation {
             age_ns: now.saturating_sub(began).as_nanos().try_into().ok(),
@@ -101,10 +104,12 @@ impl Records<'_> {
         });
         receipt.evidence.splice(..0, steps.chain(self.waits.drain(..)));
         self.changed_at = now;
+
         if let Some(target) = target {
             let seen = if nodes.is_empty() { "no node".to_owned() } else { joined(nodes, "+") };
             receipt.evidence.insert(0, Source::Target.saw(seen).about(target));
         }
+
         (self.write)(FaultRecord { took: self.time_source.now().saturating_sub(began), ..record });
         error
     }

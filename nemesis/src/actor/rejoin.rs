@@ -40,6 +40,7 @@ impl<I: Injector> Nemesis<'_, I> {
         if !self.await_service(self.execution.recovery_ms)? {
             return Ok(false);
         }
+
         let members = self.faults.injector.topology().members();
         let mut unproven: BTreeSet<_> = members.iter().copied().collect();
         let mut fastest_write = None::<Duration>;
@@ -48,6 +49,7 @@ impl<I: Injector> Nemesis<'_, I> {
             let is_last_attempt = self.counted_time().saturating_sub(began) >= recovery_limit;
             let brief = failover.election / BRIEF_DIVISOR + fastest_write.unwrap_or_default();
             let limit = if is_last_attempt { failover.limit } else { brief };
+
             if let Some(paused) = self.spare_followers(&members, &unproven)
                 && self.write_without(&paused, limit, failover.election)?
             {
@@ -57,16 +59,19 @@ impl<I: Injector> Nemesis<'_, I> {
             if is_last_attempt {
                 return Ok(false);
             }
+
             // A write without a pause shows whether the store is just slow.
             let sent = self.time_source.now();
             if self.write_within(failover.election)? {
                 let took = self.time_source.now() - sent;
                 fastest_write = Some(fastest_write.map_or(took, |fastest| fastest.min(took)));
             }
+
             // Some stores send entries only with their heartbeats, so vary the time until the next one.
             let election_ms = self.execution.election_ms;
             self.sleep(rng.random_range(election_ms / 2..=election_ms))?;
         }
+
         self.faults.records.waits.push(Source::Rejoined.saw("each member has been needed for a write"));
         Ok(true)
     }
@@ -98,6 +103,7 @@ impl<I: Injector> Nemesis<'_, I> {
         if paused.is_empty() {
             return self.write_within(limit);
         }
+
         let mut pause = self.faults.begin_pause(paused)?;
         // The checkers allow every node this much lateness without a fault.
         let unnoticeable = election / 2;
@@ -110,6 +116,7 @@ impl<I: Injector> Nemesis<'_, I> {
                     self.await_write_after(pause.proven_at, self.time_source.now() + limit - unnoticeable);
             }
         }
+
         // On a busy machine, even a brief pause can last long.
         if self.time_source.now() - pause.began > unnoticeable {
             self.faults.record_pause(&mut pause);

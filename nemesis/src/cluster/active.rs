@@ -205,6 +205,7 @@ impl ActiveFault {
             impaired: self.storms.keys().chain(self.slowed.keys()).chain(&self.armed).copied().collect(),
             ..FaultEffect::default()
         };
+
         effect.faulty_disk.extend(&effect.corrupted);
         effect.impaired.extend(self.processes.iter().map(|(node, _)| node));
         effect.skewed.extend(&self.controlled);

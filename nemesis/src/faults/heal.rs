@@ -53,10 +53,12 @@ pub fn changes(
         maintenance::restore,
         members::restore,
     ];
+
     let mut cx = FaultContext::new(cluster, active);
     if cx.active.is_empty() {
         cx.proof.note(Nemesis.saw("there is nothing to heal"));
     }
+
     for restore in PARTS {
         restore(&mut cx, others)?;
     }

@@ -315,12 +315,14 @@ impl Fault {
             Mechanism::CutPower(cut) => disk::power::inject(&mut cx, injection.targets, &cut(params), rng),
             Mechanism::Custom(inject, _) => inject(&mut cx, injection, rng),
         }?;
+
         partitions::require_clients(&mut cx);
         if let Some(port) = params.port()
             && !cx.active.is_empty()
         {
             port::require_used(&mut cx, port, injection.targets)?;
         }
+
         if self.needs == Needs::Disks {
             // A node that was stopped before an operation of its own uses its disk, even if that was its
             // first one.
@@ -330,6 +332,7 @@ impl Fault {
             unproven.retain(|node| !(has_frozen && cx.active.killed.contains_key(node)));
             disk::require_used(&mut cx, &unproven)?;
         }
+
         let has_acted = !cx.active.is_empty() || cx.active.acts_from.is_some();
         Ok(cx.proof.receipt(if has_acted { Outcome::Installed } else { Outcome::Skipped }))
     }

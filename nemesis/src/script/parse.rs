@@ -157,10 +157,12 @@ fn step_command(input: &mut &str, name: &str) -> Result<Line> {
     let links = |input: &mut &str| {
         alt((take_until(1.., " until"), rest)).try_map(|text: &str| text.trim().parse()).parse_next(input)
     };
+
     let mut number = None;
     if name == "write" || name == "advance" || (name == "deliver" && input.starts_with(char::is_numeric)) {
         number = Some(amount(input, (name != "advance").then_some(1))?);
     }
+
     let command = match name {
         "elect" => StepCommand::Elect {
             candidate: nodes(input)?,
@@ -192,6 +194,7 @@ fn step_command(input: &mut &str, name: &str) -> Result<Line> {
             }
         }
     };
+
     Ok(Line::StepCommand(command, number))
 }
 
@@ -229,6 +232,7 @@ fn amount(input: &mut &str, default: Option<u64>) -> Result<Amount> {
 fn injection(input: &mut &str) -> Result<Line> {
     let part = || take_till(1.., |next: char| next == ':' || next.is_whitespace());
     let fault = part().try_map(faults::find).parse_next(input)?;
+
     let mut params = Params::default();
     let mut amounts = Vec::new();
     while opt(':').parse_next(input)?.is_some() {
@@ -245,11 +249,13 @@ fn injection(input: &mut &str) -> Result<Line> {
             }
             _ => params.set(fault.params, name, value),
         };
+
         separated_pair(take_till(1.., ['=', ':', ' ']), '=', part())
             .try_map(set)
             .context(Label("a setting NAME=VALUE"))
             .parse_next(input)?;
     }
+
     (space0, peek(word)).context(Label("a target, such as `leader` or `@old`")).parse_next(input)?;
     let target = rest.try_map(|text: &str| fault.parse_target(text.trim())).parse_next(input)?;
     Ok(Line::Inject(Injection { fault, params, target }, amounts))

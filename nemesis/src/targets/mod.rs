@@ -347,23 +347,28 @@ impl FromStr for Target {
         if let Some((_, target)) = NAMES.iter().find(|(name, _)| *name == text) {
             return Ok(target.clone());
         }
+
         if text.contains("->") {
             return text.split(',').map(str::parse).collect::<Result<_, _>>().map(Self::Links);
         }
+
         if text.contains('@') && text.contains('+') {
             let part =
                 |part: &str| part.parse().ok().filter(|part| matches!(part, Self::Role(_) | Self::Nodes(_)));
             let parts = text.split('+').map(part).collect::<Option<_>>();
             return parts.map(Self::Union).ok_or_else(|| TargetError::Unknown(text.to_owned()));
         }
+
         if let Some(name) = text.strip_prefix('@') {
             return Ok(Self::Role(name.to_owned()));
         }
+
         if let Some((part, group)) = text.split_once(OF_GROUP)
             && let Ok(part @ (Self::One | Self::Minority | Self::Majority | Self::All)) = part.parse()
         {
             return Ok(Self::InGroup(part.into(), group.to_owned()));
         }
+
         let number = |prefix| text.strip_prefix(prefix)?.parse().ok().filter(|number| *number > 0);
         let nodes = text.split('+').map(|node| node.parse().ok()).collect::<Option<_>>();
         let target =

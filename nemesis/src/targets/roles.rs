@@ -48,6 +48,7 @@ impl Resolver<'_> {
         rng: &mut Rng,
     ) -> Result<(Vec<NodeId>, Option<BTreeSet<Link>>), TargetError> {
         let Target::Links(named) = target else { return Ok((self.nodes(target, rng)?, None)) };
+
         // `rest` depends on the roles, so the order in which the links name them must not matter.
         if target.ends().into_iter().any(|end| self.is_rest(end)) {
             for end in target.ends() {
@@ -56,6 +57,7 @@ impl Resolver<'_> {
                 }
             }
         }
+
         let mut ends = BTreeSet::new();
         let mut links = BTreeSet::new();
         for link in named {
@@ -83,6 +85,7 @@ impl Resolver<'_> {
                 }
                 (Some(from), Some(to)) => (self.nodes(from, rng)?, self.nodes(to, rng)?),
             };
+
             for &from in &sources {
                 for &to in destinations.iter().filter(|&&to| to != from) {
                     ends.extend([from, to]);
@@ -93,6 +96,7 @@ impl Resolver<'_> {
                 }
             }
         }
+
         if links.is_empty() {
             return Err(TargetError::SameEnds);
         }
@@ -150,6 +154,7 @@ impl Resolver<'_> {
             Target::Healthiest => Ok(healthiest.clone()),
             _ => target.resolve(&target.candidates(&self.topology)?, self.leader, avoided, rng),
         };
+
         let nodes = match target {
             Target::Role(name) => {
                 if !self.assigned.contains_key(name) {
@@ -178,6 +183,7 @@ impl Resolver<'_> {
             }
             other => resolve(other, &self.affected)?,
         };
+
         // The ends of `one->one` must differ.
         self.affected.extend(&nodes);
         Ok(nodes)

@@ -80,6 +80,7 @@ impl Disk {
             let path = path.to_owned();
             move |source: io::Error| MountError { step, path, source }
         };
+
         let opened = File::options().read(true).write(true).open(device);
         let opened = OwnedFd::from(opened.map_err(in_step("open the FUSE device", device))?);
         let options = format!(
@@ -91,6 +92,7 @@ impl Disk {
         let flags = MsFlags::MS_NOSUID | MsFlags::MS_NODEV;
         mount(Some("faulty-disk"), at, Some("fuse.faulty-disk"), flags, Some(options.as_str()))
             .map_err(|errno| in_step("mount a disk over", at)(errno.into()))?;
+
         // If a later step fails, the disk must be unmounted. Without a FUSE server, the mount would block
         // every process that accesses the disk.
         let delays = Delays::start();

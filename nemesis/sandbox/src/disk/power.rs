@@ -123,6 +123,8 @@ impl Tree {
     /// The data and names that a power loss would discard now.
     pub(super) fn unsynced(&self, mode: Mode) -> Losses {
         let mut losses = Losses::default();
+
+        // Find the path of each inode before and after a power loss.
         let by_number = |(path, number)| (number, path);
         let before: HashMap<u64, String> = self.walk().into_iter().map(by_number).collect();
         let after = self.walk_by(|inode| match &inode.kind {
@@ -130,6 +132,7 @@ impl Tree {
             _ => None,
         });
         let after: HashMap<u64, String> = after.into_iter().map(by_number).collect();
+
         for (number, inode) in &self.inodes {
             match &inode.kind {
                 InodeContent::File { volatile, durable, .. } => {
@@ -137,10 +140,12 @@ impl Tree {
                         Some(saved) if mode == Mode::Ext4 => saved,
                         _ => durable,
                     };
+
                     let path_after = after.get(number);
                     // A file that has no name before and after the power loss exists only because a program
                     // has the file open. The data of this file does not count as lost.
                     let Some(path) = before.get(number).or(path_after) else { continue };
+
                     let pages = volatile.differing(durable).len();
                     if pages > 0 || volatile.size() != durable.size() {
                         if mode == Mode::Strict && inode.written_back.is_some() {
@@ -162,16 +167,21 @@ impl Tree {
                         (names_only_in(inode, volatile, durable), names_only_in(inode, durable, volatile))
                     };
                     let (gone, back) = changed(mode.choose(strict, ext4));
+
+                    // A change of a name that the ext4 mode would keep is lost only because of the strict
+                    // mode.
                     let (gone_anyway, back_anyway) = changed(ext4);
                     let by_mode = gone.iter().filter(|name| !gone_anyway.contains(name));
                     let by_mode = by_mode.chain(back.iter().filter(|name| !back_anyway.contains(name)));
                     losses.by_strict_mode.extend(by_mode.cloned());
+
                     losses.names_gone.extend(gone);
                     losses.names_back.extend(back);
                 }
                 InodeContent::Special(..) => (),
             }
         }
+
         losses.files.sort_by(|a, b| (&a.path, a.file).cmp(&(&b.path, b.file)));
         losses.names_gone.sort();
         losses.names_back.sort();
@@ -189,6 +199,7 @@ impl Tree {
         };
         let mut losses = self.unsynced(mode);
         let account = self.account.clone();
+
         // Sort the inode numbers, so that the same seed and state always save the same sectors.
         let mut numbers = self.inodes.keys().copied().collect::<Vec<_>>();
         numbers.sort_unstable();
@@ -196,6 +207,7 @@ impl Tree {
             let inode = self.inodes.get_mut(&number).expect("the number is a key of this map");
             inode.attributes.clone_from(&inode.durable_attributes);
             inode.links = u32::from(number == ROOT);
+
             match &mut inode.kind {
                 InodeContent::Special(..) => (),
                 InodeContent::File { volatile, durable, dirty } => {
@@ -204,10 +216,12 @@ impl Tree {
                     {
                         *durable = saved;
                     }
+
                     let synced = durable.clone();
                     for page in std::mem::take(dirty) {
                         durable.copy_sectors(volatile, page, &unsynced.survivors(rng), &account);
                     }
+
                     // The surviving sectors of a page may all be unchanged ones, or only extend the file.
                     let has_grown = durable.size() > synced.size();
                     let torn = durable.differing(&synced).len().max(usize::from(has_grown));
@@ -215,6 +229,7 @@ impl Tree {
                         loss.torn = torn;
                         loss.size_after = durable.size();
                     }
+
                     volatile.clone_from(durable);
                 }
                 InodeContent::Directory { volatile, strict, ext4 } => {
@@ -224,6 +239,8 @@ impl Tree {
                 }
             }
         }
+
+        // Derive the paths and the link counts from the names that have survived.
         self.names_changed = None;
         self.update_paths(ROOT, "".into());
         self.remove_unreachable();

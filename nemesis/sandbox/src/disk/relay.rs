@@ -33,6 +33,7 @@ pub(super) fn start(device: OwnedFd) -> io::Result<OwnedFd> {
     let ends = Arc::new((device, near));
     let requests = Arc::clone(&ends);
     let replies = ends;
+
     Builder::new().name("disk-requests".into()).spawn(move || {
         let (device, server) = &*requests;
         let mut buffer = vec![0; MESSAGE_BYTES_MAX];
@@ -43,9 +44,11 @@ pub(super) fn start(device: OwnedFd) -> io::Result<OwnedFd> {
             }
             while pass(&buffer[..length]) == Err(Errno::EINTR) {}
         }
+
         // A request that consists of a header makes the server end.
         pass(&[&40_u32.to_ne_bytes()[..], &DESTROY, &[0; 32]].concat())
     })?;
+
     Builder::new().name("disk-replies".into()).spawn(move || {
         let (device, server) = &*replies;
         let mut buffer = vec![0; MESSAGE_BYTES_MAX];
@@ -54,6 +57,7 @@ pub(super) fn start(device: OwnedFd) -> io::Result<OwnedFd> {
             let _ = write(device, &buffer[..length]);
         }
     })?;
+
     Ok(far)
 }
 

@@ -108,6 +108,7 @@ impl FuseServer {
         let Ok(path) = state.tree.get(number.0).map(|inode| Arc::clone(&inode.path)) else {
             return answer(Err(Errno::ENOENT));
         };
+
         let operation = if *path == *EVERYTHING { DiskOperation::Fsync } else { operation };
         if !path.starts_with(PROBES) {
             state.journal.begin_sync();
@@ -116,10 +117,13 @@ impl FuseServer {
             Ok(action) => action,
             Err(refusal) => return state.answer(Err(refusal), answer),
         };
+
+        // Without a fault, a sync takes a random time around the mean. The syncs of probes are exempt.
         let (mean, rng) = &mut state.sync_time;
         let usual = (!mean.is_zero() && !path.starts_with(PROBES))
             .then(|| DiskAction::Delay(mean.mul_f64(rng.random_range(0.5..1.5))));
         let result = if action.is_some() { OperationResult::Delayed } else { OperationResult::Done };
+
         match action.or(usual) {
             Some(DiskAction::Delay(time)) => {
                 let shared = Arc::clone(&self.shared);
@@ -299,6 +303,7 @@ impl Filesystem for FuseServer {
                     tree.resize(number.0, size)
                 })?;
             }
+
             let inode = state.tree.touch(number.0)?;
             inode.mode = mode.map_or(inode.mode, |mode| (mode & 0o7777) as u16);
             inode.owner = (uid.unwrap_or(inode.owner.0), gid.unwrap_or(inode.owner.1));
@@ -377,6 +382,7 @@ impl Filesystem for FuseServer {
         {
             return reply.error(to_fuse(Errno::EOPNOTSUPP));
         }
+
         self.handle(empty(reply), |state| {
             let attributes = state.tree.attributes_mut(number.0)?;
             match (attributes.contains_key(name), flags) {
@@ -518,12 +524,14 @@ impl Filesystem for FuseServer {
             Ok(()) => reply.written(length),
             Err(errno) => reply.error(to_fuse(errno)),
         };
+
         self.handle(answer, |state| {
             let path = Arc::clone(&state.tree.get(number.0)?.path);
             if let Some(mut copy) = state.copy_of(&path) {
                 copy.write_all(bytes).map_err(|_| Errno::EIO)?;
                 return Ok(state.tree.write(number.0, offset, bytes)?);
             }
+
             match flags.contains(WriteFlags::FUSE_WRITE_CACHE) {
                 true => self.shared.admit_writeback(state, &path)?,
                 false => self.shared.admit(state, DiskOperation::Write, &path)?,
@@ -550,10 +558,12 @@ impl Filesystem for FuseServer {
             else {
                 return Err(Errno::EISDIR.into());
             };
+
             // Pages that were never written use no memory, so no space has to be reserved.
             let grows = mode & libc::FALLOC_FL_KEEP_SIZE == 0 && offset + length > volatile.size();
             let path = Arc::clone(path);
             self.shared.admit(state, DiskOperation::Write, &path)?;
+
             let allocate = |tree: &mut Tree| {
                 if zeroes {
                     tree.punch(number.0, offset..offset + length)?;

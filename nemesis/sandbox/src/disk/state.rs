@@ -137,12 +137,14 @@ impl SharedDisk {
         if state.are_faults_suspended || state.copy_of(path).is_some() {
             return Ok(None);
         }
+
         let by_probe = path.starts_with(PROBES);
         let changes = operation != DiskOperation::Read;
         state.write_back();
         if state.frozen_at.is_some() && changes && !by_probe {
             return Err(NotExecuted::Held);
         }
+
         let within = path.strip_prefix(DATA).and_then(|path| path.strip_prefix('/')).unwrap_or(path);
         let is_sync = matches!(operation, DiskOperation::Fsync | DiskOperation::FsyncDirectory);
         let (admission, result) = match decide(&mut state.rules, within) {
@@ -159,6 +161,7 @@ impl SharedDisk {
                 (Err(NotExecuted::Held), OperationResult::Frozen)
             }
         };
+
         state.journal.record(operation, path, 0, 0, result);
         admission
     }

@@ -463,6 +463,7 @@ impl Inode {
             }
             InodeType::Special(kind, target) => InodeContent::Special(kind, target),
         };
+
         let now = SystemTime::now();
         let (attributes, durable_attributes) = Default::default();
         Self {

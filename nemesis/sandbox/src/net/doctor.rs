@@ -83,9 +83,11 @@ pub fn probe(tun: &Path) -> Report {
             };
         }
     };
+
     let outcome = trial(kind, tun);
     checks.extend(refusals.iter().map(|(kind, missing)| sandbox_check(*kind, &Err(missing.clone()))));
     checks.push(sandbox_check(kind, &outcome));
+
     if let Ok(found) = &outcome
         && kind.has_namespaces()
     {
@@ -94,6 +96,7 @@ pub fn probe(tun: &Path) -> Report {
             // The `/proc` outside the sandbox is sufficient, because the harness translates the pids.
             warnings => DoctorLine::good("/proc", warnings.join("; ")),
         });
+
         let help = "runs work, but write no packet capture; check that the disk has free space";
         checks.push(match &found.no_capture {
             None => DoctorLine::good(
@@ -103,6 +106,7 @@ pub fn probe(tun: &Path) -> Report {
             Some(reason) => DoctorLine::bad("pcap", reason, help),
         });
     }
+
     let no_stepping = outcome.as_ref().ok().and_then(|found| found.no_stepping.clone());
     let no_pivot_root = outcome.as_ref().ok().and_then(|found| found.no_pivot_root.clone());
     Report { kind: outcome.map(|_| kind), refusals, no_stepping, no_pivot_root, checks }
@@ -169,12 +173,14 @@ fn exchange(sandbox: &Sandbox, pcap: Option<PathBuf>) -> Result<Option<String>, 
         }
         network => network.map_err(|error| MissingCapability::new(&error, error.help()))?,
     };
+
     let failed =
         |what: &str| MissingCapability::new(&what, "check the load of the machine and the kernel log");
     let unsent = |error| failed(&format!("failed to send a packet from n1 to n2: {error}"));
     if !network.probe(n1, n2, ARRIVAL).map_err(unsent)? {
         return Err(failed(&format!("a packet from n1 did not reach n2 within {ARRIVAL:?}")));
     }
+
     network.set(Link::new(n1, n2), Rule::BLOCK);
     let arrived = network.probe(n1, n2, SILENCE).map_err(unsent)?;
     let began = Instant::now();
@@ -184,6 +190,7 @@ fn exchange(sandbox: &Sandbox, pcap: Option<PathBuf>) -> Result<Option<String>, 
     if arrived || network.counters(Link::new(n1, n2)).blocked == 0 {
         return Err(failed("a blocked packet from n1 to n2 was not stopped by the switch"));
     }
+
     let empty = network.capture().filter(|state| state.packets == 0);
     Ok(empty.map(|state| state.error.unwrap_or_else(|| "no packet reached the capture".to_owned())))
 }

@@ -145,6 +145,7 @@ impl Network {
         if !MTU_RANGE.contains(&options.mtu) {
             return Err(NetworkError::Mtu(options.mtu));
         }
+
         let mut hosts = vec![(Endpoint::Harness, HARNESS_HOST)];
         for &node in nodes {
             let host = (node.into(), host_of(node)?);
@@ -153,6 +154,7 @@ impl Network {
             }
             hosts.push(host);
         }
+
         let kind = sandbox.kind();
         let tcp = options.tcp.clone();
         let table = Arc::new(Table::new(hosts.len(), &options.ports).stage(SetupStage::StartSwitch)?);
@@ -164,6 +166,7 @@ impl Network {
                 Relay::start(hosts, options.seed, Arc::clone(&table)).stage(SetupStage::StartRelay)?,
             )
         };
+
         let inner =
             Inner { tcp, kind, mark: sandbox.mark, hosts, table, forwarder, probes: AtomicU64::new(0) };
         Ok(Self { inner: Arc::new(inner) })

@@ -165,18 +165,21 @@ pub(super) fn alter_bit(packet: &mut [u8], draw: u64) -> bool {
     if body.len() <= data {
         return false;
     }
+
     let start = packet.len() - body.len();
     let body = &mut packet[start..];
     let bits = (body.len() - data) as u64 * 8;
     let bit = usize::try_from(draw % bits).expect("a packet's bits fit a usize");
     let byte = data + bit / 8;
     let mask = 1_u8 << (bit % 8);
+
     // The checksum is a sum of 16-bit words. `shift` is the position of the byte in its word. If the last
     // word has only one byte, the sum pads this word with a zero byte.
     let shift = if byte.is_multiple_of(2) { 8 } else { 0 };
     let before = u16::from(body[byte]) << shift;
     body[byte] ^= mask;
     let after = u16::from(body[byte]) << shift;
+
     let sum = word(body, checksum);
     // In UDP, a checksum of zero means that the packet has no checksum.
     if protocol != UDP || sum != 0 {
@@ -184,6 +187,7 @@ pub(super) fn alter_bit(packet: &mut [u8], draw: u64) -> bool {
         let repaired = if protocol == UDP && repaired == 0 { 0xffff } else { repaired };
         body[checksum..checksum + 2].copy_from_slice(&repaired.to_be_bytes());
     }
+
     true
 }
 

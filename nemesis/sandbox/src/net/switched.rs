@@ -97,6 +97,7 @@ impl SwitchedNetwork {
         let receiver =
             self.inside(to, || UdpSocket::bind((current_address(self.networks[to].address), 0)))??;
         let destination = receiver.local_addr()?;
+
         // The node may have bound the port. A raw socket can send from it anyway, with a UDP header that has
         // no checksum.
         let (kind, header) = match port {
@@ -108,6 +109,7 @@ impl SwitchedNetwork {
         };
         let sender = self.inside(from, || Socket::new(Domain::IPV4, kind, Some(Protocol::UDP)))??;
         sender.set_ttl_v4(packet::PROBE_TTL.into())?;
+
         for _ in 0..count {
             sender.send_to(&[&header, token].concat(), &destination.into())?;
         }

@@ -98,6 +98,7 @@ impl Tcp {
             metric(RTAX_QUICKACK, stepper::is_on().into()),
             attribute(RTAX_CC_ALGO, self.congestion.as_bytes()),
         ];
+
         // The second route is for nodes that have changed their address, and the third for multicasts and
         // broadcasts.
         let to_switch = [libc::RT_TABLE_MAIN, libc::RTPROT_STATIC, libc::RT_SCOPE_LINK, libc::RTN_UNICAST];
@@ -111,6 +112,7 @@ impl Tcp {
             let local = [libc::RT_TABLE_LOCAL, libc::RTPROT_KERNEL, libc::RT_SCOPE_HOST, libc::RTN_LOCAL];
             routes.extend([(address, 32, local), (Ipv4Addr::LOCALHOST, 32, local)]);
         }
+
         for (network, prefix, kind) in routes {
             let (address, interface) =
                 if network.is_loopback() { (network, "lo") } else { (address, interface::NAME) };
@@ -127,16 +129,19 @@ impl Tcp {
             ];
             netlink::request(libc::RTM_NEWROUTE, libc::NLM_F_CREATE | libc::NLM_F_REPLACE, &route.concat())?;
         }
+
         if stepper::is_on() {
             for (name, value) in STEPPED {
                 fs::write(format!("/proc/sys/net/ipv4/tcp_{name}"), value)?;
             }
         }
+
         // Containers often mount `/proc/sys` read-only, so the sysctl is written only if it must change.
         let wanted = if self.slow_start_after_idle { "1" } else { "0" };
         if fs::read_to_string(SLOW_START)?.trim() != wanted {
             fs::write(SLOW_START, wanted)?;
         }
+
         Ok(())
     }
 }
@@ -168,6 +173,7 @@ pub struct Resets {
 /// that can still send data or a FIN.
 pub(super) fn connections() -> io::Result<Vec<(SocketAddrV4, SocketAddrV4)>> {
     use procfs_core::net::TcpState::{CloseWait, Closing, Established, FinWait1, LastAck};
+
     // The parser uses only the byte order.
     let machine = ExplicitSystemInfo {
         is_little_endian: cfg!(target_endian = "little"),
@@ -178,15 +184,18 @@ pub(super) fn connections() -> io::Result<Vec<(SocketAddrV4, SocketAddrV4)>> {
     let read = |name| {
         TcpNetEntries::from_file(format!("/proc/thread-self/net/{name}"), &machine).map(|table| table.0)
     };
+
     let mut sockets = read("tcp").map_err(io::Error::other)?;
     sockets.extend(read("tcp6").unwrap_or_default());
     sockets.retain(|socket| matches!(socket.state, Established | FinWait1 | CloseWait | LastAck | Closing));
+
     let ipv4 = |address| match address {
         SocketAddr::V4(address) => Some(address),
         SocketAddr::V6(address) => Some(SocketAddrV4::new(address.ip().to_ipv4_mapped()?, address.port())),
     };
     let ends =
         sockets.iter().filter_map(|socket| ipv4(socket.local_address).zip(ipv4(socket.remote_address)));
+
     // The kernel lists them by a random hash, which would decide the order of their resets.
     let mut ends: Vec<_> = ends.into_iter().collect();
     ends.sort();

@@ -55,6 +55,7 @@ impl CallListener {
         let if_equal = |value, then, otherwise| op(libc::BPF_JMP | libc::BPF_JEQ, value, then, otherwise);
         let notify = op(libc::BPF_RET, libc::SECCOMP_RET_USER_NOTIF, 0, 0);
         let allow = op(libc::BPF_RET, libc::SECCOMP_RET_ALLOW, 0, 0);
+
         // A 32-bit program numbers its calls differently: its `pipe` would be taken for `connect`. So it is
         // not intercepted.
         let if_64_bit = op(libc::BPF_JMP | libc::BPF_JSET, AUDIT_ARCH_64BIT, 1, 0);
@@ -74,6 +75,7 @@ impl CallListener {
             }
         }
         program.push(allow);
+
         let program = libc::sock_fprog { len: program.len() as u16, filter: program.as_mut_ptr() };
         let flags = libc::SECCOMP_FILTER_FLAG_NEW_LISTENER | libc::SECCOMP_FILTER_FLAG_SPEC_ALLOW;
         let install = |flags: libc::c_ulong| {
@@ -82,6 +84,7 @@ impl CallListener {
                 libc::syscall(libc::SYS_seccomp, libc::SECCOMP_SET_MODE_FILTER, flags, &raw const program)
             })
         };
+
         // A signal should not interrupt a call that is being performed. The flag for this exists since Linux
         // 5.19.
         let listener =

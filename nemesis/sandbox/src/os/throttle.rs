@@ -46,9 +46,11 @@ impl Throttle {
     pub fn start(list: ListPids, percent: u32) -> io::Result<Self> {
         let first = list()?.first().copied().ok_or_else(|| io::Error::other("the node has no process"))?;
         let first = Pidfd::open(first)?;
+
         let end = Arc::new(AtomicBool::new(false));
         let percent = percent.clamp(1, 100);
         let runs = PERIOD * percent / 100;
+
         let thread = thread::Builder::new().name("throttle".into()).spawn({
             let end = Arc::clone(&end);
             move || {
@@ -61,6 +63,7 @@ impl Throttle {
                     let processes = pids.into_iter().flat_map(Pidfd::open).collect::<Vec<_>>();
                     // Sending fails only if the process has ended.
                     let signal_all = |signal| processes.iter().for_each(|one| drop(one.signal(signal)));
+
                     signal_all(Signal::SIGSTOP);
                     // On a busy machine, the processes may run for longer than planned. So the duration of
                     // each stop is proportional to the measured time for which the processes ran before the
@@ -70,12 +73,14 @@ impl Throttle {
                     if !is_paused {
                         signal_all(Signal::SIGCONT);
                     }
+
                     let since = Instant::now();
                     thread::sleep(runs);
                     ran = since.elapsed();
                 }
             }
         })?;
+
         Ok(Self { end, thread: Mutex::new(Some(thread)) })
     }
 

@@ -244,6 +244,8 @@ fn missing(level: ClockLevel, what: &dyn std::fmt::Display) -> ProbeError {
 fn self_test(level: ClockLevel) -> io::Result<()> {
     let clock = NodeClock::new(level)?;
     let mut probe = ProbeProcess::start(&clock)?;
+
+    // A step of the time of day must show in a reading of the clock.
     clock.skew(Clock::Realtime, ClockChange::Step { offset_ns: STEP_NS })?;
     let seen = probe.read(Clock::Realtime)?.offset_ns();
     if !(seen.0..=seen.1).contains(&STEP_NS) {
@@ -254,9 +256,12 @@ fn self_test(level: ClockLevel) -> io::Result<()> {
         );
         return Err(io::Error::other(Defect(text)));
     }
+
     if level == ClockLevel::Reads {
         return Ok(());
     }
+
+    // On a fast clock, a wait must end early in real time. One such wait is enough.
     clock.skew(Clock::Monotonic, ClockChange::Rate { percent: RATE_PERCENT })?;
     let mut took = Duration::MAX;
     for _ in 0..ATTEMPTS {

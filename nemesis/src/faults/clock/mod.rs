@@ -73,6 +73,7 @@ pub(super) fn skew(
                 .note(Nemesis.saw(format!("its {clock} clock is already skewed by another fault")).on(node));
             continue;
         }
+
         // The processes are examined first, because a node may stop as soon as its clock is wrong.
         let mapped = clocks.is_hooked(node)?;
         let mut probe = clocks.probe(node)?;
@@ -80,12 +81,14 @@ pub(super) fn skew(
         for &(clock, _) in changes {
             before.push(probed(node, probe.read(clock))?);
         }
+
         cx.acts_now();
         let clocks = cx.cluster.clocks().ok_or(Needs::Clocks)?;
         for &(clock, change) in changes {
             cx.active.skewed.insert((node, clock), SkewedClock { change, seen: None });
             clocks.skew(node, clock, change)?;
         }
+
         cx.proof
             .note(Nemesis.saw("the time-stamp counter (rdtsc) and raw system calls are not skewed").on(node));
         let seen = format!("{} process maps the control page", if mapped { "every" } else { "not every" });
@@ -94,6 +97,7 @@ pub(super) fn skew(
             let seen = probed(node, require_skewed(&mut probe, clock, change, before, node, &mut cx.proof))?;
             cx.active.skewed.insert((node, clock), SkewedClock { change, seen: Some(seen) });
         }
+
         if let Some((_, change)) = changes.iter().find(|(clock, _)| *clock == Clock::Monotonic) {
             probed(node, require_skewed_wait(probe, *change, node, &mut cx.proof))?;
             let unreached = cx.cluster.clocks().ok_or(Needs::Clocks)?.unreached_timers(node)?;
@@ -150,6 +154,7 @@ fn restore_one(
     // The error of the verification is returned only now, because the clock must be restored even if the
     // verification failed.
     before.transpose()?;
+
     let mut probe = clocks.probe(node)?;
     match clock {
         Clock::Realtime => {
@@ -168,6 +173,7 @@ fn restore_one(
                 }
                 thread::sleep(Duration::from_millis(1));
             };
+
             let observation =
                 ClockProbe.saw(format!("off by {} after the heal", in_ms(offset))).about(clock).on(node);
             proof.require(is_correct, observation);
@@ -192,6 +198,7 @@ fn require_still_skewed(
 ) -> FaultResult {
     // If the injection failed halfway, there is no reading to compare with.
     let Some(then) = skewed.seen else { return Ok(()) };
+
     let mut probe = clocks.probe(node)?;
     let (shows, seen) = match skewed.change {
         ClockChange::Step { offset_ns } => {
@@ -210,6 +217,7 @@ fn require_still_skewed(
             (states == (true, true), format!("{} until the heal", in_words(states, offset_ns)))
         }
     };
+
     proof.require(shows, ClockProbe.saw(seen).about(clock).on(node));
     Ok(())
 }
@@ -240,6 +248,7 @@ fn require_skewed(
             (states == (true, true), in_words(states, offset_ns), before)
         }
     };
+
     proof.require(shows, ClockProbe.saw(what).about(clock).on(node));
     Ok(seen)
 }
@@ -273,6 +282,7 @@ fn require_skewed_wait(
                 }
                 expected *= 2;
             };
+
             let observation = ClockProbe
                 .saw(format!("{requested:.1?} took {took:.1?}"))
                 .about("monotonic, a wait")

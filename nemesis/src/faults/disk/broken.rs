@@ -92,10 +92,12 @@ fn lose_writes(cx: &mut FaultContext<'_>, injection: &InjectionParams<'_>, rng: 
         }
         Ok(Some(()))
     })?;
+
     // All nodes are killed before the first disk loses data.
     for &(node, _) in &armed {
         kill(cx, node)?;
     }
+
     let mut ineffective = 0;
     for (node, id) in armed {
         let hits = disk(cx.cluster, node)?.disarm(id);
@@ -104,6 +106,7 @@ fn lose_writes(cx: &mut FaultContext<'_>, injection: &InjectionParams<'_>, rng: 
         cx.proof.note(DiskJournal.saw(format!("{hits} syncs of the node wrote nothing")).on(node));
         lose_power(cx, node, mode(injection.params), Unsynced::Lost, rng)?;
     }
+
     cx.proof.require(ineffective > 0, DiskJournal.saw(format!("{ineffective} syncs wrote nothing")));
     Ok(())
 }
@@ -161,17 +164,23 @@ fn flip(
     if files.is_empty() {
         return Ok(());
     }
+
     let disk = disk(cx.cluster, node)?;
     let before = look(&*disk, node, &View::new())?;
+
+    // Choose a random bit in the written ranges of a random file.
     let (file, ranges) = &files[rng.random_range(0..files.len())];
     let range = ranges[rng.random_range(0..ranges.len())].clone();
     let offset = rng.random_range(range);
     let bit = rng.random_range(0..8_u8);
+
     let failed = FaultError::examining(Needs::Disks, node);
     let was = disk.byte(file, offset).map_err(failed)?;
     if let (Some(id), Some(turned)) = (disk.file(file), disk.flip(file, offset, bit)) {
         cx.active.flips.insert(Flip { node, file: id, path: file.clone(), offset, bit, turned });
     }
+
+    // Verify that exactly this bit of the byte has flipped, and that no other file has changed.
     let is = disk.byte(file, offset).map_err(failed)?;
     let seen = format!("{file}: byte {offset} {was:#04x} → {is:#04x}");
     cx.proof.require(was ^ is == 1 << bit, Mount.saw(seen).on(node));

@@ -84,6 +84,7 @@ pub(super) fn require_used(cx: &mut FaultContext<'_>, nodes: &[NodeId]) -> Fault
         if disk(cx.cluster, node)?.is_used() {
             continue;
         }
+
         // Only members and voters must store something. A gateway need not.
         if topology.group_of(node).is_some_and(|group| !group.is_member && !group.votes) {
             stateless += 1;
@@ -95,6 +96,7 @@ pub(super) fn require_used(cx: &mut FaultContext<'_>, nodes: &[NodeId]) -> Fault
             }
             continue;
         }
+
         let is_new = cx.cluster.counts().get("answers", Some(node)) == 0;
         let is_used = |other| disk(cx.cluster, other).is_ok_and(|disk| disk.is_used());
         if !(is_new && topology.peers(node).into_iter().any(is_used)) {

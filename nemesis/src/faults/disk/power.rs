@@ -186,6 +186,7 @@ pub(super) fn switch_off(cx: &mut FaultContext<'_>, nodes: &[NodeId]) -> FaultRe
 /// operation.
 fn stop_before(cx: &mut FaultContext<'_>, targets: &[NodeId], freeze: &DiskRule) -> FaultResult<Vec<NodeId>> {
     let armed = arm(cx, targets, freeze)?;
+
     let mut reached = BTreeMap::new();
     let mut frozen_at = None;
     let mut look = |cluster: &mut dyn Cluster| {
@@ -198,14 +199,18 @@ fn stop_before(cx: &mut FaultContext<'_>, targets: &[NodeId], freeze: &DiskRule)
         Ok((reached.len() == targets.len()).then_some(()))
     };
     cx.wait_for(OPERATION_WITHIN, POLL, &mut look)?;
+
     for (node, id) in armed {
         disk(cx.cluster, node)?.disarm(id);
         cx.active.disk_rules.remove(&(node, id));
     }
     // A disk may have been frozen between the last check and the removal of the rule.
     look(cx.cluster)?;
+
     // A node stands still from its operation on, however long the other targets need to reach theirs.
     cx.active.acts_from = frozen_at;
+
+    // Note for each target where it has stopped, or which operation it has not reached.
     let operation = evidence::text::joined(&freeze.operations, " or ");
     let nth = freeze.skip + 1;
     let calls =
@@ -216,6 +221,7 @@ fn stop_before(cx: &mut FaultContext<'_>, targets: &[NodeId], freeze: &DiskRule)
     for &node in targets {
         cx.proof.note(DiskJournal.saw(reached.get(&node).unwrap_or(&missed)).on(node));
     }
+
     Ok(reached.into_keys().collect())
 }
 
@@ -234,6 +240,8 @@ pub(super) fn lose_power(
     for (path, loss) in losses.by_path() {
         cx.proof.note(DiskLoss.saw(loss).about(path).on(node));
     }
+
+    // Verify that the changes of the files agree with the losses that the disk has reported.
     let changed = changes(&before, &after);
     let seen = if changed.is_empty() {
         format!("{} files, none changed", before.len())
@@ -245,12 +253,14 @@ pub(super) fn lose_power(
     }
     let shown = agrees(&*disk, &losses, &changed.into_keys().collect(), &after);
     cx.proof.require(shown, Mount.saw(seen).on(node));
+
     if losses.is_empty() {
         cx.proof
             .note(DiskJournal.saw("no unsynced data; the power loss had the same effect as a kill").on(node));
     } else {
         cx.active.lost_unsynced.insert(node);
     }
+
     if disk.was_synced_after_boot() {
         let seen = "the harness had synced all files once, for `node.sync_after_boot` or the step `sync`";
         cx.proof.note(DiskJournal.saw(seen).on(node));
@@ -260,6 +270,7 @@ pub(super) fn lose_power(
         cx.proof.note(DiskJournal.saw(format!("lost only because of mode=strict: {names}")).on(node));
         cx.active.lost_by_strict_mode.insert(node);
     }
+
     Ok(())
 }
 

@@ -138,6 +138,7 @@ pub(in crate::faults) fn inject(
     for &node in targets {
         arm(cx, &[node], &DiskRule { seed: rng.random(), ..rule.clone() })?;
     }
+
     for &node in targets {
         let disk = disk(cx.cluster, node)?;
         let path = rule.path.clone();
@@ -148,6 +149,7 @@ pub(in crate::faults) fn inject(
             }
             probe => Ok(probe),
         });
+
         let Some(probe) = cx.answer(&mut probe) else {
             cx.proof.require(false, DiskProbe.saw("did not finish before the fault was due to end").on(node));
             continue;
@@ -232,6 +234,7 @@ fn in_words(probe: &ProbeResults) -> String {
 /// Removes the rules of a fault, and verifies with probes that the disks work normally.
 pub(super) fn disarm(cx: &mut FaultContext<'_>, others: &ActiveFault) -> FaultResult {
     require_waiting(cx);
+
     let mut hanging = std::mem::take(&mut cx.active.hanging);
     let mut paths = BTreeMap::new();
     while let Some(((node, id), path)) = cx.active.disk_rules.pop_first() {
@@ -242,11 +245,13 @@ pub(super) fn disarm(cx: &mut FaultContext<'_>, others: &ActiveFault) -> FaultRe
             .note(DiskJournal.saw(format!("affected operations of the node: {hits}{no_effect}")).on(node));
         paths.insert(node, path);
     }
+
     for (node, path) in paths {
         if others.disk_rules.keys().any(|&(other, _)| other == node) {
             cx.proof.note(Nemesis.saw("the disk is still affected by another fault").on(node));
             continue;
         }
+
         // Only now, because a thaw would fail the operation before which another fault has frozen the disk.
         disk(cx.cluster, node)?.thaw();
         // The next probe uses the same file.
@@ -255,6 +260,7 @@ pub(super) fn disarm(cx: &mut FaultContext<'_>, others: &ActiveFault) -> FaultRe
                 std::thread::sleep(Duration::from_millis(1));
             }
         }
+
         let was_delayed = cx.active.sync_delay_ms.is_some();
         require_sound(&*disk(cx.cluster, node)?, node, &path, was_delayed, &mut cx.proof)?;
     }

@@ -203,12 +203,14 @@ pub(in crate::faults) fn make_voter(
             rejoined => Answer::known(rejoined),
         },
     };
+
     let (mut members, mut seen) = until(cx, node, limit, applied, &request)?;
     // A member that contradicts a leader and its majority for so long is a matter for the checkers.
     if members.is_none() && cx.cluster.leader().is_some() {
         let again = until(cx, node, APPLIED_WITHIN / 10, is_voter_for_majority, &request)?;
         (members, seen) = if again.0.is_some() { again } else { (None, seen) };
     }
+
     cx.proof.require(members.is_some(), seen);
     // A system without learners has made the node a voter at once.
     members.map_or(Ok(()), |members| rejoin(membership(cx.cluster)?, node, &members).map_err(Into::into))
@@ -253,11 +255,13 @@ fn until(
     let mut asked = None;
     let mut all_asked = BTreeSet::new();
     let mut again_at = began;
+
     let seen = cx.wait_for(limit, POLL, |cluster| {
         survey.poll(cluster)?;
         if let Some((by, members)) = applied(&survey, node) {
             return Ok(Some((by, members.clone())));
         }
+
         match requested.as_mut().and_then(Answer::take) {
             Some(Ok(())) => {
                 requested = None;
@@ -274,6 +278,7 @@ fn until(
             Some(Err(error)) => return Err(error.into()),
             None => (),
         }
+
         // If the leader that was asked is cut off, its answer may arrive very late. So when there is a new
         // leader, the old request is abandoned, and the new leader is asked immediately.
         let leader = cluster.leader();
@@ -281,6 +286,7 @@ fn until(
             requested = None;
             again_at = cluster.now();
         }
+
         if requested.is_none()
             && cluster.now() >= again_at
             && let Some(members) = survey.in_force()
@@ -292,8 +298,10 @@ fn until(
         }
         Ok(None)
     })?;
+
     // At most one of the leaders has applied the change.
     cx.active.stale_request |= all_asked.len() > usize::from(seen.is_some());
+
     Ok(match seen {
         Some((by, members)) => {
             let by = by.iter().map(ToString::to_string).collect::<Vec<_>>().join(" ");

@@ -95,6 +95,7 @@ fn remove_all(cx: &mut FaultContext<'_>, injection: &InjectionParams<'_>, _rng: 
     let asks = [("once", Ask::Once), ("blindly", Ask::Blindly)];
     let named = asks.into_iter().find(|(word, _)| injection.params.has_word(ASK.name, word));
     let ask = named.map_or(Ask::Repeatedly, |(_, ask)| ask);
+
     for &node in injection.targets {
         if ask == Ask::Blindly && cx.cluster.leader().is_none() {
             cx.proof.note(Nemesis.saw("no leader is known").on(node));
@@ -104,10 +105,12 @@ fn remove_all(cx: &mut FaultContext<'_>, injection: &InjectionParams<'_>, _rng: 
             cx.proof.note(MemberList.saw("no majority reports that it is a voter").on(node));
             continue;
         }
+
         cx.acts_now();
         cx.active.removed.insert(node);
         cx.active.abandoned = is_abandoned(injection);
         remove(cx, node, is_abandoned(injection), ask)?;
+
         if injection.params.has_word(STAY.name, "learner")
             && !is_abandoned(injection)
             && !cx.proof.is_missing()

@@ -73,6 +73,9 @@ fn transfer(cx: &mut FaultContext<'_>, injection: &InjectionParams<'_>, rng: &mu
         cx.proof.note(Nemesis.saw("there is no other node"));
         return Ok(());
     };
+
+    // Request the transfer until it is confirmed. After a refusal, try the next successor, unless the
+    // transfer is meant to be abandoned.
     let mut requested = None::<Answer<()>>;
     let mut sent_at = None;
     let mut refusal = None;
@@ -90,6 +93,7 @@ fn transfer(cx: &mut FaultContext<'_>, injection: &InjectionParams<'_>, rng: &mu
             Some(Err(error)) => return Err(error.into()),
             None => (),
         }
+
         match cluster.leader() {
             // Another leader was elected and no request is pending, so the target can no longer transfer
             // leadership.
@@ -104,16 +108,20 @@ fn transfer(cx: &mut FaultContext<'_>, injection: &InjectionParams<'_>, rng: &mu
         }
         Ok(None)
     })?;
+
     let Some(sent_at) = sent_at else {
         cx.proof.note(Nemesis.saw("there was no leader that could transfer leadership to it").on(to));
         return Ok(());
     };
     cx.active.acts_from.get_or_insert(sent_at);
+
     if confirmed != Some(true) {
         let (to, seen) = refusal.unwrap_or_else(|| (to, "no answer".to_owned()));
         cx.proof.require(is_abandoned(injection), Response.saw(seen).about("of the former leader").on(to));
         return Ok(());
     }
+
+    // The successor must now lead, or must not if the script expects the transfer to be abandoned.
     let leads = |cluster: &mut dyn Cluster| Ok(cluster.leader().filter(|leader| *leader == to));
     cx.wait_for(TRACED_WITHIN, POLL, leads)?;
     let leader = cx.cluster.leader();

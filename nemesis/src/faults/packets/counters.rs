@@ -36,6 +36,7 @@ pub(super) fn require_impaired(
     let impaired: Vec<Link> = before.iter().map(|&(link, _)| link).collect();
     let links = cx.cluster.links().ok_or(Needs::Links)?;
     let flap = impaired.iter().find_map(|&link| links.in_force(link).flap);
+
     // A link has only one period and one bandwidth. If they are those of another fault, so is what the
     // counters show.
     for &link in &impaired {
@@ -44,6 +45,7 @@ pub(super) fn require_impaired(
             cx.proof.require(false, SwitchRules.saw("a stronger fault of this kind is in force").about(link));
         }
     }
+
     let pace = Rule { flap, ..*own };
     let mut increases = Vec::new();
     for nth in 0..IMPAIRED_ATTEMPTS * bursts(&pace) {
@@ -53,6 +55,7 @@ pub(super) fn require_impaired(
             break;
         }
     }
+
     for increase in increases {
         cx.proof.require(increase.is_impaired(), SwitchCounters.saw(increase.text()).about(increase.link));
     }
@@ -65,6 +68,7 @@ pub(super) fn require_clear(cx: &mut FaultContext<'_>, clear: &[Link], own: &Rul
         return Ok(());
     }
     require_open(cx.cluster.links().ok_or(Needs::Links)?, clear, &mut cx.proof)?;
+
     let mut increases = Vec::new();
     for _ in 0..CLEAR_ATTEMPTS {
         let before = read(cx, clear)?;
@@ -72,6 +76,7 @@ pub(super) fn require_clear(cx: &mut FaultContext<'_>, clear: &[Link], own: &Rul
             send_burst(cx, clear, own, nth)?;
         }
         increases = since(cx, &before, own)?;
+
         // Another fault may have changed a link in the meantime.
         let links = cx.cluster.links().ok_or(Needs::Links)?;
         increases.retain(|increase| links.in_force(increase.link) == Rule::OPEN);
@@ -79,6 +84,7 @@ pub(super) fn require_clear(cx: &mut FaultContext<'_>, clear: &[Link], own: &Rul
             break;
         }
     }
+
     for increase in increases {
         let subject = format!("{}, must be unaffected", increase.link);
         // After a heal with a failed probe, the checkers do not blame the system for an outage.

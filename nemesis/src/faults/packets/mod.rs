@@ -60,11 +60,13 @@ pub(super) fn inject(cx: &mut FaultContext<'_>, injection: &InjectionParams<'_>,
         cx.proof.note(Nemesis.saw("the targets have no links to other nodes"));
         return Ok(());
     }
+
     // Links that another fault has cut are left out, because they cannot be measured.
     let open = affected.iter().copied().filter(|&link| !links.in_force(link).block).collect();
     let mut before = counters::read(cx, &sample(open, MEASURED_MAX))?;
     apply(cx, &affected, own, ramp(injection.params))?;
     cx.proof.note(SwitchRules.saw(show(&affected)));
+
     if before.is_empty() {
         // A script may impair a cut link just before it heals the cut, so that no packet passes unimpaired.
         let reopened = cx.wait_for(REOPENED_WITHIN, RAMP_STEP, |cluster| {
@@ -73,12 +75,15 @@ pub(super) fn inject(cx: &mut FaultContext<'_>, injection: &InjectionParams<'_>,
         })?;
         before = counters::read(cx, reopened.as_slice())?;
     }
+
     if before.is_empty() {
         let observation =
             LinkProbe.saw("another fault has cut all of these links, so they cannot be measured");
         cx.proof.require(false, observation);
     }
     require_impaired(cx, &before, &own)?;
+
+    // As a control, links that the fault does not affect must show none of its effects.
     let controls = controls(cx.cluster.links().ok_or(Needs::Links)?, &all, &affected, CONTROLS_MAX);
     if controls.is_empty() {
         cx.proof.note(Nemesis.saw("there is no unaffected link to compare with"));

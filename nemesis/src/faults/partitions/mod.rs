@@ -87,7 +87,10 @@ pub(super) fn cuts_in(
             shape(&voters, targets, rng)
         };
     }
+
     let mut cuts = shape(&without_gateways(topology, targets), targets, rng);
+
+    // A target that cannot respond to clients is also cut off from the gateways that count as clients.
     let gateways = topology.gateways();
     for &node in targets {
         if cuts.contains(&Link::new(node, Endpoint::Harness)) && !gateways.contains(&node) {
@@ -228,6 +231,7 @@ pub(super) fn restore(cx: &mut FaultContext<'_>, others: &ActiveFault) -> FaultR
     if cx.active.cut.is_empty() {
         return Ok(());
     }
+
     let links = cx.cluster.links().ok_or(Needs::Links)?;
     let affected: Vec<_> = cx.active.cut.keys().copied().collect();
     let mut opened = Vec::new();
@@ -237,6 +241,7 @@ pub(super) fn restore(cx: &mut FaultContext<'_>, others: &ActiveFault) -> FaultR
         let blocked = now.blocked.saturating_sub(then.blocked);
         let seen = format!("blocked {blocked}, delivered {leaked} while cut");
         cx.proof.require(leaked == 0, SwitchCounters.saw(seen).about(link));
+
         if !others.cut.contains_key(&link) {
             set_block(links, link, false);
         }
@@ -246,6 +251,7 @@ pub(super) fn restore(cx: &mut FaultContext<'_>, others: &ActiveFault) -> FaultR
             opened.push(link);
         }
     }
+
     let (delayed, prompt): (Vec<_>, Vec<_>) =
         opened.into_iter().partition(|&link| latency(links, link) > ARRIVAL / 2);
     require_open(links, &prompt, &mut cx.proof)?;
@@ -264,6 +270,7 @@ fn latency(links: &dyn Links, link: Link) -> Duration {
 fn require_open_despite_delay(cx: &mut FaultContext<'_>, opened: &[Link]) -> FaultResult {
     let links = cx.cluster.links().ok_or(Needs::Links)?;
     let Some(delay) = opened.iter().map(|&link| latency(links, link)).max() else { return Ok(()) };
+
     let mut silent: Vec<_> = opened.iter().map(|&link| (link, links.counters(link).delivered)).collect();
     let rounds = HEALED_PROBES + delay.div_duration_f64(ARRIVAL) as usize;
     for _ in 0..rounds {
@@ -271,6 +278,7 @@ fn require_open_despite_delay(cx: &mut FaultContext<'_>, opened: &[Link]) -> Fau
         if !cx.wait(ARRIVAL) {
             thread::sleep(ARRIVAL);
         }
+
         let links = cx.cluster.links().ok_or(Needs::Links)?;
         for (link, before) in std::mem::take(&mut silent) {
             let delivered = links.counters(link).delivered - before;
@@ -283,10 +291,12 @@ fn require_open_despite_delay(cx: &mut FaultContext<'_>, opened: &[Link]) -> Fau
                 silent.push((link, before));
             }
         }
+
         if silent.is_empty() {
             break;
         }
     }
+
     for (link, _) in silent {
         cx.proof.require(false, LinkProbe.saw(format!("no probe arrived, attempts: {rounds}")).about(link));
     }

@@ -71,10 +71,14 @@ fn crash_at(cx: &mut FaultContext<'_>, injection: &InjectionParams<'_>, rng: &mu
         ANY => failpoints(cx.cluster)?.points(),
         point => vec![point],
     };
+
     for &node in injection.targets {
         points.shuffle(rng);
         let Some((identity, _)) = running_target(cx, node)? else { continue };
         let all = all_running(cx.cluster, node)?.into_iter().map(|(process, _)| process).collect::<Vec<_>>();
+
+        // Arm one random point first. If the node does not crash there, arm all the other points for their
+        // first hit.
         cx.active.armed.insert(node);
         let (first, others) = points.split_at(1);
         let mut armed = first;
@@ -84,11 +88,13 @@ fn crash_at(cx: &mut FaultContext<'_>, injection: &InjectionParams<'_>, rng: &mu
             crashed = crash(cx, node, others, 1, wait)?;
         }
         cx.active.armed.remove(&node);
+
         let Some(status) = crashed else {
             let seen = format!("did not crash: it did not reach {} within {wait:?}", points.join(", "));
             cx.proof.note(Processes.saw(seen).on(node));
             continue;
         };
+
         cx.acts_now();
         cx.active.killed.insert(node, identity);
         cx.proof.note(Waitid.saw(format!("{status}, armed to crash at {}", armed.join(" or "))).on(node));

@@ -70,6 +70,7 @@ fn inject(cx: &mut FaultContext<'_>, injection: &InjectionParams<'_>, rng: &mut 
             command(cx, node, &ThreadCommand::Survey)?;
         }
     }
+
     let places = if cx.wait(SURVEY) { await_places(cx, injection.params, rng)? } else { BTreeMap::new() };
     for node in cx.active.paused_threads.clone() {
         let Some(place) = places.get(&node) else {
@@ -78,6 +79,7 @@ fn inject(cx: &mut FaultContext<'_>, injection: &InjectionParams<'_>, rng: &mut 
             continue;
         };
         cx.proof.note(Processes.saw(format!("a thread is paused at {place}")).on(node));
+
         // Other threads stop for the tracer too, but never while the run is idle.
         stepper::wait_until_idle();
         let (pids, all) = threads(cx.cluster, node)?;
@@ -85,6 +87,7 @@ fn inject(cx: &mut FaultContext<'_>, injection: &InjectionParams<'_>, rng: &mut 
         let seen = format!("{stopped} of {} threads in state t", all.len());
         cx.proof.require(stopped > 0, File.saw(seen).about(task_source(&pids)).on(node));
     }
+
     let kill_after = injection.params.millis("kill_after_ms");
     if !kill_after.is_zero() && !places.is_empty() {
         // An abort of the run only shortens the wait.
@@ -108,6 +111,7 @@ fn await_places(
     let mut first_pause = None;
     let mut attempts = 0;
     let mut next_attempt = cx.cluster.now();
+
     loop {
         let is_due = cx.cluster.now() >= next_attempt;
         for node in cx.active.paused_threads.clone() {
@@ -125,10 +129,12 @@ fn await_places(
                 first_pause.get_or_insert(cx.cluster.now());
             }
         }
+
         if is_due {
             attempts += 1;
             next_attempt = cx.cluster.now() + PATIENCE;
         }
+
         let is_complete = places.len() == cx.active.paused_threads.len();
         if is_complete || first_pause.is_some_and(|at| cx.cluster.now() >= at + PATIENCE) || !cx.wait(POLL) {
             return Ok(places);

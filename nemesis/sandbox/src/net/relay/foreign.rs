@@ -62,6 +62,7 @@ pub fn spawn_client(mut command: Command, node: Ipv4Addr) -> io::Result<Child> {
     if !Subnet::any_contains(node.into()) {
         return command.spawn();
     }
+
     // A child inherits the filter of the thread that starts it. A filter cannot be removed, so a temporary
     // thread does that.
     let start = thread::Builder::new().spawn(move || {
@@ -69,6 +70,7 @@ pub fn spawn_client(mut command: Command, node: Ipv4Addr) -> io::Result<Child> {
         io::Result::Ok((CallListener::install(&[Intercepted::Always(libc::SYS_connect)])?, command.spawn()?))
     })?;
     let (listener, child) = start.join().expect("the thread does not panic")?;
+
     thread::Builder::new().name("client sockets".into()).spawn(move || {
         while let Some(call) = listener.next() {
             let SocketCall::Connect(argument) = SocketCall::decode(&call) else {
@@ -82,5 +84,6 @@ pub fn spawn_client(mut command: Command, node: Ipv4Addr) -> io::Result<Child> {
             listener.answer(&call, answer);
         }
     })?;
+
     Ok(child)
 }

@@ -96,10 +96,13 @@ impl NodeSockets {
     /// Handles one call. The answer `Continue` lets the kernel execute it unchanged, and an error becomes its
     /// errno. Returns `None` if a helper thread will answer.
     fn perform(&mut self, call: &SystemCall) -> io::Result<Option<CallAnswer>> {
+        // Take back the copies of sockets whose connection was refused in a helper thread, so that a retry is
+        // translated again.
         for (name, copy) in self.refused.lock().drain(..) {
             self.connected.remove(&name);
             self.copies.insert(name, copy);
         }
+
         let decoded = SocketCall::decode(call);
         match decoded {
             SocketCall::Socket { domain, kind, protocol } => {
@@ -110,6 +113,7 @@ impl NodeSockets {
             SocketCall::IoUringSetup => return Err(Errno::ENOSYS.into()),
             _ => {}
         }
+
         // All other calls begin with a descriptor. Linux looks it up first, and fails with `EBADF` if it is
         // not open.
         let name = match call.file() {
@@ -121,6 +125,7 @@ impl NodeSockets {
             Err(_) => return Err(Errno::EBADF.into()),
         };
         let memory = self.listener.memory(call)?;
+
         Ok(Some(match decoded {
             SocketCall::Listen { backlog } => self.listen(&name, backlog)?,
             // The kernel would report the translated address, which the node might then advertise to its
@@ -171,9 +176,11 @@ impl NodeSockets {
         if ![libc::AF_INET, libc::AF_INET6].contains(&domain) {
             return Ok(Continue);
         }
+
         if self.copies.len() > COPIES_MAX {
             self.drop_closed();
         }
+
         // The relay uses plain TCP, to which a Multipath TCP socket would fall back anyway.
         if protocol == libc::IPPROTO_MPTCP {
             protocol = libc::IPPROTO_TCP;
@@ -181,6 +188,7 @@ impl NodeSockets {
         let socket = Socket::new(domain.into(), kind.into(), Some(protocol.into()))?;
         super::send_without_delay(&socket);
         let name = fs::read_link(format!("/proc/self/fd/{}", socket.as_raw_fd()))?;
+
         // Both descriptors refer to one open file description, so they share `O_NONBLOCK` and all socket
         // options. Only close-on-exec belongs to a descriptor, and must be set for the new one.
         let number = self.listener.give(call, socket.as_fd(), kind & libc::SOCK_CLOEXEC)?;
@@ -205,17 +213,20 @@ impl NodeSockets {
         if self.bound.get(name) == Some(&wanted) {
             return Ok(Return(0));
         }
+
         // To find a free port, programs bind a socket, close it, and bind another one to the same port. Our
         // copy of the first socket would still occupy the port, and cause `EADDRINUSE`.
         self.copies.retain(|other, (_, descriptor)| {
             self.bound.get(other).is_none_or(|bound| bound.port() != wanted.port())
                 || fs::read_link(descriptor).is_ok_and(|file| file == *other)
         });
+
         // A socket without a copy normally has its address already, and Linux refuses a second `bind` with
         // `EINVAL`.
         let (socket, _) = self.copies.get(name).ok_or(Errno::EINVAL)?;
         let is_stream = socket.r#type()? == Type::STREAM;
         let ip = wanted.ip().to_canonical();
+
         // Linux accepts only the addresses of the machine, which here means those of the node. `[::]`
         // includes IPv4 unless the socket has `IPV6_V6ONLY` (ipv6(7)). With that option, only ::1 can reach
         // it, because nodes have no other IPv6 address.
@@ -229,6 +240,7 @@ impl NodeSockets {
         };
         // The relay does not forward datagrams, so they must arrive at the address that the peers know.
         let kind = if kind == Hidden && !is_stream { Public } else { kind };
+
         // An IPv6 socket gets an IPv4-mapped address, which Linux refuses while `IPV6_V6ONLY` is set.
         if wanted.is_ipv6() {
             socket.set_only_v6(false)?;
@@ -241,6 +253,7 @@ impl NodeSockets {
                 );
             }
         })?;
+
         // For port 0, the kernel has chosen an ephemeral port, which `getsockname` must report.
         wanted.set_port(local_address(socket)?.port());
         self.bound.insert(name.to_owned(), wanted);
@@ -253,6 +266,7 @@ impl NodeSockets {
             // assume that the node has closed it, and send later connections to localhost to the new socket.
             self.ports.remove(&(Local, wanted.port()));
         }
+
         Ok(Return(0))
     }
 
@@ -306,6 +320,7 @@ impl NodeSockets {
                 Ok(Some(Continue))
             };
         }
+
         // On a UDP socket, `connect` sends nothing and only sets the default destination.
         if !self
             .copies
@@ -317,9 +332,11 @@ impl NodeSockets {
             self.bound.remove(name);
             return Ok(Some(Continue));
         }
+
         let copy = self.copies.remove(name).expect("it was just found");
         let (kind, to) = self.destination(wanted)?;
         let socket = &copy.0;
+
         // From now on, the kernel answers `getsockname`: a connected socket has a specific address, even
         // after a wildcard `bind`.
         self.bound.remove(name);
@@ -336,6 +353,7 @@ impl NodeSockets {
                 socket.bind(&self.translate(SocketAddr::new(wanted.ip(), 0), Hidden, self.endpoint))?;
             }
         }
+
         let is_translated = self.relay.locate(wanted.ip()) != Some((kind, to));
         if let Some(errno) = self.connect_error(to, wanted.port()) {
             // A socket leaves an epoll set only when all its descriptors are closed (epoll(7)), so a copy
@@ -348,11 +366,13 @@ impl NodeSockets {
             }
             return Err(errno.into());
         }
+
         self.connected.insert(name.to_owned());
         // The usual case: the node has named a public address, so the kernel can execute the call unchanged.
         if !is_translated {
             return Ok(Some(Continue));
         }
+
         // A seccomp answer cannot change the arguments of a call, so we connect the copy. A non-blocking
         // socket returns `EINPROGRESS`, which we pass on. A blocking one must not delay the node's other
         // calls, hence the helper thread.
@@ -361,6 +381,7 @@ impl NodeSockets {
         let call = *call;
         let name = name.to_owned();
         let address = self.translate(wanted, kind, to);
+
         std::thread::Builder::new().spawn(move || {
             let result = copy.0.connect(&address);
             match &result {
@@ -371,6 +392,7 @@ impl NodeSockets {
             }
             listener.answer(&call, result.map(|()| Return(0)));
         })?;
+
         Ok(None)
     }
 

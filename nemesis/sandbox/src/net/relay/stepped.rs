@@ -139,10 +139,12 @@ impl RelayState {
         let socket = SockRef::from(&stream);
         let is_half_closed = AtomicBool::new(false);
         let is_second_fin = || is_half_closed.swap(true, Ordering::Relaxed);
+
         let receive = async {
             self.queue_until_fin(&stream, &end).await?;
             if is_second_fin() { Ok(()) } else { std::future::pending().await }
         };
+
         let send = async {
             loop {
                 match inbox.recv().await.expect("the end has a sender of its own") {
@@ -155,6 +157,7 @@ impl RelayState {
                 }
             }
         };
+
         let result: io::Result<()> = tokio::select! {
             biased;
             // As in the switch, a rule resets only the source. The destination learns of that from the queue.
@@ -165,6 +168,7 @@ impl RelayState {
             result = receive => result,
             result = send => result,
         };
+
         if result.is_err() {
             // A connection that has already ended needs no reset.
             let _ = socket.set_linger(Some(Duration::ZERO));

@@ -45,6 +45,7 @@ impl RelayState {
         // chunks would add up.
         let space = Semaphore::new(WAITING_BYTES_MAX);
         let (queue, mut waiting) = mpsc::unbounded_channel();
+
         let receive = async {
             let mut buffer = vec![0; CHUNK_BYTES];
             loop {
@@ -52,6 +53,7 @@ impl RelayState {
                 let bytes = chunk.as_ref().map_or(0, Vec::len);
                 // Only a probe, the harness's own test connection, has no link back.
                 self.table.counted(link).with_data += u64::from(bytes > 0 && link != back);
+
                 let used = space.acquire_many(bytes as u32).await;
                 // A FIN (an empty chunk) or a RST (an error) is queued like data, so a peer cannot detect a
                 // crash behind a partition.
@@ -60,27 +62,34 @@ impl RelayState {
                 }
             }
         };
+
         let send = async {
             let mut unacknowledged = 0;
             while let Some((due, chunk, _used)) = waiting.recv().await {
                 if let Some(delay) = due.checked_sub(self.started.elapsed()) {
                     sleep(delay).await;
                 }
+
+                // While the link back is cut, only a limited number of chunks may pass, as if TCP were
+                // waiting for acknowledgements.
                 unacknowledged = if self.is_cut(back) { unacknowledged + 1 } else { 0 };
                 self.wait_until(|| {
                     !self.is_cut(link) && (unacknowledged <= UNACKNOWLEDGED_MAX || !self.is_cut(back))
                 })
                 .await;
+
                 let chunk = chunk?;
                 if chunk.is_empty() || self.deliver(link, &chunk, sink).await.is_err() {
                     break;
                 }
             }
+
             // Pass the FIN on. If the sink has failed instead, the opposite direction reports that to the
             // source.
             let _ = SockRef::from(sink).shutdown(Shutdown::Write);
             Ok(())
         };
+
         tokio::select! {
             biased;
             never = receive => never,

@@ -75,9 +75,11 @@ pub(crate) fn program(further: &[(i64, Timed)]) -> Vec<libc::sock_filter> {
         op(RETURN, ALLOW),
         op(LOAD, NUMBER),
     ];
+
     for &(number, timed) in further.iter().chain(waits::TRACED) {
         // A call that this architecture lacks has a negative number.
         let Ok(number) = u32::try_from(number) else { continue };
+
         // If the system call is `number`, the filter program runs this block, which decides whether the
         // system call is traced. Otherwise the program skips the block and compares the next number.
         let block = match timed {
@@ -114,9 +116,12 @@ pub(crate) fn program(further: &[(i64, Timed)]) -> Vec<libc::sock_filter> {
                 op(RETURN, ALLOW),
             ],
         };
+
         program.push(jump(IF_EQUAL, number, 0, block.len() as u8));
         program.extend(block);
     }
+
+    // A `futex` call is traced only if its command is a wait and has a timeout.
     let with_timeout = if_pointer(3);
     let futex = u32::try_from(libc::SYS_futex).expect("system calls have small numbers");
     program.push(jump(IF_EQUAL, futex, 0, (2 + waits::FUTEX_WAITS.len() + with_timeout.len()) as u8));
@@ -128,6 +133,7 @@ pub(crate) fn program(further: &[(i64, Timed)]) -> Vec<libc::sock_filter> {
         program.push(jump(IF_EQUAL, command, remaining, otherwise));
     }
     program.extend(with_timeout);
+
     program.push(op(RETURN, ALLOW));
     program
 }

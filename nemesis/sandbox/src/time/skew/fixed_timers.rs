@@ -47,6 +47,7 @@ fn set_posix_timer(tracee: Tracee, process: Pid, page: &Page, registers: Registe
     // The program may use its own setting again, so the converted one goes into unused memory.
     let setting_at = call.scratch();
     let [timer, flags, new_value, ..] = &mut call.arguments;
+
     let Some(clock) = clock_of(process, *timer as i32) else {
         page.unhooked.add(
             tracee,
@@ -59,15 +60,18 @@ fn set_posix_timer(tracee: Tracee, process: Pid, page: &Page, registers: Registe
     if !Clock::ALL.iter().any(|known| known.ids().contains(&clock)) {
         return None;
     }
+
     let interval_ns = read_timespec(tracee, *new_value)?;
     let mut value_ns = read_timespec(tracee, *new_value + TIME_BYTES).filter(|&ns| ns > 0)?;
     page.unhooked.add_fixed_timer(process, "timer_create");
+
     // A deadline in fake time means nothing to the kernel, so it becomes a duration.
     if *flags & libc::TIMER_ABSTIME as u64 != 0 {
         let now = now_ns(clock).ok()?;
         let fake_now = page.mapping(clock).map_or(now, |mapping| mapping.fake_ns(now));
         value_ns = value_ns.saturating_sub(fake_now).max(1);
     }
+
     *flags = 0;
     *new_value = setting_at;
     tracee.write(setting_at, &[interval_ns, value_ns].map(timespec).concat()).ok()?;

@@ -202,6 +202,7 @@ impl<'a> MemoryLayout<'a> {
         let sockets = self.tracee.read_u64(at)?;
         let sender = sockets & u64::from(u32::MAX);
         let receiver = sockets >> 32;
+
         let pass = || {
             let socket = Pidfd::open(self.tracee.0)?.copy_descriptor(sender as RawFd)?;
             sendmsg::<()>(
@@ -211,6 +212,7 @@ impl<'a> MemoryLayout<'a> {
                 MsgFlags::empty(),
                 None,
             )?;
+
             // A `msghdr` without a name and data, followed by room for one descriptor.
             let control_at = at + size_of::<libc::msghdr>() as u64;
             let descriptor_at = control_at + size_of::<libc::cmsghdr>() as u64;
@@ -220,6 +222,8 @@ impl<'a> MemoryLayout<'a> {
             self.call(libc::SYS_recvmsg, [receiver, at, libc::MSG_DONTWAIT as u64, 0, 0, 0])?;
             self.tracee.read_u64(descriptor_at)
         };
+
+        // Close both sockets in the process, even if the descriptor could not be passed.
         let passed = pass();
         for socket in [sender, receiver] {
             self.call(libc::SYS_close, [socket, 0, 0, 0, 0, 0])?;

@@ -55,9 +55,11 @@ pub(super) fn start(
         ptrace::traceme()?;
         filter.as_mut().map_or(Ok(()), |filter| filter::install(filter))
     };
+
     // SAFETY: the closure makes only system calls and does not allocate.
     unsafe { command.pre_exec(prepare) };
     let mut child = command.spawn()?;
+
     let tracee = Tracee(pid_of(&child));
     let hooked = hook(tracee, level, page);
     if let Err(error) = hooked {
@@ -67,6 +69,7 @@ pub(super) fn start(
         let _ = tracee.wait();
         return Err(io::Error::new(error.kind(), format!("failed to install the clock hook: {error}")));
     }
+
     Ok(child)
 }
 

@@ -120,6 +120,7 @@ impl NodeClock {
             );
             return Err(io::Error::other(text));
         }
+
         let mut active = self.active();
         active.remove(&clock);
         let strobe = match change {
@@ -138,6 +139,7 @@ impl NodeClock {
             }
         };
         active.insert(clock, strobe);
+
         self.restart_waits()
     }
 

@@ -82,6 +82,8 @@ impl Tracee {
         let mut registers = before;
         registers.prepare_call(instruction, number, &arguments);
         self.set_registers(registers)?;
+
+        // Execute the one instruction, and hold back the signals that arrive in the meantime.
         let mut signals = Vec::new();
         loop {
             ptrace::step(self.0, None)?;
@@ -96,6 +98,8 @@ impl Tracee {
                 }
             }
         }
+
+        // Restore the registers, and resend the signals that were held back.
         let result = self.registers()?.result();
         self.set_registers(before)?;
         for signal in signals {
@@ -103,6 +107,7 @@ impl Tracee {
             // meantime.
             unsafe { libc::syscall(libc::SYS_tkill, self.0.as_raw(), signal as i32) };
         }
+
         match i32::try_from(result) {
             Ok(error @ -4095..=-1) => Err(io::Error::from_raw_os_error(-error)),
             _ => Ok(result.cast_unsigned()),

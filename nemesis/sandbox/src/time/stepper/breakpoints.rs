@@ -166,9 +166,11 @@ impl Breakpoints {
             }
             return target.set(|_| true);
         }
+
         let Some(target) = &mut self.target else { return Ok(()) };
         let symbols = Rc::clone(&target.symbols);
         let functions = &symbols.functions;
+
         match *command {
             ThreadCommand::Survey | ThreadCommand::Look => {}
             ThreadCommand::Release => {
@@ -216,10 +218,14 @@ impl Breakpoints {
         if self.programs.is_empty() || ptrace::getsiginfo(tracee.0)?.si_code != libc::SI_KERNEL {
             return Ok(false);
         }
+
         let mut registers = tracee.registers()?;
         // `int3` is a trap, so the instruction pointer has already passed it.
         let address = registers.instruction_pointer().wrapping_sub(1);
         registers.set_instruction_pointer(address);
+
+        // Find the function that begins at this address, in the target or else in the surveyed programs, from
+        // the latest to the earliest.
         let position = |symbols: &Symbols, shift: u64| {
             symbols
                 .functions
@@ -234,6 +240,7 @@ impl Breakpoints {
         else {
             return Ok(false);
         };
+
         // Restore the first byte of the function, and let the thread execute it from there.
         let address = address as ptrace::AddressType;
         ptrace::write(
@@ -242,6 +249,7 @@ impl Breakpoints {
             ptrace::read(tracee.0, address)? & !0xff | i64::from(function.first_byte),
         )?;
         tracee.set_registers(registers)?;
+
         let place = function.name.chars().take(NAME_CHARS).collect();
         if let Some(target) = target
             && let Some(nth) = position(&target.symbols, target.shift)
@@ -252,6 +260,7 @@ impl Breakpoints {
                 self.count(tracee.0, place);
             }
         }
+
         Ok(true)
     }
 

@@ -107,6 +107,7 @@ impl Stepper {
         self.root = child;
         let handled = SigSet::from_iter([Signal::SIGTERM, Signal::SIGINT, Signal::SIGHUP, Signal::SIGTSTP]);
         (handled | Signal::SIGCHLD).thread_block()?;
+
         // All processes of the run inherit the CPU and the scheduling policy of the child.
         self.processor = Processor::choose(child);
         for process in [Pid::this(), child] {
@@ -114,7 +115,9 @@ impl Stepper {
         }
         // The stepper's shortest sleeps last 20 µs, to which the kernel would otherwise add 50.
         nix::sys::prctl::set_timerslack(1000)?;
+
         let ended = self.event_loop(&handled);
+
         // A process that was forked just now is not in the table, but reports its first stop. So kill
         // whatever still stops, until no traced process is left.
         let mut left: Vec<_> =
@@ -124,6 +127,7 @@ impl Stepper {
                 // This fails only if the process has ended.
                 let _ = kill(process, Signal::SIGKILL);
             }
+
             // A node to which a debugger is attached is reaped only when that lets go, and its pid namespace
             // waits for that.
             if self.is_frozen {
@@ -136,6 +140,7 @@ impl Stepper {
                 .map(|(thread, _)| thread)
                 .collect();
         }
+
         ended
     }
 
@@ -146,6 +151,7 @@ impl Stepper {
         self.table.register(self.root)?;
         let cpu = self.processor.as_ref().map(|processor| processor.number);
         self.scheduler.begin_fixed_order(self.root, cpu, &self.table);
+
         let mut watch = ObstacleWatch::default();
         loop {
             let is_idle = self.wait_until_idle(&signals)?;
@@ -156,6 +162,7 @@ impl Stepper {
                 std::thread::sleep(MEASUREMENT_PERIOD);
                 continue;
             }
+
             self.scheduler.update_busy_machines(is_idle, &mut self.table, &self.tracers)?;
             if is_idle {
                 self.wake_next()?;
@@ -169,6 +176,7 @@ impl Stepper {
                     self.fire_timer(timer)?;
                 }
             }
+
             watch.check(&self.timers, &mut self.table, &self.tracers);
         }
     }
@@ -288,18 +296,22 @@ impl Stepper {
             back_off(u32::MAX);
             return Ok(());
         }
+
         if let Some(timer) = self.timers.continue_solo(&self.table, &self.tracers) {
             return self.fire_timer(timer);
         }
+
         // A node with a due timer still has work in this tick, which those who wait for idleness must see.
         let next = self.timers.next(&self.table, &self.tracers);
         if let Some(timer @ PendingTimer { ticks: 0, is_of_harness: false, .. }) = next {
             return self.fire_timer(timer);
         }
+
         // A thread that waits for idleness continues before any time passes.
         if let Some(thread) = self.scheduler.take_idle_waiter() {
             return self.table.resume(thread);
         }
+
         let allowed = ticks_allowed(&self.table);
         match next {
             // The usual case: nothing can happen before the next timer, so the time jumps there.
@@ -378,6 +390,7 @@ impl Stepper {
                 reply(caller, address, &self.scheduler.inexact())?;
             }
         }
+
         if !request.blocks_caller() {
             ptrace::cont(caller, None)?;
         }
@@ -406,6 +419,7 @@ impl Stepper {
                 "it did not end within {SHUTDOWN_MAX:?} of a signal, and was killed"
             )));
         }
+
         let Some(signal) = signals.read_signal()? else { return Ok(()) };
         if signal.ssi_signo == Signal::SIGTSTP as u32 {
             return self.suspend();
@@ -414,12 +428,14 @@ impl Stepper {
             self.exit_status = Some(0);
             return Ok(());
         }
+
         // Under `nohup`, the run ignores SIGHUP.
         if signal.ssi_signo != Signal::SIGHUP as u32 {
             self.signalled_at.get_or_insert_with(Instant::now);
         }
         self.scheduler.prepare_shutdown();
         self.table.is_signalled = true;
+
         // The signals of a terminal come from the kernel, and reach the run directly. It must not get them
         // twice. But only the session leader gets the SIGHUP of a closed terminal.
         if signal.ssi_code != libc::SI_KERNEL || signal.ssi_signo == Signal::SIGHUP as u32 {

@@ -120,6 +120,7 @@ impl ThreadTable {
         if self.threads.contains_key(&thread) {
             return Ok(());
         }
+
         let status = match std::fs::read(format!("/proc/{thread}/status")) {
             Err(error) if has_ended(&error) => return Ok(()),
             // The name of a thread may be cut within a character.
@@ -132,6 +133,7 @@ impl ThreadTable {
             // event of its parent is handled only now.
             return Ok(());
         }
+
         let parent = self.processes.get(&Pid::from_raw(status.ppid));
         let (machine, is_program) =
             parent.map_or((HARNESS, false), |parent| (parent.machine, parent.is_program));
@@ -143,6 +145,7 @@ impl ThreadTable {
             used: Duration::ZERO,
             used_when_idle: Duration::ZERO,
         });
+
         let stays_open = self.threads.len() < THREADS_WITH_OPEN_FILES;
         let wchan = ProcFile::new(format!("/proc/{process}/task/{thread}/wchan"), stays_open);
         let stat = ProcFile::new(format!("/proc/{process}/task/{thread}/stat"), stays_open);
@@ -229,16 +232,19 @@ impl ThreadTable {
         // Whether some thread is in uninterruptible sleep (state `D`), and has been for less than
         // `UNINTERRUPTIBLE_MAX`.
         let mut waits_for_kernel = false;
+
         for (id, has_blocked) in std::mem::take(&mut self.suspects) {
             if is_running {
                 self.suspects.insert(id, has_blocked);
                 continue;
             }
+
             let Some(thread) = self.threads.get_mut(&id) else { continue };
             let Some(process) = self.processes.get(&thread.process) else { continue };
             if process.is_over_cpu_limit(&self.busy) || (has_blocked && needs_no_look(process.machine, id)) {
                 continue;
             }
+
             match thread.examine()? {
                 State::Asleep => {
                     thread.uninterruptible_since = None;
@@ -256,8 +262,10 @@ impl ThreadTable {
             }
             self.suspects.insert(id, has_blocked);
         }
+
         // The writeback of a mapped page to a frozen disk shows only as an uninterruptible sleep.
         self.waits_for_faulty_disk = waits_for_faulty_disk || (waits_for_kernel && self.withheld_replies > 0);
+
         // An uninterruptible sleep normally ends without stepped time. But if a fault delays an `fsync`, its
         // thread holds kernel locks for which others wait in this way, and it returns only if stepped time
         // passes. So while any thread waits for a faulty disk, all uninterruptible sleeps are taken to wait
@@ -291,17 +299,22 @@ impl ThreadTable {
         if !self.are_suspects_blocked(|_, _| false)? {
             return Ok(false);
         }
+
         self.measure();
         if let Some(loopback) = &mut self.loopback
             && !loopback.is_empty()?
         {
             return Ok(false);
         }
+
+        // A machine counts as active if it has used CPU time since the run was last idle. After a signal, all
+        // machines do.
         let mut is_active = vec![self.is_signalled; self.busy.len()];
         for process in self.processes.values().filter(|process| process.used != process.used_when_idle) {
             is_active[process.machine] = true;
             self.has_run[process.machine] = true;
         }
+
         // Most threads wait for a futex or sleep, and machines share no futexes. So only a thread of the same
         // machine, a signal or the stepper can wake them.
         for (&id, thread) in &self.threads {
@@ -313,6 +326,8 @@ impl ThreadTable {
         if !self.are_suspects_blocked(|_, _| false)? || !self.measure().is_zero() {
             return Ok(false);
         }
+
+        // The run is idle. The present CPU times are the baseline for the next scan.
         self.is_signalled = false;
         for process in self.processes.values_mut() {
             process.used_when_idle = process.used;

@@ -260,6 +260,7 @@ impl Scheduler {
                     set_preemptive(thread, !table.is_over_cpu_limit(thread));
                 }
             }
+
             page.set_busy(table.busy[machine].since_idle);
             page.runs().fetch_add(std::mem::take(&mut table.has_run[machine]).into(), Ordering::Relaxed);
         }

@@ -51,6 +51,7 @@ impl Sockets {
         if call.number == libc::SYS_setsockopt {
             return Ok(REAL_TIME_OPTIONS.contains(&(second as i32, third as i32)));
         }
+
         let Some(address) = read_address(tracee, second) else { return Ok(false) };
         let socket = match Pidfd::open(process)?.copy_descriptor(descriptor as i32) {
             Ok(copy) => Socket::from(copy),
@@ -65,9 +66,11 @@ impl Sockets {
             }
             Err(error) => return Err(error),
         };
+
         if call.number == libc::SYS_bind {
             return Ok(address.port() == 0 && self.bind(&socket, address).is_ok());
         }
+
         let any = match address {
             SocketAddr::V4(_) => Ipv4Addr::UNSPECIFIED.into(),
             SocketAddr::V6(_) => Ipv6Addr::UNSPECIFIED.into(),

@@ -59,6 +59,7 @@ impl Symbols {
     /// Reads the content of a program file.
     pub(super) fn parse(file: &[u8]) -> Self {
         let Ok(elf) = Elf::parse(file) else { return Self::default() };
+
         let table =
             [".gopclntab", ".data.rel.ro.gopclntab"].into_iter().find_map(|name| elf.section_by_name(name));
         let libraries = if table.is_some() { GO_LIBRARIES } else { LIBRARIES };
@@ -66,6 +67,8 @@ impl Symbols {
             Some(table) => table.data().ok().and_then(|table| of_go(&elf, table)).unwrap_or_default(),
             None => of_symbol_table(&elf),
         };
+
+        // Save the first byte of each function, which a breakpoint overwrites.
         let Some((start, Ok(code))) = elf.section_by_name(".text").map(|text| (text.address(), text.data()))
         else {
             return Self::default();
@@ -74,17 +77,20 @@ impl Symbols {
             function.first_byte =
                 code.get(function.address.wrapping_sub(start) as usize).copied().unwrap_or(BREAKPOINT);
         }
+
         // A function that begins with `int3` is meant to trap.
         functions.retain(|function| function.first_byte != BREAKPOINT);
         functions.retain(|function| {
             let name = function.name.trim_start_matches(['<', '&', '*']);
             !libraries.split_whitespace().any(|library| name.starts_with(library))
         });
+
         functions.sort_by_key(|function| function.address);
         functions.dedup_by_key(|function| function.address);
         if functions.len() < FUNCTIONS_MIN {
             functions.clear();
         }
+
         Self { functions, entry: elf.entry() }
     }
 }

@@ -191,6 +191,7 @@ impl SteppedTimers {
         let PendingTimer { ticks, machine, kind, .. } = timer;
         let at_ms = self.elapsed_ns / TICK_NS;
         tracing::trace!(at_ms, waited_ms = ticks, machine, timer = ?kind, "a timer fires");
+
         let tracer = &mut tracers[machine];
         match kind {
             TimerKind::Alarm(thread) => {
