@@ -77,6 +77,7 @@ impl CheckLimits {
         loop {
             let used = resident_bytes().unwrap_or(0);
             if let Some((limit, since)) = &reached {
+                // The check was asked to stop. The check gets a grace period, and a tenth more memory.
                 if since.elapsed() >= GRACE
                     || self.memory.is_some_and(|limit| used >= limit.saturating_add(limit / 10))
                 {
@@ -92,10 +93,12 @@ impl CheckLimits {
                     .map(|limit| (limit, Instant::now()));
                 STOP.store(reached.is_some(), Ordering::Relaxed);
             }
+
             if finished.recv_timeout(INTERVAL) != Err(RecvTimeoutError::Timeout) {
                 break;
             }
         }
+
         reached.map(|(limit, _)| limit)
     }
 }

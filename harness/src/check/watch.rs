@@ -37,6 +37,7 @@ pub(crate) fn watch(check: &Check<'_>, show: impl Fn(Progress<'_>)) -> Result<Ju
     if is_judged(check.path) {
         return check.judge();
     }
+
     let mut size = None;
     let mut latest = None;
     loop {
@@ -58,6 +59,7 @@ pub(crate) fn watch(check: &Check<'_>, show: impl Fn(Progress<'_>)) -> Result<Ju
                 Err(error) => return Err(error),
             }
         }
+
         // After a long check, wait equally long, so that this program uses at most half of a core.
         if !runtime.block_on(stop.sleep(INTERVAL.max(started.elapsed()))) {
             let path = check.path.display();

@@ -90,6 +90,7 @@ pub(super) fn run(args: &Args) -> Result<ExitCode> {
     if args.watch && args.runs.iter().any(|path| path == Path::new(STDIN)) {
         return Err(Error::usage("--watch needs a file or a directory, not standard input"));
     }
+
     let mut runs = args.runs.clone();
     if let Some(name) = &args.system {
         let (system, _) = systems::find_version(name)?;
@@ -97,6 +98,7 @@ pub(super) fn run(args: &Args) -> Result<ExitCode> {
             *path = reread(&RunDir::open(&locate(path)?)?, system)?.path().to_owned();
         }
     }
+
     let mut worst = Verdict::Valid;
     let mut result = Ok(());
     for path in &runs {
@@ -109,6 +111,7 @@ pub(super) fn run(args: &Args) -> Result<ExitCode> {
             allows_programs: args.allow_programs,
             abort: &|limit| abort(limit, path, args),
         };
+
         // An error in one run must not prevent the verdicts of the others.
         let outcome = if check.limits.is_limited() && args.runs.len() > 1 {
             judge_in_child(&check, args).map(|verdict| worst = worst.max(verdict))
@@ -118,6 +121,7 @@ pub(super) fn run(args: &Args) -> Result<ExitCode> {
                 show(&judged, path, args)
             })
         };
+
         if outcome.is_err() {
             // Only one error can be returned, so the earlier ones are printed here.
             if let Err(earlier) = &result {
@@ -126,6 +130,7 @@ pub(super) fn run(args: &Args) -> Result<ExitCode> {
             result = outcome;
         }
     }
+
     super::conclude(worst, result)
 }
 
@@ -179,6 +184,7 @@ fn show(judged: &Judged, path: &Path, args: &Args) -> Result<()> {
         let outcome = report::outcome(judgement, &next, args.verbose);
         super::print(&format!("{}\n{outcome}", plain::one_line(&short_path)))
     };
+
     match (&judgement.picture, &args.picture) {
         (Some(picture), Some(out)) => {
             write_named("--picture", out, picture, |old| old.starts_with(b"<svg"))?;
@@ -189,6 +195,7 @@ fn show(judged: &Judged, path: &Path, args: &Args) -> Result<()> {
         ),
         (_, None) => {}
     }
+
     if let Some(out) = &args.export_edn {
         if record.evidence.history.header().workloads().count() > 1 {
             return Err(Error::usage(
@@ -199,6 +206,7 @@ fn show(judged: &Judged, path: &Path, args: &Args) -> Result<()> {
         let edn = import::to_edn(&record.evidence.history);
         write_named("--export-edn", out, &edn, |_| false)?;
     }
+
     printed
 }
 

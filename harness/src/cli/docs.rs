@@ -73,6 +73,7 @@ fn check(words: &[&str]) -> Result<()> {
         }
         Err(error) => return Err(Error::usage(error)),
     };
+
     let suite = match cli.command {
         Command::Test(args) => args.suite(),
         Command::Compare(args) => args.suite(),
@@ -88,6 +89,7 @@ fn check(words: &[&str]) -> Result<()> {
         }
         _ => return Ok(()),
     };
+
     cases(&suite.entries)?.into_iter().try_for_each(|case| check_spec(case.spec))
 }
 
@@ -104,10 +106,12 @@ fn check_spec(mut spec: RunSpec) -> Result<()> {
     } else {
         spec.scenario.take_if(is_file);
     }
+
     spec.other_version.take_if(|version| version.contains('/'));
     let is_described = spec.cluster.system.take_if(is_file).is_some();
     let (system, version) = spec.cluster.system()?;
     let packages = &system.download;
+
     if system.is_built_in && !is_described {
         // A test has threads, so it cannot probe the machine.
         let spec = Admitted::spec(spec, true)?;
@@ -117,6 +121,7 @@ fn check_spec(mut spec: RunSpec) -> Result<()> {
             _ => Ok(()),
         };
     }
+
     let mut versions = version.into_iter().chain(spec.other_version.as_deref());
     if let Some(unknown) = versions.find(|version| packages.iter().all(|package| package.version != *version))
     {
@@ -125,6 +130,7 @@ fn check_spec(mut spec: RunSpec) -> Result<()> {
     if !is_described && let Some(param) = &spec.cluster.param {
         param.check(system, spec.cluster.nodes(system))?;
     }
+
     spec.scenario.as_deref().map(|list| crate::search::select(list, system)).transpose()?;
     spec.workload.as_deref().map(crate::workload::find_all).transpose()?;
     spec.faults.as_deref().map(nemesis::faults::selection::parse).transpose().map(drop).map_err(Error::usage)

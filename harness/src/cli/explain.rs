@@ -41,8 +41,10 @@ pub(super) fn run(args: &ExplainArgs) -> Result<ExitCode> {
         }
         super::print("\n")?;
     }
+
     let record = Record::open(&args.run, &CheckOptions::default())?;
     let judgement = record.judge(Budget::default());
+
     // The explanation of another tool's history begins with the name of its file.
     let mut opened = if record.is_imported() {
         String::new()
@@ -54,12 +56,14 @@ pub(super) fn run(args: &ExplainArgs) -> Result<ExitCode> {
     if !settings.is_empty() {
         opened += &format!("with {}\n", one_line(&settings.join(", ")));
     }
+
     let symptoms = judgement.failures.iter().flatten().count();
     if let Some(number) = args.symptom.filter(|number| number.get() > symptoms) {
         return Err(Error::usage(format!("there is no symptom {number}; the run has {symptoms}"))
             .help("omit --symptom for a list"));
     }
     let shown = args.symptom.map_or(judgement.shown, |number| number.get() - 1);
+
     let mut text =
         explain(checkers::CHECKERS, nemesis::faults::wording, &evidence, &judgement.findings, shown);
     if let Some(run) = &run
@@ -67,6 +71,7 @@ pub(super) fn run(args: &ExplainArgs) -> Result<ExitCode> {
     {
         text.extend(crate::report::logs::before_violation(run, &evidence, symptom));
     }
+
     // Describe the faults, for example whether clients can still reach an isolated node.
     let injected = judgement.summary.faults.iter().filter(|fault| fault.installed + fault.indeterminate > 0);
     let faults = injected.filter_map(|fault| nemesis::faults::find(&fault.name).ok());
@@ -74,14 +79,17 @@ pub(super) fn run(args: &ExplainArgs) -> Result<ExitCode> {
     if !faults.is_empty() {
         text.push_str(&format!("\nFaults\n{faults}"));
     }
+
     // Report a planted bug, so that the reader does not look for another cause.
     let bug = plan.and_then(|plan| plan.settings.bug);
     if let Some(bug) = bug.as_deref().and_then(raft_kv::bugs::find) {
         text.push_str(&format!("\nPlanted bug\n  {}: {}\n", bug.name, bug.about));
     }
+
     if judgement.lacks_logs {
         text.push_str(&format!("\nLogs\n  {WITHOUT_LOGS}\n"));
     }
+
     let text = wrap::prose_for_stream(&text, std::io::stdout());
     super::conclude(judgement.verdict, super::print(&(opened + &text)))
 }

@@ -12,6 +12,7 @@ pub(super) fn correct(error: &mut Error, mut program: Command) {
     program.build();
     let subcommand = std::env::args_os().nth(1).and_then(|name| program.find_subcommand(name));
     let mut command = subcommand.unwrap_or(&program).clone();
+
     let (wrong, suggested, names) = match (error.kind(), error.get(ContextKind::ValidValue)) {
         (ErrorKind::InvalidSubcommand, _) => {
             let names = program.get_subcommands().flat_map(Command::get_name_and_visible_aliases);
@@ -33,12 +34,14 @@ pub(super) fn correct(error: &mut Error, mut program: Command) {
         }
         _ => return,
     };
+
     let wanted = error.get(wrong).map(ToString::to_string).unwrap_or_default();
     let is_description = !wanted.starts_with('-') && Path::new(&wanted).extension() == Some("toml".as_ref());
     if is_description && names.iter().any(|name| name == "--system") {
         let tip = format!("if this file describes your system, use '--system {wanted}'");
         error.insert(ContextKind::Suggested, ContextValue::StyledStrs(vec![tip.into()]));
     }
+
     match nearest(&wanted, &names.iter().map(String::as_str).collect::<Vec<_>>()) {
         Some(name) => error.insert(suggested, ContextValue::String(name.to_owned())),
         None => error.remove(suggested),

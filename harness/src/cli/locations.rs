@@ -70,6 +70,7 @@ impl Locations {
         let request = Request { tun: crate::spec::faults::tun(), host_listeners };
         let refused = |error: net::SandboxError| Error::harness(&error).help(error.help());
         let enter_sandbox = net::prepare(&request).map_err(refused)?;
+
         if plan.stepped {
             crate::run::preload_programs(plan);
             // This process becomes the stepper, and never returns from the call. The run directory does not
@@ -87,6 +88,7 @@ impl Locations {
         if plan.schedule.needs(Needs::Threads) {
             stepper::allow_thread_pauses();
         }
+
         let sandbox = enter_sandbox().map_err(refused)?;
         if plan.stepped && sandbox.kind().has_namespaces() {
             stepper::control_sockets()
@@ -95,6 +97,7 @@ impl Locations {
             // Behind the relay, the host chooses the ports and the pids, so no order can make the run exact.
             stepper::end_fixed_order();
         }
+
         let run = RunDir::create(&self.results, plan, purpose)?;
         let file = File::create(run.log()).map_err(|error| Error::io("create", &run.log(), &error))?;
         logger(Arc::new(file)).init();

@@ -47,6 +47,9 @@ mod up;
 
 /// Runs a Raft cluster as OS processes, injects faults while clients send requests, and checks the recorded
 /// history.
+///
+/// Begin with `harness doctor --system FILE`, which tries the description of your store. Then `harness suite
+/// raft` tests each rule of Raft, and `harness nightly` searches for further bugs.
 #[derive(Parser)]
 #[command(name = "harness", version, max_term_width = 100, after_help = EXIT_STATUS)]
 struct Cli {
@@ -62,7 +65,7 @@ enum Command {
     Test(Box<test::TestArgs>),
     /// Run two configurations with the same seeds and report the differences
     Compare(Box<compare::CompareArgs>),
-    /// Run the entries of a file or of a built-in suite, and report the failures
+    /// Test the rules of Raft (`raft`) or of PreVote (`pre-vote`), or run the entries of a file
     Suite(Box<suite::SuiteArgs>),
     /// Test a system with new seeds, and fail until a commit accepts or closes each failure
     Nightly(Box<suite::NightlyArgs>),
@@ -113,8 +116,10 @@ pub fn main() -> ExitCode {
         Some(systems::image::enter::ARGUMENT) => return systems::image::enter::main(args.skip(1)),
         Some(_) | None => (),
     }
+
     crate::os::allow_more_files();
     sandbox::os::memory::watch();
+
     let cli = match Cli::try_parse() {
         Ok(cli) => cli,
         Err(mut error) => {
@@ -123,6 +128,7 @@ pub fn main() -> ExitCode {
             return Exit::from(&error).into();
         }
     };
+
     crate::run::event::listen(live::show);
     // The panic handler has already printed the message. A panic is an internal error, never a verdict.
     let outcome = catch_unwind(|| run(&cli.command)).unwrap_or_else(|_| {
@@ -139,6 +145,7 @@ fn run(command: &Command) -> Result<ExitCode> {
     sandbox::net::become_ordinary_process()
         .map_err(|error| Error::harness(format!("failed to fork: {error}")))?;
     crate::os::protect_new_files();
+
     match command {
         Command::Test(args) => test::run(args),
         Command::Up(args) => up::run(args),

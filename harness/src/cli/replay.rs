@@ -271,6 +271,7 @@ fn sentence(TestResult { conclusion, sample, unchanged, .. }: &TestResult, chang
     let with = if changes.is_empty() { String::new() } else { format!(" with {changes}") };
     let absent = format!("did not recur in {}{with}", count(sample.replays.passes() as usize, "replay"));
     let stopped = if is_interrupted() { "interrupted" } else { "the budget has ended" };
+
     match conclusion {
         Conclusion::Recurred if changes.is_empty() => "the failure has recurred".to_owned(),
         Conclusion::Recurred => format!("the failure has recurred{with}, so that change does not prevent it"),

@@ -44,12 +44,14 @@ pub(super) fn run(args: &ReportArgs) -> Result<ExitCode> {
     if directories.is_empty() {
         directories.push(if args.save.is_some() { results.join("latest") } else { results.clone() });
     }
+
     let is_series = directories.iter().any(|path| path.join(JOURNAL).exists());
     if is_series && args.save.is_none() {
         ignore_in_git(results);
         let merged = series::write_report(&directories, None, results, &args.nightly)?;
         return super::series::print(&merged, args.json, args.verbose);
     }
+
     // A pattern that matches nothing stays as it is. That is not a usage error, but a night that has not
     // taken place.
     if let Some(pattern) =
@@ -58,6 +60,7 @@ pub(super) fn run(args: &ReportArgs) -> Result<ExitCode> {
         return Err(Error::harness(format!("no shard was found: nothing matches {}", pattern.display()))
             .help("all shards have failed before their first run, or have not uploaded their results; read their logs"));
     }
+
     let unused = [
         ("--history", args.nightly.state_directory.is_some()),
         ("--json", args.json),
@@ -65,6 +68,7 @@ pub(super) fn run(args: &ReportArgs) -> Result<ExitCode> {
         ("--results", args.results.is_some() && args.save.is_none()),
     ];
     super::refuse_unused("here, because no directory is a shard with a journal", &unused)?;
+
     match (&directories[..], &args.save) {
         ([run], Some(name)) => {
             let run = RunDir::open(&super::opened(run)?)?;

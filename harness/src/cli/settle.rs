@@ -94,13 +94,16 @@ pub(super) fn accept(args: &AcceptArgs) -> Result<ExitCode> {
     let open_tests = keep_one_test(&mut occurrences, &Saved::read(&saved)?);
     // The rule for a shrunk run usually matches the other runs too.
     occurrences.sort_by_key(|occurrence| (occurrence.test().is_none(), !occurrence.is_shrunk()));
+
     let example = &occurrences[0];
     if example.lead().symptom == SymptomKey::lost_history() {
         return Err(Error::usage("an acceptance would also match every future loss of the history")
             .help("use `harness close`, which closes only this one"));
     }
+
     let (file, rules) = failures::accept(&saved, &occurrences, &args.common.reason, args.whole_kind)?;
     let mut text = labelled("added", 9, &rules.lines().map(str::to_owned).collect::<Vec<_>>());
+
     if let Some(best) = occurrences.iter().find(|occurrence| occurrence.test().is_none())
         && best.violations.iter().any(|violation| !violation.is_named_by_message && !violation.is_doubt)
         && !best.is_shrunk()
@@ -111,6 +114,7 @@ pub(super) fn accept(args: &AcceptArgs) -> Result<ExitCode> {
         ];
         text += &labelled("warning", 9, &warning.map(str::to_owned));
     }
+
     if !open_tests.is_empty() {
         let lines = [
             format!(
@@ -121,6 +125,7 @@ pub(super) fn accept(args: &AcceptArgs) -> Result<ExitCode> {
         ];
         text += &labelled("open", 9, &lines);
     }
+
     conclude(&text, &file, &saved)
 }
 
@@ -153,6 +158,7 @@ pub(super) fn close(args: &SettleArgs) -> Result<ExitCode> {
     let ListedFailure { occurrences, others, saved } =
         args.subject(|path| args.locations.open_shrunk(path))?;
     let example = &occurrences[0];
+
     // A mistake in another file must show before anything has changed.
     Saved::read(&saved)?;
     let file = failures::close(&saved, example, &args.reason)?;
@@ -166,10 +172,13 @@ pub(super) fn close(args: &SettleArgs) -> Result<ExitCode> {
             None => labelled("removed", 9, &[format!("its acceptance in {file}")]),
         };
     }
+
     if is_stepped(&example.reproduction) && machine()?.missing(Needs::Steps).is_some() {
         let notice = "its scenario needs a stepped run, so a night on this machine is inconclusive (see `harness doctor`)";
         text += &labelled("mode", 9, &[notice.to_owned()]);
     }
+
+    // Warn where a later night may not do what the user expects.
     let mut warnings = Vec::new();
     let tests: BTreeSet<_> = occurrences.iter().filter_map(Occurrence::test).collect();
     if tests.len() > 1 {
@@ -195,6 +204,7 @@ pub(super) fn close(args: &SettleArgs) -> Result<ExitCode> {
             warnings.push(format!("an acceptance in {file} still matches this failure outside its scenario"));
         }
     }
+
     conclude(&(text + &labelled("warning", 9, &warnings)), &file, &saved)
 }
 

@@ -55,6 +55,8 @@ pub(super) fn run(args: &ShrinkArgs) -> Result<ExitCode> {
     let named = Named::open(&path)?;
     let failure = &failure_in(&named, &path, args)?;
     let mut occurrence = named.stored.unwrap_or_else(|| failure.occurrence.clone());
+
+    // Adapt the plan to this machine and its programs.
     let runnable = failure.plan.clone().for_this_machine()?;
     let (mut plan, local) = localize(&runnable, &path, &args.replacements, args.allow_programs)?;
     super::print_wrapped(&local.to_text())?;
@@ -68,6 +70,7 @@ pub(super) fn run(args: &ShrinkArgs) -> Result<ExitCode> {
     if args.allow_programs {
         plan.commands().iter().for_each(|command| print_progress(command));
     }
+
     // What an earlier search has learned holds only for its build, and for its plan: the file may have been
     // replaced since.
     let inputs = sha256_of(
@@ -78,6 +81,7 @@ pub(super) fn run(args: &ShrinkArgs) -> Result<ExitCode> {
     let directory = shrunk::directory(args.locations.prepared(), &occurrence, &inputs);
     print_progress(&format!("shrinking {}", occurrence.title()));
     cancel_on_signals()?;
+
     // A smaller scenario may not be measured yet, so it need not be better than that of an earlier command.
     let file = directory.join(named::FILE);
     let earlier = file.exists().then(|| named::read(&file)).transpose()?;
@@ -87,6 +91,7 @@ pub(super) fn run(args: &ShrinkArgs) -> Result<ExitCode> {
             .is_none_or(|earlier| shrunk::may_replace(&occurrence.reproduction, &earlier.reproduction));
         if is_better { named::write(&file, occurrence).map(|()| true) } else { Ok(false) }
     };
+
     let others = Mutex::new(Vec::new());
     let shrinking = ShrinkOptions {
         failure,
@@ -103,6 +108,7 @@ pub(super) fn run(args: &ShrinkArgs) -> Result<ExitCode> {
     };
     let smallest = shrinking.run()?;
     let others = other_violations(failure, &others.lock());
+
     let Some(smallest) = smallest else {
         let reason = if is_interrupted() {
             "interrupted before the failure had recurred"
@@ -116,10 +122,12 @@ pub(super) fn run(args: &ShrinkArgs) -> Result<ExitCode> {
         super::print(&evidence::text::plain::lines(&(others + &labelled("UNKNOWN", 9, &lines))))?;
         return Ok(Exit::Unknown.into());
     };
+
     let original = occurrence.reproduction.clone();
     smallest.apply(&mut occurrence);
     let is_kept = save(&occurrence)? && shrunk::may_replace(&occurrence.reproduction, &original);
     let options = scenario::write(&directory, &occurrence.reproduction)?;
+
     let command = |name, path| format!("{} {name} {}", super::program(), super::path_argument(path));
     let file = directory.join(scenario::FILE);
     let rate = match occurrence.reproduction.rate {
@@ -133,6 +141,7 @@ pub(super) fn run(args: &ShrinkArgs) -> Result<ExitCode> {
     } else {
         "the failure has not occurred in a stepped run, so it cannot be replayed exactly".to_owned()
     };
+
     let sections = [
         ("failure", vec![occurrence.title(), occurrence.cause()]),
         ("smallest", occurrence.reproduction.scenario.lines().map(str::to_owned).collect()),
@@ -185,6 +194,7 @@ fn failure_in(named: &Named, path: &Path, args: &ShrinkArgs) -> Result<RunOccurr
         );
         return Err(Error::usage(message).help("`replay` and `close` use its scenario as it was recorded"));
     }
+
     let (Some(stored), None) = (&named.stored, &named.record) else { return Err(named::no_failure(path)) };
     print_progress("the file has no run, so its scenario runs until it fails");
     let mut programs = programs_for(stored, &args.replacements, args.allow_programs)?;
@@ -195,6 +205,7 @@ fn failure_in(named: &Named, path: &Path, args: &ShrinkArgs) -> Result<RunOccurr
     if scenario::is_stepped(&stored.reproduction) && !plan.stepped {
         print_labelled("mode", &fallback_notice("it was stepped, but runs", &plan)?);
     }
+
     let is_meant = |symptom: &Symptom| {
         symptom.is_of_system() && stored.symptoms().contains(&SymptomKey::from_symptom(symptom))
     };
@@ -212,6 +223,7 @@ fn failure_in(named: &Named, path: &Path, args: &ShrinkArgs) -> Result<RunOccurr
         }
         Ok(failed.is_none())
     })?;
+
     let Some((failure, run)) = failed else {
         let runs = evidence::text::count(runs, "run");
         return Err(Error::usage(format!(
@@ -220,6 +232,7 @@ fn failure_in(named: &Named, path: &Path, args: &ShrinkArgs) -> Result<RunOccurr
         ))
         .help("name the run that failed, or its history"));
     };
+
     print_progress(&format!("it failed; to continue later, shrink {}", super::path_argument(run.path())));
     Ok(failure)
 }

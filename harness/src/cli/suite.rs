@@ -198,6 +198,7 @@ pub(super) fn init(args: &Init) -> Result<ExitCode> {
                 .help("choose a file that does not exist")
         })
     };
+
     let description = Path::new(&args.system);
     let suite = super::short_path(&args.file);
     let is_new =
@@ -205,8 +206,10 @@ pub(super) fn init(args: &Init) -> Result<ExitCode> {
     if !is_new {
         systems::find_version(&args.system)?;
     }
+
     let system = format!("{} # the system", toml::Value::from(&*args.system));
     create(&args.file, &NIGHTLY.1.replace("\"raft-kv\" # the system", &system))?;
+
     if is_new {
         let name = description
             .file_stem()
@@ -218,6 +221,7 @@ pub(super) fn init(args: &Init) -> Result<ExitCode> {
             "  {file} was written; edit it until `harness doctor --system {file}` boots your system\n"
         ))?;
     }
+
     super::print(&format!("  {suite} was written; `harness nightly {suite}` runs it\n"))
         .map(|()| ExitCode::SUCCESS)
 }

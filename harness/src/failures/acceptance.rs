@@ -88,6 +88,7 @@ impl Acceptance {
         if !self.kinds.contains(&violation.symptom.kind) {
             unmet.push(Mismatch::Kind);
         }
+
         if self.message.as_ref().is_some_and(|pattern| !pattern.0.is_match(&violation.symptom.message)) {
             unmet.push(Mismatch::Message);
         }
@@ -98,6 +99,7 @@ impl Acceptance {
         {
             unmet.push(Mismatch::Log);
         }
+
         if !self.faults.is_subset(&violation.faults) {
             unmet.push(Mismatch::Faults(&self.faults - &violation.faults));
         }
@@ -109,6 +111,7 @@ impl Acceptance {
         {
             unmet.push(Mismatch::Test(test.to_owned()));
         }
+
         let returned = violation.regression.clone().filter(|name| !self.regressions.contains(name));
         unmet.extend(returned.map(Mismatch::Regression));
         unmet.extend(self.expired(tonight).map(|date| Mismatch::Expired(date.to_owned())));
@@ -155,6 +158,7 @@ impl Acceptance {
             expires: None,
             reason: reason.to_owned(),
         };
+
         if !symptom.message.is_empty() {
             rule.message = Pattern::try_from(format!("^{}$", regex::escape(&symptom.message))).ok();
         }
@@ -162,6 +166,7 @@ impl Acceptance {
         if !violation.is_named_by_message {
             rule.settings.clone_from(&occurrence.fixed);
         }
+
         // The name of a test stands for its faults, of which another seed may need more or fewer.
         if let Some(test) = occurrence.test() {
             rule.settings.insert(format!("{TEST_SETTING}{test}"));
@@ -169,6 +174,7 @@ impl Acceptance {
             let were_in_effect = occurrence.faults.is_subset(&violation.faults);
             rule.faults.clone_from(if were_in_effect { &occurrence.faults } else { &violation.faults });
         }
+
         rule
     }
 

@@ -29,6 +29,7 @@ pub(crate) fn accept(
             if rules.iter().any(|rule| rule.mismatches(occurrence, violation, "").is_empty()) {
                 continue;
             }
+
             let rule = Acceptance::draft(&name, occurrence, violation, reason);
             // An accepted doubt cannot hide much: its runs stay inconclusive.
             let is_limited =
@@ -45,6 +46,7 @@ pub(crate) fn accept(
             rule.add_to(&mut rules);
         }
     }
+
     let path = directory.join(format!("accepted-{name}.toml"));
     let mut file = SavedFile::read_if_exists(&path)?;
     if file.regression.is_some() {
@@ -53,6 +55,7 @@ pub(crate) fn accept(
     for rule in rules.iter().filter(|rule| !file.accept.contains(rule)) {
         file.text += &format!("\n{}", rule.to_toml());
     }
+
     crate::os::write(&path, file.text.trim_start())?;
     Ok((path, rules.iter().map(Acceptance::to_toml).collect::<Vec<_>>().join("\n")))
 }
@@ -93,6 +96,7 @@ pub(crate) fn remove_rules(
     let mut changes = Vec::new();
     while let Some(position) = saved.rules.iter().position(|(_, rule)| rule.failure.as_deref() == Some(name))
     {
+        // Another failure needs the rule if one of its violations is open only without the rule.
         let with_rule = saved.clone();
         let (file, rule) = saved.rules.remove(position);
         let needs_rule = |other: &&Occurrence| {
@@ -103,6 +107,7 @@ pub(crate) fn remove_rules(
                 .any(|violation| is_open(&saved, violation) && !is_open(&with_rule, violation))
         };
         let new_owner = others.iter().find(needs_rule).map(Occurrence::name);
+
         let kept = new_owner.as_ref().map(|_| Acceptance { failure: new_owner.clone(), ..rule.clone() });
         let path = directory.join(&file);
         edit_rule(&path, &rule, new_owner.as_deref())?;
@@ -119,6 +124,7 @@ fn edit_rule(path: &Path, rule: &Acceptance, new_owner: Option<&str>) -> Result<
     if new_owner.is_none() && file.accept == [rule.clone()] {
         return fs::remove_file(path).map_err(|error| Error::io("delete", path, &error));
     }
+
     let mut document: DocumentMut = file.text.parse().map_err(Error::usage)?;
     let position = file.accept.iter().position(|other| other == rule);
     let rules = document.get_mut("accept").and_then(Item::as_array_of_tables_mut);
@@ -127,6 +133,7 @@ fn edit_rule(path: &Path, rule: &Acceptance, new_owner: Option<&str>) -> Result<
             format!("the failure is closed, but its acceptance cannot be removed from {}", path.display());
         return Err(Error::usage(message).help("delete its [[accept]] table by hand"));
     };
+
     let table = rules.get_mut(position).expect("both parsers have read the same text");
     if let Some(new_owner) = new_owner {
         table["failure"] = toml_edit::value(new_owner);
@@ -141,6 +148,7 @@ fn edit_rule(path: &Path, rule: &Acceptance, new_owner: Option<&str>) -> Result<
             document.set_trailing(comments + document.trailing().as_str().unwrap_or_default());
         }
     }
+
     crate::os::write(path, document.to_string().trim_start())
 }
 

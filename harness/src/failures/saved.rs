@@ -106,9 +106,11 @@ impl SavedFile {
             Error::usage(format!("{}: {reason}", path.display()))
                 .help("correct or delete it; docs/nightly.md describes the format")
         };
+
         let text = untrusted::read_text(&path.with_file_name(""), path)?;
         let mut file: Self = toml::from_str(&text).map_err(|error| refuse(&error.to_string()))?;
         let tables: toml::Table = text.parse().unwrap_or_default();
+
         // A file whose last rule was deleted has no table, which is fine.
         let is_mixed = match file.regression {
             Some(_) => tables.contains_key("accept"),
@@ -120,6 +122,7 @@ impl SavedFile {
         if file.accept.iter().any(|rule| rule.kinds.is_empty() || rule.reason.trim().is_empty()) {
             return Err(refuse("an acceptance needs at least one kind, and a reason"));
         }
+
         if let Some(regression) = &mut file.regression {
             // Serde cannot refuse unknown fields beside flattened ones.
             let mut fields = tables["regression"].as_table().into_iter().flat_map(toml::Table::keys);
@@ -131,6 +134,7 @@ impl SavedFile {
             }
             regression.reproduction.scenario.clone_from(&text);
         }
+
         Ok(Self { text, ..file })
     }
 

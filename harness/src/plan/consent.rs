@@ -56,6 +56,7 @@ impl Admitted<RunSpec> {
         let described = system.recorded().filter(|file| !file.is_bundled());
         let binaries = [spec.cluster.binary.as_ref(), spec.other_binary()]
             .map(|path| path.map(|path| std::path::absolute(path).unwrap_or_default().display().to_string()));
+
         let mut unlisted = Vec::new();
         let mut downloaded = Vec::new();
         if spec.cluster.binary.is_none() {
@@ -70,6 +71,8 @@ impl Admitted<RunSpec> {
                 unlisted.push(format!("harness downloads {} {version}", system.name));
             }
         }
+
+        // Consent is needed for a description that is not bundled, a binary, or a version that is not listed.
         if described.is_some() || binaries.iter().any(Option::is_some) || !unlisted.is_empty() {
             let own =
                 binaries.iter().flatten().map(|path| format!("nodes run {}", systems::shell::quoted(path)));
@@ -83,6 +86,7 @@ impl Admitted<RunSpec> {
             require(&sha256_of(command.to_string().as_bytes()), is_allowed, commands.chain(unlisted))?;
             remember_description(described);
         }
+
         Ok(Self(spec))
     }
 

@@ -82,6 +82,7 @@ impl<'a> ScheduleContext<'a> {
         if self.omitted.contains(&fault.name) {
             return Err(Error::usage(OMITTED));
         }
+
         for &(plan, system) in &self.sides {
             check_support(fault, system)?;
             (self.support)(fault, params)?;
@@ -93,6 +94,7 @@ impl<'a> ScheduleContext<'a> {
                 );
                 return Err(Error::usage(message).help("raise --nodes, or choose other --faults"));
             }
+
             if let Some(reason) = risk(plan, system, fault, params, chosen) {
                 let error = Error::usage(reason);
                 let is_opt_in = opt_in_reason(fault, system) == Some(reason);
@@ -103,6 +105,7 @@ impl<'a> ScheduleContext<'a> {
                 });
             }
         }
+
         Ok(())
     }
 
@@ -192,6 +195,7 @@ fn risk(
     if fault.needs == Needs::Versions && plan.other_program.is_none() {
         return Some("it needs --other-version");
     }
+
     if chosen == ChosenBy::Seed {
         if fault.needs == Needs::Steps && !plan.expectations.shown.contains(Observable::Role) {
             return Some("its step commands assume Raft elections");
@@ -200,6 +204,7 @@ fn risk(
         if fault.needs == Needs::Steps && plan.topology().0.iter().any(is_in_the_way) {
             return Some("its step commands assume that each member serves clients without other groups");
         }
+
         let own = &plan.settings;
         let usual = &system.default_settings;
         // `inject` keeps a rate within the bound.
@@ -213,10 +218,12 @@ fn risk(
                 "without PreVote and CheckQuorum, a removed node can depose every leader (Raft thesis, 4.2.3)",
             );
         }
+
         if system.defaults.tolerates.iter().any(|name| name == fault.name) {
             return None;
         }
     }
+
     // A `disk-crash` that keeps unsynced data is only a kill at a chosen moment, so it needs no more
     // tolerance than `kill`.
     let is_kill = chosen == ChosenBy::Seed && params.has_word("unsynced", "kept");

@@ -64,6 +64,7 @@ impl ScheduleContext<'_> {
         if minority == 0 || !is_raft || !self.serves_with_any_majority() {
             return None;
         }
+
         // The roles form a ring, around which the leadership moves. The first turn uses all of them but its
         // winner, while the first leader still leads.
         let mut script = Script::default();
@@ -76,6 +77,7 @@ impl ScheduleContext<'_> {
             };
             script.roles.insert(role(position), target);
         }
+
         script.steps.push(self.read_back());
         for winner in 1..=members {
             let before_winner = |back: usize| role((winner + members - back) % members);
@@ -95,6 +97,7 @@ impl ScheduleContext<'_> {
                 self.until(Condition::Rejoined).optional(),
             ]);
         }
+
         Some(script)
     }
 

@@ -179,17 +179,20 @@ impl Plan {
                     continue 'expectations;
                 }
             }
+
             // An update that begins with a read never reaches the log of a leader that is cut off.
             if bound.counter == "truncations" && !bound.is_asserted && self.main_workload().may_read_first() {
                 let reason = format!("the updates of {} may begin with a read", self.workload);
                 self.left_out.add(Omitted::Bound, &bound.counter, reason);
                 continue;
             }
+
             match Counter::find(&bound.counter).and_then(|counter| counter.lacks(&self.expectations)) {
                 Some(fields) if !bound.is_asserted => unseen.push((bound.clone(), fields)),
                 _ => self.expectations.bounds.push(bound.clone()),
             }
         }
+
         // If the system can show nothing that the scenario expects, the run can find a violation, but cannot
         // be valid.
         let shows_nothing = self.expectations.bounds.is_empty();
@@ -222,6 +225,7 @@ impl Plan {
         let write_timeout_ms = self.write_timeout_ms();
         let Self { settings, expectations: expected, .. } = self;
         expected.exceptions.extend(system.quirks());
+
         // Without PreVote or CheckQuorum, even correct Raft can be unavailable in a partial partition. A
         // named scenario is meant to demonstrate that, so it gets no exception. Faults that the harness has
         // chosen would only meet it by chance.
@@ -230,6 +234,7 @@ impl Plan {
             let weakness = "without PreVote or CheckQuorum, a partial partition may prevent every election";
             expected.exceptions.entry(Quirk::PartialPartition).or_insert(weakness.to_owned());
         }
+
         let failover_ms = system.failover_ms(settings.election_ms);
         let planned = failover_ms.map(|ms| TimeLimit::planned(ms, write_timeout_ms));
         // Without PreVote, a candidate that cannot win may delay the one that can. That delay has no bound
@@ -240,6 +245,7 @@ impl Plan {
         if settings.pre_vote == Some(false) && expected.unavailable_max_ms.is_none() {
             failed_elections_ms = failover_ms.unwrap_or(0).saturating_mul(2);
         }
+
         let reason = match expected.unavailable_max_ms.map(TimeLimit::stated).or(planned) {
             _ if has_leases => {
                 format!("updates of {} fail without a lease, also in a healthy cluster", self.workload)

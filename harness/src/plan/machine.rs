@@ -34,6 +34,7 @@ impl Plan {
                 .help(format!("{}{}", missing.help, or_as_root()))),
             None => Ok(()),
         };
+
         if machine.sandbox.kind == Ok(SandboxKind::Cooperative)
             && self.system().of_each_group().any(|group| group.node.ports.is_empty())
         {
@@ -45,6 +46,7 @@ impl Plan {
         if self.system().of_each_group().any(|group| group.node.image.is_some()) {
             require("run a node from an image", machine.images().err().as_ref())?;
         }
+
         for Injection { fault, .. } in self.schedule.injections() {
             // If no sandbox works, entering it gives the exact error.
             if fault.needs != Needs::Links {
@@ -58,6 +60,7 @@ impl Plan {
                 require(&format!("inject {}{which}", fault.name), machine.missing(fault.needs))?;
             }
         }
+
         if self.stepped
             && let Some(missing) = machine.missing(Needs::Steps)
         {
@@ -68,6 +71,7 @@ impl Plan {
         if !self.tcp.is_default() {
             require("set TCP parameters", machine.missing(Needs::Packets))?;
         }
+
         Ok(())
     }
 }

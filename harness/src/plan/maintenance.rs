@@ -20,6 +20,7 @@ pub(crate) fn check(config: &Plan, schedule: &Schedule, system: &System) -> Resu
     if !schedule.needs(Needs::Versions) {
         return Ok(());
     }
+
     let (Some(first), Some(other)) = (&config.program, &config.other_program) else {
         return Err(Error::usage("change-version: the run has only one version")
             .help("add --other-version VERSION (`harness list versions`), or the path of its program"));
@@ -29,6 +30,7 @@ pub(crate) fn check(config: &Plan, schedule: &Schedule, system: &System) -> Resu
             .help("choose the first version with --system NAME@VERSION"));
     }
     system.check(config.nodes, Some(other), &config.settings)?;
+
     let refusal = |from: &str, to: &str| {
         let reason = system.version_changes.refusal(from, to)?;
         Some(Error::usage(format!(
@@ -40,6 +42,7 @@ pub(crate) fn check(config: &Plan, schedule: &Schedule, system: &System) -> Resu
         return Err(error.help("choose other versions with --system and --other-version"));
     }
     let Some(no_way_back) = refusal(&other.version, &first.version) else { return Ok(()) };
+
     // The upgrade is one-way, so the schedule must never imply a downgrade. The nemesis skips a random target
     // that is already upgraded, but a line that names such a node would change it back.
     let mut upgraded = BTreeSet::new();
@@ -65,10 +68,12 @@ pub(crate) fn check(config: &Plan, schedule: &Schedule, system: &System) -> Resu
                 Instruction::Heal(numbers) if numbers.is_empty() => replacing = None,
                 _ => {}
             }
+
             if is_mixed && let Some(fault) = replacing {
                 return Err(no_way_back.help(format!("{fault} could give upgraded data to a node of the old version; select the faults without it")));
             }
         }
     }
+
     Ok(())
 }

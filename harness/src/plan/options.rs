@@ -98,6 +98,7 @@ pub(super) fn resolve(
     let workloads = spec.workloads_on(system);
     let all = workload::find_all(workloads)?;
     let workload = all[0];
+
     let has_reads = all.iter().any(|one| one.has_reads());
     let described = if has_reads { system.defaults.consistency.as_ref() } else { None };
     let consistency = match spec.consistency.as_ref().or(described) {
@@ -106,6 +107,7 @@ pub(super) fn resolve(
         }
         None => workload.consistency,
     };
+
     let recovery_s = system.defaults.recovery_limit_s.unwrap_or(RECOVERY_LIMIT_S);
     let mut plan = Plan {
         format: FORMAT,
@@ -134,6 +136,7 @@ pub(super) fn resolve(
     };
     plan.settings.check()?;
     set_clients(&mut plan, &spec, workload);
+
     let election_ms = plan.settings.election_ms;
     let stated_s = system.defaults.time_limit_s.or(workload.load.map(|load| load.time_limit_s));
     plan.time_limit_ms = match (spec.time_limit, source, stated_s) {
@@ -143,6 +146,7 @@ pub(super) fn resolve(
         (None, _, Some(limit_s)) => limit_s.saturating_mul(1000),
         (None, _, None) => TIME_LIMIT * election_ms.max(1000),
     };
+
     plan.check_ranges()?;
     plan.expectations.operation_kinds = plan.supported_operations()?;
     Ok(plan)
@@ -152,6 +156,7 @@ pub(super) fn resolve(
 fn set_clients(plan: &mut Plan, spec: &RunSpec, workload: &Workload) {
     let system = plan.system();
     let election_ms = plan.settings.election_ms;
+
     // A client with the short timeout gives up on a stuck leader before its successor is elected, and so is
     // free to use the successor at once. A client program gets more time, because it must be restarted after
     // a timeout.
@@ -160,6 +165,7 @@ fn set_clients(plan: &mut Plan, spec: &RunSpec, workload: &Workload) {
     } else {
         (election_ms * 7 / 10).max(100)
     };
+
     let (per_node, rate_max) = if system.client.is_program() { (3, RATE_MIN) } else { (5, RATE_MAX) };
     // Requests are expensive in a stepped run, and a high rate is not needed to hit short windows of time.
     let rate = if plan.stepped {
@@ -170,6 +176,7 @@ fn set_clients(plan: &mut Plan, spec: &RunSpec, workload: &Workload) {
     let concurrency = (u32::from(plan.servers()) * per_node).max(CONCURRENCY_MIN);
     plan.concurrency = spec.concurrency.or(workload.load.map(|load| load.concurrency)).unwrap_or(concurrency);
     plan.rate = spec.rate.or(workload.load.map(|load| load.rate)).unwrap_or(rate);
+
     // The other clients wait long enough to see what a node answers after its own internal timeout. That
     // needs some who keep writing meanwhile, and a client with a lock or a watch cannot move to another node.
     let timeouts = if workload.is_plain() && TimeoutPolicy::are_all_used(plan.concurrency, plan.servers()) {
@@ -212,6 +219,7 @@ impl Plan {
         let tcp = json!(self.tcp);
         let tcp =
             tcp.as_object().into_iter().flatten().map(|(name, value)| (name.clone(), Value(plain(value))));
+
         RunSpec {
             cluster: ClusterSpec {
                 nodes: Some(self.nodes),

@@ -162,6 +162,7 @@ impl Planner {
                 spec.consistency.clone_from(&self.given.consistency);
             }
         });
+
         match trial {
             Trial::RealTime => {}
             Trial::Stepping => {
@@ -175,14 +176,17 @@ impl Planner {
             }
             Trial::OneNode | Trial::TwoNodes => self.check_small_cluster()?,
         }
+
         let source = FaultSource::NONE;
         let mut plan = resolve(&self.base, &spec, &RunSpec::default(), &source)?.with_raft_settings();
         plan.set_schedule(Schedule::default(), &source);
+
         // Faulty disks make a run slower and need more CPU, and any run of a search may get them.
         let context = self.context(&plan);
         let mut disk_faults = FAULTS.iter().filter(|fault| fault.needs == Needs::Disks);
         plan.measures_disks =
             self.source.may_use(Needs::Disks) && disk_faults.any(|fault| context.suits_any_script(fault));
+
         // The question is whether the system serves at all, and the recovery stage shows that.
         plan.expectations.ok_operations_min = 1;
         plan.expectations.operation_kinds.clear();
@@ -281,6 +285,7 @@ impl Planner {
         for script in &schedule.0 {
             check_script(script, &plan.topology())?;
         }
+
         // `kill:before=boot` works only in the first script. That is an error if the user has named the
         // scenarios; otherwise the fault is skipped.
         if let FaultSource::Named(_) = self.source
@@ -292,6 +297,7 @@ impl Planner {
             ))
             .help("name it first, and do not repeat it"));
         }
+
         let mut changes_version = schedule.needs(Needs::Versions);
         match &self.source {
             FaultSource::Tour | FaultSource::Named(_)
@@ -313,10 +319,12 @@ impl Planner {
             }
             FaultSource::Tour | FaultSource::Named(_) => {}
         }
+
         if self.given.other_version.is_some() && !changes_version {
             return Err(Error::usage("--other-version: no fault of the run changes the version")
                 .help("add change-version to --faults, or use --scenario rolling-upgrade"));
         }
+
         maintenance::check(plan, schedule, plan.system())
     }
 

@@ -67,10 +67,12 @@ impl ScheduleContext<'_> {
         {
             return Err(Error::usage(format!("`until {condition}` cannot succeed: {reason}")));
         }
+
         if let Instruction::Inject(Injection { fault, params, .. }) = step {
             self.allows(fault, params, chosen)
                 .map_err(|error| error.within(format!("{} cannot be injected", fault.name)))?;
         }
+
         let topology = self.plan.topology();
         let groups = &topology.0[1..];
         let definitions = scenario.roles.values().map(|choice| choice.0.len()).max().unwrap_or(1);
@@ -79,6 +81,7 @@ impl ScheduleContext<'_> {
             for (name, choice) in &scenario.roles {
                 script.roles.insert(name.clone(), choice.0[nth % choice.0.len()].clone());
             }
+
             if !self.shows_leader {
                 self.adapt_to_unknown_leader(&mut script, chosen)?;
             }
@@ -87,6 +90,7 @@ impl ScheduleContext<'_> {
             }
             check_targets(&script, &topology)?;
         }
+
         Ok(())
     }
 

@@ -68,16 +68,19 @@ impl ScheduleContext<'_> {
         let round_ms = quiet_min_ms + fault_min_ms;
         let mut left_ms = self.plan.time_limit_ms;
         let mut pools = self.pools(choices, round_ms)?;
+
         let mut schedule = Schedule::default();
         while left_ms >= round_ms && !pools.is_empty() {
             let round = schedule.0.len();
             let is_first = round < pools.len();
+
             // Reserve the minimum time for each pool that has not had a script yet. Only the rest may
             // lengthen this script.
             let spare_ms = left_ms - round_ms * pools.len().saturating_sub(round).max(1) as u64;
             let quiet_ms = quiet_min_ms + self.timeouts(0.0, 0.6).min(spare_ms / 3);
             let fault_ms = fault_min_ms + self.timeouts(0.1, 1.1).min(spare_ms * 2 / 3);
             left_ms -= quiet_ms + fault_ms;
+
             let position = if is_first { round } else { self.rng.random_range(0..pools.len()) };
             pools[position].rotate_left(1);
             let choice = pools[position][0];
@@ -90,6 +93,7 @@ impl ScheduleContext<'_> {
             let others = if overlaps { &pools[..] } else { &[] };
             schedule.0.push(self.round(choice, &target, others, quiet_ms, fault_ms));
         }
+
         for choice in choices {
             if self.check_choice(choice).is_ok()
                 && schedule.injections().all(|injection| injection.fault != choice.fault)
@@ -101,6 +105,7 @@ impl ScheduleContext<'_> {
                 );
             }
         }
+
         Ok(schedule)
     }
 
@@ -122,10 +127,12 @@ impl ScheduleContext<'_> {
                 self.left_out.add(Omitted::Fault, choice.fault.name, error.message);
             }
         }
+
         possible.shuffle(&mut self.rng);
         // The faults of `all` get the time that the others leave, the basic ones first.
         possible
             .sort_by_key(|choice| (choice.group == Some("all"), !BASIC_FAULTS.contains(&choice.fault.name)));
+
         let rounds = (self.plan.time_limit_ms / round_ms) as usize;
         let mut pools = Vec::<Pool<'_>>::new();
         for choice in possible {
@@ -143,12 +150,14 @@ impl ScheduleContext<'_> {
                 pools.push([choice].into());
             }
         }
+
         if pools.len() > rounds {
             let needs_s = (pools.len() as u64 * round_ms).div_ceil(1000);
             let message =
                 format!("the selected faults ({}) need a time limit of at least {needs_s} s", pools.len());
             return Err(Error::usage(message).help("increase --time-limit, or select fewer faults"));
         }
+
         pools.shuffle(&mut self.rng);
         Ok(pools)
     }
@@ -179,8 +188,11 @@ impl ScheduleContext<'_> {
             self.inject(first.fault, &first.params, target.clone(), chosen_by(first)),
         ];
         let mut script = Script { name: first.fault.name.to_owned(), steps, ..Script::default() };
+
+        // A majority can elect a successor of a silenced leader. If so, the script waits for that successor.
         let mut has_successor =
             *target == Target::Leader && SILENCING.contains(&first.fault.name) && self.plan.nodes >= 3;
+
         if let Some((second, other_nodes)) = self.second(first.fault, target, others) {
             script.name += &format!("+{}", second.fault.name);
             // Faults on the same nodes usually have their combined effect after an election, so both begin
@@ -190,12 +202,14 @@ impl ScheduleContext<'_> {
             has_successor &= other_nodes.is_none();
             let target =
                 other_nodes.or_else(|| same_nodes(&mut script)).expect("the script has an injection");
+
             script.steps.push(Instruction::Wait(offset_ms));
             if first.fault.waits_for_writes {
                 script.steps.push(Instruction::Until(Condition::Injected, fault_ms));
             }
             script.steps.push(self.inject(second.fault, &second.params, target, chosen_by(second)));
         }
+
         script.steps.push(Instruction::Wait(fault_ms));
         if has_successor {
             let successor = Condition::Counted { counter: "successors", times: 1, by: None };
@@ -216,6 +230,7 @@ impl ScheduleContext<'_> {
         let hit = target.count(size);
         // The number of extra nodes that may be affected before the majority is lost.
         let spare = ((size - 1) / 2).checked_sub(first.max_affected_nodes(size, hit))?;
+
         let mut on_same = Vec::new();
         let mut on_others = Vec::new();
         for &choice in pools.iter().flatten().filter(|choice| choice.fault != first) {
@@ -227,6 +242,7 @@ impl ScheduleContext<'_> {
             {
                 on_same.push((choice, None));
             }
+
             for other in self.targets_of(choice) {
                 // If the first fault takes the leader down, the second one hits its successor.
                 let is_same_leader =
@@ -236,6 +252,7 @@ impl ScheduleContext<'_> {
                 }
             }
         }
+
         let is_same = !on_same.is_empty() && (on_others.is_empty() || self.rng.random_bool(OVERLAP));
         if is_same { on_same } else { on_others }.choose(&mut self.rng).cloned()
     }

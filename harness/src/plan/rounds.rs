@@ -163,6 +163,7 @@ impl Rounds<'_, '_> {
             3 => self.ahead.clear(),
             _ => self.ahead.push(leader),
         }
+
         match end {
             0 => {}
             1 => {

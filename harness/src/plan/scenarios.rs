@@ -119,6 +119,7 @@ impl ScheduleContext<'_> {
         for (name, choice) in &scenario.roles {
             script.roles.insert(name.clone(), self.pick(&choice.0));
         }
+
         // Heals refer to faults by their number in the scenario. These are the numbers of the faults that
         // were left out, for which the heals must be renumbered.
         let mut missing = Vec::new();
@@ -141,11 +142,13 @@ impl ScheduleContext<'_> {
                 }
                 _ => lines.clone(),
             };
+
             rotate_alternatives(&mut lines, repetition, scenario.chooses_like[position]);
             if let Line::Any(target) = &lines[0] {
                 lines = self.any_faults(target.as_ref());
                 rotate_alternatives(&mut lines, repetition, position);
             }
+
             let mut is_optional = false;
             let mut plain = Vec::new();
             for line in lines {
@@ -165,6 +168,7 @@ impl ScheduleContext<'_> {
                     line => plain.push(line),
                 }
             }
+
             match (self.choose(scenario, &plain, chosen), plain.first()) {
                 (Ok(Some(step)), _) => {
                     script.steps.push(step);
@@ -178,9 +182,11 @@ impl ScheduleContext<'_> {
             }
             missing.push(script.injections().count() + missing.len() + 1);
         }
+
         for number in missing.into_iter().rev() {
             script.forget_fault(number);
         }
+
         // `choose` has refused the required waits whose events cannot occur.
         script.steps.retain(|step| self.why_wait_cannot_succeed(step.unmarked()).is_none());
         if !self.shows_leader {
@@ -189,6 +195,7 @@ impl ScheduleContext<'_> {
         if let Some(group) = self.plan.topology().0[1..].choose(&mut self.rng) {
             set_group(&mut script, &group.name);
         }
+
         check_script(&script, &self.plan.topology())?;
         Ok(script)
     }
@@ -204,6 +211,8 @@ impl ScheduleContext<'_> {
         let mut refusal = Error::usage("no fault is possible");
         for line in lines {
             let mut step = line.draw(self.plan.settings.election_ms, &mut self.rng);
+
+            // Adapt the step to what the clients can do.
             if let Some(Instruction::StepCommand(StepCommand::Write(times, _))) = &mut step
                 && self.plan.system().client.is_program()
             {
@@ -216,6 +225,7 @@ impl ScheduleContext<'_> {
                 // No client can ask the old leader for the key that its successor has written.
                 *counter = "successor_writes";
             }
+
             let Some(step) = step else { return Ok(None) };
             match (self.check_step(scenario, &step, chosen), step) {
                 (Ok(()), Instruction::Inject(Injection { fault, params, target })) => {

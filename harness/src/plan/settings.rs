@@ -51,6 +51,7 @@ impl Plan {
             unavailable_max: chosen.unavailable_max,
             ..RunSpec::default()
         };
+
         let mut names: BTreeSet<_> =
             promises.to_settings().iter().map(|setting| name_of(setting).to_owned()).collect();
         if chosen.cluster.system.as_ref().is_some_and(|system| system.contains('@')) {
@@ -61,6 +62,7 @@ impl Plan {
                 names.insert(format!("param.{name}"));
             }
         }
+
         let mut fixed = self.setting_set();
         fixed.retain(|setting| names.contains(name_of(setting)) && !is_small_limit(setting, self.system()));
         fixed

@@ -61,6 +61,7 @@ impl Plan {
         if self.seed > super::SEED_MAX {
             return Err(Error::usage(format!("seed: it must be at most {}", super::SEED_MAX)));
         }
+
         // The names of the system and of the bug must be known, because they are used as names of
         // directories.
         let name = &systems::resolve(&self.system, self.described.as_ref())?.name;
@@ -71,6 +72,7 @@ impl Plan {
                 format!("system: `{}` differs from the name {name} in its description", self.system);
             return Err(Error::usage(message));
         }
+
         if self.program.is_some() && self.described.is_none() {
             return Err(Error::usage(format!("program: {name} is built into harness")));
         }
@@ -80,6 +82,7 @@ impl Plan {
         if self.other_program.is_some() && self.program.is_none() {
             return Err(Error::usage("other_program: the plan has no first program"));
         }
+
         let mut nodes = self.expectations.nodes.iter();
         if let Some(node) = nodes.find(|node| !(1..=self.nodes).contains(&node.0)) {
             return Err(Error::usage(format!("expectations.nodes: {node} does not exist")));
@@ -106,6 +109,7 @@ impl Plan {
     pub(super) fn check_ranges(&self) -> Result<()> {
         self.settings.check()?;
         self.check_consistency()?;
+
         // The version is used as the name of a directory, so it must not contain path separators.
         if let Some(program) = self
             .program
@@ -115,6 +119,7 @@ impl Plan {
         {
             return Err(Error::usage(format!("`{}` is not a version of {}", program.version, self.system)));
         }
+
         if !(1..=NODES_MAX).contains(&self.nodes) {
             return Err(Error::usage(format!("--nodes {}: choose 1 to {NODES_MAX} nodes", self.nodes)));
         }
@@ -132,6 +137,7 @@ impl Plan {
             )));
         }
         self.settings.parameters.check(self.system(), self.nodes)?;
+
         let time_within = |option: &str, ms: u64, max_ms: u64| {
             let too_long = |_| Error::usage(format!("{option} must be 1ms to {}", Span::<false>(max_ms)));
             within(option, ms, max_ms).map_err(too_long)
@@ -140,6 +146,7 @@ impl Plan {
         within("--rate", self.rate.into(), RATE_MAX.into())?;
         time_within("--operation-timeout", self.operation_timeout_ms, TIMEOUT_MAX_MS)?;
         time_within("--operation-timeout", self.short_timeout_ms.unwrap_or(1), TIMEOUT_MAX_MS)?;
+
         if let Some(bytes) = self.value_bytes {
             // raft-kv refuses a larger request, so the cluster would seem not to serve.
             within(
@@ -153,6 +160,7 @@ impl Plan {
                     .help("choose --workload register; the client's table needs `large_values = true`"));
             }
         }
+
         time_within("--tcp rto_min_ms", self.tcp.rto_min_ms.into(), TCP_RTO_MIN_MAX_MS)?;
         within("--tcp initial_window", self.tcp.initial_window.into(), TCP_WINDOW_MAX)?;
         if !is_plain_name(&self.tcp.congestion) || self.tcp.congestion.len() > TCP_NAME_BYTES_MAX {
@@ -160,6 +168,7 @@ impl Plan {
                 "--tcp congestion must be the name of an algorithm, such as cubic or reno",
             ));
         }
+
         for (option, ms) in [
             ("--time-limit", self.time_limit_ms),
             ("--recovery-limit", self.recovery_limit_ms.max(self.expectations.recovery_limit_ms)),
@@ -167,6 +176,7 @@ impl Plan {
         ] {
             time_within(option, ms, STAGE_MAX_S * 1000)?;
         }
+
         if let Consistency::StaleWithinMs(bound_ms) = self.expectations.consistency
             && bound_ms > STAGE_MAX_S * 1000
         {
@@ -174,6 +184,7 @@ impl Plan {
                 format!("--consistency stale-ms={bound_ms}: the maximum is {} ms", STAGE_MAX_S * 1000);
             return Err(Error::usage(message));
         }
+
         Ok(())
     }
 
@@ -301,6 +312,7 @@ impl Plan {
         if fault.needs == Needs::Threads && !self.stepped {
             return Err(Error::usage("it needs a stepped run").help("add --mode stepped"));
         }
+
         if let Some(process) = params.optional_word(NAMED_PROCESS.name) {
             let further: Vec<_> = self
                 .system()
@@ -318,6 +330,7 @@ impl Plan {
                 return Err(error.help(format!("its processes are {MAIN_PROCESS}, {}", further.join(", "))));
             }
         }
+
         let system = self.system();
         if is_late
             && (!system.file.has(Action::Members) || system.starts_in_order() || !system.steps.is_empty())
@@ -334,6 +347,7 @@ impl Plan {
         if is_late && params.optional_word(NAMED_PROCESS.name).is_some() {
             return Err(Error::usage("`before=boot` applies to a whole node").help("remove `process`"));
         }
+
         check_learners(params, system)?;
         if let Some(point) = nemesis::faults::failpoint(params)
             && let Some(points) = &self.system().failpoints
@@ -370,11 +384,13 @@ pub(super) fn check_targets(script: &Script, topology: &Topology) -> Result<()> 
             Error::usage("`kill:before=boot`: the other nodes must be a majority").help("raise --nodes")
         );
     }
+
     let mut faults = 0;
     for step in &script.steps {
         script.check(step, faults, nodes).map_err(|error| Error::usage(format!("`{step}`: {error}")))?;
         faults += usize::from(matches!(step, Instruction::Inject(_)));
     }
+
     for injection in script.injections() {
         let target = match &injection.target {
             Target::Role(name) => &script.roles[name],
@@ -387,6 +403,7 @@ pub(super) fn check_targets(script: &Script, topology: &Topology) -> Result<()> 
             return Err(refuse(TargetError::NoMember));
         }
     }
+
     Ok(())
 }
 

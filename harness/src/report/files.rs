@@ -56,6 +56,7 @@ pub(crate) fn judge_record(record: &Record, always: bool) -> Judgement {
     let Record { run: Some(run), plan: Some(plan), evidence, warnings, .. } = record else {
         return record.judge(Budget::default());
     };
+
     let earlier = EarlierJudgement::read(run);
     if let Some(mut judgement) = earlier.judge_incomplete(evidence, Budget::default(), warnings) {
         judgement.show_example(run, evidence);
@@ -67,25 +68,31 @@ pub(crate) fn judge_record(record: &Record, always: bool) -> Judgement {
         }
         return judgement;
     }
+
     let mut judgement = Judgement {
         counters: checkers::counters(evidence),
         ..judge(CHECKERS, evidence, Budget::default(), warnings.clone())
     };
     judgement.show_example(run, evidence);
+
+    // Keep a copy of the earlier findings if they hold more than the new ones.
     let findings = checkers::explain::to_json(&judgement.findings, evidence);
     if earlier.has_more_than(&judgement.findings)
         && let Err(error) = crate::os::write(&run.path().join("findings.earlier.json"), &earlier.text)
     {
         return Judgement { unwritten: vec![error], ..judgement };
     }
+
     // The report quotes the logs, which a copy may lack.
     let lacks_logs = plan.node_ids().into_iter().any(|node| run.logs(node).iter().all(|log| !log.exists()));
     if !always && lacks_logs && findings == earlier.text && run.report().is_file() {
         return Judgement { has_report: true, ..judgement };
     }
+
     let written =
         [replace(&run.findings(), Some(&findings)), replace(&run.picture(), judgement.picture.as_deref())];
     judgement.unwritten.extend(written.into_iter().filter_map(Result::err));
+
     // If the run already has a report, replace it, because the old report could contradict the current
     // judgement.
     if always || judgement.verdict != Verdict::Valid || run.report().symlink_metadata().is_ok() {

@@ -128,6 +128,7 @@ fn to_html(results: &Path) -> Result<String> {
     series.sort();
     let series = series.iter().filter_map(|path| path.strip_prefix(results).ok()).collect::<Vec<_>>();
     let count = |verdict| entries.iter().filter(|entry| entry.verdict == Some(verdict)).count();
+
     let body = html! {
         h1 { "Runs" }
         p.note {

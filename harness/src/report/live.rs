@@ -139,6 +139,7 @@ pub(crate) fn show(event: RunEvent) {
         RunEvent::Child { pid, stage: None, .. } => drop(display.jobs.remove(&pid)),
         RunEvent::Tick | RunEvent::Ended(_) => {}
     }
+
     display.redraw();
 }
 
@@ -227,6 +228,7 @@ fn bar(elapsed: Duration, whole: Duration) -> String {
 fn describe(stage: &Stage) -> Vec<(String, String)> {
     let line = |label: &str, text: &str| (label.to_owned(), text.to_owned());
     let check = line("check", "reading and judging the run");
+
     vec![match stage {
         Stage::Starting => line("boot", "starting the nodes"),
         Stage::Booting { node, obstacle: None } => line("boot", &format!("waiting for {node}")),

@@ -59,6 +59,7 @@ pub(crate) fn outcome(judgement: &Judgement, next: &NextSteps, verbose: bool) ->
     for error in &judgement.unwritten {
         line(&mut text, "warning", &error.message);
     }
+
     if let Some((judged_as, options)) = &judgement.judged_as {
         let see = if options.is_empty() { String::new() } else { format!("; see {}", options.join(" and ")) };
         line(&mut text, "model", &format!("{judged_as}{see}"));
@@ -67,6 +68,7 @@ pub(crate) fn outcome(judgement: &Judgement, next: &NextSteps, verbose: bool) ->
     if let injected @ [_, ..] = &injected(judgement, next.is_interrupted)[..] {
         line(&mut text, "injected", &injected.join(" · "));
     }
+
     if judgement.lacks_logs {
         line(&mut text, "logs", super::WITHOUT_LOGS);
     }
@@ -77,10 +79,12 @@ pub(crate) fn outcome(judgement: &Judgement, next: &NextSteps, verbose: bool) ->
     if let Some(reported) = &judgement.reported {
         line(&mut text, "Jepsen", &format!("{reported} (results.edn)"));
     }
+
     if verbose {
         details(&mut text, judgement);
     }
     text.push('\n');
+
     // The end of the output is what stays on the screen, so the verdict follows the story.
     for (position, event) in judgement.narrative.iter().enumerate() {
         line(&mut text, if position == 0 { "story" } else { "" }, &event.to_string());
@@ -88,6 +92,7 @@ pub(crate) fn outcome(judgement: &Judgement, next: &NextSteps, verbose: bool) ->
     if !judgement.narrative.is_empty() {
         text.push('\n');
     }
+
     verdict(&mut text, judgement, next);
     let mut text = wrap::for_stream(&text, std::io::stdout());
     commands(&mut text, judgement, next);
@@ -104,6 +109,7 @@ fn verdict(text: &mut String, judgement: &Judgement, next: &NextSteps) {
             line(text, "", &checkers::headline(symptoms)[0].observed);
         }
     }
+
     match judgement.verdict {
         _ if !judgement.failures.is_empty() => {
             for (symptom, first) in
@@ -146,6 +152,7 @@ fn verdict(text: &mut String, judgement: &Judgement, next: &NextSteps) {
             }
         }
     }
+
     if let Some(levels) = &judgement.levels {
         line(text, "levels", &levels.to_string());
     }
@@ -238,6 +245,7 @@ fn failure(text: &mut String, symptoms: &[Diagnosis], next: &NextSteps) {
     for symptom in &headline {
         line(text, "", &symptom.observed);
     }
+
     // No further command is suggested for a history without a plan, so show its proof here. Its first line is
     // the observation.
     if next.run.is_none() {
@@ -245,6 +253,7 @@ fn failure(text: &mut String, symptoms: &[Diagnosis], next: &NextSteps) {
             line(text, "", sentence);
         }
     }
+
     let origin = &symptoms[0];
     if !headline.contains(&origin) {
         line(text, "origin", &format!("probably: {}", origin.heading()));
@@ -253,6 +262,7 @@ fn failure(text: &mut String, symptoms: &[Diagnosis], next: &NextSteps) {
     for sentence in &origin.circumstances {
         line(text, "", sentence);
     }
+
     let mut others: Vec<_> = symptoms[1..].iter().filter(|symptom| !headline.contains(symptom)).collect();
     others.sort_by_key(|symptom| symptom.violation().kind.harm());
     let more = others.split_off(others.len().min(SYMPTOMS_SHOWN)).len();
@@ -299,6 +309,7 @@ fn run_summary(judgement: &Judgement) -> String {
         operations.fail,
         operations.info,
     );
+
     // If the traces contain no term, they do not show the leaders either, so "0 leader changes" would be
     // wrong.
     if summary.terms > 0 {
@@ -313,6 +324,7 @@ fn run_summary(judgement: &Judgement) -> String {
     if summary.terms == 0 && summary.leader_changes > 0 {
         text += &format!(" · {}", count(summary.leader_changes as usize, "leader change"));
     }
+
     text
 }
 

@@ -140,6 +140,7 @@ pub(crate) fn of_error(error: &Error, plan: &Plan) -> Vec<Occurrence> {
         let exits = RunOccurrence::in_record(record, &findings, &Symptom::is_of_system);
         all.extend(exits.into_iter().flatten().map(|failure| failure.occurrence));
     }
+
     // If a node has exited, its message says why the boot has failed.
     if has_booted || all.is_empty() {
         let symptom = SymptomKey::from_error(has_booted);
@@ -149,6 +150,8 @@ pub(crate) fn of_error(error: &Error, plan: &Plan) -> Vec<Occurrence> {
         let source = record.as_ref().map_or_else(RunIdentity::without_record, RunIdentity::from_record);
         all.push(occurrence(plan, &source, vec![violation], FaultNames::new(), &Candidate::new(plan, false)));
     }
+
+    // The last occurrence carries the message and the help of the error.
     let last = &mut all.last_mut().expect("the error or an exit was added").violations[0];
     let exit = std::mem::replace(&mut last.summary, error.message.clone());
     let note = if exit.is_empty() { "the report has the details of this error".to_owned() } else { exit };
@@ -218,11 +221,13 @@ fn violations(
     for ObservedSymptom { symptom, text, nodes, period } in symptoms {
         let saved = SymptomKey::from_symptom(&symptom);
         let faults = faults_before(evidence, period.map_or(Time::MAX, |(_, proof)| proof));
+
         // Two checkers can report one kind. A rule must match the earlier report too.
         if let Some(known) = violations.iter_mut().find(|known| known.symptom == saved) {
             known.faults = &known.faults & &faults;
             continue;
         }
+
         let Background { story, circumstances, hint, is_in_ending } =
             backgrounds.get(&symptom).cloned().unwrap_or_default();
         violations.push(SavedViolation {
@@ -241,6 +246,7 @@ fn violations(
             ..SavedViolation::default()
         });
     }
+
     violations
 }
 
@@ -273,6 +279,7 @@ pub(crate) fn faults_before(evidence: &Evidence, until: Time) -> FaultNames {
                 if until < if is_crash_point { *time } else { *began } {
                     continue;
                 }
+
                 names.push(fault.as_str());
                 if has_killed {
                     names.push("kill");
@@ -291,6 +298,7 @@ pub(crate) fn faults_before(evidence: &Evidence, until: Time) -> FaultNames {
             _ => {}
         }
     }
+
     names.into_iter().map(str::to_owned).collect()
 }
 
@@ -352,6 +360,7 @@ fn with_recorded_roles(plan: &Plan, evidence: &Evidence) -> Schedule {
         let leader = leaders.iter().rfind(|leader| leader.touches(*began, *began)).map(|leader| leader.node);
         recorded.extend(target_of(nodes, leader, &topology).map(|target| (*number, target)));
     }
+
     // Then rewrite the random targets. The history numbers injections in the order of the schedule.
     let mut schedule = plan.schedule.clone();
     let mut numbers = 0..;
@@ -369,6 +378,7 @@ fn with_recorded_roles(plan: &Plan, evidence: &Evidence) -> Schedule {
             }
         }
     }
+
     schedule
 }
 

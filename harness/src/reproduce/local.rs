@@ -249,6 +249,7 @@ pub(crate) fn programs_for(
         spec.faults = Some("none".to_owned());
     });
     let mut spec = given.over(&occurrence.reproduction.programs);
+
     if let (None, Some(text)) = (&named.system, &mut spec.cluster.system) {
         let name = match text.rsplit_once('@') {
             Some((name, _)) if !is_toml(Path::new(text)) => name.to_owned(),
@@ -263,11 +264,13 @@ pub(crate) fn programs_for(
         }
     }
     let (system, _) = spec.cluster.system().map_err(|error| error.help(HELP))?;
+
     // Naming the programs is consent to start them, unless the file adds one.
     let mut added = spec.clone();
     added.cluster.system.clone_from(&named.system);
     let is_allowed = allows_programs || (named.cover(system) && added == given);
     let programs = Planner::faultless(&Admitted::spec(spec, is_allowed)?)?.base;
+
     if programs.described.is_none() && named.system.is_none() && system_of(&programs) != occurrence.system {
         return Err(Error::usage(format!("the file does not say where {} is described", occurrence.system))
             .help(HELP));
@@ -359,6 +362,7 @@ fn differences(recorded: &Plan, plan: &Plan) -> Vec<Difference> {
     if recorded.system_label() != plan.system_label() {
         found.push(Difference::Version { recorded: recorded.system_label() });
     }
+
     if let (Some(old), Some(new)) = (&recorded.described, &plan.described) {
         if old.path != new.path {
             found.push(Difference::Moved { recorded: old.path.clone() });
@@ -372,6 +376,7 @@ fn differences(recorded: &Plan, plan: &Plan) -> Vec<Difference> {
             }
         }
     }
+
     let old = digests(recorded);
     let new = digests(plan);
     for name in old.keys().chain(new.keys()).collect::<BTreeSet<_>>() {
@@ -383,6 +388,7 @@ fn differences(recorded: &Plan, plan: &Plan) -> Vec<Difference> {
             });
         }
     }
+
     found
 }
 

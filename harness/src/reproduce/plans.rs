@@ -42,6 +42,7 @@ impl Plans {
             (None, Some(stored)) => (programs_for(stored, replacements, allows_programs)?, None),
             (None, None) => unreachable!("a path without a run or a history is the file of a failure"),
         };
+
         let was_stepped = named.stored.as_ref().map_or_else(
             || named.record.as_ref().and_then(|record| record.plan.as_ref()).is_some_and(|plan| plan.stepped),
             |stored| scenario::is_stepped(&stored.reproduction),
@@ -49,6 +50,7 @@ impl Plans {
         if was_stepped && mode.is_none() {
             programs = calibrated_here(&programs, results)?;
         }
+
         let (mut targeted, mut sought) = match (&named.stored, named.failures.first()) {
             (Some(stored), _) => {
                 let plan = scenario::plan(&stored.reproduction, &programs)?;
@@ -62,8 +64,10 @@ impl Plans {
         for failure in &named.failures {
             sought.symptoms.extend(failure.occurrence.symptoms());
         }
+
         targeted.calibration.clone_from(&programs.calibration);
         let targeted = with_programs(&in_mode(targeted, mode)?, &programs)?;
+
         // A record may have faults that this machine lacks, although its failure does not need them.
         let runs_record = named.record.is_some() && programs.check_machine().is_ok();
         let recorded = if runs_record { programs } else { targeted.clone() };

@@ -125,12 +125,16 @@ impl Sought {
         if symptoms(&found.findings).iter().any(|(symptom, _)| self.has(&SymptomKey::from_symptom(symptom))) {
             return Ok(ReplayOutcome::Recurred);
         }
+
+        // Judge the coverage again, with only the kinds of operations that the failure needs.
         let (mut evidence, _) = read_evidence(run)?;
         evidence.expectations.operation_kinds.retain(|&kind| self.needs(kind));
         let mut findings = found.findings.clone();
         for finding in findings.iter_mut().filter(|finding| finding.checker == COVERAGE.name) {
             *finding = COVERAGE.check(&evidence, Budget::default());
         }
+
+        // The absence of the failure means something only if this run could have shown the failure.
         let symptoms = symptoms(&findings);
         if let Some((doubt, text)) = symptoms.iter().find(|(symptom, _)| !symptom.is_of_system()) {
             return Ok(ReplayOutcome::Inconclusive(format!("{}: {text}", doubt.checker)));
@@ -144,6 +148,7 @@ impl Sought {
         if let Some(name) = self.faults.difference(&in_effect).next() {
             return Ok(ReplayOutcome::Inconclusive(format!("{name} did not take effect")));
         }
+
         // A cluster that a known crash has stopped cannot show whether it has also lost its data.
         let final_reads = evidence.history.stage_start(RunStage::FinalReads).unwrap_or(Time::MAX);
         let was_read = evidence
@@ -153,6 +158,7 @@ impl Sought {
             .any(|operation| operation.invoked_at >= final_reads && operation.reply().is_some());
         let mut doubts = findings.iter().flat_map(|finding| &finding.doubts);
         let is_judged = was_read && doubts.all(|doubt| doubt.reason == UnknownReason::UnexpectedExit);
+
         Ok(match symptoms.first() {
             Some((other, _)) if !is_judged => {
                 ReplayOutcome::Inconclusive(format!("another failure has ended its test: {other}"))

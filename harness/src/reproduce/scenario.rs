@@ -73,12 +73,14 @@ impl Candidate {
         if schedule.0.is_empty() {
             schedule.0.push(Script { name: "no-faults".to_owned(), ..Script::default() });
         }
+
         // In the original run, the clients continued after the last script until the time limit.
         if let rest_ms @ 2.. = plan.time_limit_ms.saturating_sub(plan.schedule.length_ms(0))
             && let Some(last) = schedule.0.last_mut()
         {
             last.steps.extend([Instruction::Heal([].into()), Instruction::Wait(rest_ms)]);
         }
+
         // A scenario is written so that a correct system completes its required steps, and a replay that has
         // not done so proves nothing. But after random faults, a fix may rightly remove the awaited event.
         for script in &mut schedule.0 {
@@ -88,6 +90,7 @@ impl Candidate {
                 }
             }
         }
+
         let mut assertions = plan.expectations.bounds.clone();
         assertions.retain(|bound| bound.is_asserted && is_assertion);
         Self { options: plan.scenario_options(), nodes: plan.nodes, schedule, assertions }
@@ -146,6 +149,7 @@ impl Candidate {
                 // The failure needs no fault, but a scenario must have at least one line.
                 lines.push(Instruction::Wait(0).to_string());
             }
+
             text += &format!("[{name}-{}]\n", position + 1);
             if position == 0 {
                 text += &field("nodes", &[self.nodes]);
@@ -154,6 +158,7 @@ impl Candidate {
                     lines.push(format!("assert {counter} {} {value}", if *is_upper { "<=" } else { ">=" }));
                 }
             }
+
             let lines = lines.join("\n") + "\n";
             let mut roles = roles.clone();
             roles.retain(|name, _| lines.contains(&format!("@{name}")));
@@ -161,6 +166,7 @@ impl Candidate {
             text += &field("roles", &(!roles.is_empty()).then_some(roles));
             text += &field("steps", &lines);
         }
+
         text
     }
 }
@@ -210,11 +216,13 @@ pub(crate) fn plan(reproduction: &Reproduction, programs: &Admitted<Plan>) -> Re
     let given = RunSpec { other_version: None, mode, ..programs_of(programs) };
     // The planner would leave out what the machine lacks. Instead, the complete plan is checked below.
     let planner = Planner::for_programs(programs, &given, source, |_, _| Ok(()))?;
+
     // An ordinary scenario only prefers its options. Without one of them, this run would pass for the wrong
     // reason.
     if let Some(option) = planner.base.left_out.lines().first() {
         return Err(Error::usage(format!("the scenario cannot have its option {option}")));
     }
+
     let mut plan = planner.plan(reproduction.seed)?.for_this_machine()?;
     // A smaller form of a test is still that test, so the same acceptances apply to it.
     plan.test.clone_from(&programs.test);
@@ -222,12 +230,14 @@ pub(crate) fn plan(reproduction: &Reproduction, programs: &Admitted<Plan>) -> Re
         plan.expect_service(true);
     }
     plan.expectations.faults.retain(|fault| !reproduction.optional_faults.contains(&fault.name));
+
     // Of many scripts in a row, some find nothing to act on, as in the search that has drawn them.
     if plan.schedule.0.len() > 1 {
         for fault in &mut plan.expectations.faults {
             fault.times = fault.times.div_ceil(2);
         }
     }
+
     plan.check_machine()?;
     programs.admit(plan)
 }

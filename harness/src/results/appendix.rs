@@ -83,6 +83,7 @@ pub(super) fn findings_of_run(history: &History, mut findings: Vec<Finding>) -> 
             matches!(doubt.reason, UnknownReason::UnexpectedExit | UnknownReason::Incomplete)
         });
     }
+
     for (Symptom { checker, kind, identity }, recorded) in unconfirmed(history, &findings) {
         let text = "the history records it, but lacks the events that prove it".to_owned();
         let mut finding = Finding::default().by(&checker);
@@ -104,6 +105,7 @@ pub(super) fn findings_of_run(history: &History, mut findings: Vec<Finding>) -> 
         }
         findings.push(finding);
     }
+
     // Failures are grouped by the causal order of their findings.
     findings.sort_by_key(|finding| CHECKERS.iter().position(|checker| checker.name == finding.checker));
     findings

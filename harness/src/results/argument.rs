@@ -121,10 +121,12 @@ impl Record {
     pub(crate) fn judge(&self, budget: Budget) -> Judgement {
         let Self { evidence, .. } = self;
         let warnings = self.warnings.clone();
+
         if let Some(Imported { findings, judged_as, reported }) = &self.imported {
             let judgement = judgement(evidence, findings.clone(), budget, warnings);
             return Judgement { judged_as: Some(judged_as.clone()), reported: reported.clone(), ..judgement };
         }
+
         if let Some(run) = &self.run {
             let mut judgement = EarlierJudgement::read(run)
                 .judge_incomplete(evidence, budget, &warnings)
@@ -132,11 +134,13 @@ impl Record {
             judgement.show_example(run, evidence);
             return judgement;
         }
+
         let mut findings = match self.plan {
             Some(_) => checkers::check(CHECKERS, evidence, budget),
             None => checkers::check_without_plan(evidence, budget),
         };
         findings.extend(appendix::doubt(&evidence.history, &findings));
+
         // The history of a run says elsewhere what it leaves unchecked.
         if evidence.history.appendix_lines() > 0
             && evidence.traces.is_empty()
@@ -146,11 +150,13 @@ impl Record {
             let text = "its roles and terms were ignored, because they can be judged only with the plan of their run";
             findings.push(Finding::unknown(UnknownReason::MissingEvidence, text).by("record"));
         }
+
         if self.lacks_appendix() && evidence.history.stage_start(RunStage::End).is_some() {
             let text =
                 "the history lacks its last lines, which have the elections and the verdict of its run";
             findings.push(Finding::unknown(UnknownReason::Incomplete, text).by("record"));
         }
+
         judgement(evidence, findings, budget, warnings)
     }
 

@@ -63,6 +63,9 @@ impl EarlierJudgement {
         if all.is_empty() {
             return None;
         }
+
+        // The violations come from the earlier judgement. A new check adds only the other results, of
+        // checkers that have no finding yet.
         for finding in self.findings.iter().filter(|finding| finding.verdict() == Verdict::Invalid) {
             all.push(finding.clone().escaped());
         }
@@ -72,6 +75,7 @@ impl EarlierJudgement {
                 all.push(finding);
             }
         }
+
         Some(judgement(evidence, all, budget, warnings))
     }
 

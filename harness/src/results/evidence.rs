@@ -83,6 +83,8 @@ pub(super) fn check_belongs(plan: &Plan, history: &History) -> Result<()> {
     let header = history.header();
     let of_plan = (plan.system_label(), &plan.workload, plan.seed);
     let of_history = (header.system.clone(), &header.workload, header.seed);
+
+    // Find the highest node that the history mentions, if the plan lacks that node.
     let operation_nodes =
         history.operations().iter().filter_map(|operation| operation.node.max(operation.first_node));
     let affected_nodes = history.incidents().iter().flat_map(|(_, event)| match event {
@@ -102,6 +104,7 @@ pub(super) fn check_belongs(plan: &Plan, history: &History) -> Result<()> {
     let traced_nodes = history.appendix().into_iter().flat_map(|appendix| &appendix.traces).map(Trace::node);
     let last = operation_nodes.chain(affected_nodes.copied()).chain(traced_nodes).max();
     let last = last.filter(|node| !plan.node_ids().contains(node));
+
     let describe =
         |(system, workload, seed): (String, &String, u64)| format!("{system}, {workload}, seed {seed}");
     let difference = match last {

@@ -44,6 +44,7 @@ pub(super) fn read(source: &HistorySource, options: &CheckOptions) -> Result<Rec
                 .as_deref()
                 .and_then(|path| io::read_to_string(HistoryInput::open(path).ok()?).ok());
             results.inspect(|text| recording.add_results(text));
+
             let CheckOutcome { evidence, findings, judged_as, open_options, reported, warnings, .. } =
                 import::judge(*recording, options).map_err(Error::usage)?;
             let imported = Some(Imported { findings, judged_as: (judged_as, open_options), reported });

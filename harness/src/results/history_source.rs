@@ -73,6 +73,8 @@ impl HistoryInput {
         } else {
             Box::new(File::open(path).map_err(fail)?)
         };
+
+        // The first bytes identify a compressed format.
         let input = HistoryInput::from_content(file).map_err(fail)?;
         let content: Box<dyn Read> = match input.start[..] {
             [0x1f, 0x8b, ..] => Box::new(flate2::read::MultiGzDecoder::new(input.content)),

@@ -112,11 +112,13 @@ pub(super) fn judgement(
     findings.extend(truncated_history(evidence, &findings, &warnings));
     let verdict = checkers::verdict(&findings);
     let failures = checkers::diagnose(evidence, &findings);
+
     let first = failures.first().map(Vec::as_slice);
     let worst = first.and_then(|failure| checkers::headline(failure).first().copied());
     let shown = failures.iter().flatten().position(|symptom| Some(symptom) == worst).unwrap_or(0);
     let picture = worst.and_then(|worst| picture::draw(evidence, &worst.finding));
     let narrative = narrative::story(evidence, nemesis::faults::wording, &failures, worst);
+
     let summary = Summary::from_evidence(evidence);
     let levels = transactions::boundary(evidence, &findings, budget);
     Judgement {

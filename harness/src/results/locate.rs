@@ -65,16 +65,20 @@ pub(crate) fn locate(path: &Path) -> Result<PathBuf> {
             ))
         });
     }
+
     if !path.exists() || is_run(path) {
         return Ok(path.to_owned());
     }
     if let Some(series) = series_at(path) {
         return first_failure(&series);
     }
+
     let latest = path.join("latest");
     if is_run(&latest) {
         return Ok(latest);
     }
+
+    // A path inside a run or an example stands for that directory.
     let parent = directory_of(path);
     let is_named = |names: &[&str]| names.iter().any(|name| path.ends_with(name));
     if (is_named(&FILES_OF_RUN) && is_run(parent)) || (is_named(&[SCENARIO]) && parent.join(FAILURE).exists())
@@ -179,9 +183,11 @@ fn first_failure(series: &Path) -> Result<PathBuf> {
     struct Listed {
         name: String,
     }
+
     let text = untrusted::read_text(series, &series.join(SUMMARY)).unwrap_or_default();
     let summary: Summary = serde_json::from_str(&text).unwrap_or_default();
     let examples = series.join(EXAMPLES);
+
     // A series may come from anyone, so neither a name nor a link may lead out of it. A closed failure has no
     // example.
     let has = |example: &Path, file| untrusted::open(series, &example.join(file)).is_ok();
@@ -190,6 +196,7 @@ fn first_failure(series: &Path) -> Result<PathBuf> {
             return Ok(examples.join(name));
         }
     }
+
     let shown = series.canonicalize().unwrap_or(series.to_owned());
     let is_reported_night = night_of(&shown).is_some() && !text.is_empty();
     if !is_reported_night {
@@ -201,6 +208,7 @@ fn first_failure(series: &Path) -> Result<PathBuf> {
             }
         }
     }
+
     Err(Error::usage(format!("the series {} has no failure", shown.display()))
         .help("name one of its runs; `harness report` lists all runs"))
 }

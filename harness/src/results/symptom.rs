@@ -236,6 +236,7 @@ impl Symptom {
                         | ViolationKind::FollowerDoesNotCatchUp
                 )
         );
+
         match reason {
             // A node that is stuck stays behind the others.
             UnknownReason::ContraryEvidence if other.checker == checkers::SAME_STATES.name => {

@@ -57,6 +57,7 @@ pub async fn boot(plan: &Plan, cluster: &RunningCluster, stop: &StopRequest) -> 
     check_client_port(cluster)?;
     let probe = Probe::from_plan(plan)?;
     let began = Instant::now();
+
     // The servers may need the other nodes, so they come last.
     let servers = cluster.specs.servers();
     let mut all = cluster.specs.ids();
@@ -64,12 +65,14 @@ pub async fn boot(plan: &Plan, cluster: &RunningCluster, stop: &StopRequest) -> 
     let mut nodes = all.clone();
     let late = plan.schedule.late_founder();
     nodes.retain(|&node| Some(node) != late);
+
     let in_order = |node| cluster.specs.system_of(node).starts_in_order();
     for &node in &nodes {
         if !in_order(node) {
             cluster.nodes.start_first(node)?;
         }
     }
+
     let serve = async |nodes: &[NodeId]| {
         for &node in nodes {
             if in_order(node) {
@@ -83,6 +86,7 @@ pub async fn boot(plan: &Plan, cluster: &RunningCluster, stop: &StopRequest) -> 
         }
         Ok::<_, Error>(())
     };
+
     match late {
         None => serve(&nodes).await?,
         Some(late) => {
@@ -99,13 +103,16 @@ pub async fn boot(plan: &Plan, cluster: &RunningCluster, stop: &StopRequest) -> 
             }
         }
     }
+
     let first = *servers.iter().find(|node| nodes.contains(node)).unwrap_or(&servers[0]);
     prepare_clients(plan, cluster, first).await?;
+
     // The observer reads the leader from the traces, so it finds the leader with a short delay.
     let waiting_since = Instant::now();
     while cluster.observer.leader().is_none() && waiting_since.elapsed() < OBSERVER_LIMIT {
         sleep(RETRY_PERIOD).await;
     }
+
     event::enter(Stage::Booted {
         serving: nodes.len(),
         nodes: plan.node_ids().len(),
@@ -135,12 +142,14 @@ pub(super) async fn missing_leader(
             return None;
         }
     }
+
     // A crash is a better explanation, and the checkers report it.
     if cluster.specs.members().iter().any(|&node| cluster.nodes.pid(node).is_none())
         && plan.schedule.late_founder().is_none()
     {
         return None;
     }
+
     let has_output = cluster.specs.iter().flat_map(streams).any(|(_, lines)| !lines.is_empty());
     let symptom = if has_output { "nothing shows a leader" } else { "their logs are empty" };
     Some(format!(
@@ -195,6 +204,7 @@ async fn wait_until_serving(
     let mut last_exit = None::<UnexpectedExit>;
     let mut exits = BTreeMap::<NodeId, usize>::new();
     event::enter(Stage::Booting { node, obstacle: None });
+
     for attempt in 1.. {
         let sent = Instant::now();
         let obstacle = match cluster.nodes.pending_step(node) {
@@ -206,6 +216,7 @@ async fn wait_until_serving(
                 (Ok(()), None) => Ok(()),
             },
         };
+
         let Err(obstacle) = obstacle.and_then(|()| if is_last { all_vote(cluster, node) } else { Ok(()) })
         else {
             break;
@@ -213,6 +224,7 @@ async fn wait_until_serving(
         if began.elapsed() > USUAL_BOOT {
             event::enter(Stage::Booting { node, obstacle: Some(obstacle.clone()) });
         }
+
         for exit in cluster.supervisor.exits_while_booting() {
             *exits.entry(exit.node).or_default() += 1;
             last_exit = Some(exit);
@@ -222,6 +234,7 @@ async fn wait_until_serving(
         {
             return Err(exit_error(cluster, exit, exits[&exit.node]));
         }
+
         if stop.requested() {
             return Err(Error::harness("stopped while booting"));
         }
@@ -230,6 +243,7 @@ async fn wait_until_serving(
             let others_serve = serves_elsewhere(plan, cluster, probe, node).await;
             return Err(timeout_error(cluster, node, message, others_serve, last_exit.as_ref()));
         }
+
         // The request may have been slow instead of lost, so the next one gets more time.
         let longer = plan.client_options().timeout.min(2 * sent.elapsed());
         if longer > options.timeout {
@@ -420,6 +434,7 @@ impl<'a> Marker<'a> {
             OpKind::Add => Op::Add { key: key(), value },
             _ => Op::Write { key: key(), value },
         };
+
         let (writer, completion) = match &mut self.other {
             Some((other, client)) => (*other, client.invoke(&write).await),
             None => (self.node, own.invoke(&write).await),
@@ -434,6 +449,7 @@ impl<'a> Marker<'a> {
             let reason = printable(&reason.text, REASON_CHARS);
             return Err(format!("it answers reads, but no node accepts a write; {writer}: {reason}"));
         }
+
         match own.invoke(&Op::Read { key: key() }).await {
             Completion::Ok(Reply::Read { value: Some(1..) }) => Ok(()),
             Completion::Ok(Reply::ReadList { values }) if !values.is_empty() => Ok(()),

@@ -163,6 +163,7 @@ impl<'a> Calibrator<'a> {
         if (self.is_over)() {
             return (unfinished, false);
         }
+
         event::emit(RunEvent::Calibrating { system: plan.system_label(), feature: trial.to_string() });
         let runner = Runner {
             name: "calibration".to_owned(),
@@ -170,6 +171,7 @@ impl<'a> Calibrator<'a> {
             watches_programs: true,
             ..Runner::new(self.results.join("calibration"), None)
         };
+
         let meter = Meter::start();
         let is_too_expensive = || plan.stepped && meter.cpu.get() > STEPPING_CPU_MAX;
         let is_over = || {
@@ -204,6 +206,7 @@ impl<'a> Calibrator<'a> {
                 return (result, failures.is_empty());
             }
         };
+
         let symptoms = symptoms(&ran.found.findings);
         // Only an unknown verdict rules out a mode. A violation is a bug of the system, and is reported.
         let doubts = symptoms.iter().filter(|(symptom, _)| symptom.verdict() == Verdict::Unknown);
@@ -212,6 +215,7 @@ impl<'a> Calibrator<'a> {
         let cause = doubts.min_by_key(|(symptom, _)| {
             (symptom.kind != SymptomKind::Unknown(UnknownReason::NotSteppable), symptom.kind)
         });
+
         let was_starved = symptoms.iter().any(|(symptom, _)| symptom.is_overload())
             || read_plan_and_history(&ran.run)
                 .is_ok_and(|(_, history, _)| overload::occurred(&history, 0, history.last_time()));
@@ -224,6 +228,7 @@ impl<'a> Calibrator<'a> {
             result.obstacle = None;
             result.demand.processors = None;
         }
+
         let has_failed = ran.found.has_failure();
         if has_failed {
             failures.push(Ok(ran));
@@ -276,6 +281,7 @@ fn key(trial: Trial, plan: &Plan) -> Result<String> {
     // The program of a script is its interpreter, which says nothing about an edit.
     let scripts = plan.described.iter().flat_map(DescriptionFile::own_files);
     let scripts: Vec<_> = scripts.map(|path| sha256(&path).ok()).collect();
+
     let inputs = serde_json::json!([
         scripts,
         (

@@ -174,6 +174,7 @@ impl Runner {
                 Some(ran) => ran,
                 None => return,
             };
+
             let (judge, result) = &mut *state.lock();
             if result.is_ok() {
                 *result = judge(label, ran);
@@ -195,12 +196,14 @@ impl Runner {
         // process when the thread that started the child process ends. This thread waits for the child
         // process, so the thread ends earlier only if the whole harness process dies.
         unsafe { command.pre_exec(|| set_pdeathsig(Signal::SIGTERM).map_err(Into::into)) };
+
         let mut child = command.spawn().map_err(|error| Error {
             origin: ErrorOrigin::Exhausted,
             ..Error::harness(format!("failed to start a run: {error}"))
         })?;
         let pid = Pid::from_raw(child.id().cast_signed());
         [children, &ALL].iter().for_each(|group| group.add(pid));
+
         // If the child ends before it has read its plan, its exit status reports the error.
         let _ = child.stdin.take().map(|mut stdin| stdin.write_all(plan.to_json().as_bytes()));
         let (ended, stderr) = self.follow(&mut child, plan.seed);
@@ -208,6 +211,7 @@ impl Runner {
         [children, &ALL].iter().for_each(|group| group.remove(pid));
         let (status, cpu_s) =
             waited.map_err(|error| Error::harness(format!("failed to wait for a run: {error}")))?;
+
         let ended = ended.unwrap_or_else(|| {
             // The child has panicked, or was killed.
             let error = Error::harness(format!("the run ended without a verdict: {status}"));
@@ -220,11 +224,13 @@ impl Runner {
             }
             error
         })?)?;
+
         if is_interrupted() {
             // A job scheduler sends its signal to the nodes too, so their exits say nothing about the system.
             // Violations still count: the callers collect them from the directories of interrupted runs.
             return Err(Error { run: Some(run.path().to_owned()), ..Error::harness("interrupted") });
         }
+
         let found = read_findings(run.path())?;
         let is_cut_short = children.is_cancelled() && found.verdict != checkers::Verdict::Valid;
         Ok(RunResult { found, run, cpu_s, is_cut_short })

@@ -135,6 +135,7 @@ impl Recorder {
         let received = std::time::Instant::now();
         let FaultRecord { injection, fault, action, nodes, receipt, .. } = record;
         tracing::info!(%fault, ?action, ?nodes, outcome = ?receipt.outcome, "nemesis");
+
         match *action {
             FaultAction::Inject if receipt.outcome == Outcome::Installed => {
                 self.in_force.lock().push(record.clone());
@@ -143,6 +144,7 @@ impl Recorder {
             FaultAction::Heal if fault == FINAL_HEAL => self.in_force.lock().clear(),
             FaultAction::Heal => self.in_force.lock().retain(|active| active.injection != *injection),
         }
+
         self.record(|time| {
             let mut record = record.clone();
             // The start is derived from `time`, so the wait for the history counts too. Otherwise, on a busy
@@ -235,6 +237,7 @@ impl Recorder {
         // the history. Readers ignore a partly written line at the end of the history, but reject a history
         // with a partly written line in the middle.
         let Ok(file) = &mut writer.file else { return };
+
         let now = self.now();
         let event = event(if mutant::is("recorder-misdates-events") { now - now % 10_000_000 } else { now });
         let written = file.write_all((write_line(&event) + "\n").as_bytes());
@@ -243,6 +246,7 @@ impl Recorder {
             writer.file = Err(error);
             self.stop.request();
         }
+
         // Only the keys of the main workload are known to be registers.
         if matches!(event, Event::Invoke { process, .. } if !process.0.is_multiple_of(self.workloads)) {
             return;

@@ -55,6 +55,7 @@ impl Ledger {
         let noted = self.0.lock();
         let mut remaining: BTreeMap<_, _> =
             noted.iter().map(|(process, entries)| (process, entries.iter())).collect();
+
         for operation in history.operations() {
             let mut compare = |event: &str, digest: u64, time: u64| {
                 let at_ns = history.header().origin_ns.saturating_add(time);
@@ -74,11 +75,13 @@ impl Ledger {
                     operation.op, operation.process.0
                 )))
             };
+
             compare("invocation", digest((operation.first_node, &operation.op)), operation.invoked_at)?;
             if let (Some(completion), Some(time)) = (&operation.completion, operation.completed_at) {
                 compare("completion", digest((operation.node, completion)), time)?;
             }
         }
+
         match remaining.values().map(ExactSizeIterator::len).sum::<usize>() {
             0 => Ok(()),
             missing => {

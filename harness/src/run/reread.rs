@@ -34,6 +34,8 @@ enum Seen {
 /// logs.
 pub(crate) fn reread(run: &RunDir, system: &System) -> Result<RunDir> {
     let plan = corrected(run.read_plan()?, system)?;
+
+    // Collect the starts and ends of the nodes' processes, and the addresses of the nodes.
     let mut seen = Vec::new();
     let mut members = Vec::new();
     for node in plan.node_ids() {
@@ -46,6 +48,8 @@ pub(crate) fn reread(run: &RunDir, system: &System) -> Result<RunDir> {
         }
     }
     members.dedup();
+
+    // Keep the events of the old traces that did not come from a log line.
     for trace in read_evidence(run)?.0.traces {
         for (place, event) in trace.events().filter(|(place, _)| place.source().is_none()) {
             if !event.ends_process() && !matches!(event, TraceEvent::Reset | TraceEvent::Role { .. }) {
@@ -53,6 +57,8 @@ pub(crate) fn reread(run: &RunDir, system: &System) -> Result<RunDir> {
             }
         }
     }
+
+    // Give each node a new translator, and collect the lines of its logs.
     let shared = Default::default();
     let mut traces = Vec::new();
     for node in plan.node_ids() {
@@ -70,6 +76,7 @@ pub(crate) fn reread(run: &RunDir, system: &System) -> Result<RunDir> {
                 return Err(Error::usage("--system: the description has neither `library` nor [leader]"));
             }
         };
+
         for log in logs {
             if !logs::is_complete(&log) {
                 return Err(incomplete(&log));
@@ -82,6 +89,7 @@ pub(crate) fn reread(run: &RunDir, system: &System) -> Result<RunDir> {
         }
         traces.push((translator, String::new()));
     }
+
     // Translate the lines of all nodes in their original order: a node's log reveals its ID, by which the
     // logs of the others refer to it.
     seen.sort_by_key(|(at, ..)| *at);
@@ -91,6 +99,7 @@ pub(crate) fn reread(run: &RunDir, system: &System) -> Result<RunDir> {
             *trace += &translate(&mut **translator, at, node, seen);
         }
     }
+
     write(run, &plan, traces.into_iter().map(|(_, trace)| trace))
 }
 

@@ -84,6 +84,7 @@ impl Until {
 pub(super) fn start(run: RunDir, until: Until, recorder: Arc<Recorder>) -> Result<Periodic> {
     let mut checkers = CHECKERS.to_vec();
     checkers.retain(|checker| until.needs(checker));
+
     let mut due = 0;
     let mut suspects = Vec::new();
     let check = move |is_last: bool| {
@@ -91,8 +92,11 @@ pub(super) fn start(run: RunDir, until: Until, recorder: Arc<Recorder>) -> Resul
         if is_last || now < due || recorder.is_abandoned() {
             return;
         }
+
         let Ok((evidence, _)) = read_evidence(&run) else { return };
         let findings = checkers::check(&checkers, &evidence, Budget::default());
+
+        // The run ends only at a violation that two consecutive checks have found.
         let earlier = std::mem::replace(&mut suspects, until.matches(&findings));
         if let Some((symptom, _)) = suspects.iter().find(|suspect| earlier.contains(suspect)) {
             tracing::info!(%symptom, "the run ends at a violation");

@@ -137,6 +137,7 @@ impl Capabilities {
                 }
             }
         }
+
         // A workload that the clients do not support needs no mention. One that only lacks a declaration gets
         // a hint.
         for workload in options::workloads() {
@@ -149,6 +150,7 @@ impl Capabilities {
                 space.left_out.add(Omitted::Preference, workload.name, reason);
             }
         }
+
         space.leave_out(refused);
         space
     }
@@ -162,11 +164,13 @@ impl Capabilities {
     ) -> Result<Placement<'_>> {
         let preferred = scenario.map(|scenario| scenario.prefers.clone()).unwrap_or_default();
         let only_mode = self.planner.given.mode.or(preferred.mode);
+
         // The seed of the visit orders the sizes, and the first that suits the system is used.
         let mut sizes = self.sizes(&visit.combination);
         if let Some(seed) = visit.seed {
             sizes.shuffle(&mut Pcg64Mcg::seed_from_u64(seed));
         }
+
         let check = |plan: &Plan| check_visit(&self.context(plan, omitted), visit, scenario);
         let mut refusal = Error::usage("no cluster size suits it");
         for nodes in sizes {
@@ -274,17 +278,20 @@ pub(super) fn check_visit(
     let Some(scenario) = scenario else {
         return context.tolerated(visit.combination.choices().unwrap_or_default()).map(drop);
     };
+
     let nodes = context.plan.nodes;
     let fits = scenario.nodes.contains(&nodes) || (scenario.nodes.is_empty() && nodes >= 3);
     if !fits {
         return Err(Error::usage("it is written for another number of nodes"));
     }
+
     context.check_scenario(scenario, ChosenBy::Seed)?;
     // A scenario with assertions runs as if the user had named it, so its targets must be possible as
     // written.
     if scenario.has_assertions() {
         context.check_scenario(scenario, ChosenBy::Name)?;
     }
+
     let is_burst = |line: &Line| matches!(line, Line::StepCommand(StepCommand::Write(..), _));
     let has_burst = scenario.lines.iter().any(|lines| lines.iter().all(is_burst));
     if has_burst && visit.combination.fault().is_some() && context.plan.system().client.is_program() {

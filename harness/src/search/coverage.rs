@@ -201,6 +201,7 @@ impl Coverage {
         // A background compaction leaves the cluster healthy.
         let first_disturbing =
             injections.iter().position(|injection| injection.fault.needs != Needs::Compaction);
+
         for (order, &(nth, receipt)) in receipts.iter().enumerate() {
             let Injection { fault, params, .. } = injections[nth];
             let is_request = matches!(
@@ -213,6 +214,7 @@ impl Coverage {
             if !is_request || may_fail {
                 continue;
             }
+
             // No disturbing fault precedes this one in the script, and no later one got its receipt first.
             let is_healthy = first_disturbing.is_none_or(|first| nth <= first)
                 && receipts[..order].iter().all(|(earlier, _)| *earlier < nth);
@@ -226,6 +228,7 @@ impl Coverage {
             // action may only be slow.
             let has = |source| receipt.evidence.iter().any(|seen| seen.source == source);
             let has_ended = has(Source::Retry) || !has(Source::Waived);
+
             let requests = self.actions.entry(fault.name.to_owned()).or_default();
             if receipt.outcome == Outcome::Installed {
                 requests.succeeded += 1;
@@ -307,6 +310,7 @@ fn script_records<'a>(schedule: &Schedule, evidence: &'a Evidence) -> Vec<Script
     for (position, script) in schedule.0.iter().enumerate() {
         places.extend((0..script.injections().count()).map(|nth| (position, nth)));
     }
+
     let mut records: Vec<_> = schedule.0.iter().map(|_| ScriptRecord::default()).collect();
     for (_, event) in evidence.history.incidents() {
         let Event::Fault { time, began, injection: Some(number), action, receipt, .. } = event else {
@@ -314,6 +318,7 @@ fn script_records<'a>(schedule: &Schedule, evidence: &'a Evidence) -> Vec<Script
         };
         let Some(&(position, nth)) = places.get(*number) else { continue };
         let record = &mut records[position];
+
         // Injections of a script that never began have receipts too. Only a script that began has one with a
         // `Trigger`.
         if receipt.has(Source::Trigger) {
@@ -323,6 +328,7 @@ fn script_records<'a>(schedule: &Schedule, evidence: &'a Evidence) -> Vec<Script
             record.has_left_script |= receipt.has(Source::Expired);
         }
         record.has_left_script |= receipt.has(Source::NotHeld);
+
         record.period = record.period.map(|(first, _)| (first.min(*began), *time));
         if *action == FaultAction::Inject {
             record.receipts.push((nth, receipt));

@@ -83,6 +83,7 @@ fn pairs(values: &[Value]) -> Vec<[Value; 2]> {
 fn possible_pairs() -> BTreeSet<[Value; 2]> {
     let space: toml::Table =
         toml::from_str(include_str!("../../suites/scenarios/search.toml")).expect("it is TOML");
+
     let mut possible = BTreeSet::new();
     for phase in space["phases"].as_array().expect("a list") {
         let list = |field| Some(phase.get(field)?.to_string().replace(['[', ']', '"', ','], ""));
@@ -91,6 +92,7 @@ fn possible_pairs() -> BTreeSet<[Value; 2]> {
         if has_line("change-version") || phase.get("needs_groups").is_some() {
             continue;
         }
+
         let mut workloads = "register fresh-register set txn append counter unguarded-append unguarded-counter guarded-txn watch lock".to_owned();
         // `hold` needs steps, and advances single clocks, which leases do not tolerate.
         if !has_line("hold ") {
@@ -106,6 +108,7 @@ fn possible_pairs() -> BTreeSet<[Value; 2]> {
             ("ends with a crash", "true false".to_owned()),
             ("workload", workloads),
         ]);
+
         let mut values = Vec::new();
         for (dimension, words) in dimensions {
             values.extend(words.split(' ').map(|word| (dimension, word.to_owned())));

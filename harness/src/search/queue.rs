@@ -165,6 +165,7 @@ impl Queue {
             }
         }
         limit_backlog(&mut entries);
+
         // Divide the combinations among the shards round-robin. Shards do not communicate and their machines
         // may support different faults, so the division uses `all` and not `possible`. The combinations that
         // a lost shard has missed have fewer visits. Sorting by visits makes them adjacent, so the next night
@@ -176,6 +177,7 @@ impl Queue {
         if entries.iter().any(|entry| own_part.contains(&entry.combination.name)) {
             entries.retain(|entry| own_part.contains(&entry.combination.name));
         }
+
         tracing::debug!(shard, shards, possible = possible.len(), in_shard = entries.len(), "search begins");
         Self {
             entries,
@@ -202,6 +204,7 @@ impl Queue {
         // be due.
         let mut chosen: Option<(T, f64)> = None;
         let mut length = 0.0;
+
         // Each element is the due time, the entry and its next visit. They are sorted by descending due time,
         // so that `pop` returns the most urgent visit.
         waiting.sort_by(|one, other| other.0.total_cmp(&one.0));
@@ -213,6 +216,7 @@ impl Queue {
                 tracing::debug!(next = name, due, is_late, "batch ends: no further visit is as urgent");
                 break;
             }
+
             // A later visit may need a victim or a setting that the system does not support. If it were
             // skipped, the count of visits would never rise, and the combination would be stuck. So take the
             // plain visit, which is known to be possible.
@@ -227,6 +231,7 @@ impl Queue {
                 requirements(&visit)
             });
             let Some(own) = own else { continue };
+
             // Some scripts must be the first of their run, such as those of the phase `booting`, so a batch
             // has at most one of them. A visit that is skipped here stays due, and soon begins its own batch.
             let has_rival =
@@ -239,6 +244,7 @@ impl Queue {
                 tracing::debug!(next = name, length, "batch ends: the run is full");
                 break;
             }
+
             length += own.length;
             chosen.get_or_insert((own.setup, due.max(0.0) + rounds));
             tracing::debug!(
@@ -250,11 +256,13 @@ impl Queue {
                 "visit added to the batch"
             );
             batch.push(visit);
+
             // The next visit of the same combination competes for this run too.
             let taken = batch.iter().filter(|other| other.combination.name == entry.combination.name).count();
             let again = self.visit(entry, taken as u64);
             waiting.insert(waiting.partition_point(|other| other.0 > again.0), again);
         }
+
         Batch { visits: batch, ends_with_crash: is_drawn_in_pair(self.seed, self.runs) }
     }
 
@@ -266,6 +274,7 @@ impl Queue {
         let busy = self.running.get(name).copied().unwrap_or(0) + ahead;
         // The number of its visits in this series, whether finished, running or in the batch.
         let tonight = self.coverage.attempts(name) + busy;
+
         // The counter whose rise shows that the phase has occurred, if the phase needs load.
         let counter = if entry.is_provable { combination.load_counter() } else { None };
         let load_level = counter.and_then(|counter| self.coverage.load_level(counter));
@@ -277,6 +286,7 @@ impl Queue {
             is_basic: false,
             is_patient: is_drawn_in_pair(!entry.seed, earlier + tonight),
         };
+
         // Each series runs each basic once, whatever earlier nights did. If the lowest load has not provoked
         // its phase, so that the level has risen to 1, it gets a second attempt at once. Higher levels are
         // too expensive to precede all other visits.
@@ -291,6 +301,7 @@ impl Queue {
             // A negative due time precedes all other visits, and this one rises with the rank.
             return (-1.0 / (rank + 1) as f64, entry, visit);
         }
+
         let due = entry.due(visit.number);
         let delay = match (counter, load_level) {
             (Some(_), None) => GIVEN_UP_ROUNDS,

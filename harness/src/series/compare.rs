@@ -154,6 +154,7 @@ pub(super) fn answer(labels: [&str; 2], rows: &[CounterRow]) -> String {
         // median difference is zero, and no amount was avoided per run.
         let (known, others): (Vec<_>, Vec<_>) =
             lower.partition(|row| phrase(&row.counter).is_some() && row.difference.value != 0.0);
+
         if let Some(pairs) = known.iter().map(|row| row.higher[1 - side]).min() {
             let all = known.iter().map(|row| row.pairs).max().unwrap_or(pairs);
             let avoided = known.iter().filter_map(|row| amount(&row.counter, row.difference.value.abs()));
@@ -163,6 +164,7 @@ pub(super) fn answer(labels: [&str; 2], rows: &[CounterRow]) -> String {
                 listed(&avoided.into_iter().collect::<Vec<_>>())
             ));
         }
+
         for row in others {
             let difference = row.difference.value.abs();
             let by =
@@ -176,6 +178,7 @@ pub(super) fn answer(labels: [&str; 2], rows: &[CounterRow]) -> String {
             ));
         }
     }
+
     if !sentences.is_empty() {
         return sentences.join("; ");
     }
@@ -201,10 +204,12 @@ pub(super) fn one_pair(labels: [&str; 2], samples: [&Sample; 2]) -> Option<Strin
         }
         Some(events)
     };
+
     let sides = [events(samples[0])?, events(samples[1])?];
     if sides.iter().all(Vec::is_empty) {
         return None;
     }
+
     let [a, b] = sides.map(|events| if events.is_empty() { "none".to_owned() } else { events.join(", ") });
     let [first, second] = match labels {
         ["pre-vote=off", "pre-vote=on"] => ["PreVote off", "On"],

@@ -150,6 +150,7 @@ impl Expect {
                 }
             }
         }
+
         let mut has_listed_fault = false;
         let mut has_lost_unsynced = false;
         for (_, event) in evidence.history.incidents() {
@@ -161,6 +162,7 @@ impl Expect {
                 has_lost_unsynced |= !effect.lost_unsynced.is_empty();
             }
         }
+
         (self.faults.is_empty() || has_listed_fault)
             && self.lost_unsynced.is_none_or(|lost| lost == has_lost_unsynced)
             && self.nodes.is_none_or(|nodes| nodes == evidence.expectations.nodes.len())

@@ -181,12 +181,14 @@ impl SeriesJournal {
             .custom_flags(libc::O_NOFOLLOW | libc::O_NONBLOCK)
             .open(&path)
             .map_err(failed)?;
+
         // Only a lock that another process holds is an error, because some network file systems do not
         // support locks.
         if let Err(TryLockError::WouldBlock) = file.try_lock() {
             return Err(Error::usage(format!("{}: another process runs this series", directory.display()))
                 .help("wait for it, or choose another directory with --results"));
         }
+
         let mut journal = Self {
             directory: directory.to_owned(),
             header,
@@ -198,6 +200,7 @@ impl SeriesJournal {
             journal.append(&JournalLine::Header(journal.header.clone().into()))?;
             return Ok((journal, Vec::new()));
         }
+
         // Whether the present budget exceeds the one that has ended the earlier attempt.
         let has_more = |ended_by: Duration| budget.is_none_or(|budget| budget > ended_by);
         let earlier = read(directory);
@@ -215,11 +218,13 @@ impl SeriesJournal {
                 return Ok((journal, done));
             }
         };
+
         let place = move_away(directory)?;
         print_progress(&format!(
             "{reason}, so the series starts over; its earlier results are in {}",
             place.display()
         ));
+
         // The directory is gone now, so this call creates an empty journal and does not recurse further.
         let (mut journal, done) = Self::open(directory, journal.header.clone(), budget, inheritance)?;
         if inheritance == Inheritance::All || (has_same_code && !is_reported(&place)) {
@@ -237,6 +242,7 @@ impl SeriesJournal {
     /// finished runs.
     fn resume(&mut self, lines: Vec<JournalLine>, length: u64) -> Result<Vec<RunEntry>> {
         self.file.set_len(length).map_err(|error| Error::io("write", &self.directory.join(FILE), &error))?;
+
         // If this attempt is killed, the `End` line and the reports of the previous one must not make the
         // series look complete. So supersede that line by one that says "interrupted", and delete the
         // reports.
@@ -244,6 +250,7 @@ impl SeriesJournal {
         for name in REPORTS {
             let _ = fs::remove_file(self.directory.join(name));
         }
+
         let unchecked = self.unchecked_in(&lines);
         let mut done = Vec::new();
         for line in lines {
@@ -259,6 +266,7 @@ impl SeriesJournal {
             }
         }
         unchecked.iter().try_for_each(|directory| self.take_over(directory))?;
+
         let runs: u64 = done.iter().map(|record| record.tally.runs).sum();
         let limit = match self.header.code {
             Some(_) => "; no file in the checkout has changed, but code elsewhere is not compared",
@@ -398,6 +406,7 @@ pub(super) fn read(directory: &Path) -> Result<(SeriesHeader, Vec<JournalLine>, 
     let path = directory.join(FILE);
     let refuse = |reason: String| Error::usage(format!("{}: {reason}", path.display()));
     let bytes = untrusted::read(directory, &path).map_err(|error| refuse(error.to_string()))?;
+
     let mut lines = Vec::<JournalLine>::new();
     let mut end = 0;
     for text in bytes.split_inclusive(|byte| *byte == b'\n') {
@@ -415,10 +424,12 @@ pub(super) fn read(directory: &Path) -> Result<(SeriesHeader, Vec<JournalLine>, 
         }
         end += text.len() as u64;
     }
+
     let mut lines = lines.into_iter();
     let Some(JournalLine::Header(header)) = lines.next() else {
         return Err(refuse("the header is missing".to_owned()));
     };
+
     let count = cases(&header.entries).map_err(|error| error.within(path.display()))?.len();
     let is_digest = header.label.len() == 8 && header.label.bytes().all(|digit| digit.is_ascii_hexdigit());
     // Reports use these names in paths and these numbers as indexes, so a forged journal must not get any
@@ -430,6 +441,7 @@ pub(super) fn read(directory: &Path) -> Result<(SeriesHeader, Vec<JournalLine>, 
     {
         return Err(refuse("this is not a shard that the harness has written".to_owned()));
     }
+
     Ok((*header, lines.collect(), end))
 }
 
@@ -469,6 +481,7 @@ impl SeriesHeader {
             .filter_map(|(one, other)| one.as_ref().zip(other.as_ref()));
         let mut changed = both
             .flat_map(|(one, other)| one.iter().filter(|(name, digest)| other.get(*name) != Some(digest)));
+
         let difference = if self.label != other.label {
             "the night or the entries"
         } else if self.suite != other.suite

@@ -80,6 +80,7 @@ impl NightlyState {
                 }
             }
         }
+
         for night in &state.nights {
             for (name, id) in night.failures.iter().filter(|(_, id)| !state.occurrences.contains_key(*id)) {
                 let text =
@@ -87,12 +88,14 @@ impl NightlyState {
                 state.losses.insert(state.file_of(id), text);
             }
         }
+
         // The report of a night that this state does not know may have failures that it lacks.
         for (report, night, is_whole) in reports_in(reports) {
             if !state.losses.is_empty() || state.nights.iter().all(|known| known.night != night) {
                 state.recover(&report, is_whole);
             }
         }
+
         // A night that is repeated has written its own summary before.
         state.nights.retain(|night| *night.night < *tonight);
         Ok(state)
@@ -145,6 +148,7 @@ impl NightlyState {
             if self.occurrences.contains_key(&id) {
                 continue;
             }
+
             let violation = SavedViolation {
                 symptom: SymptomKey::lost_history(),
                 is_doubt: true,

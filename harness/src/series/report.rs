@@ -41,11 +41,13 @@ pub(crate) fn write(
     let mut summary = SeriesSummary::new(shards, own.is_none(), results, nightly)?;
     let header = &summary.header;
     let directory = &own.map_or_else(|| results.join(&header.suite).join(&header.label), Path::to_owned);
+
     if header.is_night()
         && let Err(error) = write_state(&summary)
     {
         summary.add_error(format!("{}; the next night would forget its failures", error.message));
     }
+
     write_examples(&summary, shards, directory);
     let report = summary.to_report(directory, Reader::Anywhere);
     // In the order of `REPORTS`.
@@ -57,6 +59,7 @@ pub(crate) fn write(
     if own.is_none() {
         crate::run::warn(make_latest(results, directory));
     }
+
     let [markdown, _, _, json] = texts;
     if let Some(path) = std::env::var_os("GITHUB_STEP_SUMMARY").map(PathBuf::from) {
         let appended = fs::File::options().create(true).append(true).open(&path);
@@ -64,6 +67,7 @@ pub(crate) fn write(
             .and_then(|mut file| file.write_all(markdown.as_bytes()))
             .map_err(|error| Error::io("write", &path, &error))?;
     }
+
     let report = summary.to_report(directory, Reader::Here(results));
     let [text, verbose_text] =
         [false, true].map(|verbose| report.to_text(&directory.to_string_lossy(), verbose));

@@ -146,6 +146,7 @@ impl Test {
         if let Some(reason) = receipts::unheld_messages(evidence) {
             return TestState::Skipped.because(reason);
         }
+
         // `coverage` says where the run has left its script. Other doubts are often consequences.
         let coverage = findings.iter().filter(|finding| finding.checker == COVERAGE.name);
         if let Some(finding) = coverage.chain(findings).find(|finding| !finding.doubts.is_empty()) {
@@ -156,6 +157,7 @@ impl Test {
         if let Some(obstacles) = obstacles {
             return TestState::NotStaged.because(&obstacles[0]);
         }
+
         let mut seen = vec![format!("seed {}", evidence.history.header().seed)];
         for name in &self.needs {
             let examined = findings.iter().filter_map(|finding| finding.checked.get(name)).sum();
@@ -167,6 +169,7 @@ impl Test {
                 times => seen.push(format!("{name}: {times}")),
             }
         }
+
         // A pass says only that the store was faster than this.
         let own = findings.iter().filter(|finding| self.checks.contains(&finding.checker));
         seen.extend(own.filter_map(|finding| Some(format!("limit: {}", seconds(finding.limit_ns?)))));

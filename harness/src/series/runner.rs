@@ -120,6 +120,7 @@ impl<'a> SeriesRunner<'a> {
         };
         let used_s = done.iter().map(|record| record.ended_s).fold(0.0, f64::max);
         let runner = Self { worker, cases, budget, began, used_s, state: Mutex::new(state) };
+
         let mut state = runner.state();
         for record in &done {
             state.cases[record.case].started.extend(record.unit);
@@ -133,6 +134,7 @@ impl<'a> SeriesRunner<'a> {
         for entry in 0..journal.header.entries.len() {
             runner.decide(&mut state, entry);
         }
+
         drop(state);
         runner
     }
@@ -276,11 +278,13 @@ impl<'a> SeriesRunner<'a> {
             // and will be repeated. The worker has already journaled its occurrences.
             return Ok(());
         }
+
         record.ended_s = self.elapsed_s();
         let (label, remark) = result(&record.tally);
         let remark = remark.map(|text| format!(": {text}")).unwrap_or_default();
         print_labelled(label, &format!("{}, seed {}{remark}", case.name, record.seed));
         self.worker.journal.append(&JournalLine::Run(record.clone().into()))?;
+
         if let (Some(number), None) = (job.number, record.unit) {
             // The run had a number but its record has none: it was stopped early, so its number is free
             // again.
@@ -288,6 +292,7 @@ impl<'a> SeriesRunner<'a> {
             progress.started.remove(&number);
             progress.next = progress.next.min(number);
         }
+
         let had_pair = compare::first_pair(&state.tallies).is_some();
         self.add(&mut state, planned, record);
         // A significant difference takes minutes, but one pair already shows what happens.
@@ -309,6 +314,7 @@ impl<'a> SeriesRunner<'a> {
             if self.is_test_of_another_shard(case) {
                 continue;
             }
+
             if let Err(error) = &prepared.planner {
                 end.unfinished.insert(case, error.message.clone());
             } else if state.is_abandoned(case) {
@@ -425,6 +431,7 @@ impl<'a> SeriesRunner<'a> {
             let turn = if started.is_multiple_of(2) { case } else { usize::MAX - case };
             (place, self.urgency(state, case), round, self.cases[case].case.entry, started, turn)
         };
+
         // `order` is compared field by field, and the least case runs next.
         let open =
             (0..self.cases.len()).filter(|&case| has_time(case) && self.next_seed(state, case).is_some());

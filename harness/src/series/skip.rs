@@ -68,6 +68,7 @@ fn contradiction(case: &SuiteCase, written: &RunSpec) -> Option<TestResult> {
 fn lacking_feature(case: &SuiteCase, entry: &SuiteEntry) -> Option<TestResult> {
     let (system, _) = case.spec.cluster.system().ok()?;
     let wanted = case.spec.cluster.settings(system);
+
     let fixed = &system.default_settings;
     let switches = [
         ("PreVote", "pre_vote", wanted.pre_vote, fixed.pre_vote),
@@ -84,6 +85,7 @@ fn lacking_feature(case: &SuiteCase, entry: &SuiteEntry) -> Option<TestResult> {
             });
         }
     }
+
     if entry.run.cluster.reads == Some(Reads::Lease) {
         if fixed.reads != Reads::Lease && !system.passes("lease_reads") {
             return Some(for_feature("the description states no `settings.lease_reads`".to_owned()));
@@ -92,10 +94,12 @@ fn lacking_feature(case: &SuiteCase, entry: &SuiteEntry) -> Option<TestResult> {
             return Some(for_feature("the description lists `clock-rate` under [opt_in_faults]".to_owned()));
         }
     }
+
     // The faults of a scenario last for a number of election timeouts. With a guess, no timer may fire.
     if entry.has_tests() && !system.knows_election_timeout() {
         return Some(TestState::Skipped.because("the description does not state `settings.election_ms`"));
     }
+
     let needs_snapshots =
         entry.tests.iter().any(|test| test.needs.iter().any(|name| name == "installed_snapshots"));
     // Without the pattern, the test cannot pass, but it runs: a store that never sends a snapshot has no such
@@ -104,6 +108,8 @@ fn lacking_feature(case: &SuiteCase, entry: &SuiteEntry) -> Option<TestResult> {
         let reason = "the description needs {snapshot_entries} and `leader.snapshot_installed`";
         return Some(for_feature(reason.to_owned()));
     }
+
+    // A line of a scenario rules out the case only if the system supports none of its alternatives.
     let refusal = |line: &Line| match line {
         Line::Inject(Injection { fault, params, .. }, _) => {
             check_support(fault, system).and(check_learners(params, system)).err()
@@ -117,6 +123,7 @@ fn lacking_feature(case: &SuiteCase, entry: &SuiteEntry) -> Option<TestResult> {
             }
         }
     }
+
     None
 }
 

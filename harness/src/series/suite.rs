@@ -378,15 +378,18 @@ impl SuiteEntry {
         }
         self.expect.iter().try_for_each(Expect::check)?;
         self.tests.iter().try_for_each(Test::validate)?;
+
         let is_higher = self.expect.as_ref().is_some_and(|expect| expect.higher);
         let require = |holds: bool, rule: &str| if holds { Ok(()) } else { Err(Error::usage(rule)) };
         let rules: BTreeSet<_> = self.tests.iter().map(|test| &test.rule).collect();
         require(rules.len() == self.tests.len(), "each test needs its own rule")?;
+
         let is_strict = self.unrelated.is_empty() && self.expect.iter().all(|own| *own == Expect::default());
         require(
             !self.has_tests() || is_strict,
             "any violation fails a test, so an entry with `tests` can have neither `unrelated` nor an `expect` other than \"valid\"",
         )?;
+
         require(self.weight != Some(0) && self.runs != Some(0), "weight and runs must be at least 1")?;
         require(
             self.compare.is_empty() || self.controls.len() + self.vary.len().max(1) == 2,
@@ -396,8 +399,10 @@ impl SuiteEntry {
             self.compare.is_empty() || !self.search,
             "the cases of a search get different faults, so they cannot be compared",
         )?;
+
         let has_control = !self.compare.is_empty() && self.controls.len() == 1;
         require(has_control || !is_higher, "expect.higher needs compare and one control")?;
+
         let last_seed = self.seed.unwrap_or(0).checked_add(self.runs.unwrap_or(1 << 40));
         require(last_seed.is_some_and(|seed| seed <= crate::plan::SEED_MAX), "--seed: choose a smaller seed")
     }
@@ -412,6 +417,7 @@ impl SuiteEntry {
             "without a scenario",
             &[("faults-only", self.faults_only && spec.scenario.is_none())],
         )?;
+
         let searching = if self.search {
             Searching::Always
         } else if self.is_measured() {
@@ -420,6 +426,7 @@ impl SuiteEntry {
             Searching::ByDefault
         };
         let kind = spec.kind(searching)?;
+
         let bug = spec.cluster.bug.as_deref().and_then(raft_kv::bugs::find);
         let mut expect = if is_control || self.has_tests() {
             Expect::default()
@@ -427,6 +434,7 @@ impl SuiteEntry {
             self.expect.clone().or(bug.map(Expect::from_bug)).unwrap_or_default()
         };
         expect.allow_unrelated(&self.unrelated)?;
+
         let name =
             if variation.is_empty() { self.name.clone() } else { format!("{}, {variation}", self.name) };
         let may_be_unexercised = kind == RunKind::Search

@@ -229,10 +229,12 @@ impl Journals {
             self.errors.push(format!("{} contains no journal", directory.display()));
             return Ok(());
         }
+
         let (header, lines, _) = journal::read(directory)?;
         for other in &self.headers {
             check_same_series(directory, &header, other)?;
         }
+
         match lines.last() {
             Some(JournalLine::End(end)) if !end.is_interrupted => {
                 // Each shard has found the mistakes in the set-up by itself.
@@ -247,6 +249,7 @@ impl Journals {
                 header.shard
             )),
         }
+
         let saved_by_others = self.observations.saved.clone();
         for line in lines {
             match line {
@@ -274,6 +277,7 @@ impl Journals {
                 JournalLine::Header(_) | JournalLine::Unchecked(_) | JournalLine::End(_) => (),
             }
         }
+
         if !self.headers.is_empty() && self.observations.saved != saved_by_others {
             self.errors.push(format!(
                 "shard {} has other acceptances or regression scenarios; run all shards on one commit",
@@ -309,6 +313,7 @@ impl SeriesSummary {
             mut grids,
             missing_faults,
         } = journals;
+
         let Some(mut header) = headers.first().cloned() else {
             return Err(Error::usage(errors.join("\n")).help("name the directories of the shards"));
         };
@@ -320,9 +325,11 @@ impl SeriesSummary {
             }
             header.shard = Shard::WHOLE;
         }
+
         let cases = cases(&header.entries)?;
         let mut tallies: Vec<_> =
             (0..cases.len()).map(|case| tallies.remove(&case).unwrap_or_default()).collect();
+
         let nightly_state = if header.is_night() {
             nightly.read_state(results, &header.label)?
         } else {
@@ -330,12 +337,14 @@ impl SeriesSummary {
             crate::spec::refuse_unused("for a series that is not a night", &[("--history", has_history)])?;
             NightlyState::default()
         };
+
         if Policy::from_header(&header).tolerates_noise {
             // Among hundreds of runs, some are noise. A night limits only their share.
             for Tally { failures, allowed, .. } in &mut tallies {
                 allowed.extend(failures.extract_if(.., |group| group.id.symptom.is_noise()));
             }
         }
+
         let mut summary = Self {
             night: Night { night: header.label.clone(), ..Night::default() },
             verdict: SeriesVerdict::Valid,
@@ -356,6 +365,7 @@ impl SeriesSummary {
             observations,
             nightly_state,
         };
+
         summary.add_cases(cases, &tallies, unfinished);
         for (position, case) in summary.cases.iter_mut().enumerate() {
             if let Some(grid) = grids.remove(&position) {
@@ -364,6 +374,7 @@ impl SeriesSummary {
                 summary.night.coverage.insert(case.name.clone(), case.tally.search.clone());
             }
         }
+
         summary.add_failures();
         summary.add_committed();
         summary.decide();
@@ -441,6 +452,7 @@ impl SeriesSummary {
         for loss in self.nightly_state.new_losses(&self.night.night) {
             self.observations.add(Observation::Occurred(loss.into()));
         }
+
         self.failures = self.observations.failures(&self.night.night);
         if self.has_tests() {
             // The first failure gets the story, so that should be a test's, and the simplest.
@@ -448,6 +460,7 @@ impl SeriesSummary {
                 (*state, example.test().is_none(), example.test().map(|_| example.complexity()))
             });
         }
+
         for (position, failure) in
             self.failures.iter().enumerate().filter(|(_, failure)| failure.state != State::Closed)
         {
@@ -456,6 +469,7 @@ impl SeriesSummary {
                 let passes = self.observations.replays_of_failure(failure).passes();
                 self.night.passes.insert(failure.name.clone(), passes);
             }
+
             // JUnit lists failures by case. One whose cases have been renamed or removed goes to the first.
             let has =
                 |case: &CaseResult| failure.occurrences().any(|occurrence| occurrence.case == case.name);
@@ -466,6 +480,7 @@ impl SeriesSummary {
                 }
             }
         }
+
         self.night.faults = self.observations.injectable.clone().unwrap_or_default();
         for earlier in self.nightly_state.nights.iter().rev().take(LOST_FAULT_NIGHTS) {
             self.lost_faults.extend(&earlier.faults - &self.night.faults);
@@ -486,6 +501,7 @@ impl SeriesSummary {
             let matches = count_runs(new.values().filter(is_matched));
             self.acceptances.push(AcceptanceResult { file: file.clone(), rule: rule.clone(), matches });
         }
+
         for (file, regression) in &saved.regressions {
             let replays = self.observations.replays_of(&regression_name(file, regression));
             let system = &regression.signature.system;
@@ -501,6 +517,7 @@ impl SeriesSummary {
                 self.regressions.insert(file.clone(), replays);
             }
         }
+
         self.overlooked.extend(saved.ignored.iter().map(|file| (file.clone(), Overlooked::File)));
         // The nightly state may have kinds and faults from another version of the harness.
         let violations: Vec<_> = earlier.values().flat_map(|occurrence| &occurrence.violations).collect();
@@ -537,9 +554,11 @@ impl SeriesSummary {
                 }
             }
         }
+
         if Policy::from_header(&self.header).tolerates_noise && self.header.shard == Shard::WHOLE {
             self.noise = self.count_noise();
         }
+
         (self.verdict, self.status) = failures::status(&Facts {
             failures: &self.failures,
             overlooked_files: self.overlooked.len(),
@@ -667,6 +686,7 @@ fn outcome(
 ) -> CaseOutcome {
     let is_whole = header.shard == Shard::WHOLE;
     let expect = &case.expect;
+
     // Normally, most runs must have a result. One is enough if the runs of the case may miss what their
     // scenario tests. An example is the control of a planted bug (the same case without the bug): it gets
     // only as many runs as the bug needs to show, which may be very few. A search may miss phases too, but
@@ -678,6 +698,7 @@ fn outcome(
         None if case.may_be_unexercised && !case.is_search() => tally.inconclusive < tally.runs,
         None => 2 * tally.inconclusive < tally.runs,
     };
+
     if tally.hits > 0 || (expect.higher && is_higher) {
         return CaseOutcome::AsExpected;
     }

@@ -146,12 +146,14 @@ impl Tally {
             unknown: (verdict == Verdict::Unknown).into(),
             ..Self::default()
         };
+
         for (symptom, summary) in symptoms {
             if symptom.is_noise()
                 && let Some(text) = excused_violation(found, &symptom)
             {
                 tally.excused.entry(seed).or_insert(text);
             }
+
             // A planted bug may also make nodes exit, which `any` does not match because it is not a
             // violation.
             let is_planted =
@@ -168,6 +170,7 @@ impl Tally {
             if !symptom.is_of_system() && !is_irrelevant {
                 tally.inconclusive = 1;
             }
+
             let group = SymptomTally {
                 verdict: symptom.verdict(),
                 id: SystemSymptom { system: system.to_owned(), symptom },
@@ -180,6 +183,7 @@ impl Tally {
             }
             add_group(if is_allowed { &mut tally.allowed } else { &mut tally.failures }, group);
         }
+
         for finding in &found.findings {
             let own = tally.checkers.entry(finding.checker.clone()).or_default();
             if finding.verdict() != Verdict::Unknown {
@@ -199,9 +203,11 @@ impl Tally {
             let own = tally.checkers.entry(item.checker.clone()).or_default();
             own.lacking.insert(item.promise.clone(), own.runs);
         }
+
         for (exception, times) in checkers::finding::exceptions(&found.findings) {
             tally.covered.add(Dimension::Exceptions, &exception.to_string(), times as u64);
         }
+
         tally
     }
 
@@ -231,18 +237,21 @@ impl Tally {
         self.nodes_cpu_s += other.nodes_cpu_s;
         self.search.add(&other.search);
         self.leader_changes += other.leader_changes;
+
         for (kind, items) in other.covered.0 {
             for (name, times) in &items {
                 self.covered.add(kind, name, *times);
             }
         }
         self.left_out = self.left_out.take().into_iter().chain(other.left_out).reduce(LeftOut::common);
+
         for group in other.failures {
             add_group(&mut self.failures, group);
         }
         for group in other.allowed {
             add_group(&mut self.allowed, group);
         }
+
         for (rule, result) in other.test_results {
             if self.test_results.get(&rule).is_none_or(|known| *known < result) {
                 self.test_results.insert(rule, result);
@@ -251,6 +260,7 @@ impl Tally {
         self.excused.extend(other.excused);
         self.samples.extend(other.samples);
         self.cut_short += other.cut_short;
+
         for (name, other) in other.checkers {
             let own = self.checkers.entry(name).or_default();
             own.runs += other.runs;

@@ -112,6 +112,7 @@ impl<'a> Triage<'a> {
         let regressions = observed.saved.regressions.clone();
         let spent = observed.spent;
         drop(observed);
+
         let total = budget.unwrap_or(UNLIMITED).mul_f64(worker.policy.triage_share);
         let mut triage = Self {
             worker,
@@ -121,11 +122,13 @@ impl<'a> Triage<'a> {
             shrink_time,
             tried: Mutex::default(),
         };
+
         for (file, regression) in regressions {
             let Regression { failure, signature, reproduction, .. } = regression.clone();
             let name = regression_name(&file, &regression);
             triage.add(name, file, Origin::Regression(failure), signature, &reproduction)?;
         }
+
         for Failure { state, example, new, .. } in failures {
             if state == State::Open && new.is_empty() {
                 let signature = Signature::from_example(&example);
@@ -135,6 +138,7 @@ impl<'a> Triage<'a> {
                 triage.note_if_retired(&example.system, &example.reproduction)?;
             }
         }
+
         // If the time does not suffice for all, each night begins with others.
         let order = |subject: &Subject| (!subject.requires(0), digest(&(&header.label, &subject.name)));
         triage.subjects.sort_by_cached_key(order);
@@ -176,6 +180,7 @@ impl<'a> Triage<'a> {
         let system = &signature.system;
         let wanted = &reproduction.programs;
         let candidates = self.candidates(system, wanted);
+
         let misfit = |&&(case, programs): &&(usize, &Admitted<Plan>)| {
             let own = programs_of(programs);
             let PreparedCase { case, test: own_test, .. } = &self.worker.cases[case];
@@ -188,6 +193,7 @@ impl<'a> Triage<'a> {
             )
         };
         let &(case, programs) = candidates.iter().min_by_key(misfit).expect("the system is not retired");
+
         let chosen = programs_of(programs).cluster;
         if chosen != wanted.cluster
             && candidates.iter().any(|(_, other)| programs_of(other).cluster != chosen)
@@ -196,6 +202,7 @@ impl<'a> Triage<'a> {
                 "the suite has several systems named {system}; rename one, or select one in `programs`"
             )));
         }
+
         let mut programs = programs.clone();
         if scenario::is_stepped(reproduction) {
             programs = calibrated_here(&programs, &self.worker.options.results)?;
@@ -294,6 +301,7 @@ impl<'a> Triage<'a> {
                     & crate::plan::SEED_MAX;
         }
         let plan = subject.plan.admit(plan)?;
+
         let ran = if subject.requires(nth) {
             self.worker.runner().run(&plan).map(Some)
         } else {
@@ -301,11 +309,13 @@ impl<'a> Triage<'a> {
         };
         let ran = ran.map(|ran| ran.or_else(|| self.worker.failure_of_killed(&plan)));
         let Some(ran) = ran.transpose() else { return Ok(()) };
+
         if is_interrupted() {
             return Ok(());
         }
         let replay = subject.sought.replay(&plan, nth > 0, &ran);
         print_progress(&format!("replay of {} · {}", subject.title, replay.to_text()));
+
         match ran {
             Ok(ran) => {
                 self.worker.observe(subject.case, &ran, &subject.sought)?;
@@ -319,6 +329,7 @@ impl<'a> Triage<'a> {
                 self.worker.observe_error(subject.case, &error, &plan, RunPurpose::Other, &subject.sought)?;
             }
         }
+
         self.worker.journal.observe(Observation::Replayed { name: subject.name.clone(), replay })
     }
 

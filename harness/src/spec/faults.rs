@@ -55,6 +55,7 @@ pub(crate) fn check_support(fault: &Fault, system: &System) -> Result<()> {
         return Err(Error::harness(format!("the description of {name} excludes {listed}: {reason}"))
             .help(format!("to inject it, remove {listed} from [excluded_faults] in the description file")));
     }
+
     let (action, missing) = match fault.needs {
         Needs::Failpoints if system.failpoints.is_none() => {
             return Err(Error::harness(format!("{name} has no failpoints"))
@@ -72,6 +73,7 @@ pub(crate) fn check_support(fault: &Fault, system: &System) -> Result<()> {
         Needs::Backups => (Action::Backup, "has no backup procedure that the harness knows"),
         _ => return Ok(()),
     };
+
     if system.file.has(action) {
         return Ok(());
     }

@@ -359,6 +359,7 @@ fn without_labels<'a>(
     };
     let label = line.split_once(" = ").map(|(label, _)| label).filter(|label| is_label(label));
     let start = label.map_or(0, |label| label.len() + " = ".len());
+
     let mut plain = " ".repeat(start);
     let mut offset = start;
     let mut is_in_heal = false;
@@ -371,6 +372,7 @@ fn without_labels<'a>(
         } else {
             plain += part;
         }
+
         is_in_heal =
             (is_in_heal || word == "heal") && (line.starts_with("heal") || !part.ends_with(['|', '}']));
         offset += part.len();

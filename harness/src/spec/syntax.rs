@@ -77,6 +77,7 @@ impl RunSpec {
                 Some((option, key)) => (option, format!("{key}={text}")),
                 None => (name, text.to_owned()),
             };
+
             let table: &mut Option<Assignments> = match option {
                 "param" => &mut param,
                 "tcp" => &mut tcp,
@@ -89,6 +90,7 @@ impl RunSpec {
                 assignments.parse().map_err(|reason| Error::usage(format!("--{option}: {reason}")))?;
             table.get_or_insert_default().0.extend(parsed.0);
         }
+
         let mut spec = Self::from_table(fields)?;
         spec.cluster.param = param;
         spec.tcp = tcp;

@@ -92,6 +92,7 @@ impl Custom {
     fn read(&mut self) -> Result<Option<Op>> {
         let running = self.running.as_mut().expect("the generator has been started");
         let failed = |reason: String| Error::usage(format!("workload.generate {reason}")).help(HELP);
+
         let text = match running.lines.recv_timeout(LINE_LIMIT) {
             Ok(line) => line.map_err(|error| failed(format!("printed an unreadable line: {error}")))?,
             Err(RecvTimeoutError::Timeout) => {
@@ -107,6 +108,7 @@ impl Custom {
                 )));
             }
         };
+
         let wrong = |reason: &str| failed(format!("printed `{}`: {reason}", printable(&text, QUOTED_CHARS)));
         let line: Line = serde_json::from_str(&text).map_err(|error| wrong(&error.to_string()))?;
         let is_final_read = line.r#final && !line.writes;
@@ -115,10 +117,12 @@ impl Custom {
                 r#"the first operation, and each final one, needs "final":true and "writes":false"#,
             ));
         }
+
         self.reads_in_a_row = if line.writes { 0 } else { self.reads_in_a_row + 1 };
         if self.reads_in_a_row >= READS_IN_A_ROW_MAX {
             return Err(failed(format!("printed {READS_IN_A_ROW_MAX} reads in a row, but must also write")));
         }
+
         let op = Op::Other(Box::new(OtherOp {
             function: line.f,
             key: line.key,
@@ -129,6 +133,7 @@ impl Custom {
         if !line.writes {
             self.latest_read = Some(op.clone());
         }
+
         if !is_final_read {
             return Ok(Some(op));
         }

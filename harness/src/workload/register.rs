@@ -122,6 +122,7 @@ impl Generator for CasRegisters {
             }
             return Op::Read { key: self.deletable.draw(rng).name.clone() };
         }
+
         let drawn = self.keys.draw(rng);
         let key = drawn.name.clone();
         let seen = drawn.state;
@@ -132,6 +133,7 @@ impl Generator for CasRegisters {
         if kind != 0 && (self.next_value + 1).is_multiple_of(ONCE_EVERY) {
             return self.write_to_new_key();
         }
+
         let mut unique = || {
             self.next_value += 1;
             self.next_value

@@ -36,6 +36,7 @@ pub(super) fn run(args: &DoctorArgs) -> Result<ExitCode> {
     if let Some(system) = &args.system {
         return system::examine(system, &args.locations, args.verbose);
     }
+
     let machine = crate::spec::faults::machine()?;
     let mut lines = Vec::new();
     for check in &machine.sandbox.checks {
@@ -48,6 +49,7 @@ pub(super) fn run(args: &DoctorArgs) -> Result<ExitCode> {
             Err(missing) => (false, name, missing.reason.clone(), Some(missing.help.clone())),
         });
     }
+
     if machine.missing(Needs::Steps).is_none() {
         let name = "exact replays".to_owned();
         lines.push(match sandbox::time::stepper::check_exactness() {
@@ -55,12 +57,15 @@ pub(super) fn run(args: &DoctorArgs) -> Result<ExitCode> {
             Err(missing) => (false, name, missing.reason, Some(missing.help)),
         });
     }
+
     let name = "nodes from images".to_owned();
     lines.push(match machine.images() {
         Ok(()) => (true, name, "a node can change its root directory".to_owned(), None),
         Err(missing) => (false, name, missing.reason, Some(missing.help)),
     });
     lines.push(download_tools());
+
+    // Format the checks as a table. Advice that several checks share appears only once.
     let mut text = String::new();
     let width = lines.iter().map(|(_, name, ..)| name.len()).max().unwrap_or(0);
     let mut advised = BTreeSet::new();
@@ -72,10 +77,12 @@ pub(super) fn run(args: &DoctorArgs) -> Result<ExitCode> {
             text.push_str(&format!("  {:<4} {:<width$}  help: {help}\n", "", ""));
         }
     }
+
     let Ok(kind) = machine.sandbox.kind else {
         super::print_wrapped(&(text + "\n  this machine cannot build the sandbox; see `help` above\n"))?;
         return Ok(Exit::Error.into());
     };
+
     let supported = FAULTS.iter().filter(|fault| machine.missing(fault.needs).is_none()).count();
     let all = FAULTS.len();
     text.push_str(&format!(

@@ -123,6 +123,7 @@ fn library(plan: &Plan, ran: &RunResult) -> Result<Option<&'static str>> {
     let recognized = systems::recognize_library(&all_logs);
     let stated = plan.described.as_ref().and_then(|file| file.description.library.clone());
     let near_misses = plan.system().file.near_misses(&all_logs.concat());
+
     let library = match (stated, recognized) {
         (Some(stated), Some(found)) if stated != found => {
             format!("the description names {stated}, but the log comes from {found}")
@@ -148,6 +149,7 @@ fn library(plan: &Plan, ran: &RunResult) -> Result<Option<&'static str>> {
             systems::PRESETS.iter().map(|(name, _)| *name).collect::<Vec<_>>().join(", ")
         ),
     };
+
     line("library", &library)?;
     for (field, nearest, lacks) in &near_misses {
         line(
@@ -158,6 +160,7 @@ fn library(plan: &Plan, ran: &RunResult) -> Result<Option<&'static str>> {
             ),
         )?;
     }
+
     Ok(recognized)
 }
 
@@ -337,8 +340,10 @@ fn patterns(system: &System, plan: &Plan, ran: &RunResult) -> Result<()> {
             }
         }
     }
+
     let (matched, unmatched) = all.into_iter().partition::<Vec<_>, _>(|found| found.lines > 0);
     let unmatched = unmatched.into_iter().map(|found| found.field).collect::<Vec<_>>();
+
     let mut label = "patterns";
     for found in matched {
         let end = end_of(&found.example.unwrap_or_default());
@@ -349,6 +354,7 @@ fn patterns(system: &System, plan: &Plan, ran: &RunResult) -> Result<()> {
             count(found.lines, "line")
         ))?;
     }
+
     if unmatched.is_empty() {
         Ok(())
     } else {

@@ -140,6 +140,7 @@ impl Chart {
             Some((shown, period)) => focus(period, &shown.nodes, &disturbances, last),
             None => (history.stage_start(RunStage::Drive).unwrap_or(0), last),
         };
+
         let events = Timeline::from_evidence(evidence).marks.into_iter().map(|(time, counter)| Placed {
             text: short(counter.about),
             ..Placed::at(time, [], counter.phrase.unwrap_or(counter.name))
@@ -161,6 +162,7 @@ impl Chart {
             commits: traces().map(|trace| (trace.node().to_string(), commits(evidence, trace))).collect(),
             ..Self::default()
         };
+
         chart.count_operations(evidence, last);
         match shown.zip(moments) {
             Some((shown, moments)) => chart.mark(evidence, shown, moments),
@@ -218,10 +220,12 @@ impl Chart {
                 all.len()
             );
         }
+
         let line = |index: usize| history.line(all[index].invoke_event);
         let unsuccessful = (0..all.len()).filter(|index| !near.contains(index) && outcome(&all[*index]) != 0);
         let of_proof = (0..all.len()).filter(|&index| self.proof.contains(&line(index))).take(limit);
         let listed: BTreeSet<_> = unsuccessful.take(limit / 5).chain(of_proof).chain(near.clone()).collect();
+
         let shown = |index: usize| {
             let own = &all[index];
             let node = own.node.and_then(|node| self.nodes.iter().position(|name| *name == node.to_string()));
@@ -439,6 +443,7 @@ fn faults(evidence: &Evidence, active: &[Disturbance], last: Time, focus: (Time,
             Event::UnexpectedExit { time, node, .. } => ("exit".to_owned(), vec![*node], *time, *time, None),
             _ => continue,
         };
+
         let disturbance = active.iter().find(|disturbance| disturbance.event == index);
         let heal = disturbance.and_then(|fault| heal_event(evidence, fault));
         let healed = match heal {
@@ -446,17 +451,20 @@ fn faults(evidence: &Evidence, active: &[Disturbance], last: Time, focus: (Time,
             _ => Vec::new(),
         };
         let text = receipt.map(|receipt| lines(receipt, "")).unwrap_or_default();
+
         // Nodes can act as soon as the heal begins, long before its evidence is complete.
         let until = match heal {
             Some(Event::Fault { began, receipt, .. }) if receipt.outcome == Outcome::Installed => *began,
             _ => disturbance.map_or(at, |disturbance| disturbance.ended.unwrap_or(last)),
         };
+
         let (outcome, label) = match receipt.map(|receipt| receipt.outcome) {
             Some(Outcome::Installed) => ("took effect", Some(name.clone())),
             Some(Outcome::Skipped) => ("skipped", None),
             Some(Outcome::Indeterminate) => ("unconfirmed", Some(format!("{name} (unconfirmed)"))),
             None => ("exited on its own", Some("exits by itself".to_owned())),
         };
+
         let length = ms(until.saturating_sub(began));
         let clock = disturbance.and_then(|fault| clock_offsets(fault, length));
         // The effect of a strobe, or of a step of the monotonic clock, has no offset. Its settings have.
@@ -466,6 +474,7 @@ fn faults(evidence: &Evidence, active: &[Disturbance], last: Time, focus: (Time,
             Some(receipt) if lacks_offset => fault_settings(receipt),
             _ => String::new(),
         };
+
         faults.push(ShownFault {
             outcome,
             is_exit: receipt.is_none(),
@@ -477,6 +486,7 @@ fn faults(evidence: &Evidence, active: &[Disturbance], last: Time, focus: (Time,
             },
         });
     }
+
     drop_distant_evidence(&mut faults, focus);
     faults
 }
@@ -523,11 +533,13 @@ fn drop_distant_evidence(faults: &mut [ShownFault], focus: (Time, Time)) {
 fn labels(name: &str, targets: &[NodeId], fault: Option<&Disturbance>) -> BTreeMap<String, String> {
     let effect = fault.map(|fault| fault.effect.clone()).unwrap_or_default();
     let senders = effect.cut.iter().filter(|(_, to)| !targets.contains(to)).map(|(from, _)| from);
+
     let label = |node: &NodeId| {
         let unreached: BTreeSet<_> =
             effect.cut.iter().filter(|link| link.0 == *node).map(|link| link.1).collect();
         let unheard: BTreeSet<_> =
             effect.cut.iter().filter(|link| link.1 == *node).map(|link| link.0).collect();
+
         let mut parts = vec![short(name)];
         for (words, peers) in [
             ("cut off from", &unreached & &unheard),
@@ -544,6 +556,7 @@ fn labels(name: &str, targets: &[NodeId], fault: Option<&Disturbance>) -> BTreeM
         }
         (node.to_string(), parts.join(" · "))
     };
+
     targets.iter().chain(senders).map(label).collect()
 }
 

@@ -69,6 +69,7 @@ impl<'a> RunPage<'a> {
         let mut chart = Chart::new(self.evidence, self.failures, self.diagnosis);
         let nodes = self.record.run.as_ref().map(|run| NodeSections::new(self, run, &chart));
         chart.logs = nodes.as_ref().map(NodeSections::timeline_lines).unwrap_or_default();
+
         let summary = self.summary(&nodes.as_ref().map(NodeSections::hints).unwrap_or_default());
         let picture =
             self.diagnosis.and_then(|shown| picture::draw_without_text(self.evidence, shown.violation()));
@@ -79,10 +80,13 @@ impl<'a> RunPage<'a> {
             (self.steps(&chart))
             (self.faults_and_plan(&chart))
         };
+
         let title = format!("{}: {}", checkers::verdict(self.findings), self.title());
         let style = picture
             .as_ref()
             .and_then(|picture| Some(picture.split_once("<style>")?.1.split_once("</style>")?.0));
+
+        // List fewer operations until the page is small enough, or the last limit is reached.
         let mut page = String::new();
         for limit in OPERATIONS_MAX {
             chart.list_operations(self.evidence, limit);
@@ -141,6 +145,7 @@ impl<'a> RunPage<'a> {
         about.push(date_of(&self.record.path));
         about.extend(plan.map(|plan| format!("harness {}", plan.harness)));
         let about = about.into_iter().filter(|part| !part.is_empty()).collect::<Vec<_>>().join(" · ");
+
         let not_checked = checkers::finding::not_checked(self.findings);
         let others = self
             .failures
@@ -148,6 +153,7 @@ impl<'a> RunPage<'a> {
             .flatten()
             .enumerate()
             .filter(|(_, symptom)| Some(*symptom) != self.diagnosis);
+
         html! {
             header #summary class=(verdict) {
                 p.run { (one_line(&about)) }
@@ -188,6 +194,7 @@ impl<'a> RunPage<'a> {
             .filter(has_no_symptom)
             .partition(|finding| finding.verdict() == Verdict::Valid);
         let symptoms = self.failures.iter().flatten().zip(chart.findings.iter().enumerate());
+
         html! {
             section #findings {
                 h2 { @if self.diagnosis.is_some() { "Other findings" } @else { "Findings" } }
@@ -268,6 +275,7 @@ impl<'a> RunPage<'a> {
         let mut faults = plan.schedule.injections().map(fault).collect::<Vec<_>>();
         faults.sort_unstable();
         faults.dedup();
+
         let row = |name: &str, value: String| (name.to_owned(), value);
         let mut run = vec![
             row("Cluster", plan.describe_nodes()),
@@ -277,6 +285,7 @@ impl<'a> RunPage<'a> {
             row("Faults", if faults.is_empty() { "none".to_owned() } else { faults.join(", ") }),
         ];
         run.extend(plan.scenario.as_ref().map(|scenario| row("Scenario", scenario.clone())));
+
         let settings = serde_json::to_value(&plan.settings).expect("settings have string keys only");
         // A description file passes only some of the settings to the nodes.
         let is_used = |name: &str| plan.system().passes(name);
@@ -290,6 +299,7 @@ impl<'a> RunPage<'a> {
             };
             (name.replace('_', " "), value)
         });
+
         let version = plan.program.as_ref().map_or_else(
             || "part of harness".to_owned(),
             |program| match &program.image {
@@ -299,6 +309,7 @@ impl<'a> RunPage<'a> {
             },
         );
         let versions = vec![row("harness", plan.harness.clone()), (plan.system.clone(), version)];
+
         [("Run", run), ("Settings", settings.collect()), ("Versions", versions)]
     }
 }

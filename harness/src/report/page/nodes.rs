@@ -119,6 +119,7 @@ impl<'a> NodeSections<'a> {
         let at_onset = if self.page.diagnosis.is_some() { node.around(self.onset, ONSET_LINES) } else { &[] };
         let mut last = node.around(Time::MAX, LAST_LINES).to_vec();
         last.retain(|line| !at_onset.contains(line));
+
         html! {
             (self.links(run.logs(node.id).into_iter().chain(further)))
             @if !node.stacks.is_empty() {

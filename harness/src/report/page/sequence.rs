@@ -36,6 +36,8 @@ struct Row<'a> {
 /// Draws the last steps up to a time. Both times are on the clock of the traces.
 pub(super) fn draw(steps: &[StepRecord], nodes: usize, origin_ns: u64, until_ns: u64) -> Markup {
     let all = rows(&steps[..steps.partition_point(|step| step.at_ns <= until_ns)], nodes);
+
+    // Show the last rows, and the rows around any news.
     let is_shown = |&position: &usize| {
         position + CONTEXT >= all.len()
             || all[position.saturating_sub(CONTEXT)..=position + CONTEXT].iter().any(|row| row.is_news)
@@ -44,6 +46,7 @@ pub(super) fn draw(steps: &[StepRecord], nodes: usize, origin_ns: u64, until_ns:
     let shown = &shown[shown.len().saturating_sub(ROWS_MAX)..];
     let ends = [1].into_iter().chain(shown.iter().map(|row| row.line + row.times));
     let width = LANE * (nodes + 1);
+
     html! {
         section #steps {
             h2 { "Steps" }
@@ -88,6 +91,8 @@ fn rows(steps: &[StepRecord], nodes: usize) -> Vec<Row<'_>> {
             Cause::Start => step.role.or(Some(Role::Follower)),
             _ => step.role.or(*lane),
         };
+
+        // A step without news that repeats the previous step shares its row.
         let has_changed = states.insert(step.node, (step.role, step.term)) != Some((step.role, step.term));
         let is_usual = matches!(step.cause, Cause::Delivery { .. } | Cause::Timer);
         let is_news = has_changed || !is_usual || !step.log.is_empty() || step.line.is_some();
@@ -122,6 +127,7 @@ impl Row<'_> {
             Role::Follower => "follows",
             Role::PreCandidate | Role::Candidate => "seeks",
         };
+
         html! {
             tr {
                 td { @if let Some(number) = step.number { (number) } }

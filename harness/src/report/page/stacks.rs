@@ -102,11 +102,13 @@ pub(super) fn group(dump: &str) -> Vec<StackGroup> {
     if threads.is_empty() {
         threads.insert(("unknown format", dump.lines().map(str::to_owned).collect()), 1);
     }
+
     let mut groups = Vec::new();
     for ((state, frames), threads) in threads.into_iter().filter(|((_, frames), _)| !frames.is_empty()) {
         let frames = frames.into_iter().take(FRAMES_MAX).map(|frame| (code(&frame), frame)).collect();
         groups.push(StackGroup { threads, state: state.to_owned(), frames });
     }
+
     // An idle loop has a short stack.
     let depth = |group: &StackGroup| group.frames.iter().filter(|(code, _)| *code == Code::Own).count();
     groups.sort_by_key(|group| {

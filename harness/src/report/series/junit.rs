@@ -35,9 +35,11 @@ impl SeriesReport<'_> {
             lines.extend(item.story.iter().map(ToString::to_string));
             lines.extend(commands.chain(&item.more).cloned());
         }
+
         // The message must explain the verdict, which accepted failures do not.
         let position = if test.verdict == Unknown { 0 } else { lines.len() };
         lines.splice(position..position, test.reasons.iter().cloned());
+
         let text = |lines: &[String]| lines.iter().map(|line| one_line(line)).collect::<Vec<_>>().join("\n");
         let message = lines.first().map(|line| one_line(line));
         html! {

@@ -21,6 +21,7 @@ impl SeriesReport<'_> {
     pub(crate) fn to_page(&self) -> String {
         let charts: Vec<_> =
             self.timelines.iter().map(|run| Chart::from_side(&run.title, &run.evidence)).collect();
+
         let body = html! {
             header class=(self.verdict) {
                 p.run { (one_line(self.suite)) @if !self.part.is_empty() { " · " (one_line(&self.part)) } }
@@ -41,6 +42,7 @@ impl SeriesReport<'_> {
                 }
             } }
         };
+
         frame::page(
             &format!("{}: {}", self.verdict, self.headline),
             &[],
@@ -99,6 +101,7 @@ impl SearchGrid<'_> {
         if !self.found.is_empty() {
             legend.extend([FAILED, SUSPECT]);
         }
+
         html! { section.grid {
             h2 { (one_line(&self.title)) }
             p.note { "Each square is one fault (column) in one phase (row). A missing square means that the search has no such test." }

@@ -28,14 +28,17 @@ impl SeriesReport<'_> {
                 );
             }
         }
+
         text += &self.verdict_and_failures(directory, verbose);
         text.extend(self.medians.iter().map(|table| format!("\n{}", table.to_text())));
         text.push('\n');
+
         let shown = if verbose { self.notices.len() } else { self.notices.len().min(NOTICES_SHOWN) };
         text.extend(self.notices[..shown].iter().map(|(label, rest)| line(label, rest)));
         if shown < self.notices.len() {
             text += &line("", &format!("… and {} more in the report", self.notices.len() - shown));
         }
+
         for (label, rest) in &self.facts {
             text += &if ["explain", "rerun"].contains(label) {
                 unwrapped(label, rest)

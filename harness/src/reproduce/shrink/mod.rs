@@ -89,6 +89,7 @@ impl ShrinkResult {
         occurrence.reproduction = self.reproduction.clone();
         occurrence.faults.clone_from(&self.faults);
         occurrence.shrunk = Some(self.shrunk.clone());
+
         // From now on, the smallest run stands for the failure. Irrelevant faults no longer distract in it.
         let symptom = &self.shrunk.symptom;
         let Ok(Some(smallest)) = RunDir::open(&self.run).and_then(|run| RunOccurrence::find(&run, symptom))
@@ -99,6 +100,7 @@ impl ShrinkResult {
         else {
             return;
         };
+
         occurrence.seed = smallest.occurrence.seed;
         let SavedViolation { symptom, is_panic, title, summary, story, circumstances, nodes, .. } =
             smallest.occurrence.lead().clone();
@@ -112,6 +114,7 @@ impl ShrinkResult {
             nodes,
             ..occurrence.violations[position].clone()
         };
+
         // That run may show the same damage as another symptom, such as a stale read for a lost write.
         occurrence.shrunk = Some(Shrunk { symptom: described.symptom.clone(), ..self.shrunk.clone() });
         occurrence.violations.retain(|violation| violation.symptom != described.symptom);
@@ -231,6 +234,7 @@ impl Shrinker<'_> {
             Some(longest) if is_edit => (3 * longest).max(self.task.budget / 6),
             _ => Duration::MAX,
         };
+
         let like = trials[0].last_hit.as_ref().or_else(|| self.state.accepted.last()?.last_hit.as_ref());
         let round = Round {
             task: self.task,
@@ -240,8 +244,10 @@ impl Shrinker<'_> {
             deadline: self.deadline,
             run_time_max,
         };
+
         let attempts: Vec<_> = trials.iter().map(|trial| trial.attempts).collect();
         let trials = round.run(trials)?;
+
         for (trial, before) in trials.iter().zip(attempts) {
             let result = match trial.rate {
                 _ if trial.attempts == before => continue,
@@ -274,6 +280,7 @@ impl Shrinker<'_> {
             if self.state.has_begun || self.is_over() {
                 return Ok(());
             }
+
             // Give up on a guess after two passes. If nothing has failed so far, the whole plan is the last
             // chance.
             let tries = if position == last && self.state.accepted.is_empty() { REPLAYS } else { 2 };
@@ -282,6 +289,7 @@ impl Shrinker<'_> {
             if !trials[0].is_accepted() {
                 trials = self.run(Question::First, trials)?;
             }
+
             if trials[0].is_accepted() {
                 let mut trial = trials.remove(0);
                 self.keep_best_start(&trial)?;
@@ -294,6 +302,7 @@ impl Shrinker<'_> {
                 self.state.has_begun =
                     trials[0].is_accepted() && 2 * trials[0].rate.hits >= trials[0].rate.runs;
             }
+
             if self.is_over() && !self.state.has_begun {
                 self.state.undecided = trials;
                 return self.save();
@@ -302,6 +311,7 @@ impl Shrinker<'_> {
             self.state.starts_tried = position + 1;
             self.save()?;
         }
+
         // If nothing has failed, the same command tries again.
         self.state.has_begun = !self.state.accepted.is_empty();
         if !self.state.has_begun {
@@ -384,6 +394,7 @@ impl Shrinker<'_> {
             if trials.len() >= self.jobs(smallest.last_hit.as_ref()) as usize {
                 break;
             }
+
             let left = edit.candidate.faults();
             // Without its fault, a wait such as `until successor` lasts until its timeout. Cap it at the time
             // that the failure has needed so far.
@@ -392,6 +403,7 @@ impl Shrinker<'_> {
             {
                 edit.candidate.limit_waits(shown_ms);
             }
+
             // Runs are expensive, so an edit that was refused for a larger candidate is not retried, unless
             // none of its runs had a result and it now leaves other faults.
             let is_refused = self.state.refused.iter().any(|earlier| {
@@ -405,6 +417,7 @@ impl Shrinker<'_> {
                 && trials
                     .iter()
                     .any(|trial| trial.edit.removes.as_ref().is_some_and(|fault| !left.contains(fault)));
+
             if !is_refused
                 && keeps_needed
                 && is_new
@@ -415,6 +428,7 @@ impl Shrinker<'_> {
                 trials.push(self.trial(edit, goal));
             }
         }
+
         trials
     }
 
@@ -447,6 +461,7 @@ impl Shrinker<'_> {
                 ..selected
             }
         };
+
         let candidate = &result.edit.candidate;
         let rate = result.rate;
         let hit = result.last_hit.clone().expect("a candidate is selected for a failed run");
@@ -454,6 +469,7 @@ impl Shrinker<'_> {
         let rate = (rate.hits > 0).then_some(rate);
         let reproduction = Reproduction { rate, ..self.task.reproduction(candidate, &hit) };
         let faults = hit.faults;
+
         let end = if !candidate.assertions.is_empty() {
             "an assertion holds only for its scenario as written, so no line is removed"
         } else if is_too_rare {
@@ -466,6 +482,7 @@ impl Shrinker<'_> {
             "reached the time limit; the same command continues"
         };
         let end = format!("{}; {end}", self.candidates());
+
         let untested = &faults - &self.needed();
         let symptom = self.task.failure.occurrence.lead().symptom.clone();
         let shrunk = Shrunk { symptom, is_finished: is_minimal || untested.is_empty(), untested };

@@ -47,6 +47,7 @@ impl ShrinkOptions<'_> {
             let injection = self.failure.injection;
             let failed = injection.and_then(|number| whole.schedule.script_of(number)).unwrap_or(0);
             let earlier = scripts[..failed].iter().flat_map(Script::injections).count();
+
             // The faults after the failure have not caused it.
             let mut script = scripts[failed].clone();
             let mut faults =
@@ -54,17 +55,20 @@ impl ShrinkOptions<'_> {
             if let Some(next) = faults.nth(injection.map_or(0, |number| number + 1 - earlier)) {
                 script.steps.truncate(next);
             }
+
             if let Some(last) = only_last_fault(&script).map(|last| with(vec![last]))
                 && last.keeps_staging_of(whole)
             {
                 cuts.push(("only the last fault", last));
             }
+
             // The clients wrote data during the earlier scripts. A wait gives them time to do so without
             // those.
             if failed > 0 {
                 script.steps.insert(0, Instruction::Wait(2 * self.plan.settings.election_ms));
             }
             cuts.push(("the scenario that failed", with(vec![script.clone()])));
+
             if failed > 0 {
                 // The script may hit its timing window only occasionally, or need a state that the previous
                 // script has left.
@@ -72,6 +76,7 @@ impl ShrinkOptions<'_> {
                 cuts.push(("that scenario, repeated after the one before it", with(repeated)));
             }
         }
+
         cuts.push(("the whole plan", whole.clone()));
         cuts.dedup_by(|one, other| one.1 == other.1);
         cuts

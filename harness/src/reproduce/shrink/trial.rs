@@ -204,11 +204,13 @@ impl Round<'_> {
                 return Ok(());
             }
         };
+
         trial.attempts += 1;
         self.progress.count(ran.found.has_failure());
         if ran.found.has_failure() {
             (self.task.on_failure)(&ran)?;
         }
+
         if let Some(same) = RunOccurrence::find(&ran.run, &sought.occurrence.lead().symptom)? {
             trial.rate.count(true);
             trial.shown_ms = trial.shown_ms.max(same.proven.map(|time| time.div_ceil(MILLISECOND)));
@@ -221,6 +223,7 @@ impl Round<'_> {
                 Some(Hit { run, seed, variation, is_stepped, faults, failed_steps, time, cpu_s: ran.cpu_s });
             return Ok(());
         }
+
         // If the edit tests a cause, a run counts as a pass only if it could have shown the failure. Another
         // violation of the same promise may be the same damage, under other concurrent operations.
         let is_similar = symptoms(&ran.found.findings)
@@ -234,6 +237,7 @@ impl Round<'_> {
         if trial.edit.removes.is_none() || (ran.found.is_judged() && !is_similar && could_have_shown()?) {
             trial.rate.count(false);
         }
+
         ran.prune()
     }
 }

@@ -129,6 +129,7 @@ impl Exactness {
             logs: Logs::NotCompared,
             changes: changes::between(recorded, replayed, stepping),
         };
+
         // A run that was killed has not written its last steps.
         if recorded.stepping().is_some()
             && let (Some(one), Some(other)) = (recorded.steps()?, replayed.steps()?)
@@ -138,7 +139,9 @@ impl Exactness {
             exactness.note(ends.divergence(&steps, &course::steps(replayed, &other)));
             exactness.logs = logs::compare((recorded, &one), (replayed, &other), whole_ms(end));
         }
+
         exactness.note(ends.divergence(&course::events(recorded), &course::events(replayed)));
+
         // The elections and violations are known only once a run has been judged.
         if history.appendix().is_some() {
             for node in recorded.plan_to_run()?.node_ids() {
@@ -150,6 +153,7 @@ impl Exactness {
                 exactness.note(ends.divergence(&course::violations(recorded), &course::violations(replayed)));
             }
         }
+
         Ok(exactness)
     }
 

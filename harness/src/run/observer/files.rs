@@ -141,6 +141,7 @@ impl LogFiles {
             }
         }
         self.has_found |= !found.is_empty();
+
         found.sort_by_key(|(metadata, _)| metadata.modified().ok());
         for (metadata, file) in found {
             if self.open.iter().all(|log| log.inode != metadata.ino()) {

@@ -42,6 +42,7 @@ impl Tail {
                 complete.drain(..=returned);
             }
         }
+
         let mut lines = without_colours(&String::from_utf8_lossy(&complete));
         let is_finished = has_ended || self.file.grown_at.elapsed() >= FINISHED_AFTER;
         let is_cut = self.file.grown_bytes.is_multiple_of(BUFFER_BYTES);
@@ -53,6 +54,7 @@ impl Tail {
                 self.returned_bytes = self.file.partial_line.len();
             }
         }
+
         if has_ended {
             self.file.partial_line.clear();
             self.returned_bytes = 0;

@@ -39,6 +39,7 @@ impl SeriesSummary {
                 items: self.cases_of(position).into_iter().filter_map(story).collect(),
             });
         }
+
         let mut groups = Vec::new();
         for case in &self.cases {
             groups.extend(case.tally.doubts());
@@ -53,11 +54,13 @@ impl SeriesSummary {
             sections
                 .push(list(title, groups.iter().map(|group| self.group_item(directory, group)).collect()));
         }
+
         sections.push(list("Committed files", self.committed_items()));
         sections.extend([
             list("What was tested, and all gaps", self.tested_items()),
             table("Nights", self.trend()),
         ]);
+
         sections.retain(|section| section.table.is_some() || !section.items.is_empty());
         sections
     }
@@ -159,6 +162,7 @@ impl SeriesSummary {
                 counters.push(counter);
             }
         }
+
         let row = |case: &CaseResult| {
             let Tally { runs, invalid, unknown, samples, failures, allowed, .. } = &case.tally;
             let mut cells = vec![case.name.clone(), result(case)];
@@ -174,6 +178,7 @@ impl SeriesSummary {
             cells.push(checkers.into_iter().collect::<Vec<_>>().join(", "));
             (case.has_verdict().then(|| case.outcome.verdict()), cells)
         };
+
         let head =
             [&["case", "result", "runs", "valid", "invalid", "unknown"], &*counters, &["violated"]].concat();
         let table = Table::new(&head, self.cases.iter().map(row).collect())?;

@@ -27,6 +27,7 @@ impl SeriesSummary {
         if lead.symptom == SymptomKey::lost_history() {
             return self.loss_item(failure, reader);
         }
+
         let mut item = Item {
             verdict: Some(match (failure.state, example.verdict()) {
                 (State::Open, Verdict::Invalid) => SeriesVerdict::Invalid,
@@ -44,11 +45,13 @@ impl SeriesSummary {
             nights: Vec::new(),
             example: examples::linked(directory, &failure.name),
         };
+
         // If the failure has also occurred without the reason for a hint, that is not its explanation.
         if failure.occurrences().all(|occurrence| occurrence.lead().hint.is_some()) {
             item.lines.extend(lead.hint.clone());
         }
         item.more.retain(|line| Some(line) != lead.hint.as_ref());
+
         if example.test().is_some() {
             item.story_title = self.story_title(failure);
         }
@@ -88,6 +91,7 @@ impl SeriesSummary {
         let lead = failure.example.lead();
         let on =
             if lead.nodes.is_empty() { String::new() } else { format!(" on {}", joined(&lead.nodes, ", ")) };
+
         let seen = match hits(failure) {
             // The history has only the first occurrence of an accepted failure.
             0 if failure.new.is_empty() && failure.state == State::Accepted => "not seen tonight".to_owned(),
@@ -96,6 +100,7 @@ impl SeriesSummary {
             0 => "seen only in replays, shrinking or stopped runs".to_owned(),
             hits => format!("seen in {hits} of {}", self.runs()),
         };
+
         let cause = if example.is_shrunk() || lead.is_doubt || !example.needed().is_empty() {
             example.cause()
         } else if example.shrunk.is_some() {
@@ -107,6 +112,7 @@ impl SeriesSummary {
             [] => String::new(),
             settings => format!(" · with {}", settings.join(", ")),
         };
+
         format!("{}{settings} · {cause} · {seen}", example.headline(&on))
     }
 
@@ -143,6 +149,7 @@ impl SeriesSummary {
         } else if !self.nightly_state.nights.is_empty() {
             item.title += " · new tonight";
         }
+
         let replays = self.observations.replays_of_failure(failure).lines();
         let replays: Vec<_> = replays.iter().map(|line| format!("replay {line}")).collect();
         if failure.new.is_empty() {
@@ -161,6 +168,7 @@ impl SeriesSummary {
         );
         item.more.extend(replays.into_iter().filter(|line| !item.lines.contains(line)));
         item.lines.extend(self.near_misses(failure));
+
         let mut nights: BTreeSet<_> =
             self.nightly_state.nights.iter().chain([&self.night]).map(|summary| &summary.night).collect();
         nights.extend(failure.occurrences().map(|occurrence| &occurrence.night));
@@ -250,6 +258,7 @@ impl SeriesSummary {
                         lines.insert(format!("{file} closes only {}", regression.failure));
                     }
                 }
+
                 for (file, rule) in &saved.rules {
                     let reason = match &rule.mismatches(occurrence, violation, &self.night.night)[..] {
                         [Mismatch::System] => format!("it names the system {}", rule.system),

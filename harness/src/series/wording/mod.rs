@@ -56,6 +56,7 @@ impl SeriesSummary {
         };
         // A night's failures have a past, and commands that settle them.
         let is_of_tests = self.has_tests() && !header.is_night();
+
         SeriesReport {
             is_of_tests,
             suite: &header.suite,
@@ -139,6 +140,7 @@ impl SeriesSummary {
             ([], 0) => format!("no failure in {runs}"),
             ([], accepted) => format!("{} and no other in {runs}", count(accepted, "accepted failure")),
         };
+
         match self.verdict {
             _ if self.is_interrupted => format!("interrupted; so far {found}"),
             _ if !self.errors.is_empty() => format!("incomplete; so far {found}"),
@@ -286,6 +288,7 @@ impl SeriesSummary {
         {
             gaps.push(format!("{} passed, and a valid result needs {needed}", count(passed, "test")));
         }
+
         match self.noise.filter(|noise| is_too_noisy(*noise)) {
             Some((_, 0)) if self.cases.iter().all(|case| case.outcome == CaseOutcome::NoTestPassed) => {
                 gaps.push("all tests were skipped, and the night has no other entry".to_owned());
@@ -315,6 +318,7 @@ impl SeriesSummary {
                 last.night
             ));
         }
+
         // Of all gaps in the evidence, this one lets a night pass over a node that is broken for good.
         let mut unproven = BTreeSet::new();
         let without_tests = self.cases.iter().filter(|case| case.tests.is_empty());
@@ -327,6 +331,7 @@ impl SeriesSummary {
                 unproven.iter().map(|promise| format!("an entry had no evidence to check “{promise}”")),
             );
         }
+
         if !self.lost_faults.is_empty() {
             let faults = joined(&self.lost_faults.iter().collect::<Vec<_>>(), ", ");
             lines.push(format!(
@@ -380,12 +385,14 @@ impl CaseResult {
         for line in tally.search.broken_actions() {
             lines.push(format!("{line}; either the system or this action in its description is broken"));
         }
+
         // Beside a violation, or a failure that has ended its tests, it does not matter that there were few
         // results.
         let has_ended_tests = !self.tests.is_empty() && !self.failures.is_empty();
         if !self.is_incomplete || self.outcome == CaseOutcome::Violated || has_ended_tests {
             return lines;
         }
+
         let expect = &self.case.expect;
         let runs = count(tally.runs as usize, "run");
         if tally.runs > 0 && self.tests.iter().any(TestRow::is_missing) {
@@ -400,11 +407,13 @@ impl CaseResult {
             };
             lines.push(format!("{sought} did not show in {runs}; more --runs or --budget may find it"));
         }
+
         if lines.is_empty() {
             let doubt = tally.allowed.iter().find(|group| !group.is_violation());
             let reason = doubt.map(|group| format!(" ({})", group.summary)).unwrap_or_default();
             lines.push(format!("too few results: {} of {runs} inconclusive{reason}", tally.inconclusive));
         }
+
         // A planted bug can keep a cluster from booting, so the errors of such a case do not fail the series.
         if self.case.spec.cluster.bug.is_some() {
             lines.extend(tally.errors.first().cloned());

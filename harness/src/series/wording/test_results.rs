@@ -183,6 +183,7 @@ impl CaseResult {
         if self.tests.is_empty() || self.outcome == CaseOutcome::Undecided {
             return self.has_verdict().then(whole).into_iter().collect();
         }
+
         let mut all = Vec::new();
         for TestRow { test, result, .. } in &self.tests {
             let mut listed = whole();

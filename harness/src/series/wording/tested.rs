@@ -37,6 +37,7 @@ impl SeriesSummary {
         if (0..self.header.entries.len()).any(|entry| self.only_pair(entry).is_some()) {
             facts.push(("note", "this was one pair of runs, too few to rule out chance".to_owned()));
         }
+
         facts.extend(self.expected().into_iter().map(|text| ("found", text)));
         if is_single {
             let mut example_paths = BTreeSet::new();
@@ -53,6 +54,7 @@ impl SeriesSummary {
                 }));
             }
         }
+
         facts.push(("tested", self.amount(&self.sum())));
         facts.extend(self.missing_faults.iter().map(|missing| ("left out", missing.to_string())));
         facts.extend(self.largest_gap().map(|gap| ("gap", gap)));
@@ -111,6 +113,7 @@ impl SeriesSummary {
             .iter()
             .filter(|case| case.outcome == CaseOutcome::AsExpected || case.tally.hits > 0)
             .count();
+
         let bug = expecting.first().and_then(|case| case.case.spec.cluster.bug.as_ref());
         match (found, expecting.len(), bug) {
             (0, ..) => {}
@@ -121,6 +124,7 @@ impl SeriesSummary {
                 lines.push(format!("{found} of {} that the suite expects", count(all, "violation")));
             }
         }
+
         let allowed =
             self.cases.iter().filter(|case| !is_expecting(case)).flat_map(|case| &case.tally.allowed);
         let allowed: BTreeSet<_> =
@@ -138,6 +142,7 @@ impl SeriesSummary {
         if sum.inconclusive > 0 {
             parts[0].push_str(&format!(" ({} inconclusive)", sum.inconclusive));
         }
+
         let kinds = match faults.len() {
             1..=KINDS_NAMED => {
                 format!(
@@ -151,6 +156,7 @@ impl SeriesSummary {
             0 => "no fault".to_owned(),
             all => format!("{} {kinds}", count(all, "fault")),
         });
+
         // Without logs, the leaders are unknown.
         if sum.leader_changes > 0 {
             parts.push(count(sum.leader_changes as usize, "leader change"));
@@ -268,6 +274,7 @@ impl CaseResult {
         let exception = |name: &str| {
             Some(Exception::ALL.iter().find(|exception| exception.to_string() == name)?.phrase().to_owned())
         };
+
         let never = tally.covered.never(Dimension::Counters).into_iter().filter_map(event);
         let checkers = tally.checkers.iter().filter(|(_, checker)| checker.runs > 0);
         let first_error = tally.errors.first().and_then(|error| error.lines().next());
@@ -300,6 +307,7 @@ impl CaseResult {
                     .unwrap_or_default(),
             ),
         ];
+
         let mut details = Vec::new();
         for (label, text) in lines {
             if !text.is_empty() {

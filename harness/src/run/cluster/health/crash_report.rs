@@ -357,6 +357,7 @@ impl CrashReport {
         });
         static FUNCTION: LazyLock<Regex> = LazyLock::new(|| pattern(r"^ +\d+: (?: *0x\w+ - )?(.+)"));
         static AFTER_EXCEPTION: LazyLock<Regex> = LazyLock::new(|| pattern(r"^  .*\n\S.*\n+."));
+
         let first = |lines: &str| own_frames(lines, frame).into_iter().next();
         match stack {
             StackKind::Python => {
@@ -441,6 +442,7 @@ pub(crate) fn last_message<'a>(lines: impl Iterator<Item = &'a str>) -> Option<S
     static EXIT_MESSAGE: LazyLock<Regex> = LazyLock::new(|| {
         pattern(r"(?i)^.{0,20}\b(exit|shut|stopp|bye|killed|terminated)[^:]{0,20}(: ?\d+)?$")
     });
+
     let lines: Vec<_> = lines.into_iter().collect();
     let mut messages = lines
         .iter()
@@ -449,6 +451,7 @@ pub(crate) fn last_message<'a>(lines: impl Iterator<Item = &'a str>) -> Option<S
         .filter(|(_, line)| !ROUTINE.is_match(line))
         .map(|(at, line)| (at, message_of(line)));
     let (at, message) = messages.find(|(_, message)| is_error(message) || !EXIT_MESSAGE.is_match(message))?;
+
     // Rust's anyhow lists the causes of an error below it, and the original one last.
     let causes = lines[at..]
         .iter()

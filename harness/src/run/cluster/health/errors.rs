@@ -126,16 +126,19 @@ impl Errors {
         // is overdue only if it already was before the logs were read.
         let overdue =
             self.streams.each_ref().map(|stream| stream.opened_at().filter(|at| elapsed(*at) > REPORT_LIMIT));
+
         // The observer reports a log that cannot be read.
         let added = self
             .streams
             .each_mut()
             .map(|stream| stream.tail.read_with(has_ended, |_| true).unwrap_or_default());
+
         // A disk error precedes the panic that it causes, so the counter must be read after the logs.
         let disk_errors = disk_errors();
         if std::mem::replace(&mut self.disk_errors, disk_errors) < disk_errors {
             self.disk_error_at = Some(Instant::now());
         }
+
         for (stream, added) in added.iter().enumerate() {
             let added = systems::checkout::with_real_paths(&String::from_utf8_lossy(added));
             self.refusals.extend(refusals_in(&added).map(|resource| (resource, Instant::now())));
@@ -195,6 +198,7 @@ impl Errors {
         let Some((report, at, _)) = self.streams[stream].open.take() else { return };
         let (mut text, _) = report.describe();
         let severity = report.severity();
+
         // One panic has one report: the first, because the process may end before its runtime prints another.
         if let Some(first) = self.announced.iter().rfind(|first| report.repeats(first)) {
             self.last_report = Some((Instant::now(), severity, first.clone()));
@@ -203,6 +207,7 @@ impl Errors {
         if report.announces_panic() {
             self.announced.push(text.clone());
         }
+
         if severity == Severity::Signal {
             // The tracer has already reported the crash that the shell now logs. Count it once.
             self.crashed_children.pop();
@@ -225,6 +230,7 @@ impl Errors {
                 _ => {}
             }
         }
+
         // Further fatal lines usually only announce the exit.
         let follows_fatal = self
             .last_report
@@ -233,6 +239,7 @@ impl Errors {
         if severity != Severity::Survived && !(severity == Severity::Fatal && follows_fatal) {
             self.last_report = Some((Instant::now(), severity, text.clone()));
         }
+
         match severity {
             Severity::Fatal | Severity::Traceback => {}
             Severity::Panic | Severity::Signal if self.aborts_on_disk_error && self.had_disk_error() => {
@@ -285,6 +292,7 @@ impl Errors {
         self.held_back.clear();
         self.announced.clear();
         self.unreported_error = None;
+
         let log = self.log_tail();
         let mut lines = Vec::new();
         let mut recent = Vec::new();
@@ -298,9 +306,11 @@ impl Errors {
             }
             recent.extend(stream.recent.drain(..).filter(|(at, _)| elapsed(*at) < STOP_LIMIT));
         }
+
         let message_since = |from: Option<Instant>| {
             last_message(recent.iter().filter(|(at, _)| Some(*at) > from).map(|(_, line)| line.as_str()))
         };
+
         let mut report = None;
         let last = self.last_report.take();
         if has_panicked && let Some((_, Severity::Panic, text)) = last {
@@ -320,6 +330,7 @@ impl Errors {
                 Some(_) => None,
             };
         }
+
         LoggedEnd { report, last_message: message_since(None), lines, log, after_disk_error }
     }
 

@@ -81,6 +81,7 @@ impl SpinWatch {
         if meter.do_all_sleep(plan.node_ids()) {
             nodes.extend(plan.node_ids().into_iter().map(|node| (node, Watched::default())));
         }
+
         let detector = SpinDetector {
             meter: Arc::clone(meter),
             observer: Arc::clone(observer),
@@ -89,6 +90,7 @@ impl SpinWatch {
             nodes,
             spinning: Vec::new(),
         };
+
         let detector = Arc::new(Mutex::new(detector));
         let shared = Arc::clone(&detector);
         Ok(Self {
@@ -125,12 +127,14 @@ impl SpinDetector {
         let limit = self.recovery_limit;
         let counts = self.observer.counts();
         let has_fault = !self.recorder.in_force().is_empty();
+
         for (&node, watched) in &mut self.nodes {
             let answers = counts.get("answers", Some(node));
             let is_silent = std::mem::replace(&mut watched.answers, answers) == answers;
             let cpu = if is_silent { self.meter.cpu_if_busy(node) } else { None };
             self.meter.note_sample(node, watched.cpu, cpu);
             watched.cpu = cpu;
+
             if has_fault {
                 watched.busy_since = None;
                 continue;
@@ -139,6 +143,7 @@ impl SpinDetector {
                 watched.busy_since = None;
                 continue;
             };
+
             let now = self.recorder.now();
             let (began, cpu_before) = *watched.busy_since.get_or_insert((now, self.meter.baseline(cpu)));
             let Some(cpu) = cpu.checked_sub(cpu_before) else {
@@ -146,6 +151,7 @@ impl SpinDetector {
                 watched.busy_since = None;
                 continue;
             };
+
             let is_late = Duration::from_nanos(now - began) >= limit && cpu >= limit.max(FREE_COMPUTING);
             if (is_late || is_last && cpu >= FREE_COMPUTING) && !self.spinning.contains(&node) {
                 self.spinning.push(node);

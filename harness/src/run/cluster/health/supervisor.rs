@@ -68,11 +68,13 @@ impl Supervisor {
             // The crash of a main process must not count as that of a child.
             self.nodes.reap();
         }
+
         let mut exits = std::mem::take(&mut *self.boot_exits.lock());
         exits.extend(self.unexpected_exits());
         if self.shortages.is_due() || !exits.is_empty() {
             self.shortages.record(recorder, &exits.iter().map(|exit| exit.node).collect::<Vec<_>>());
         }
+
         for &node in &self.ids {
             self.record_errors(node, recorder, is_last);
         }
@@ -83,6 +85,7 @@ impl Supervisor {
                 stopped.push(node);
             }
         }
+
         if let Some(text) = self.clocks.take_obstacle_to_stepping() {
             recorder.record_and_stop(|time| Event::NotSteppable { time, text });
         }
@@ -107,12 +110,14 @@ impl Supervisor {
         let children = errors.take_crashed_children(is_last);
         let lines = errors.take(is_last);
         drop(errors);
+
         if !children.is_empty() || lines.iter().any(|&(panic, _)| panic) {
             self.shortages.record(recorder, &[node]);
         }
         for text in children {
             recorder.record(|time| Event::ChildCrash { time, node, text });
         }
+
         for (panic, text) in lines {
             if panic && self.exits.may_be_from_relay(&text) {
                 // A part of the node has ended, so the run is neither valid nor a proof of a crash.

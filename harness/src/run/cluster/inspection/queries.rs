@@ -79,9 +79,12 @@ impl Queries {
                 }
                 thread::sleep(RETRY_PERIOD);
             }
+
+            // A node counts as stuck only if another node has answered the same query.
             if silent.is_empty() || silent.len() == nodes.len() {
                 continue;
             }
+
             let waited_ms = began.elapsed().as_millis() as u64;
             for (node, reason) in silent {
                 let event = TraceEvent::Unanswered { action: query.to_string(), waited_ms, reason };

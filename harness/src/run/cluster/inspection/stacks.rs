@@ -61,6 +61,7 @@ impl Stacks {
     pub(crate) fn record(&self, intrusion: Intrusion, spinning: &[NodeId]) -> Result<()> {
         let logs = |node| [self.specs.for_node(node).stdout(), self.specs.for_node(node).stderr()];
         let lengths = |node| logs(node).map(|log| log.metadata().map_or(0, |log| log.len()));
+
         let mut asked = Vec::new();
         for node in self.specs.ids() {
             if intrusion != Intrusion::Abort
@@ -69,6 +70,7 @@ impl Stacks {
                 crate::os::write(&self.run.stacks(node), &text)?;
                 continue;
             }
+
             let before = lengths(node);
             if let Some(output) = self.ask_for_stacks(node, intrusion) {
                 asked.push((node, before, output));
@@ -76,6 +78,8 @@ impl Stacks {
                 asked.push((node, before, self.list_threads(node)));
             }
         }
+
+        // A node may print its stacks to its logs, so wait until there is output and the logs stop growing.
         let deadline = Instant::now() + LIMIT;
         for (node, before, mut text) in asked {
             while Instant::now() < deadline {
@@ -85,6 +89,7 @@ impl Stacks {
                     break;
                 }
             }
+
             for (log, from) in logs(node).iter().zip(before) {
                 text += &String::from_utf8_lossy(&read_range(log, from, u64::MAX).unwrap_or_default());
             }

@@ -79,9 +79,11 @@ impl Launcher {
             Some(disk) => disk.without_faults(|| system.launch(&spec))?,
             None => system.launch(&spec)?,
         };
+
         if only.is_none_or(|name| name == MAIN_PROCESS) {
             self.observer.up(node, self.next_starts.take_emptied(node));
         }
+
         let mut first = None;
         for (name, command) in commands {
             if only.is_some_and(|only| only != name) {
@@ -93,6 +95,7 @@ impl Launcher {
             first.get_or_insert(process.pid());
             machine.add(name, process);
         }
+
         if !system.file.description.steps.is_empty() {
             self.begin_startup_commands(spec, machine);
         }

@@ -92,10 +92,12 @@ impl Processes for Nodes {
         let mut machines = self.table.up.lock();
         let mut machine = machines.remove(&node).ok_or(ClusterError::Down(node))?;
         let os = |source| ClusterError::Os { action: "kill", node, source };
+
         // If the node has ended by itself since the last check, report its unexpected exit.
         if self.has_ended(node, &mut machine).map_err(os)? {
             return Err(ClusterError::Down(node));
         }
+
         self.errors.refresh(node);
         let used = machine.processor_time();
         *self.table.processor_time_of_killed.lock() += used;
@@ -104,6 +106,7 @@ impl Processes for Nodes {
         self.errors.ignore_signalled(node);
         self.observer.down(node);
         tracing::info!(%node, status = describe_status(end.status), "killed");
+
         if end.in_background {
             self.errors.read(node, true).kill();
             return Ok(format!(
@@ -116,6 +119,7 @@ impl Processes for Nodes {
             self.exits.ended_by_itself(node, end);
             return Err(ClusterError::Down(node));
         }
+
         self.errors.read(node, true).kill();
         Ok(describe_status(end.status))
     }
@@ -294,11 +298,13 @@ impl Nodes {
             }
             return Ok(vec![self.launcher.launch(node, machine, Some(name))?]);
         }
+
         let pids = machine.group(name)?;
         for &pid in &pids {
             // A process may have ended meanwhile. The nemesis verifies the effect.
             let _ = nix::sys::signal::kill(pid, signal);
         }
+
         if signal == Signal::SIGKILL && !pids.is_empty() {
             machine.reap(name)?;
             if name == MAIN_PROCESS {

@@ -43,6 +43,7 @@ impl NodeSpecs {
         let has_failpoints = plan.schedule.needs(Needs::Failpoints);
         let shared = Arc::default();
         let topology = plan.topology();
+
         let mut specs = BTreeMap::new();
         for &(id, _) in members {
             let usual =
@@ -59,6 +60,7 @@ impl NodeSpecs {
             };
             specs.insert(id, spec);
         }
+
         Ok(Self { system, topology, specs })
     }
 
