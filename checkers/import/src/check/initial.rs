@@ -45,7 +45,7 @@ pub(super) fn reconsidered(
     history: &History,
     with_empty: Finding,
     other: Edn,
-    with_other: Finding,
+    with_other: &Finding,
 ) -> (Finding, Edn) {
     let empty = if model == ModelName::Counter { "0" } else { "nil" };
     let option = match &other {
@@ -58,11 +58,11 @@ pub(super) fn reconsidered(
         Verdict::Invalid => {
             // The other value explains more of the first reads, so its anomalies come first.
             let early = early_reads(history);
-            if let Some(proven) = without_early_reads(&with_other, &early) {
+            if let Some(proven) = without_early_reads(with_other, &early) {
                 return (also_invalid(proven, empty, &with_empty), other);
             }
             let finding = without_early_reads(&with_empty, &early).unwrap_or(with_empty);
-            return (also_invalid(finding, &option, &with_other), Edn::Nil);
+            return (also_invalid(finding, &option, with_other), Edn::Nil);
         }
     };
 

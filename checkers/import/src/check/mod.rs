@@ -137,7 +137,7 @@ pub fn judge(mut recording: Recording, options: &CheckOptions) -> Result<CheckOu
     {
         evidence.history.begin_with(&other);
         let with_other = check(&evidence);
-        (finding, assumed) = initial::reconsidered(model, &evidence.history, finding, other, with_other);
+        (finding, assumed) = initial::reconsidered(model, &evidence.history, finding, other, &with_other);
         evidence.history.begin_with(&assumed);
     }
     let findings = checkers::completed(&evidence, vec![finding]);

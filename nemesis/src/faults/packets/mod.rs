@@ -98,7 +98,7 @@ pub(super) fn restore(cx: &mut FaultContext<'_>, others: &ActiveFault) -> FaultR
     // The rule of this fault is the same on all links.
     let Some(&own) = cx.active.impairment.values().flatten().next() else { return Ok(()) };
     let links = cx.cluster.links().ok_or(Needs::Links)?;
-    let affected: Vec<_> = take(&mut cx.active.impairment).into_keys().collect();
+    let affected: BTreeSet<_> = take(&mut cx.active.impairment).into_keys().collect();
     let mut clear = Vec::new();
     for &link in &affected {
         let rest = others.impairment.get(&link).into_iter().flatten();

@@ -196,7 +196,7 @@ fn cut(cx: &mut FaultContext<'_>, cuts: &BTreeSet<Link>) -> FaultResult {
         // The heal reports how many packets were blocked after the injection, not including the probe.
         cx.active.cut.entry(link).and_modify(|cut| cut.blocked = now.blocked);
     }
-    require_no_bypass(cx, &cuts.iter().copied().collect::<Vec<_>>())
+    require_no_bypass(cx, cuts)
 }
 
 /// Verifies that the traffic on the `affected` links has passed the relay. Nodes that use UDP on one link
@@ -204,7 +204,7 @@ fn cut(cx: &mut FaultContext<'_>, cuts: &BTreeSet<Link>) -> FaultResult {
 ///
 /// A bypass weakens the fault, but does not keep it from ending. So a heal reports only a bypass that has
 /// begun since the injection.
-pub(super) fn require_no_bypass(cx: &mut FaultContext<'_>, affected: &[Link]) -> FaultResult {
+pub(super) fn require_no_bypass(cx: &mut FaultContext<'_>, affected: &BTreeSet<Link>) -> FaultResult {
     let nodes = cx.cluster.nodes();
     let links = cx.cluster.links().ok_or(Needs::Links)?;
 
@@ -233,7 +233,7 @@ pub(super) fn restore(cx: &mut FaultContext<'_>, others: &ActiveFault) -> FaultR
     }
 
     let links = cx.cluster.links().ok_or(Needs::Links)?;
-    let affected: Vec<_> = cx.active.cut.keys().copied().collect();
+    let affected = cx.active.cut.keys().copied().collect();
     let mut opened = Vec::new();
     for (link, then) in std::mem::take(&mut cx.active.cut) {
         let now = links.counters(link);
