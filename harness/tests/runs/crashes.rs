@@ -34,7 +34,7 @@ fn nothing_waits_for_a_node_that_has_exited() {
     let checkout = with_store(2, "open(data + '/starts', 'w').write('x'); os.abort()");
     checkout.run(1, &format!("{RESTART} --mode stepped --recovery-limit 60"));
     let end = checkout.events("stage").pop().expect("a stage");
-    assert!(end["stage"] == "end" && end["time"].as_u64() < Some(10_000_000_000), "{end}");
+    assert!(end["stage"] == "end" && end["time"].as_u64().expect("a time") < 10_000_000_000, "{end}");
     assert!(checkout.events("child-crash").is_empty());
 }
 

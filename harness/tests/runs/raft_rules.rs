@@ -262,5 +262,5 @@ fn a_status_that_hangs_costs_one_timeout_per_command() {
     let text = checkout.run(2, "test --system kv.toml --scenario ./steps.toml --rate 1 --seed 1");
     assert_contains(&text, &["status of n3 hung"]);
     let end = checkout.events("stage").pop().expect("the run has stages");
-    assert!(end["time"].as_u64() < Some(20_000_000_000), "{end}");
+    assert!(end["time"].as_u64().expect("a time") < 20_000_000_000, "{end}");
 }

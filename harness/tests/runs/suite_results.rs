@@ -21,7 +21,8 @@ fn a_red_suite_leads_with_its_failures_and_tells_one_story() {
     let checkout = with_ordinary("renames-term");
     let text = checkout.run(1, &format!("suite raft half durable-vote durable-term {OPTIONS}"));
     assert_contains(line(&text, "INVALID"), &["2 tests failed, 1 passed"]);
-    assert!(text.find("  failure ") < text.find("  story ") && !text.contains("broken"), "{text}");
+    assert!(text.find("  failure ").expect(&text) < text.find("  story ").expect(&text), "{text}");
+    assert!(!text.contains("broken"), "{text}");
     assert_eq!(text.matches("  story ").count(), 1, "{text}");
     assert_eq!(
         line(&text, "rerun"),

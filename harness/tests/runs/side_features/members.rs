@@ -16,7 +16,8 @@ fn the_actions_of_a_description_work_under_other_faults() {
     checkout.run(0, QUICK);
     checkout.proven_effects();
     let promotion = &checkout.events_of("remove-member")[1];
-    assert!(promotion["time"].as_u64() < checkout.events_of("partition")[1]["time"].as_u64());
+    let healed_at = checkout.events_of("partition")[1]["time"].as_u64().expect("a time");
+    assert!(promotion["time"].as_u64().expect("a time") < healed_at);
     assert_contains(&promotion.to_string(), &["n1 n2 n3 n4 n5"]);
     assert_contains(&checkout.events_of("transfer-leadership")[0].to_string(), &["expect=abandoned"]);
 }
