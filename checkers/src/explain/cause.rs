@@ -1,7 +1,7 @@
 //! Finds causes outside the system under test that can explain a violation. Rule out these causes before you
 //! report a bug.
 //!
-//! An external cause does not change the verdict. It is added to the text of the violation.
+//! An external cause does not change the verdict. The violation only gets a note.
 
 use evidence::Evidence;
 use evidence::disturbance::{Disturbance, disturbances};
@@ -9,10 +9,11 @@ use evidence::history::{History, Op, Operation, Reply, is_update};
 use evidence::text::log_lines::printable;
 use evidence::text::{names, seconds};
 
-use crate::finding::{Finding, Verdict, Violation};
+use crate::finding::{Finding, Verdict, Violation, ViolationKind};
 
 /// Adds a likely cause to each invalid finding if it depends on an update that a client of a described system
-/// called failed, or if an earlier power loss with `mode=strict` removed what ext4 keeps.
+/// called failed, or on doubtful log patterns. Also notes if an earlier power loss with `mode=strict` removed
+/// what ext4 keeps.
 pub(crate) fn add(evidence: &Evidence, findings: &mut [Finding]) {
     if findings.iter().all(|finding| finding.verdict() != Verdict::Invalid) {
         return;
@@ -23,8 +24,8 @@ pub(crate) fn add(evidence: &Evidence, findings: &mut [Finding]) {
             .filter(|finding| !finding.violation_form.depends_on_heals())
             .flat_map(|finding| &mut finding.violations)
         {
-            let cause = refusal(&evidence.history, violation);
-            violation.text.extend(cause);
+            violation.likely_cause =
+                refusal(&evidence.history, violation).or_else(|| patterns(evidence, violation));
         }
     }
     let mut strict = disturbances(evidence);
@@ -64,11 +65,29 @@ fn refusal(history: &History, violation: &Violation) -> Option<String> {
     let failed = named.iter().copied().find(|operation| operation.failed() && is_update(operation));
     let failed = failed.or_else(|| named.iter().find_map(|reader| source(reader)))?;
     Some(format!(
-        "likely cause: {} counts as failed because of the response `{}`; if the system can execute a request despite this \
-         response, it must not match `refused`, and a client program must answer `info`",
+        "Likely cause: {} counts as failed because of the response `{}`. If the system can execute a request despite this \
+         response, the response must not match `refused`, and a client program must answer `info`.",
         history.phrase(failed),
         printable(&failed.reason()?.text, 300),
     ))
+}
+
+/// Blames the log patterns for two leaders of one term if no fault has preceded them. The lines may belong to
+/// several Raft groups, which is then more likely than a real violation.
+fn patterns(evidence: &Evidence, violation: &Violation) -> Option<String> {
+    let is_of_elections =
+        matches!(violation.kind, ViolationKind::TwoLeadersInOneTerm | ViolationKind::ElectedTwiceInOneTerm);
+    if !is_of_elections || evidence.expectations.lacks_logs {
+        return None;
+    }
+
+    let proven = violation.proven()?;
+    let is_after_fault = disturbances(evidence).iter().any(|fault| fault.began <= proven);
+    (!is_after_fault).then(|| {
+        "Likely cause: the log patterns that detect leaders, because no fault was injected before this. \
+         If the log contains several Raft groups, set `leader.group` (docs/description.md)."
+            .to_owned()
+    })
 }
 
 fn strict_mode_cause(fault: &Disturbance) -> String {

@@ -82,7 +82,7 @@ impl Diagnosis {
         let case = ViolationCase::new(evidence, violation);
         let extent = violation.extent.clone().unwrap_or_else(|| case.extent(violation));
         let surroundings = Circumstances { case: &case, violation, extent: &extent };
-        let hint = surroundings.undeclared_lease();
+        let hint = violation.likely_cause.clone().or_else(|| surroundings.undeclared_lease());
         let mut circumstances: Vec<_> = hint.iter().cloned().chain(surroundings.sentences()).collect();
 
         let mut observed = violation.text.first().unwrap_or(&violation.title).clone();
@@ -107,7 +107,7 @@ impl Diagnosis {
             nodes,
             observed: message(&replaced_leader.unwrap_or_else(|| sentence(&observed))),
             circumstances: circumstances.iter().map(|line| message(line)).collect(),
-            hint,
+            hint: hint.as_deref().map(message),
             faults: surroundings.faults(),
             event: event.map(|event| event.event),
             finding: Finding { violations: vec![violation.clone()], ..finding.clone() },

@@ -95,6 +95,9 @@ pub struct Violation {
     pub title: String,
     /// The explanation, line by line.
     pub text: Vec<String>,
+    /// What outside of the system probably explains the violation, such as a mistake in its description.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub likely_cause: Option<String>,
     /// The events that prove the violation.
     pub events: Vec<EventRef>,
     /// Where and when it occurred. [`completed`](crate::completed) derives this from the events.
@@ -129,6 +132,7 @@ impl Violation {
             identity: String::new(),
             title: kind.title(),
             text,
+            likely_cause: None,
             events,
             extent: None,
             at: None,

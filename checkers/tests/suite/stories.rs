@@ -35,7 +35,9 @@ fn every_story_has_its_expected_result() {
             Some(checker) if story.evidence.by_workload().len() > 1 => {
                 render(&checkers::check(&[checker], &story.evidence, story.budget)[0])
             }
-            Some(checker) => render(&checker.check(&story.evidence, story.budget)),
+            Some(checker) => {
+                render(&with_likely_causes(&story, checker.check(&story.evidence, story.budget)))
+            }
             None if story.subject == "narrative" => narratives(&story),
             None if story.subject.contains(' ') => failures(&story),
             None => count(&story),
@@ -128,6 +130,15 @@ fn count(story: &Story) -> String {
     )
 }
 
+/// Adds the likely causes, which no single checker knows.
+fn with_likely_causes(story: &Story, mut finding: Finding) -> Finding {
+    let completed = checkers::completed(&story.evidence, vec![finding.clone()]).remove(0);
+    for (violation, explained) in finding.violations.iter_mut().zip(completed.violations) {
+        violation.likely_cause = explained.likely_cause;
+    }
+    finding
+}
+
 fn render(finding: &Finding) -> String {
     let excused =
         finding.exceptions.iter().map(|(exception, times)| format!("excused: {exception} {times}\n"));
@@ -141,7 +152,7 @@ fn render(finding: &Finding) -> String {
     }
     for violation in &finding.violations {
         text.push_str(&format!("\n{}\n", violation.title));
-        for line in &violation.text {
+        for line in violation.text.iter().chain(&violation.likely_cause) {
             text.push_str(&format!("  {line}\n"));
         }
         if !violation.events.is_empty() {

@@ -8,7 +8,6 @@
 
 mod winners;
 
-use evidence::disturbance::disturbances;
 use evidence::history::trace::{Place, Term, TraceEvent};
 use evidence::text::count;
 use evidence::{Evidence, Exception, Observable};
@@ -80,22 +79,8 @@ fn report<'a>(violations: &mut Violations<'a>, group: RaftGroup<'_>, term: Term,
     };
     let mut text = vec![headline];
     text.extend(places.iter().map(|&place| format!("{} became leader", when(evidence, place))));
-    text.extend(pattern_hint(evidence, places));
 
     // The violation is dated by the end of its proof, and later wins of the term add nothing to that.
     let second = places.iter().position(|place| place.node() != places[0].node()).unwrap_or(1);
     violations.add_text(kind, None, &places[..=second], text);
-}
-
-/// Returns a hint that the violation may be a false alarm. If the terms and roles were read from the log
-/// output of the nodes, they may belong to several Raft groups. If no fault was injected before the second
-/// election, several Raft groups are a more likely cause than a real violation.
-fn pattern_hint(evidence: &Evidence, places: &[Place<'_>]) -> Option<String> {
-    let second = places.iter().map(|&place| evidence.time(place)).max()?;
-    let after_fault = disturbances(evidence).iter().any(|fault| fault.began <= second);
-    (!evidence.is_traced() && !evidence.expectations.lacks_logs && !after_fault).then(|| {
-        "likely cause: the log patterns that detect leaders, because no fault was injected before this; \
-         if the log contains several Raft groups, set `leader.group` (docs/description.md)"
-            .to_owned()
-    })
 }
