@@ -290,7 +290,7 @@ fn exit_error(cluster: &RunningCluster, exit: &UnexpectedExit, exits: usize) -> 
     let has_one_user = system.node.image.is_some() && cluster.network.kind() == SandboxKind::User;
     let hint = if has_one_user && system.node.user.is_none() { ONE_USER } else { "" };
     Error { origin, ..Error::harness(message) }
-        .help(cluster.unsupported().to_text() + hint + &log_excerpts(cluster.specs.iter(), exit.node))
+        .help(cluster.unsupported().to_text() + hint + &command_and_logs(cluster, exit.node))
 }
 
 /// The error for a node that does not serve in time, with the possible causes.
@@ -316,7 +316,7 @@ fn timeout_error(
     if let Some(exit) = last_exit {
         help += &format!("{} ended and was restarted: {}\n", exit.node, exit.status);
     }
-    help += &log_excerpts(cluster.specs.iter(), node);
+    help += &command_and_logs(cluster, node);
     Error { origin, ..Error::harness(message) }.help(help)
 }
 
@@ -475,6 +475,15 @@ const LAST_LINES_SHOWN: usize = 6;
 const NODES_SHOWN: usize = 5;
 const LINE_CHARS: usize = 300;
 const REASON_CHARS: usize = 1000;
+
+/// Returns the command of a node that has failed to boot, and excerpts of the logs. A placeholder with an
+/// unexpected value shows only in that command.
+fn command_and_logs(cluster: &RunningCluster, node: NodeId) -> String {
+    let command = cluster.specs.system_of(node).command_line(cluster.specs.for_node(node));
+    let started =
+        command.map(|command| format!("{node} was started with: {}\n", printable(&command, REASON_CHARS)));
+    started.unwrap_or_default() + &log_excerpts(cluster.specs.iter(), node)
+}
 
 /// Returns excerpts of the logs of the `suspect` node and of every other node that logged an error. Each
 /// excerpt follows the path of its log file.

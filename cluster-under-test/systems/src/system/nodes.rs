@@ -69,6 +69,18 @@ impl System {
         Ok(commands)
     }
 
+    /// Returns the command of this node with its placeholders filled in, as a person would type it.
+    pub fn command_line(&self, node: &NodeSpec) -> Option<String> {
+        // For an image, the real command only enters the container.
+        if self.node.image.is_some() {
+            return None;
+        }
+
+        let command = Placeholders::new(&self.file, node).node_command().ok()?;
+        let words = std::iter::once(command.get_program()).chain(command.get_args());
+        Some(words.map(crate::shell::quoted).collect::<Vec<_>>().join(" "))
+    }
+
     /// Returns the absolute paths of the files to which this node logs. Their names may contain `*`.
     pub fn log_files(&self, node: &NodeSpec) -> Vec<PathBuf> {
         let values = Placeholders::new(&self.file, node);
