@@ -6,7 +6,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use evidence::Evidence;
-use evidence::history::{Event, Header, History, MILLISECOND, NodeId, ProcessId, RunStage, Time, write_line};
+use evidence::history::{
+    Event, Header, History, MILLISECOND, NodeId, Op, ProcessId, RunStage, Time, write_line,
+};
 use evidence::timeline::{Timeline, TimelineEvent};
 use evidence::trace::{Digest, Members, Progress, ReportedSettings, Role, Trace, TraceEvent};
 use harness::plan::{Plan, RandomStream};
@@ -30,6 +32,10 @@ use super::network::{CLUSTER, SimNetwork};
 use super::steps::ScriptedWrite;
 use super::tracer::SimTracer;
 use super::{Environment, SimulatedRun, Simulation};
+
+/// The clients that share the reads of all keys. A single client would fall behind a workload that keeps
+/// adding keys.
+const READERS: usize = 8;
 
 /// The interval at which the end of a stage is checked.
 const STAGE_POLL: Time = 50 * MILLISECOND;
@@ -137,7 +143,7 @@ pub(super) fn run(
     let shares = if plan.described.is_some() { 1 } else { nodes.len() };
     for &node in &nodes {
         let own = reads.iter().skip(index(node) % shares).step_by(shares);
-        world.add_client(plan, node, Job::Read(own.cloned().collect()));
+        world.add_readers(plan, node, &own.cloned().collect::<Vec<_>>());
     }
     // The number of keys grows with the length of the run.
     world.run_while(limit + plan.time_limit_ms * MILLISECOND, is_busy);
@@ -214,17 +220,25 @@ impl World {
         !self.clients[first..].iter().all(|client| client.is_done(&self.shared))
     }
 
-    /// Adds a client that reads every key through the leader.
+    /// Adds clients that read every key through the leader.
     pub(super) fn read_back(&mut self, plan: &Plan) {
         let mut reads = self.shared.generator.final_reads();
-        reads.retain(evidence::history::Op::is_read_only);
-        self.add_client(plan, self.leader().unwrap_or(NodeId(1)), Job::Read(reads));
+        reads.retain(Op::is_read_only);
+        self.add_readers(plan, self.leader().unwrap_or(NodeId(1)), &reads);
     }
 
-    /// Whether the client of the last read-back has work left.
+    /// Whether a client of the last read-back has work left.
     pub(super) fn is_reading_back(&self) -> bool {
-        let reader = self.clients.iter().rfind(|client| matches!(client.job, Job::Read(_)));
-        reader.is_some_and(|client| !client.is_done(&self.shared))
+        let readers = self.clients.iter().rev().filter(|client| matches!(client.job, Job::Read(_)));
+        readers.take(READERS).any(|client| !client.is_done(&self.shared))
+    }
+
+    /// Divides these reads among several clients of a node.
+    fn add_readers(&mut self, plan: &Plan, node: NodeId, reads: &[Op]) {
+        for reader in 0..READERS {
+            let own = reads.iter().skip(reader).step_by(READERS);
+            self.add_client(plan, node, Job::Read(own.cloned().collect()));
+        }
     }
 
     /// Adds a client that sends one write to the leader. Other workloads than registers wait for their own.
