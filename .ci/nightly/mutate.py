@@ -6,8 +6,8 @@ for Python are built around a run of pytest, and `ast` does the little that is n
 
 A mutant whose cluster does not boot would be noticed without any harness, so it counts in no score.
 
-mutants.toml lists the survivors. The exit status is 1 if that list is wrong: another mutant survives, or one that
-is listed as harmless causes an alarm.
+The exit status is 1 if more than a tenth of the harmful mutants survive, or if one that mutants.toml lists as
+harmless causes an alarm. A single survivor is only reported, because nobody has run all the mutants.
 """
 
 import argparse
@@ -36,6 +36,8 @@ SHIFTS = {
     ast.Eq: [ast.LtE, ast.GtE],
     ast.NotEq: [ast.Lt, ast.Gt],
 }
+# The sample in docs/measurements.md has a quarter of this.
+MISSED_SHARE_MAX = 0.1
 INVALID = 1
 BOOT_FAILED = 255
 THE_BOOT = "the boot"
@@ -128,9 +130,8 @@ def main():
     options = parser.parse_args()
 
     sources = mutants()
-    survivors = tomllib.loads((HERE / "mutants.toml").read_text())
-    harmless, missed = survivors["harmless"], survivors["missed"]
-    if unknown := (harmless.keys() | missed.keys()) - sources.keys():
+    harmless = tomllib.loads((HERE / "mutants.toml").read_text())["harmless"]
+    if unknown := harmless.keys() - sources.keys():
         sys.exit(f"mutants.toml lists mutants that kv.py no longer has: {sorted(unknown)}")
     names = sorted(sources)
     random.Random(1).shuffle(names)
@@ -150,7 +151,7 @@ def main():
         elif finder:
             outcome = "found"
         else:
-            outcome = "missed" if name in missed else "NEWLY MISSED"
+            outcome = "missed"
         print(f"{outcome:12} {number:3}  {name}" + (f"  [{finder}]" if finder else ""), flush=True)
         return outcome
 
@@ -169,7 +170,8 @@ def main():
         draws = [pool.submit(judge_until_one_boots) for _ in range(options.sample or len(names))]
     outcomes = sum((draw.result() for draw in draws), Counter())
     print(", ".join(f"{times} {outcome}" for outcome, times in outcomes.most_common()))
-    sys.exit(1 if outcomes["FALSE ALARM"] or outcomes["NEWLY MISSED"] else 0)
+    misses_too_many = outcomes["missed"] > MISSED_SHARE_MAX * (outcomes["missed"] + outcomes["found"])
+    sys.exit(1 if outcomes["FALSE ALARM"] or misses_too_many else 0)
 
 
 main()
