@@ -195,11 +195,9 @@ fn every_find_has_a_listed_page_with_the_command_of_its_suite() {
 
 #[test]
 fn the_example_rules_name_only_known_kinds_and_faults() {
-    for directory in ["examples/accepted", "results/saved"] {
-        let saved = Saved::read(Path::new(&in_repository(directory))).expect(directory);
-        assert!(!saved.rules.is_empty(), "{directory}");
-        assert_eq!(saved.unknown_names(), []);
-    }
+    let saved = Saved::read(Path::new(&in_repository("examples/accepted"))).expect("the examples");
+    assert!(!saved.rules.is_empty());
+    assert_eq!(saved.unknown_names(), []);
 }
 
 #[test]

@@ -34,6 +34,18 @@ const OPERATIONS: [(&str, OpKind); 5] = [
     ("exclusion", OpKind::Campaign),
     ("leases", OpKind::Renew),
 ];
+/// Where the published failures of a library are. A user will meet them, and should not blame their own code.
+const KNOWN_FAILURES: [(&str, &str); 3] = [
+    (
+        "hashicorp-raft",
+        "docs/finds.md lists the known failures of this library, and examples/accepted/hashicorp-raft.toml accepts them",
+    ),
+    (
+        "etcd-raft",
+        "docs/finds.md lists the known failures of etcd, and examples/accepted/etcd.toml accepts them",
+    ),
+    ("openraft", "docs/finds.md lists the known failures of this library"),
+];
 const EXAMPLE_CHARS: usize = 72;
 /// The limit of the quoted lines that have a term but no role.
 const TERM_LINES_MAX: usize = 8;
@@ -93,14 +105,21 @@ pub(super) fn examine(name: &str, locations: &Locations, verbose: bool) -> Resul
     }
     line("run", &short_path(ran.run.path()))?;
     let missing_library = if lacks_library { recognized } else { None };
-    conclusion(examination.verdict(), name, &ran, next_step(&plan, missing_library))
+    conclusion(examination.verdict(), name, &ran, &missing_fields(&plan, missing_library))
 }
 
-/// Prints the verdict, and what to do next. If the description works, that is its `improvement`.
-fn conclusion(verdict: Verdict, name: &str, ran: &RunResult, improvement: String) -> Result<ExitCode> {
-    let search = format!("harness test --system {} --budget 10m", systems::shell::quoted(name));
+/// Prints the verdict, and what to do next. If the description works, the `missing` fields precede that.
+fn conclusion(verdict: Verdict, name: &str, ran: &RunResult, missing: &[String]) -> Result<ExitCode> {
+    if verdict == Verdict::Valid {
+        let mut label = "missing";
+        for field in missing {
+            line(std::mem::take(&mut label), field)?;
+        }
+    }
+
+    let suite = format!("harness suite raft --system {}", systems::shell::quoted(name));
     let (conclusion, next) = match verdict {
-        Verdict::Valid => (format!("the description works; search with: {search}"), improvement),
+        Verdict::Valid => ("the description works".to_owned(), suite),
         Verdict::Invalid => (
             "the test run shows a bug in the system, or a wrong pattern".to_owned(),
             format!("read {}", short_path(&ran.run.report())),
@@ -151,6 +170,9 @@ fn library(plan: &Plan, ran: &RunResult) -> Result<Option<&'static str>> {
     };
 
     line("library", &library)?;
+    if let Some((_, page)) = KNOWN_FAILURES.iter().find(|(name, _)| Some(*name) == recognized) {
+        line("", page)?;
+    }
     for (field, nearest, lacks) in &near_misses {
         line(
             "almost",
@@ -189,48 +211,48 @@ fn faults(system: &System) -> Lacks {
     items
 }
 
-/// Returns the missing part of a description that would add most. `library` is one that the log shows, but
-/// the description lacks.
-fn next_step(plan: &Plan, library: Option<&str>) -> String {
-    if let Some(library) = library {
-        return format!(
-            "write library = \"{library}\" at the top: faults then hit the leader, and elections are checked"
-        );
-    }
+/// Returns all that a description lacks, with what each field would add. The order is fixed: what finds the
+/// most for the least work comes first. `library` is one that the log shows, but the description lacks.
+fn missing_fields(plan: &Plan, library: Option<&str>) -> Vec<String> {
     let system = plan.system();
     let has = |action| system.file.has(action);
     let is_traced = system.shown.contains(Observable::Entry);
-    let steps = [
-        (system.shows_leader, "add [leader]: faults then hit the leader, and elections are checked"),
+    let stated = &system.default_settings;
+
+    let fields = [
+        (system.shows_leader, "[leader]: faults then hit the leader, and elections are checked"),
         (
-            system.settings.election_ms.is_some() || system.passes("election_ms"),
-            "state `settings.election_ms`: faults then fit the timeouts, and outages are checked",
+            system.knows_election_timeout(),
+            "`settings.election_ms`: faults then fit the timeouts, and outages are checked",
+        ),
+        (system.supports(OpKind::Cas), "`cas`: clients then see more violations"),
+        (system.supports(OpKind::Delete), "`delete`: finds a deleted key that comes back"),
+        (
+            stated.pre_vote.is_some() || system.passes("pre_vote"),
+            "`settings.pre_vote`: some tests need to know it",
+        ),
+        (
+            stated.check_quorum.is_some() || system.passes("check_quorum"),
+            "`settings.check_quorum`: some tests need to know it",
         ),
         (
             system.passes("snapshot_entries") && system.shown.contains(Observable::SnapshotInstalled),
-            "pass {snapshot_entries} to the nodes, and add `leader.snapshot_installed`: `suite raft` then tests snapshots",
+            "{snapshot_entries} and `leader.snapshot_installed`: for the tests of snapshots",
         ),
-        (
-            is_traced || has(Action::Status),
-            "add `actions.status`: the harness then notices a follower that stays behind",
-        ),
-        (has(Action::Remove), "add `actions.members`, `remove` and `add`: scenarios then change the members"),
-        (
-            is_traced || has(Action::Digest),
-            "add `actions.digest`: the harness then compares the nodes' states",
-        ),
-        (system.supports(OpKind::Cas), "add `cas`: clients then see more violations"),
-        (
-            system.supports(OpKind::Delete),
-            "add `delete`: the harness then notices a deleted key that comes back",
-        ),
-        (has(Action::Transfer), "add `actions.transfer`: scenarios then hand the leadership over"),
+        (is_traced || has(Action::Status), "`actions.status`: finds a follower that stays behind"),
+        (has(Action::Remove), "`actions.members`, `remove` and `add`: for the tests of members"),
+        (is_traced || has(Action::Digest), "`actions.digest`: compares the states of the nodes"),
+        (has(Action::Transfer), "`actions.transfer`: for the tests of transfers"),
     ];
-    steps
-        .into_iter()
-        .find(|(is_done, _)| !is_done)
-        .map_or("nothing important is missing", |(_, step)| step)
-        .to_owned()
+
+    let mut missing = Vec::new();
+    if let Some(library) = library {
+        missing
+            .push(format!("library = \"{library}\": faults then hit the leader, and elections are checked"));
+    }
+    missing
+        .extend(fields.into_iter().filter(|(is_present, _)| !is_present).map(|(_, field)| field.to_owned()));
+    missing
 }
 
 fn line(label: &str, text: &str) -> Result<()> {
@@ -317,6 +339,7 @@ fn failover(plan: &Plan, ran: &RunResult) -> Result<()> {
 
 /// Shows how many lines each pattern has matched, with the end of the first one.
 fn patterns(system: &System, plan: &Plan, ran: &RunResult) -> Result<()> {
+    // Add up the matches of each pattern over the logs of all nodes.
     let mut all = Vec::<systems::PatternMatches>::new();
     for id in plan.node_ids() {
         let node = NodeSpec {
