@@ -19,8 +19,6 @@ jobs:
           - { name: finds, script: .ci/nightly/finds }
           - { name: conformance, script: .ci/nightly/conformance }
           - { name: simulation, script: .ci/nightly/simulation }
-          - { name: real-bugs-exposing, script: .ci/nightly/real-bugs exposing }
-          - { name: real-bugs-black-box, script: .ci/nightly/real-bugs black-box }
           - { name: designs, script: .ci/nightly/designs }
           - { name: mutants, script: .ci/nightly/mutants }
           - { name: browser, script: .ci/nightly/browser }

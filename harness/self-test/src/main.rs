@@ -13,7 +13,7 @@ use harness::report::{Task, print_progress};
 use harness::spec::RunSpec;
 use raft_kv::bugs::{BUGS, Bug};
 use self_test::Simulator;
-use self_test::matrix::{self, Outcome, Row, Search};
+use self_test::matrix::{Outcome, Row, Search};
 use systems::error::{Error, Result};
 
 #[global_allocator]
@@ -45,14 +45,6 @@ enum Command {
     },
     /// Search for planted bugs in the simulation, and print the kill matrix
     Matrix(Selection),
-    /// Print the same searches as a file for `harness suite`, which runs them on real processes
-    Suite {
-        #[command(flatten)]
-        selection: Selection,
-        /// Bugs that are sought too, but whose miss does not fail the suite
-        #[arg(long, value_name = "BUG,…", value_delimiter = ',')]
-        survivors: Vec<String>,
-    },
 }
 
 #[derive(clap::Args)]
@@ -63,11 +55,16 @@ struct Selection {
     /// How much the search knows about each bug
     #[arg(long, default_value = "exposing")]
     search: Search,
+    /// Bugs that are sought too, but whose miss does not change the exit status
+    #[arg(long, value_name = "BUG,…", value_delimiter = ',')]
+    known_misses: Vec<String>,
 }
 
 impl Selection {
     fn bugs(&self) -> Result<Vec<&'static Bug>> {
         check_names(&self.names)?;
+        check_names(&self.known_misses)?;
+
         let is_selected =
             |bug: &&Bug| self.names.is_empty() || self.names.iter().any(|name| name == bug.name);
         Ok(BUGS.iter().copied().filter(is_selected).collect())
@@ -101,12 +98,7 @@ fn run(command: Command) -> Result<Verdict> {
         Command::Simulate { spec, seed, runs, results } => {
             simulate(&Simulator::new(&spec)?, seed, runs, &results)
         }
-        Command::Matrix(selection) => print_matrix(&selection.bugs()?, selection.search),
-        Command::Suite { selection, survivors } => {
-            check_names(&survivors)?;
-            print!("{}", matrix::suite(&selection.bugs()?, selection.search, &survivors));
-            Ok(Verdict::Valid)
-        }
+        Command::Matrix(selection) => print_matrix(&selection),
     }
 }
 
@@ -157,10 +149,11 @@ fn is_noise(finding: &Finding) -> bool {
     finding.verdict() == Verdict::Unknown && finding.doubts.iter().all(|doubt| noise.contains(&doubt.reason))
 }
 
-/// Prints a table in Markdown. A false alarm makes the verdict invalid, and a missed bug makes it unknown.
-fn print_matrix(bugs: &[&'static Bug], search: Search) -> Result<Verdict> {
+/// Prints a table in Markdown. A false alarm makes the verdict invalid, and a new miss makes it unknown.
+fn print_matrix(selection: &Selection) -> Result<Verdict> {
+    let bugs = selection.bugs()?;
     let outcomes = sweep(0..bugs.len() as u64, |position| {
-        let row = Row { bug: bugs[position as usize], search };
+        let row = Row { bug: bugs[position as usize], search: selection.search };
         print_progress(&format!("{} of {}: {}", position + 1, bugs.len(), row.options().to_options()));
         row.simulate().map_err(|error| error.within(row.bug.name))
     });
@@ -172,6 +165,9 @@ fn print_matrix(bugs: &[&'static Bug], search: Search) -> Result<Verdict> {
             Outcome::Found { runs, seed, by } => {
                 found += 1;
                 println!("| {name} | found in run {runs} | {seed} | {by} |");
+            }
+            Outcome::Missed if selection.known_misses.iter().any(|known| known == name) => {
+                println!("| {name} | missed, as known | | |");
             }
             Outcome::Missed => {
                 verdict = verdict.max(Verdict::Unknown);

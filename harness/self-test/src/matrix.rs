@@ -1,8 +1,7 @@
 //! The kill matrix: mutation testing for the harness. Each planted bug must be found, and correct Raft must
 //! cause no alarm.
 //!
-//! A [`Row`] says how one bug is sought. It can be simulated here, or written as an entry of a suite, which
-//! `harness suite` runs on real processes.
+//! A [`Row`] says how one bug is sought in the simulation.
 
 use checkers::{Finding, UnknownReason, Verdict};
 use evidence::history::RunStage;
@@ -10,7 +9,6 @@ use harness::report::statistics;
 use harness::spec::RunSpec;
 use raft_kv::bugs::Bug;
 use raft_kv::hash::Hasher;
-use serde_json::json;
 use systems::error::Result;
 
 use crate::simulation::SimulatedRun;
@@ -24,8 +22,6 @@ const COMPARED: [&str; 3] = ["leader_changes", "term_rise", "packets_per_s"];
 pub enum Search {
     /// The faults are chosen for the bug, and the checkers get the trace. Every bug must be found
     Exposing,
-    /// The faults are drawn without knowledge of the bug, and the checkers get the trace
-    AllFaults,
     /// The default search of any described system, with only the log and the status. Any violation counts
     BlackBox,
 }
@@ -76,7 +72,6 @@ impl Row {
             Search::Exposing if self.bug.exposed_by.contains("--scenario") => spec(self.bug.exposed_by),
             // Short runs with little load, so that many fit on one machine. A scenario has its own values.
             Search::Exposing => spec(self.bug.exposed_by).over(&spec("--time-limit 10s --rate 100")),
-            Search::AllFaults => RunSpec::default(),
             Search::BlackBox => spec(&format!("--system {BLACK_BOX}")),
         };
         options.cluster.bug = Some(self.bug.name.to_owned());
@@ -144,42 +139,6 @@ impl Row {
         }
         Ok(Outcome::Missed)
     }
-
-    /// The same search on real processes, in the format of `docs/suites.md`.
-    fn suite_entry(&self, survivors: &[String]) -> serde_json::Value {
-        let Bug { name, about, breaks, .. } = self.bug;
-        let may_miss = self.search == Search::AllFaults || survivors.iter().any(|survivor| survivor == name);
-        let mut entry =
-            json!({ "name": name, "about": about, "run": self.options(), "seed": self.first_seed() });
-        if self.search == Search::BlackBox {
-            entry["expect"] = json!({ "violations": ["any"], "optional": may_miss });
-            return entry;
-        }
-        entry["controls"] = json!(["bug="]);
-        entry["expect"] = json!({ "violations": breaks, "allowed": ["any"], "higher": self.is_compared(), "optional": may_miss });
-        entry["runs"] = json!(10);
-        if self.is_compared() {
-            entry["compare"] = json!(COMPARED);
-        }
-        if self.search == Search::AllFaults {
-            entry["run"] = json!(
-                self.options().over(&spec("--faults all --time-limit 20s --rate 60 --snapshot-entries 100"))
-            );
-            entry["runs"] = json!(1);
-        }
-        entry
-    }
-}
-
-/// Returns the text of a suite that searches for these bugs on real processes. It may miss the `survivors`.
-pub fn suite(bugs: &[&'static Bug], search: Search, survivors: &[String]) -> String {
-    let mut entries: Vec<_> = bugs.iter().map(|&bug| Row { bug, search }.suite_entry(survivors)).collect();
-    let mut defaults = json!({});
-    if search == Search::BlackBox {
-        defaults["budget"] = json!("3m");
-        entries.insert(0, json!({ "name": "correct", "run": { "system": BLACK_BOX }, "seed": 1 }));
-    }
-    toml::to_string(&json!({ "defaults": defaults, "entries": entries })).expect("it contains no null")
 }
 
 /// The value of a counter. Simulated messages stand for packets.

@@ -29,8 +29,7 @@ use crate::run::child::{RunResult, cancel_on_signals, is_interrupted};
 use crate::search::Queue;
 use crate::spec::faults::machine;
 
-/// The default time budget, which applies if some suite entry has neither a number of runs nor a budget of
-/// its own.
+/// The default time budget, which applies if some suite entry has no number of runs.
 const BUDGET: Duration = Duration::from_secs(3600);
 /// The maximum number of restarts of a series whose programs under test change on disk while it runs.
 const RESTARTS_MAX: u32 = 3;
@@ -137,8 +136,7 @@ impl<'a> Series<'a> {
 
     /// The budget of the next attempt. After a restart, that is only the rest.
     fn budget(&self) -> Option<Duration> {
-        let has_unbounded_entry =
-            self.entries.iter().any(|entry| entry.runs.is_none() && entry.budget.is_none());
+        let has_unbounded_entry = self.entries.iter().any(|entry| entry.runs.is_none());
         let whole = self.options.budget.or(has_unbounded_entry.then_some(BUDGET))?;
         Some(if self.restarts == 0 { whole } else { whole.saturating_sub(self.began.elapsed()) })
     }
@@ -220,16 +218,13 @@ impl Attempt<'_, '_> {
     }
 
     /// Returns the time limit for shrinking one failure. By default, a series shrinks if it looks for new
-    /// bugs: if it has a budget, or a search without a budget of its own.
+    /// bugs: if it has a budget or a search.
     fn shrink_time(&self) -> Duration {
-        let searches = |prepared: &PreparedCase| {
-            prepared.case.is_search() && self.series.entries[prepared.case.entry].budget.is_none()
-        };
         if let Some(chosen) = self.series.options.shrink_budget {
             chosen
         } else if let Some(budget) = self.budget {
             (budget / 2).clamp(Duration::from_mins(1), Duration::from_mins(10))
-        } else if self.cases.iter().any(searches) {
+        } else if self.cases.iter().any(|prepared| prepared.case.is_search()) {
             Duration::from_mins(2)
         } else {
             self.series.policy.shrink_time

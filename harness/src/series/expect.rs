@@ -50,8 +50,6 @@ pub(crate) struct Expect {
     /// One of the counters in the entry's `compare` must be significantly higher than in the *control*, the
     /// other case of the entry, which its `controls` names. This can stand in for a violation.
     pub higher: bool,
-    /// Whether the case passes even if no run shows the violation.
-    pub optional: bool,
 }
 
 impl Expect {
@@ -62,13 +60,12 @@ impl Expect {
 
     /// Says what makes a case pass.
     pub(crate) fn to_text(&self) -> String {
-        let verb = if self.optional { "may" } else { "must" };
         let mut signs = self.violations.clone();
         if self.higher {
             signs.push("higher counters than its control".to_owned());
         }
         match (signs.is_empty(), self.allowed.is_empty()) {
-            (false, _) => format!("{verb} show {}", signs.join(" or ")),
+            (false, _) => format!("must show {}", signs.join(" or ")),
             (true, true) => "must be valid".to_owned(),
             (true, false) => format!("may violate {}", self.allowed.join(" or ")),
         }
@@ -90,11 +87,7 @@ impl Expect {
             || self.nodes.is_some();
         let unused =
             [("expect.faults, lost-unsynced, nodes or log", has_conditions && self.violations.is_empty())];
-        refuse_unused("without expect.violations", &unused)?;
-        refuse_unused(
-            "without an expected violation",
-            &[("expect.optional", self.optional && !self.is_violation_expected())],
-        )
+        refuse_unused("without expect.violations", &unused)
     }
 
     /// Also allows the violations of another known bug.

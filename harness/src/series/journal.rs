@@ -40,7 +40,7 @@ use crate::search::Grid;
 pub(super) const FILE: &str = locate::JOURNAL;
 
 /// The version of the format of journals and of `summary.json`.
-pub(super) const FORMAT: u32 = 5;
+pub(super) const FORMAT: u32 = 6;
 
 /// The folder, beside the directories of a suite's series, to which a replaced one is moved.
 const REPLACED: &str = "replaced";

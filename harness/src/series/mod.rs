@@ -43,7 +43,8 @@
 //! 2. `runner` decides which run starts next. `work` performs it, compares it with `expect`, and journals its
 //!    `tally` and its `observations`.
 //! 3. `triage` runs the regression scenarios, and replays and shrinks the open failures.
-//! 4. `summary` adds up the journals, evaluates `compare` and `rules`, and derives the verdict.
+//! 4. `summary` adds up the journals, evaluates `compare` and `rules`, and derives the verdict. For tests,
+//!    `verdict` says whether they have shown enough.
 //! 5. `report` writes the result in the words of `wording`, copies the `examples`, and updates the
 //!    `nightly_state`.
 //!
@@ -78,6 +79,7 @@ mod tally;
 #[cfg(test)]
 mod tests;
 mod triage;
+mod verdict;
 mod wording;
 mod work;
 

@@ -36,9 +36,10 @@ use crate::report::{Task, print_labelled};
 use crate::run::child::is_interrupted;
 use crate::search::Queue;
 
-/// A case is abandoned after this many successive runs that ended with an error. If it has had a conclusive
-/// run, its errors are intermittent, and it takes the second number.
-const ERRORS_MAX: [u32; 2] = [3, 20];
+/// A case is abandoned after this many successive runs that ended with an error.
+const ERRORS_MAX: u32 = 3;
+/// The same for a case that has had a conclusive run, so that its errors are intermittent.
+const INTERMITTENT_ERRORS_MAX: u32 = 20;
 
 /// A run often uses less than it has reserved: one in real time reserves its peak, and a stepped one sleeps
 /// through a long outage. So a search also starts a run if this many CPUs have been idle for this time.
@@ -78,7 +79,8 @@ struct RunnerState {
 impl RunnerState {
     fn is_abandoned(&self, case: usize) -> bool {
         let has_worked = self.tallies[case].inconclusive < self.tallies[case].runs;
-        self.cases[case].successive_errors >= ERRORS_MAX[usize::from(has_worked)]
+        let errors_max = if has_worked { INTERMITTENT_ERRORS_MAX } else { ERRORS_MAX };
+        self.cases[case].successive_errors >= errors_max
     }
 }
 
@@ -97,8 +99,6 @@ struct CaseProgress {
     started: BTreeSet<u64>,
     /// The lowest number of this shard that is not in `started`.
     next: u64,
-    /// When its first run began, in seconds since the start of the series.
-    began_s: Option<f64>,
     successive_errors: u32,
 }
 
@@ -345,15 +345,8 @@ impl<'a> SeriesRunner<'a> {
             Some(jobs) => (1.0, f64::from(jobs)),
             None => (plan.map_or(1.0, |plan| self.cases[job.case].processors(plan)), cores() as f64),
         };
-        // A case with its own budget has the machine to itself: for other cases, each of its runs counts as
-        // the whole capacity.
-        let is_alone =
-            |other: &RunJob| other.case != job.case && self.worker.entry(other.case).budget.is_some();
-        let occupied: f64 =
-            state.running.iter().map(|(other, room)| if is_alone(other) { capacity } else { *room }).sum();
-        let fills_idle_core = state.has_idle_core
-            && !self.worker.entry(job.case).is_measured()
-            && !state.running.iter().any(|(other, _)| is_alone(other));
+        let occupied: f64 = state.running.iter().map(|(_, room)| room).sum();
+        let fills_idle_core = state.has_idle_core && !self.worker.entry(job.case).is_measured();
         let has_memory = self.worker.options.jobs.is_some()
             || plan.is_none_or(|plan| state.running.len() < self.cases[job.case].runs_max(plan));
         let has_cpu = fills_idle_core || occupied + needed <= capacity;
@@ -363,7 +356,6 @@ impl<'a> SeriesRunner<'a> {
     /// Marks the number of a run as started, and reserves its `room`.
     fn start(&self, state: &mut RunnerState, job: &RunJob, room: f64) {
         if let Some(number) = job.number {
-            state.cases[job.case].began_s.get_or_insert(self.elapsed_s());
             state.cases[job.case].started.insert(number);
             self.advance(state, job.case);
         }
@@ -371,21 +363,16 @@ impl<'a> SeriesRunner<'a> {
         state.running.push((job.clone(), room));
     }
 
-    /// The time that the series and the case itself have left, in seconds.
-    fn left_s(&self, state: &RunnerState, case: usize) -> f64 {
-        let end_s = self.budget.map_or(f64::INFINITY, |budget| budget.as_secs_f64());
-        let own = self.worker.entry(case).budget.zip(state.cases[case].began_s);
-        let own_end_s =
-            own.map_or(f64::INFINITY, |(budget, began_s)| began_s + Duration::from(budget).as_secs_f64());
-        end_s.min(own_end_s) - self.elapsed_s()
+    fn is_budget_used_up(&self) -> bool {
+        self.left().is_some_and(|left| left.is_zero())
     }
 
-    /// Whether the runs in progress of a case should stop: it has shown its expected violation, or its time
-    /// is up.
+    /// Whether the runs in progress of a case should stop: it has shown its expected violation, or the
+    /// budget is used up.
     fn is_over(&self, case: usize) -> bool {
         let state = self.state();
         let is_found = self.has_shown_expected_violation(&state, case) && !self.worker.options.is_exhaustive;
-        is_found || self.left_s(&state, case) <= 0.0
+        is_found || self.is_budget_used_up()
     }
 
     /// Returns the run or the replay that should start next.
@@ -414,27 +401,26 @@ impl<'a> SeriesRunner<'a> {
         }
     }
 
-    /// Returns the next run of the case that is furthest behind, among those that still need runs and have
-    /// time.
+    /// Returns the next run of the case that is furthest behind, among those that still need runs.
     fn select(&self, state: &RunnerState) -> Option<RunJob> {
-        let has_time = |case: usize| self.left_s(state, case) > 0.0;
+        if self.is_budget_used_up() {
+            return None;
+        }
+
         let order = |&case: &usize| {
             let entry = self.worker.entry(case);
             let started = state.cases[case].started.len();
-            // Cases with their own budget run first, one after the other.
-            let place = if entry.budget.is_some() { case } else { usize::MAX };
             // In each round, a case gets as many runs as its weight. Rounding up gives every case its first
             // run before any gets a second.
             let round = started.div_ceil(entry.weight.unwrap_or(1) as usize);
             // The cases of an entry alternate in going first (AB, BA, AB), so that the order cannot bias a
             // comparison.
             let turn = if started.is_multiple_of(2) { case } else { usize::MAX - case };
-            (place, self.urgency(state, case), round, self.cases[case].case.entry, started, turn)
+            (self.urgency(state, case), round, self.cases[case].case.entry, started, turn)
         };
 
         // `order` is compared field by field, and the least case runs next.
-        let open =
-            (0..self.cases.len()).filter(|&case| has_time(case) && self.next_seed(state, case).is_some());
+        let open = (0..self.cases.len()).filter(|&case| self.next_seed(state, case).is_some());
         let case = open.min_by_key(order)?;
         Some(RunJob {
             case,
@@ -495,19 +481,11 @@ impl<'a> SeriesRunner<'a> {
     }
 
     /// Counts a journaled run, and reports its coverage to the queue of its search.
-    fn add(
-        &self,
-        state: &mut RunnerState,
-        planned: &[CoverageGoal],
-        RunEntry { case, unit, tally, ended_s, .. }: RunEntry,
-    ) {
+    fn add(&self, state: &mut RunnerState, planned: &[CoverageGoal], RunEntry { case, tally, .. }: RunEntry) {
         if let Some(queue) = &mut state.queues[case] {
             queue.finish(planned, &tally.search);
         }
         let progress = &mut state.cases[case];
-        if unit.is_some() {
-            progress.began_s.get_or_insert(ended_s - tally.seconds);
-        }
         progress.successive_errors = if tally.errors.is_empty() { 0 } else { progress.successive_errors + 1 };
         state.tallies[case].add(tally);
     }

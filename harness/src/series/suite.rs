@@ -14,7 +14,7 @@ use systems::{file, names};
 use super::expect::Expect;
 use super::rules::Test;
 use crate::spec::syntax::merge;
-use crate::spec::{ClusterSpec, RunKind, RunSpec, Searching, Span};
+use crate::spec::{ClusterSpec, RunKind, RunSpec, Searching};
 
 /// The name and the text of the default night, which `harness init` copies.
 pub(crate) const NIGHTLY: (&str, &str) = ("nightly", include_str!("../../suites/nightly.toml"));
@@ -72,8 +72,6 @@ pub(crate) struct SuiteEntry {
     pub expect: Option<Expect>,
     /// The number of runs of each case. `None`: as many as fit into the budget.
     pub runs: Option<u64>,
-    /// The time budget of each case. Such a case shares the machine with no other case.
-    pub budget: Option<Span>,
     /// The first seed. `None`: 1, except that each night has its own.
     pub seed: Option<u64>,
     /// The share of the runs, relative to other entries.

@@ -30,9 +30,9 @@ use super::missing_faults::MissingFaults;
 use super::nightly_state::{Night, NightlyState};
 use super::observations::{Observation, Observations, regression_name};
 use super::policy::Policy;
-use super::rules::{Test, TestResult, TestState};
 use super::suite::{SuiteCase, cases};
 use super::tally::Tally;
+use super::verdict::{CaseOutcome, Passes, Scope, TestRow, TestedCase, judge_tests};
 use crate::exit::Exit;
 use crate::failures::{
     self, Acceptance, Facts, Failure, FaultNames, Occurrence, RunPurpose, SeriesVerdict, State,
@@ -67,77 +67,6 @@ pub(super) enum Overlooked {
     System(String),
     /// Its scenario has not run with its faults in effect.
     Scenario,
-}
-
-/// What the runs of a case say about its expectation.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
-#[serde(rename_all = "kebab-case")]
-pub(super) enum CaseOutcome {
-    AsExpected,
-    /// The case has only accepted failures.
-    Known,
-    /// A run has a violation that the case does not allow.
-    Violated,
-    /// A run is unknown.
-    Unknown,
-    /// No run has shown the expected violation.
-    Missed,
-    /// The case has too few runs with a result.
-    Untested,
-    /// Not an error: the expected violation is optional, or this is one shard and the others may show it.
-    Undecided,
-    /// Not an error: the system lacks a switch or an action that the case needs.
-    DoesNotApply,
-    /// Not an error: its tests are skipped or not staged. The suite as a whole limits their share.
-    NoTestPassed,
-}
-
-impl CaseOutcome {
-    pub(super) fn verdict(self) -> SeriesVerdict {
-        match self {
-            Self::AsExpected | Self::Undecided | Self::DoesNotApply | Self::NoTestPassed => {
-                SeriesVerdict::Valid
-            }
-            Self::Known => SeriesVerdict::Known,
-            Self::Unknown | Self::Missed | Self::Untested => SeriesVerdict::Unknown,
-            Self::Violated => SeriesVerdict::Invalid,
-        }
-    }
-}
-
-/// A test with its result in one case.
-#[derive(Debug, Serialize)]
-pub(super) struct TestRow {
-    #[serde(flatten)]
-    pub test: Test,
-    #[serde(flatten)]
-    pub result: TestResult,
-    /// Whether the assertion that measures its rule was violated.
-    pub is_rule_broken: bool,
-}
-
-impl TestRow {
-    fn new(test: &Test, tally: &Tally) -> Self {
-        let result = tally.test_results.get(&test.rule).cloned();
-        let result = result.unwrap_or_else(|| TestState::NotRun.because("no run of it has ended"));
-        let mut symptoms = tally.failures.iter().map(|group| &group.id.symptom);
-        let mut shown = test.clone();
-        if let Some(weaker) = shown.rule_without_syncs.take().filter(|_| result.is_without_syncs) {
-            shown.rule = weaker;
-        }
-        Self {
-            test: shown,
-            result,
-            is_rule_broken: symptoms.any(|symptom| {
-                symptom.is_assertion() && test.measured_by.as_ref() == Some(&symptom.identity)
-            }),
-        }
-    }
-
-    /// Whether the suite cannot pass, because a correct store would have reached the situation.
-    pub(super) fn is_missing(&self) -> bool {
-        self.test.must_stage && matches!(self.result.state, TestState::NotRun | TestState::NotStaged)
-    }
 }
 
 #[derive(Debug, Serialize)]
@@ -183,6 +112,8 @@ pub(super) struct SeriesSummary {
     has_usage_error: bool,
     pub is_interrupted: bool,
     pub cases: Vec<CaseResult>,
+    #[serde(skip)]
+    pub too_few_passes: Option<Passes>,
     #[serde(serialize_with = "without_logs")]
     pub failures: Vec<Failure>,
     pub acceptances: Vec<AcceptanceResult>,
@@ -354,6 +285,7 @@ impl SeriesSummary {
             has_usage_error,
             is_interrupted,
             cases: Vec::new(),
+            too_few_passes: None,
             failures: Vec::new(),
             acceptances: Vec::new(),
             regressions: BTreeMap::new(),
@@ -367,6 +299,7 @@ impl SeriesSummary {
         };
 
         summary.add_cases(cases, &tallies, unfinished);
+        summary.add_tests();
         for (position, case) in summary.cases.iter_mut().enumerate() {
             if let Some(grid) = grids.remove(&position) {
                 case.combinations = Some(grid.count(&case.tally.search));
@@ -416,9 +349,6 @@ impl SeriesSummary {
             if self.header.shard.has_test(case.entry) {
                 tests.extend(entry.tests.iter().map(|test| TestRow::new(test, tally)));
             }
-            if entry.has_tests() {
-                outcome = outcome_of_tests(&tests, tally, unfinished.is_some(), &self.header);
-            }
 
             let has_planted_cause = case.expects_planted_bug() && tally.runs > 0;
             if !Policy::from_header(&self.header).errors_are_failures && !has_planted_cause {
@@ -440,6 +370,34 @@ impl SeriesSummary {
                 failures: Vec::new(),
                 tally: Tally { test_results: BTreeMap::new(), ..tally.clone() },
             });
+        }
+    }
+
+    /// Replaces the outcomes of the cases with tests, which depend on the results of these instead of on an
+    /// expectation.
+    fn add_tests(&mut self) {
+        let scope = if Policy::from_header(&self.header).tolerates_noise {
+            Scope::Night
+        } else if self.header.shard == Shard::WHOLE {
+            Scope::Suite
+        } else {
+            Scope::Shard
+        };
+
+        let entries = &self.header.entries;
+        let mut cases: Vec<_> =
+            self.cases.iter_mut().filter(|case| entries[case.case.entry].has_tests()).collect();
+        let mut tested = Vec::new();
+        for case in &cases {
+            let is_unfinished = case.unfinished.is_some();
+            tested.push(TestedCase { tests: &case.tests, has_run: case.tally.runs > 0, is_unfinished });
+        }
+        let verdict = judge_tests(&tested, scope);
+
+        self.too_few_passes = verdict.too_few_passes;
+        for (case, outcome) in cases.iter_mut().zip(verdict.outcomes) {
+            case.outcome = outcome;
+            case.is_incomplete = outcome == CaseOutcome::Untested;
         }
     }
 
@@ -539,7 +497,7 @@ impl SeriesSummary {
 
     /// Derives the verdict and the exit status, and adds the failures to the outcomes of their cases.
     fn decide(&mut self) {
-        let mut untested_cases = usize::from(self.too_few_passes().is_some());
+        let mut untested_cases = usize::from(self.too_few_passes.is_some());
         for case in &mut self.cases {
             let has_doubts = case.tally.doubts().count() + case.tally.search.broken_actions().len() > 0;
             untested_cases += usize::from(has_doubts || case.is_incomplete);
@@ -595,29 +553,6 @@ impl SeriesSummary {
 
     pub(super) fn has_tests(&self) -> bool {
         self.tests().next().is_some()
-    }
-
-    /// Returns how many tests have passed and how many must, if they are too few: half of those that
-    /// [count](super::skip), and at least one. A single shard may leave them to the others, and a night has
-    /// its search.
-    pub(super) fn too_few_passes(&self) -> Option<(usize, usize)> {
-        let is_exempt =
-            self.header.shard != Shard::WHOLE || Policy::from_header(&self.header).tolerates_noise;
-        if is_exempt || !self.has_tests() {
-            return None;
-        }
-
-        let passed = self.tests().filter(|(_, row)| row.result.state == TestState::Passed).count();
-        let counted = self.tests().filter(|(_, row)| !self.is_optional(&row.result)).count();
-        let needed = counted.div_ceil(2).max(1);
-        (passed < needed).then_some((passed, needed))
-    }
-
-    /// Whether a test is skipped for a feature that a store may do without. A feature that most tests need is
-    /// the subject of the suite instead, as PreVote is that of the suite `pre-vote`.
-    fn is_optional(&self, result: &TestResult) -> bool {
-        let for_same_reason = self.tests().filter(|(_, row)| row.result == *result).count();
-        result.lacks_feature && 2 * for_same_reason <= self.tests().count()
     }
 
     pub(super) fn cases_of(&self, entry: usize) -> Vec<&CaseResult> {
@@ -703,43 +638,15 @@ fn outcome(
         return CaseOutcome::AsExpected;
     }
     let is_left_to_others = !is_whole && (expect.is_violation_expected() || tally.runs == 0);
-    if !is_unfinished && (is_left_to_others || (expect.optional && tally.runs > 0)) {
+    if !is_unfinished && is_left_to_others {
         return CaseOutcome::Undecided;
     }
-    // A case with an optional violation gets here only if it is unfinished or has no runs.
-    if tally.runs == 0 || expect.optional {
+
+    if tally.runs == 0 {
         return CaseOutcome::Untested;
     }
     if expect.is_violation_expected() {
         return CaseOutcome::Missed;
     }
     if is_unfinished || !is_enough { CaseOutcome::Untested } else { CaseOutcome::AsExpected }
-}
-
-/// Like [`outcome`], for a case with tests. `tests` is empty if another shard performs them.
-fn outcome_of_tests(
-    tests: &[TestRow],
-    tally: &Tally,
-    is_unfinished: bool,
-    header: &SeriesHeader,
-) -> CaseOutcome {
-    if tests.is_empty() {
-        return CaseOutcome::Undecided;
-    }
-    let with = |state| tests.iter().filter(|row| row.result.state == state).count();
-    let needs_runs = with(TestState::Skipped) < tests.len();
-
-    // A night tries each test, and asks no more of it. Other seeds follow tomorrow.
-    let is_untested = if Policy::from_header(header).tolerates_noise {
-        needs_runs && tally.runs == 0
-    } else {
-        (needs_runs && is_unfinished) || tests.iter().any(TestRow::is_missing)
-    };
-    if is_untested {
-        CaseOutcome::Untested
-    } else if with(TestState::Passed) > 0 {
-        CaseOutcome::AsExpected
-    } else {
-        CaseOutcome::NoTestPassed
-    }
 }

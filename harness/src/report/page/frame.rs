@@ -74,14 +74,34 @@ pub(crate) fn table_head(columns: &[impl AsRef<str>]) -> Markup {
     html! { thead { tr { @for column in columns { th scope="col" { (one_line(column.as_ref())) } } } } }
 }
 
+/// Returns a line of text, in which each pair of backticks marks code, as it does in the terminal.
+pub(crate) fn prose(text: &str) -> Markup {
+    let line = one_line(text);
+    let parts: Vec<_> = line.split('`').collect();
+    // A log line may have a single backtick, which marks nothing.
+    if parts.len().is_multiple_of(2) {
+        return html! { (line) };
+    }
+
+    html! { @for (position, part) in parts.iter().enumerate() {
+        @if position.is_multiple_of(2) { (part) } @else { code { (part) } }
+    } }
+}
+
 /// The lines of a story, with their times in a column.
 pub(crate) fn story(lines: &[StoryLine]) -> Markup {
+    // Many steps happen in one instant, so a time is shown only when it has changed.
+    let mut last_time = "";
     html! { @if !lines.is_empty() {
         ol.lines tabindex="0" { @for line in lines {
             @match line {
-                StoryLine::Event { time, text, is_violation } => li.violation[*is_violation] { time { (one_line(time)) } (one_line(text)) },
+                StoryLine::Event { time, text, is_violation } => li.violation[*is_violation] {
+                    @let previous = std::mem::replace(&mut last_time, time);
+                    time { @if time != previous { (one_line(time)) } }
+                    span { (prose(text)) }
+                },
                 StoryLine::Heading { part } => li.heading { span {} strong { (one_line(part)) } },
-                StoryLine::Note(text) => li { span {} em { (one_line(text)) } },
+                StoryLine::Note(text) => li { span {} em { (prose(text)) } },
             }
         } }
     } }

@@ -160,19 +160,19 @@ impl<'a> RunPage<'a> {
                 h1 { span.verdict { (verdict) } " " (one_line(&self.title())) }
                 div {
                     div.story tabindex="0" {
-                        @if let Some(shown) = self.diagnosis { p { (one_line(&shown.observed)) } }
+                        @if let Some(shown) = self.diagnosis { p { (frame::prose(&shown.observed)) } }
                         @if verdict == Verdict::Valid {
                             p { "Checked: " (one_line(&super::terminal::promises_held(self.findings).join("; "))) "." }
                         }
                         (hints)
-                        @for sentence in self.diagnosis.iter().flat_map(|shown| &shown.circumstances) { p { (one_line(sentence)) } }
+                        @for sentence in self.diagnosis.iter().flat_map(|shown| &shown.circumstances) { p { (frame::prose(sentence)) } }
                         @for (number, symptom) in others {
                             p { "Also: " a href={ "#finding=" (number) } { (one_line(&symptom.heading())) } }
                         }
                         @if verdict == Verdict::Valid && !not_checked.is_empty() {
                             p { "Not checked: " (not_checked.iter().map(|item| &*item.promise).collect::<Vec<_>>().join(", ")) "." }
                         }
-                        @if self.evidence.expectations.lacks_logs { p { "Logs: " (super::WITHOUT_LOGS) } }
+                        @if self.evidence.expectations.lacks_logs { p { "Logs: " (frame::prose(super::WITHOUT_LOGS)) } }
                     }
                     (self.commands(verdict))
                 }
@@ -209,7 +209,7 @@ impl<'a> RunPage<'a> {
                     table { tbody {
                         @for finding in passed { (finding_row(finding, None)) }
                         @for item in &not_checked {
-                            tr { td { "not checked" } th scope="row" { (item.checker) } td.text { p { (item.promise) ": " (item.missing) } } td {} }
+                            tr { td { "not checked" } th scope="row" { (item.checker) } td.text { p { (item.promise) ": " (frame::prose(&item.missing)) } } td {} }
                         }
                     } }
                 }

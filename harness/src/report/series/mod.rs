@@ -35,6 +35,8 @@ pub(crate) struct SeriesReport<'a> {
     pub medians: Option<Table>,
     /// How much was tested, and the largest gap.
     pub facts: Vec<Labelled>,
+    /// Each test, with its result and the reason.
+    pub test_table: Option<Table>,
     pub timelines: Vec<TypicalRun>,
     pub grids: Vec<SearchGrid<'a>>,
     pub details: Vec<Section>,

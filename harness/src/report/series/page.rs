@@ -1,12 +1,12 @@
-//! The page of a series: the failures, the timelines of a comparison, the grid of each search, and folded
-//! details.
+//! The page of a series: the failures, the tests, the timelines of a comparison, the grid of each search, and
+//! folded details.
 
 use evidence::text::plain::{lines, one_line};
 use maud::{Markup, html};
 
 use super::{Item, SearchGrid, SeriesReport, Table};
 use crate::report::page::chart::Chart;
-use crate::report::page::frame::{self, commands, table_head};
+use crate::report::page::frame::{self, commands, prose, table_head};
 use crate::search::{Row, RowKind};
 
 /// The states of a cell of the grid, each with its class.
@@ -25,13 +25,14 @@ impl SeriesReport<'_> {
         let body = html! {
             header class=(self.verdict) {
                 p.run { (one_line(self.suite)) @if !self.part.is_empty() { " · " (one_line(&self.part)) } }
-                h1 { span.verdict { (self.verdict) } " " (one_line(&self.headline)) }
+                h1 { span.verdict { (self.verdict) } " " (prose(&self.headline)) }
             }
             @for item in &self.failures { (item.to_html()) }
             div.beside {
                 @if let Some(table) = &self.medians { div { (table.to_html()) } }
-                dl #facts { @for (label, text) in self.notices.iter().chain(&self.facts) { dt { (label) } dd { (one_line(text)) } } }
+                dl #facts { @for (label, text) in self.notices.iter().chain(&self.facts) { dt { (label) } dd { (prose(text)) } } }
             }
+            @if let Some(table) = &self.test_table { section #tests { h2 { "Tests" } (table.to_html()) } }
             @if !charts.is_empty() { (frame::timeline(&charts)) }
             @for grid in &self.grids { (grid.to_html()) }
             section.folded { h2 { "Details" } @for section in &self.details {
@@ -55,10 +56,10 @@ impl SeriesReport<'_> {
 impl Item {
     fn to_html(&self) -> Markup {
         html! { article class=[self.verdict] {
-            h2 { @if self.verdict.is_some() { span.verdict { (self.label()) } " " } (one_line(&self.title)) }
+            h2 { @if self.verdict.is_some() { span.verdict { (self.label()) } " " } (prose(&self.title)) }
             div {
-                @for line in &self.lines { p { (one_line(line)) } }
-                @if self.verdict.is_some() && !self.story.is_empty() { h3 { "What happened" @if !self.story_title.is_empty() { " in " (one_line(&self.story_title)) } } }
+                @for line in &self.lines { p { (prose(line)) } }
+                @if self.verdict.is_some() && !self.story.is_empty() { h3 { "What happened" @if !self.story_title.is_empty() { " in " (prose(&self.story_title)) } } }
                 (frame::story(&self.story))
                 @if let Some(path) = &self.example { p { a href={ (path) "/report.html" } { "Timeline and logs of one run" } } }
                 @if self.nights.len() > 1 {
@@ -67,7 +68,7 @@ impl Item {
                     } }
                 }
                 @if !self.more.is_empty() {
-                    details { summary { "More evidence" } @for line in &self.more { p { (one_line(line)) } } }
+                    details { summary { "More evidence" } @for line in &self.more { p { (prose(line)) } } }
                 }
             }
             @if let Some((caption, scenario)) = &self.scenario {
@@ -84,10 +85,10 @@ impl Table {
             div.wide { table {
                 (table_head(&self.head))
                 tbody { @for (verdict, row) in &self.rows { tr class=[verdict] {
-                    @for (column, cell) in row.iter().enumerate() { td.verdict[column == 1 && verdict.is_some()] { (one_line(cell)) } }
+                    @for (column, cell) in row.iter().enumerate() { td.verdict[column == 1 && verdict.is_some()] { (prose(cell)) } }
                 } } }
             } }
-            @if let Some(note) = self.note { p.note { (note) } }
+            @if let Some(note) = self.note { p.note { (prose(note)) } }
         }
     }
 }

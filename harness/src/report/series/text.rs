@@ -17,6 +17,7 @@ impl SeriesReport<'_> {
         let mut text = String::new();
         // The end of the output is what stays on the screen, so here the details come first.
         if verbose {
+            text.extend(self.test_table.iter().map(|table| format!("\n  Tests\n{}", table.to_text())));
             for section in &self.details {
                 text += &wrap::for_stream(&format!("\n  {}\n", one_line(&section.title)), stdout());
                 text.extend(section.table.iter().map(Table::to_text));
@@ -86,6 +87,7 @@ impl SeriesReport<'_> {
         blocks.extend(self.medians.iter().map(Table::to_markdown));
         blocks.push(self.notices.iter().chain(&self.facts).map(labelled).collect());
         blocks.push("<details><summary>Details</summary>\n".to_owned());
+        blocks.extend(self.test_table.iter().map(|table| format!("## Tests\n\n{}", table.to_markdown())));
         for section in &self.details {
             blocks.push(format!("## {}\n", escaped(&section.title)));
             blocks.extend(section.table.iter().map(Table::to_markdown));

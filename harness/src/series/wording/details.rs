@@ -11,8 +11,9 @@ use crate::results::evidence::read_evidence;
 use crate::results::run_dir::RunDir;
 use crate::series::compare::{CounterRow, DECISIVE, duration, number};
 use crate::series::examples;
-use crate::series::summary::{AcceptanceResult, CaseOutcome, CaseResult, SeriesSummary};
+use crate::series::summary::{AcceptanceResult, CaseResult, SeriesSummary};
 use crate::series::tally::{Sample, SymptomTally, Tally};
+use crate::series::verdict::CaseOutcome;
 
 /// With more cases than this, allowed violations appear only in the table of cases and in `summary.json`.
 const ALLOWED_CASES_MAX: usize = 100;
@@ -25,7 +26,8 @@ impl SeriesSummary {
     pub(super) fn details(&self, directory: &Path) -> Vec<Section> {
         let table = |title: &str, table| Section { title: title.to_owned(), table, items: Vec::new() };
         let list = |title: &str, items| Section { title: title.to_owned(), table: None, items };
-        let mut sections = vec![table("Tests", self.test_table()), table("Cases", self.case_table())];
+        let mut sections = vec![table("Cases", self.case_table())];
+
         for (position, entry) in self.header.entries.iter().enumerate() {
             let Some(rows) = self.comparisons.get(&entry.name) else { continue };
             let story = |case: &CaseResult| {

@@ -23,8 +23,9 @@ use systems::shell::quoted;
 use super::compare;
 use super::covered::Dimension;
 use super::journal::Shard;
-use super::summary::{CaseOutcome, CaseResult, Overlooked, SeriesSummary, TestRow};
+use super::summary::{CaseResult, Overlooked, SeriesSummary};
 use super::tally::SymptomTally;
+use super::verdict::{CaseOutcome, Passes, TestRow};
 use crate::failures::{Failure, SeriesVerdict, State, is_too_noisy};
 use crate::os::SUDO;
 use crate::report::series::{Labelled, SeriesReport, TestCase};
@@ -73,6 +74,7 @@ impl SeriesSummary {
             notices: self.notices(),
             medians: self.medians(),
             facts: self.facts(directory),
+            test_table: self.test_table(),
             timelines: match reader {
                 Reader::Here(_) => Vec::new(),
                 Reader::Anywhere => self.typical_runs(),
@@ -283,7 +285,8 @@ impl SeriesSummary {
                 }
             });
         }
-        if let Some((passed, needed)) = self.too_few_passes()
+
+        if let Some(Passes { passed, needed }) = self.too_few_passes
             && self.with_state(State::Open).is_empty()
         {
             gaps.push(format!("{} passed, and a valid result needs {needed}", count(passed, "test")));
@@ -368,8 +371,7 @@ impl CaseResult {
         self.tally.allowed.iter().filter(|group| group.id.symptom.is_of_kind(&self.case.expect.violations))
     }
 
-    /// A case has none if it does not apply, has passed no test, is left to other shards, or has not shown an
-    /// optional violation.
+    /// A case has none if it does not apply, has passed no test, or is left to other shards.
     fn has_verdict(&self) -> bool {
         !matches!(
             self.outcome,
@@ -399,7 +401,7 @@ impl CaseResult {
             lines.push("not staged, although any correct store should reach this situation".to_owned());
         }
         lines.extend(self.unfinished.clone());
-        if tally.runs > 0 && expect.is_violation_expected() && !expect.optional {
+        if tally.runs > 0 && expect.is_violation_expected() {
             let sought = match &self.case.spec.cluster.bug {
                 Some(bug) => format!("the planted bug {bug}"),
                 None if expect.violations.is_empty() => "the expected difference".to_owned(),

@@ -10,9 +10,10 @@ use crate::failures::{Failure, Occurrence, SeriesVerdict};
 use crate::report::series::{Labelled, Table, TestCase};
 use crate::series::rules::TestState;
 use crate::series::suite::SuiteCommand;
-use crate::series::summary::{CaseOutcome, CaseResult, SeriesSummary, TestRow};
+use crate::series::summary::{CaseResult, SeriesSummary};
+use crate::series::verdict::{CaseOutcome, TestRow};
 
-const WITHOUT_SYNCS: &str = "restarts were tested, but syncs were not: without a faulty disk, a kill replaces each power loss. --verbose shows what was tested";
+const WITHOUT_SYNCS: &str = "restarts were tested, but syncs were not: without a faulty disk, a kill replaces each power loss. The report's list of tests says what was tested";
 
 impl SeriesSummary {
     /// The clause with the number of tests in each state; empty for a suite without tests.
@@ -92,7 +93,9 @@ impl SeriesSummary {
                 TestState::Skipped => ("skipped", &*result.reason),
                 TestState::NotStaged if !self.is_worth_a_look(case) => continue,
                 // A bug often keeps other tests from being staged, so the failures come first.
-                TestState::NotStaged if !self.failures.is_empty() => ("unstaged", "--verbose says why"),
+                TestState::NotStaged if !self.failures.is_empty() => {
+                    ("unstaged", "the report's list of tests says why")
+                }
                 TestState::NotStaged => ("unstaged", &*result.reason),
                 TestState::Passed if result.is_without_syncs => ("passed", WITHOUT_SYNCS),
                 TestState::Passed | TestState::Failed | TestState::NotRun => continue,

@@ -15,8 +15,9 @@ use crate::report::series::{Item, Labelled, SearchGrid};
 use crate::search::Gap;
 use crate::series::covered::Dimension;
 use crate::series::examples;
-use crate::series::summary::{CaseOutcome, CaseResult, SeriesSummary};
+use crate::series::summary::{CaseResult, SeriesSummary};
 use crate::series::tally::Tally;
+use crate::series::verdict::CaseOutcome;
 use crate::spec::left_out::LeftOut;
 
 /// More kinds of faults than this are only counted.

@@ -35,9 +35,9 @@ fn a_series_with_other_entries_or_scenarios_starts_over() {
 fn an_entry_without_a_run_is_not_green() {
     require(Needs::Steps);
     let checkout = Checkout::new();
-    checkout.write("nightly.toml", &format!("[[entries]]\nname = 'long'\nbudget = '1s'\nrun = {{ faults = 'kill', time-limit = '10m' }}\n[[entries]]\nname = 'b'\nruns = 1\nrun = {{ {PASSING} }}"));
-    let summary = checkout.json(2, "nightly --jobs 1");
-    assert_eq!(column(&summary["cases"], "outcome"), ["untested", "as-expected"]);
+    checkout.write("nightly.toml", &format!("[[entries]]\nname = 'short'\nruns = 1\nrun = {{ {PASSING} }}\n[[entries]]\nname = 'long'\nrun = {{ faults = 'kill', time-limit = '10h' }}"));
+    let summary = checkout.json(2, "nightly --jobs 1 --budget 20s");
+    assert_eq!(column(&summary["cases"], "outcome"), ["as-expected", "untested"]);
     checkout.write_suite("faults = 'kill'");
     let text = run_command(2, checkout.command("nightly --runs 1").env("HARNESS_TUN", "missing/tun"));
     assert_contains(&text, &["failed to open the TUN device"]);
@@ -97,21 +97,6 @@ fn the_self_test_of_a_green_night_is_not_a_failure_to_explain() {
     checkout.append("nightly.toml", &format!("[[entries]]\nname = 'self-test'\nrun = {{ {FAILING} }}"));
     assert_contains(&checkout.run(0, "nightly --runs 1 --jobs 1"), &["self-test passed"]);
     assert_contains(&checkout.run(254, "explain"), &["has no failure"]);
-}
-
-#[apply(case)]
-#[ignore = "long runs"]
-fn the_kill_matrix_runs_on_real_processes_as_a_suite() {
-    use self_test::matrix::{Search, suite};
-
-    let checkout = Checkout::new();
-    for search in [Search::BlackBox, Search::AllFaults, Search::Exposing] {
-        checkout.write("bugs.toml", &suite(&raft_kv::bugs::BUGS, search, &[]));
-        assert_contains(&checkout.run(0, "suite bugs.toml --list"), &["--bug forget-vote"]);
-    }
-    require(Needs::Steps);
-    let summary = checkout.json(0, "suite bugs.toml forget-vote --mode stepped --runs 1");
-    assert_eq!(column(&summary["cases"], "invalid"), [0, 1], "the control comes first");
 }
 
 #[apply(case)]
