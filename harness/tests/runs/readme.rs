@@ -114,21 +114,20 @@ fn commands() -> Vec<String> {
     commands
 }
 
-/// Runs the first command of the README that begins with these words.
+/// Runs the command of the README that has this place in [`STARTS`].
 #[track_caller]
 fn run_as_written(checkout: &Checkout, status: i32, start: &str) -> String {
-    assert!(STARTS.contains(&start));
-    let command = commands().into_iter().find(|command| command.starts_with(start));
-    checkout.run(status, &command.expect("the README has this command"))
+    let position = STARTS.iter().position(|known| *known == start).expect("the README has this command");
+    checkout.run(status, &commands()[position])
 }
 
 /// How the commands begin, in their order.
 const STARTS: [&str; 9] = [
+    "test --bug",
     "test",
+    "suite raft",
     "test --scenario",
     "compare",
-    "suite raft",
-    "test --bug",
     "check",
     "explain",
     "replay",
