@@ -40,9 +40,13 @@ pub(crate) fn add(evidence: &Evidence, findings: &mut [Finding]) {
 /// that it names. The description decides which responses are refusals, and it may be wrong.
 fn refusal(history: &History, violation: &Violation) -> Option<String> {
     let is_named = |operation: &&Operation| {
-        violation.events.iter().any(|event| {
-            event.line == history.line(operation.invoke_event)
-                && *event == history.locate(operation.invoke_event)
+        let mut own_events = std::iter::once(operation.invoke_event).chain(operation.complete_event);
+        own_events.any(|own| {
+            // The comparison of lines comes first, because it allocates nothing.
+            violation
+                .events
+                .iter()
+                .any(|event| event.line == history.line(own) && *event == history.locate(own))
         })
     };
     let named = history.operations().iter().filter(is_named).collect::<Vec<_>>();

@@ -5,7 +5,7 @@ use nemesis::faults::Needs;
 use test_runner::require;
 
 use crate::support::{
-    Checkout, STEPPED_ALONE, assert_contains, harness_path, repository, run_command, with_toy,
+    Checkout, STEPPED_ALONE, assert_contains, harness_path, repository, run_command, with_ordinary, with_toy,
 };
 
 #[apply(case)]
@@ -114,8 +114,32 @@ fn doctor_names_what_a_description_lacks() {
         &report,
         &[
             "etcd-raft is recognized",
+            "examples/accepted/etcd.toml accepts them",
             "replication: needs `actions.status`",
             "NO transfer-leadership: add `actions.transfer`",
         ],
     );
+}
+
+#[apply(case)]
+#[ignore = "needs enough CPU within a limit in real time"]
+fn doctor_lists_all_missing_fields_in_one_run() {
+    let text = with_ordinary("correct").run(0, "doctor --system kv.toml");
+    let missing = text.split_once("  missing ").expect(&text).1;
+
+    let fields = ["`cas`", "`delete`", "{snapshot_entries}", "`actions.status`", "`actions.transfer`"];
+    let positions = fields.map(|field| missing.find(field).expect(&text));
+    assert!(positions.is_sorted() && !missing.contains("pre_vote"), "{text}");
+}
+
+#[apply(case)]
+fn the_summary_quotes_a_refusal_after_which_the_write_took_effect() {
+    let checkout = with_ordinary("correct");
+    let refusal = "return (400, 'too late') if int(entry.value) % 5 == 0 else (200, '')";
+    checkout.edit("kv.py", "return 200, \"\"", refusal);
+    checkout.edit("kv.toml", "not_leader", "refused = '^400 '\nnot_leader");
+
+    let options = "--nodes 3 --faults none --mode stepped --rate 20 --time-limit 3 --seed 1";
+    let text = checkout.run(1, &format!("test --system kv.toml {options}"));
+    assert_contains(&text, &["writes were lost", "Likely cause", "`400 too late`"]);
 }
