@@ -35,6 +35,7 @@ fn a_first_boot_that_fails_is_the_only_run(mode: &str) {
     let text = checkout.run(255, &format!("{SUITE} --system kv.toml {mode}"));
     assert_eq!(text.matches("did not serve").count(), 1, "{text}");
     assert_eq!(text.matches("calibrating").count(), 1, "{text}");
+    assert_contains(&text, &["n1 was started with: ", "/ordinary_bugs.py correct ", "/nodes/n1/data 500"]);
     assert!(checkout.plans("results").is_empty(), "{text}");
 }
 

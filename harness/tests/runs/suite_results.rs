@@ -40,6 +40,15 @@ fn a_red_suite_leads_with_its_failures_and_tells_one_story() {
         assert_contains(story, &[about, "n1 led term", "data/term (unsynced rename undone)"]);
     }
     assert!(!text.contains("were synced"), "{text}");
+
+    // The page lists the tests outside of its folded parts, and has no notation of the terminal.
+    let tests = pages[0].split_once("id=\"tests\"").expect("a list of tests").1;
+    let tests = tests.split_once("</section>").expect("its end").0;
+    assert_contains(tests, &["half", "passed", "durable-vote", "two leaders in one term"]);
+    assert!(
+        !tests.contains("<details") && !tests.contains('`') && !pages[0].contains("--verbose"),
+        "{tests}"
+    );
 }
 
 #[apply(case)]
