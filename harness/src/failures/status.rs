@@ -25,8 +25,9 @@ pub(crate) struct Facts<'a> {
     pub failures: &'a [Failure],
     /// The committed files that have had no effect, such as a scenario that has not run with its faults.
     pub overlooked_files: usize,
-    /// The cases that have too few conclusive runs, or have missed the violation that they expect.
-    pub untested_cases: usize,
+    /// Whether too few tests have passed, or a case has too few conclusive runs, or has missed the violation
+    /// that it expects.
+    pub has_tested_too_little: bool,
     /// For a whole night, the number of its inconclusive runs and that of all.
     pub noise: Option<(u64, u64)>,
     /// Whether the series was interrupted, a shard is missing, or the harness has failed.
@@ -45,7 +46,8 @@ pub(crate) fn is_too_noisy((inconclusive, runs): (u64, u64)) -> bool {
 pub(crate) fn status(facts: &Facts<'_>) -> (SeriesVerdict, Exit) {
     let with = |state| facts.failures.iter().filter(move |failure| failure.state == state);
     let worst_open = with(State::Open).map(|failure| failure.example.verdict()).max();
-    let has_gap = facts.overlooked_files + facts.untested_cases > 0 || facts.noise.is_some_and(is_too_noisy);
+    let has_gap =
+        facts.overlooked_files > 0 || facts.has_tested_too_little || facts.noise.is_some_and(is_too_noisy);
     if worst_open == Some(Verdict::Invalid) {
         (SeriesVerdict::Invalid, Exit::Invalid)
     } else if facts.has_usage_error {

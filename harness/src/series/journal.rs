@@ -474,14 +474,6 @@ impl SeriesHeader {
 
     /// Names what differs, if the headers differ.
     pub(super) fn difference(&self, other: &Self) -> String {
-        let both = self
-            .programs
-            .iter()
-            .zip(&other.programs)
-            .filter_map(|(one, other)| one.as_ref().zip(other.as_ref()));
-        let mut changed = both
-            .flat_map(|(one, other)| one.iter().filter(|(name, digest)| other.get(*name) != Some(digest)));
-
         let difference = if self.label != other.label {
             "the night or the entries"
         } else if self.suite != other.suite
@@ -494,7 +486,7 @@ impl SeriesHeader {
             "the number of shards"
         } else if self.harness != other.harness {
             "the build of the harness"
-        } else if let Some((name, _)) = changed.next() {
+        } else if let Some(name) = self.changed_program(other) {
             name
         } else if let Some((earlier, now)) = self.code.as_ref().zip(other.code.as_ref())
             && earlier != now
@@ -507,6 +499,19 @@ impl SeriesHeader {
             "a program, description or scenario"
         };
         difference.to_owned()
+    }
+
+    /// The name of the first program whose digest differs in the same case of `other`.
+    fn changed_program(&self, other: &Self) -> Option<&str> {
+        for pair in self.programs.iter().zip(&other.programs) {
+            let (Some(ours), Some(theirs)) = pair else { continue };
+            for (name, digest) in ours {
+                if theirs.get(name) != Some(digest) {
+                    return Some(name);
+                }
+            }
+        }
+        None
     }
 }
 

@@ -174,17 +174,20 @@ impl<'a> SeriesRunner<'a> {
             self.decide(&mut state, self.cases[job.case].case.entry);
             has_ended.notify_one();
         };
+
         std::thread::scope(|scope| {
             let mut state = self.state();
             while !is_interrupted() && !state.has_changed && state.error.is_none() {
                 // Shrink a failure before further runs start. Tests are decided first, because shrinking can
                 // take minutes.
-                if !self.has_open_tests(&state) && !std::mem::replace(&mut state.is_triaged, true) {
+                if !state.is_triaged && !self.has_open_tests(&state) {
+                    state.is_triaged = true;
                     let shrunk = MutexGuard::unlocked(&mut state, || triage.shrink_open());
                     state.error = state.error.take().or(shrunk.err());
                     state.has_changed |= self.cases.iter().any(PreparedCase::has_changed);
                     continue;
                 }
+
                 // If the selected run does not fit, wait for it. Starting a smaller one instead could starve
                 // the larger case.
                 if let Some(job) = self.next_job(&state, triage) {
@@ -204,11 +207,13 @@ impl<'a> SeriesRunner<'a> {
                 } else if state.running.is_empty() {
                     break;
                 }
+
                 // Wait for a run to end. That frees room, and may create work even if none is left now: a
                 // comparison gets a further seed for each pair of runs that turns out to be unusable.
                 self.wait_for_room(&mut state, &has_ended);
             }
         });
+
         let mut state = self.state();
         match state.error.take() {
             Some(error) => Err(error),
@@ -235,7 +240,10 @@ impl<'a> SeriesRunner<'a> {
             task.count(record.tally.failures.len() > record.tally.doubts().count());
             self.finish(job, planned, record)?;
         }
-        self.state().is_triaged &= !may_have_failed;
+
+        if may_have_failed {
+            self.state().is_triaged = false;
+        }
         Ok(())
     }
 

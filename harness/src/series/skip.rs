@@ -130,7 +130,11 @@ fn lacking_feature(case: &SuiteCase, entry: &SuiteEntry) -> Option<TestResult> {
 /// Skips the tests that need a faulty disk on a machine without one. The planner would name only the deeper
 /// cause, such as a missing device.
 pub(super) fn for_missing_disk(case: &SuiteCase, entry: &SuiteEntry) -> Option<TestResult> {
-    machine().ok()?.missing(Needs::Disks).filter(|_| !entry.allows_kills())?;
+    let has_disks = machine().ok()?.missing(Needs::Disks).is_none();
+    if has_disks || entry.allows_kills() {
+        return None;
+    }
+
     let scenarios = scenario::select(case.spec.scenario.as_ref()?).ok()?;
     scenarios
         .iter()
@@ -178,7 +182,7 @@ fn missing_events(test: &Test, expected: &Expectations) -> Option<String> {
     needed.retain(|&kind| kind != Observable::Status || !expected.shown.contains(Observable::Entry));
     needed.sort();
     needed.dedup();
-    expected.shown.lacks(&needed).map(|fields| ask_for(fields, expected))
+    expected.shown.lacks(&needed).map(|fields| ask_for(&fields, expected))
 }
 
 /// Returns what the first check of a test lacks, if none of them can run.
@@ -186,7 +190,7 @@ fn missing_check(test: &Test, expected: &Expectations) -> Option<String> {
     let mut first = None;
     for checker in test.targets().filter_map(|target| target.checker) {
         let reason = match checker.lacks(expected) {
-            Some(fields) => ask_for(fields, expected),
+            Some(fields) => ask_for(&fields, expected),
             None if checker.may_apply(expected) => return None,
             None => format!("the system does not make the promise of the check {}", checker.name),
         };
@@ -195,9 +199,11 @@ fn missing_check(test: &Test, expected: &Expectations) -> Option<String> {
     first
 }
 
-fn ask_for(fields: String, expected: &Expectations) -> String {
+fn ask_for(fields: &str, expected: &Expectations) -> String {
     // No further pattern helps as long as the roles come from a status.
     let has_status = expected.shown.contains(Observable::Leader);
-    let log = expected.shown.lacks(&[Observable::StepDown]).filter(|_| has_status);
-    format!("the description needs {}", log.unwrap_or(fields))
+    match expected.shown.lacks(&[Observable::StepDown]) {
+        Some(patterns) if has_status => format!("the description needs {patterns}"),
+        _ => format!("the description needs {fields}"),
+    }
 }

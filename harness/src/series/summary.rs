@@ -497,20 +497,18 @@ impl SeriesSummary {
 
     /// Derives the verdict and the exit status, and adds the failures to the outcomes of their cases.
     fn decide(&mut self) {
-        let mut untested_cases = usize::from(self.too_few_passes.is_some());
+        let mut has_tested_too_little = self.too_few_passes.is_some();
         for case in &mut self.cases {
-            let has_doubts = case.tally.doubts().count() + case.tally.search.broken_actions().len() > 0;
-            untested_cases += usize::from(has_doubts || case.is_incomplete);
-            let of_failures = case.failures.iter().map(|&position| match &self.failures[position] {
-                failure if failure.state != State::Open => CaseOutcome::Known,
-                failure if failure.example.verdict() == Verdict::Invalid => CaseOutcome::Violated,
-                _ => CaseOutcome::Unknown,
-            });
-            for outcome in of_failures.chain(has_doubts.then_some(CaseOutcome::Unknown)) {
-                if outcome.verdict() > case.outcome.verdict() {
-                    case.outcome = outcome;
-                }
+            for &position in &case.failures {
+                case.outcome = case.outcome.or_worse(outcome_of_failure(&self.failures[position]));
             }
+
+            let has_doubts =
+                case.tally.doubts().count() > 0 || !case.tally.search.broken_actions().is_empty();
+            if has_doubts {
+                case.outcome = case.outcome.or_worse(CaseOutcome::Unknown);
+            }
+            has_tested_too_little |= has_doubts || case.is_incomplete;
         }
 
         if Policy::from_header(&self.header).tolerates_noise && self.header.shard == Shard::WHOLE {
@@ -520,7 +518,7 @@ impl SeriesSummary {
         (self.verdict, self.status) = failures::status(&Facts {
             failures: &self.failures,
             overlooked_files: self.overlooked.len(),
-            untested_cases,
+            has_tested_too_little,
             noise: self.noise,
             is_incomplete: self.is_interrupted || !self.errors.is_empty(),
             has_usage_error: self.has_usage_error,
@@ -649,4 +647,15 @@ fn outcome(
         return CaseOutcome::Missed;
     }
     if is_unfinished || !is_enough { CaseOutcome::Untested } else { CaseOutcome::AsExpected }
+}
+
+/// What a failure means for each case in which it has occurred.
+fn outcome_of_failure(failure: &Failure) -> CaseOutcome {
+    if failure.state != State::Open {
+        CaseOutcome::Known
+    } else if failure.example.verdict() == Verdict::Invalid {
+        CaseOutcome::Violated
+    } else {
+        CaseOutcome::Unknown
+    }
 }

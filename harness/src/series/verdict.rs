@@ -43,6 +43,11 @@ impl CaseOutcome {
             Self::Violated => SeriesVerdict::Invalid,
         }
     }
+
+    /// Returns `other` if its verdict is worse.
+    pub(super) fn or_worse(self, other: Self) -> Self {
+        if other.verdict() > self.verdict() { other } else { self }
+    }
 }
 
 /// A test with its result in one case.
@@ -60,18 +65,19 @@ impl TestRow {
     pub(super) fn new(test: &Test, tally: &Tally) -> Self {
         let result = tally.test_results.get(&test.rule).cloned();
         let result = result.unwrap_or_else(|| TestState::NotRun.because("no run of it has ended"));
+
+        // A report shows only the rule that was really tested.
+        let mut shown = Test { rule_without_syncs: None, ..test.clone() };
+        if result.is_without_syncs
+            && let Some(weaker) = &test.rule_without_syncs
+        {
+            shown.rule.clone_from(weaker);
+        }
+
         let mut symptoms = tally.failures.iter().map(|group| &group.id.symptom);
-        let mut shown = test.clone();
-        if let Some(weaker) = shown.rule_without_syncs.take().filter(|_| result.is_without_syncs) {
-            shown.rule = weaker;
-        }
-        Self {
-            test: shown,
-            result,
-            is_rule_broken: symptoms.any(|symptom| {
-                symptom.is_assertion() && test.measured_by.as_ref() == Some(&symptom.identity)
-            }),
-        }
+        let is_rule_broken = symptoms
+            .any(|symptom| symptom.is_assertion() && test.measured_by.as_ref() == Some(&symptom.identity));
+        Self { test: shown, result, is_rule_broken }
     }
 
     /// Whether the suite cannot pass, because a correct store would have reached the situation.
