@@ -44,7 +44,7 @@ pub(crate) const CHECKER: Checker = Checker {
 
 fn check(evidence: &Evidence, _budget: Budget) -> Finding {
     let Some(run) = &Conditions::new(evidence) else { return without_settings(evidence) };
-    // Only then do writes show that the leader has a majority.
+    // Writes show that the leader has a majority only if the system promises service by a majority.
     if let MajorityService::NotJudged(reason) = &evidence.expectations.majority_service {
         return Finding::skipped(reason);
     }

@@ -338,20 +338,20 @@ impl<'a, I: Injector> Injections<'a, I> {
 
         // The heal of a removal adds the node again. Wait for that before another removal, or another change
         // of the same node.
-        let mut left = self.injector.topology().members();
+        let mut remaining = self.injector.topology().members();
         for (other, stage) in self.open.values().filter(|(other, _)| other.injection.fault.removes_members())
         {
-            let overlaps = fault.removes_members() || other.nodes.iter().any(|node| nodes.contains(node));
+            let must_wait = fault.removes_members() || other.nodes.iter().any(|node| nodes.contains(node));
             match stage {
-                Stage::Healing(_) if overlaps => {
+                Stage::Healing(_) if must_wait => {
                     return Some(format!("{} is still being healed", other.injection.fault.name));
                 }
                 Stage::Retrying(_) => {}
-                _ => left.retain(|node| !other.nodes.contains(node)),
+                _ => remaining.retain(|node| !other.nodes.contains(node)),
             }
         }
 
-        let leaves_none = fault.removes_members() && left.iter().all(|node| nodes.contains(node));
+        let leaves_none = fault.removes_members() && remaining.iter().all(|node| nodes.contains(node));
         leaves_none.then(|| "no member would be left".to_owned())
     }
 

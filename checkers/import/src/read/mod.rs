@@ -104,13 +104,14 @@ impl Recording {
             problem: problem.to_owned(),
         };
 
-        // Counting in bytes lets the compiler use vector instructions.
+        // Summing in a `u8` lets the compiler use vector instructions.
         let in_chunk =
             |chunk: &[u8]| chunk.iter().fold(0_u8, |sum, byte| sum.wrapping_add((*byte == b'\n').into()));
         let lines = |bytes: &[u8]| bytes.chunks(128).map(|chunk| usize::from(in_chunk(chunk))).sum::<usize>();
 
         let mut bytes = Vec::new();
         let mut line = 1;
+        // The format and the rows so far, once the first event has been read.
         let mut begun = None;
         let mut workload = None;
         loop {
