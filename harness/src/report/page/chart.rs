@@ -289,6 +289,11 @@ pub(super) fn short(text: &str) -> String {
     }
 }
 
+/// Like [`short`], for the harness's own words, in which backticks mark code.
+pub(super) fn sentence(text: &str) -> String {
+    short(&super::frame::without_backticks(text))
+}
+
 fn node_names(evidence: &Evidence) -> Vec<String> {
     let mut nodes = evidence.expectations.topology().all();
     nodes.extend(evidence.traces.iter().map(Trace::node));
@@ -305,7 +310,7 @@ fn finding(symptom: &Diagnosis) -> Placed {
     let lines = violation.text.iter().chain(story).chain(&symptom.faults);
     let onset = violation.extent.as_ref().map_or(0, |extent| extent.onset_ns);
     Placed {
-        text: lines.map(|line| short(line)).collect::<Vec<_>>().join("\n"),
+        text: lines.map(|line| sentence(line)).collect::<Vec<_>>().join("\n"),
         until: violation.proven().map(ms),
         ..Placed::at(onset, symptom.nodes.clone(), &symptom.title)
     }
@@ -562,8 +567,8 @@ fn labels(name: &str, targets: &[NodeId], fault: Option<&Disturbance>) -> BTreeM
 
 fn lines(receipt: &Receipt, prefix: &str) -> Vec<String> {
     let line = |seen: &Observation| match seen.node {
-        Some(node) => short(&format!("{prefix}{} ({node}): {}", seen.label(), seen.seen)),
-        None => short(&format!("{prefix}{}: {}", seen.label(), seen.seen)),
+        Some(node) => sentence(&format!("{prefix}{} ({node}): {}", seen.label(), seen.seen)),
+        None => sentence(&format!("{prefix}{}: {}", seen.label(), seen.seen)),
     };
     receipt.evidence.iter().map(line).collect()
 }

@@ -28,7 +28,7 @@ pub(crate) fn page(title: &str, styles: &[&str], script: &str, body: &Markup) ->
                 meta http-equiv="Content-Security-Policy" content=(policy);
                 meta name="viewport" content="width=device-width, initial-scale=1";
                 meta name="color-scheme" content="light dark";
-                title { (one_line(title)) }
+                title { (without_backticks(&one_line(title))) }
                 style { (PreEscaped(STYLE)) }
             }
             body { (body) script { (PreEscaped(script)) } }
@@ -77,15 +77,21 @@ pub(crate) fn table_head(columns: &[impl AsRef<str>]) -> Markup {
 /// Returns a line of text, in which each pair of backticks marks code, as it does in the terminal.
 pub(crate) fn prose(text: &str) -> Markup {
     let line = one_line(text);
-    let parts: Vec<_> = line.split('`').collect();
-    // A log line may have a single backtick, which marks nothing.
-    if parts.len().is_multiple_of(2) {
-        return html! { (line) };
-    }
-
-    html! { @for (position, part) in parts.iter().enumerate() {
+    html! { @for (position, part) in split_at_code(&line).iter().enumerate() {
         @if position.is_multiple_of(2) { (part) } @else { code { (part) } }
     } }
+}
+
+/// Like [`prose`], for a place that has only one font.
+pub(super) fn without_backticks(text: &str) -> String {
+    split_at_code(text).concat()
+}
+
+/// Splits a text into prose and code, which alternate.
+fn split_at_code(text: &str) -> Vec<&str> {
+    let parts: Vec<_> = text.split('`').collect();
+    // A log line may have a single backtick, which marks nothing.
+    if parts.len().is_multiple_of(2) { vec![text] } else { parts }
 }
 
 /// The lines of a story, with their times in a column.

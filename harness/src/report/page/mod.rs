@@ -157,7 +157,7 @@ impl<'a> RunPage<'a> {
         html! {
             header #summary class=(verdict) {
                 p.run { (one_line(&about)) }
-                h1 { span.verdict { (verdict) } " " (one_line(&self.title())) }
+                h1 { span.verdict { (verdict) } " " (frame::prose(&self.title())) }
                 div {
                     div.story tabindex="0" {
                         @if let Some(shown) = self.diagnosis { p { (frame::prose(&shown.observed)) } }
@@ -213,8 +213,8 @@ impl<'a> RunPage<'a> {
                         }
                     } }
                 }
-                @for line in self.record.plan.iter().flat_map(|plan| plan.left_out.lines()) { p.note { "Left out: " (line) } }
-                @if let Some(excused) = super::terminal::excused(self.findings) { p.note { "Ignored: " (excused) } }
+                @for line in self.record.plan.iter().flat_map(|plan| plan.left_out.lines()) { p.note { "Left out: " (frame::prose(&line)) } }
+                @if let Some(excused) = super::terminal::excused(self.findings) { p.note { "Ignored: " (frame::prose(&excused)) } }
             }
         }
     }
@@ -324,7 +324,7 @@ fn proof(shown: &Diagnosis, picture: Option<&str>) -> Markup {
     html! {
         section #proof {
             h2 { "Evidence" }
-            pre { @for line in lines { (chart::short(line)) "\n" } }
+            pre { @for line in lines { (chart::sentence(line)) "\n" } }
         }
         @if let Some(picture) = picture {
             figure #counterexample tabindex="0" role="group" aria-label="Picture of the counterexample" { (PreEscaped(picture)) }
@@ -343,7 +343,7 @@ fn finding_row(finding: &Finding, place: Option<(usize, &Placed)>) -> Markup {
                     td.text { p { (span.title) } pre { (span.text) } }
                     td.time { a href={ "#finding=" (number) } { (span.period()) } }
                 },
-                None => { td.text { (chart::short(&finding.summary)) } td {} },
+                None => { td.text { (frame::prose(&chart::short(&finding.summary))) } td {} },
             }
         }
     }
