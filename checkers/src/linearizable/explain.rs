@@ -279,7 +279,9 @@ impl Explanation<'_> {
         let labels = format!("the value {} must be older than {}", self.label(before), self.label(after));
         if before.is_initial {
             let initial = self.history.values().show(self.initial);
-            return format!("{labels}: the register starts as {initial}, and no operation writes {initial}");
+            return format!(
+                "{labels}: the register starts as {initial}, and no write can have restored that value"
+            );
         }
         let early = before.first_return.expect("a block that comes before another has a return");
         let late = after.last_call.expect("a block that comes after another has an invocation");

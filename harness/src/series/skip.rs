@@ -41,7 +41,7 @@ fn for_feature(reason: String) -> TestResult {
 /// Finds an option that overrides a setting or the size for which the entry or its scenario is `written`.
 fn contradiction(case: &SuiteCase, written: &RunSpec) -> Option<TestResult> {
     let skip = |needed: String| {
-        Some(TestState::Skipped.because(format!("written for {needed}, which an option overrides")))
+        Some(TestState::Skipped.because(format!("needs {needed}, but an option sets another value")))
     };
     let given = &case.spec.cluster;
     let mut premises = written.clone();

@@ -63,7 +63,7 @@ fn a_stuck_step_loses_only_messages_that_no_later_step_delivers(network: &str) {
     checkout.run(0, TEST);
     assert_contains(
         &checkout.read("results/latest/history.jsonl"),
-        &["until a node won, with a loss on n2→n1"],
+        &["until a node won, with messages lost on n2→n1"],
     );
 
     checkout.write_steps(3, &format!("{election}; deliver n1+n2"));

@@ -80,7 +80,7 @@ fn harm_in_the_ending_blames_no_rule_and_ends_the_run() {
 #[each(["pre-vote isolated-node --pre-vote off", "pre-vote check-quorum --vary check-quorum=off", "raft shorter-log --nodes 5"])]
 fn an_option_that_contradicts_a_test_skips_it(arguments: &str) {
     let text = Checkout::new().run(2, &format!("suite {arguments}"));
-    assert_contains(&text, &["in 0 runs", "which an option overrides"]);
+    assert_contains(&text, &["in 0 runs", "but an option sets another value"]);
 }
 
 #[apply(case)]

@@ -38,11 +38,11 @@ const OPERATIONS: [(&str, OpKind); 5] = [
 const KNOWN_FAILURES: [(&str, &str); 3] = [
     (
         "hashicorp-raft",
-        "docs/finds.md lists the known failures of this library, and examples/accepted/hashicorp-raft.toml accepts them",
+        "docs/finds.md lists the known failures of this library; examples/accepted/hashicorp-raft.toml has acceptances for a night",
     ),
     (
         "etcd-raft",
-        "docs/finds.md lists the known failures of etcd, and examples/accepted/etcd.toml accepts them",
+        "docs/finds.md lists the known failures of etcd; examples/accepted/etcd.toml has acceptances for a night",
     ),
     ("openraft", "docs/finds.md lists the known failures of this library"),
 ];
@@ -229,11 +229,11 @@ fn missing_fields(plan: &Plan, library: Option<&str>) -> Vec<String> {
         (system.supports(OpKind::Delete), "`delete`: finds a deleted key that comes back"),
         (
             stated.pre_vote.is_some() || system.passes("pre_vote"),
-            "`settings.pre_vote`: some tests need to know it",
+            "`settings.pre_vote`: for the tests of PreVote, and some tests of votes",
         ),
         (
             stated.check_quorum.is_some() || system.passes("check_quorum"),
-            "`settings.check_quorum`: some tests need to know it",
+            "`settings.check_quorum`: for the tests of leaders without a majority",
         ),
         (
             system.passes("snapshot_entries") && system.shown.contains(Observable::SnapshotInstalled),
@@ -392,7 +392,7 @@ fn terms_without_roles(plan: &Plan, ran: &RunResult) -> Result<()> {
     if !lines.is_empty() {
         line(
             "check",
-            "leader.term also matches these lines without a role; narrow it unless each shows the node's own term",
+            "leader.term also matches these lines without a role; each must show the node's own term, or the pattern is too wide",
         )?;
     }
     lines.iter().take(TERM_LINES_MAX).try_for_each(|text| line("", &end_of(text)))

@@ -22,8 +22,7 @@ impl SeriesSummary {
     pub(super) fn failure_item(&self, failure: &Failure, directory: &Path, reader: Reader<'_>) -> Item {
         let example = &failure.example;
         let lead = failure.example.lead();
-        let caption =
-            if example.is_shrunk() { "Smallest scenario" } else { "All steps that may have led to it" };
+        let caption = if example.is_shrunk() { "Smallest scenario" } else { "All steps before the failure" };
         if lead.symptom == SymptomKey::lost_history() {
             return self.loss_item(failure, reader);
         }
