@@ -2,8 +2,8 @@
 //! machines.
 
 use evidence::{Observable, Tolerance};
-use harness::plan::Planner;
 use harness::plan::consent::Admitted;
+use harness::plan::{Plan, Planner};
 use harness::search::{self, Batch, Search};
 use harness::spec::{RunKind, RunSpec, Searching};
 use nemesis::faults::{BEFORE, Fault, Needs, Params};
@@ -78,8 +78,6 @@ impl Simulator {
     ///
     /// Fails if a named fault or scenario is not possible.
     pub fn draw(&self, seed: u64) -> Result<Simulation> {
-        let rng = &mut Pcg64Mcg::seed_from_u64(seed);
-        let environment = self.environment(rng);
         let mut plan = match &self.search {
             Some(search) => {
                 search.plan_batch(&self.batches[seed.wrapping_sub(1) as usize % SEARCH_RUNS], seed)?
@@ -103,16 +101,20 @@ impl Simulator {
         if expected.shown.contains(Observable::Entry) {
             expected.shown.0.remove(&Observable::Status);
         }
+
+        let environment = self.environment(&plan, &mut Pcg64Mcg::seed_from_u64(seed));
         Ok(Simulation { plan, environment })
     }
 
     /// Slow links and disks keep a cluster for longer in the states between two messages.
-    fn environment(&self, rng: &mut Pcg64Mcg) -> Environment {
+    fn environment(&self, plan: &Plan, rng: &mut Pcg64Mcg) -> Environment {
         let per_mille = match (self.batches.is_empty(), self.planner.base.system == BLACK_BOX) {
             (true, _) => 2,
             // The black box measures the search, which gets no such help on a real machine.
             (false, true) => return Environment::default(),
-            (false, false) => 40,
+            // A message that carries few entries must be faster. Otherwise even a correct cluster falls behind
+            // its clients, or needs longer for a backlog than the checkers allow for a failover.
+            (false, false) => plan.settings.parameters.get("append_entries_max").unwrap_or(u32::MAX).min(40),
         };
         let slowest_us = self.planner.base.settings.election_ms as u32 * per_mille;
         let mut time_us = || slowest_us / [1, 1, 4, 20][rng.random_range(0..4)];
