@@ -112,8 +112,8 @@ impl Simulator {
             (true, _) => 2,
             // The black box measures the search, which gets no such help on a real machine.
             (false, true) => return Environment::default(),
-            // A message that carries few entries must be faster. Otherwise even a correct cluster falls behind
-            // its clients, or needs longer for a backlog than the checkers allow for a failover.
+            // A message that carries few entries must be faster. Otherwise even a correct cluster falls
+            // behind its clients, or needs longer for a backlog than the checkers allow for a failover.
             (false, false) => plan.settings.parameters.get("append_entries_max").unwrap_or(u32::MAX).min(40),
         };
         let slowest_us = self.planner.base.settings.election_ms as u32 * per_mille;

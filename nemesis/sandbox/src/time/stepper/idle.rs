@@ -233,7 +233,7 @@ impl ThreadTable {
         // `UNINTERRUPTIBLE_MAX`.
         let mut waits_for_kernel = false;
 
-        // A thread remains a suspect only if it is inserted again. After one that runs, the rest need no look.
+        // A thread remains a suspect only if it is inserted again.
         for (id, has_blocked) in std::mem::take(&mut self.suspects) {
             if is_running {
                 self.suspects.insert(id, has_blocked);
