@@ -115,8 +115,8 @@ fn assign_processes(transactions: &mut Transactions, rng: &mut SeededRng) {
     }
 }
 
-/// Returns whether the checker allows the history. Panics if the checker cannot decide.
-fn is_allowed(transactions: &Transactions, observed: &Observations, rules: LevelRules) -> bool {
+/// Returns whether the checker allows the history. `None` if the checker cannot decide.
+fn is_allowed(transactions: &Transactions, observed: &Observations, rules: LevelRules) -> Option<bool> {
     let decided = decide(
         transactions,
         observed,
@@ -124,8 +124,12 @@ fn is_allowed(transactions: &Transactions, observed: &Observations, rules: Level
         Budget::default(),
         &mut super::work(Budget::default(), transactions),
     );
-    assert!(!matches!(decided, Decision::Undecided), "undecided: {}", shown(transactions));
-    observed.violations.is_empty() && matches!(decided, Decision::Allowed)
+    match decided {
+        _ if !observed.violations.is_empty() => Some(false),
+        Decision::Allowed => Some(true),
+        Decision::Forbidden(_) => Some(false),
+        Decision::Undecided => None,
+    }
 }
 
 fn shown(transactions: &Transactions) -> String {
@@ -143,12 +147,15 @@ fn every_level_agrees_with_the_oracle() {
     println!("{count} histories from seed {first}");
     for level in Level::all() {
         let mut forbidden = 0;
+        let mut undecided = 0;
         for seed in first..first + count {
             let transactions = history(seed);
             let expected = oracle::satisfies(&transactions, level);
             let observed = Observations::new(&transactions, level.isolation);
-            let found = is_allowed(&transactions, &observed, LevelRules::from_level(level));
-            assert_eq!(found, expected, "{level}, seed {seed}: {}", shown(&transactions));
+            match is_allowed(&transactions, &observed, LevelRules::from_level(level)) {
+                Some(found) => assert_eq!(found, expected, "{level}, seed {seed}: {}", shown(&transactions)),
+                None => undecided += 1,
+            }
             let is_serial =
                 matches!(serial::find(&transactions, &observed, Budget::default()), Serial::Found);
             assert!(
@@ -161,7 +168,9 @@ fn every_level_agrees_with_the_oracle() {
             }
             forbidden += u64::from(!expected);
         }
-        println!("{level:>35}: {forbidden} forbidden");
+        println!("{level:>35}: {forbidden} forbidden, {undecided} undecided");
+        // The module `decision` states why a history can stay undecided. That must remain rare.
+        assert!(undecided * 1000 <= count, "{level}: {undecided} of {count} are undecided");
         assert!(forbidden * 30 > count && forbidden * 10 < count * 9, "{level}: {forbidden} of {count}");
     }
 }
@@ -213,7 +222,11 @@ fn a_long_history_without_final_reads_is_decided() {
     assign_processes(&mut transactions, &mut rng);
     for level in Level::all() {
         let observed = Observations::new(&transactions, level.isolation);
-        assert!(is_allowed(&transactions, &observed, LevelRules::from_level(level)), "{level}");
+        assert_eq!(
+            is_allowed(&transactions, &observed, LevelRules::from_level(level)),
+            Some(true),
+            "{level}"
+        );
     }
 }
 
@@ -230,7 +243,7 @@ fn broken_rules_are_detected() {
             breaks(&mut rules, &mut isolation, &mut Observations::default());
             let mut observed = Observations::new(&transactions, isolation);
             breaks(&mut rules, &mut isolation, &mut observed);
-            is_allowed(&transactions, &observed, rules) != oracle::satisfies(&transactions, level)
+            is_allowed(&transactions, &observed, rules) == Some(!oracle::satisfies(&transactions, level))
         })
     };
     type Break = dyn Fn(&mut LevelRules, &mut Isolation, &mut Observations);
