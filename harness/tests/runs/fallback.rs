@@ -129,8 +129,11 @@ fn a_partition_that_datagrams_or_unix_sockets_bypass_is_not_installed() {
         let text = checkout
             .run(2, &format!("{DAEMONS} --param mode={mode} --faults partition:follower --time-limit 6"));
         assert!(text.contains(&format!("left out {means}")), "{text}");
-        assert_eq!(faults(&checkout, "installed"), "");
-        assert_eq!(faults(&checkout, "indeterminate"), "partition");
+
+        // The bypass weakens the partition, but does not keep it from ending.
+        let events = checkout.events_of("partition");
+        let outcomes: Vec<_> = events.iter().map(|event| &event["receipt"]["outcome"]).collect();
+        assert_eq!(outcomes, ["indeterminate", "installed"]);
     }
 }
 
