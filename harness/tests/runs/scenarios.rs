@@ -51,7 +51,7 @@ const FAILURES: &[(&str, &str, &str, &str)] = &[
 /// without a trace.
 #[rustfmt::skip]
 const STEPPED_FAILURES: &[(&str, &str, &str, &str)] = &[
-    ("answer-outlives-its-term", "retry_writes=on", "accept-old-ack", "same-states"),
+    ("answer-outlives-its-term", "retry_writes=off", "accept-old-ack", "linearizable"),
     ("snapshot-before-a-lost-change", "retry_writes=off", "snapshot-with-latest-members", "same-configuration"),
     ("rival-changes", "retry_writes=off", "change-before-commit", "same-states"),
     ("rounds-with-a-learner", "retry_writes=off", "learner-votes", "elections"),
