@@ -116,10 +116,14 @@ impl Simulator {
             // behind its clients, or needs longer for a backlog than the checkers allow for a failover.
             (false, false) => plan.settings.parameters.get("append_entries_max").unwrap_or(u32::MAX).min(40),
         };
-        let slowest_us = self.planner.base.settings.election_ms as u32 * per_mille;
-        let mut time_us = || slowest_us / [1, 1, 4, 20][rng.random_range(0..4)];
+        let election_ms = self.planner.base.settings.election_ms as u32;
+        let mut time_us = || election_ms * per_mille / [1, 1, 4, 20][rng.random_range(0..4)];
+
+        // Two nodes that time out within one latency grant each other their PreVotes, and split the vote. On
+        // slower links, that happens so often in a row that a correct cluster exceeds the limit of an outage.
+        let latency_max_us = election_ms * 5;
         Environment {
-            latency_us: time_us(),
+            latency_us: time_us().min(latency_max_us),
             sync_us: time_us(),
             step_us: time_us() / 8,
             datagrams: rng.random(),
