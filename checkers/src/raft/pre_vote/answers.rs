@@ -25,6 +25,8 @@ pub(super) struct Answer<'a> {
     pub(super) kind: PreVoteAnswer,
     /// The line that shows the answer, which may be the candidate's, with the state of the voter.
     pub(super) event: NodeEvent<'a>,
+    /// The earliest time at which the voter can have answered. Only the voter's own line shows the exact one.
+    pub(super) earliest: Time,
 }
 
 /// Returns the answers that voters have logged. If they log no grants, adds those that candidates have
@@ -33,7 +35,7 @@ pub(super) fn all<'a>(run: &Conditions<'a>) -> Vec<Answer<'a>> {
     let mut answers = Vec::new();
     for &event in run.events().all() {
         if let ElectionEvent::Answer { candidate, answer: kind, .. } = event.kind {
-            answers.push(Answer { voter: event.place.node(), candidate, kind, event });
+            answers.push(Answer { voter: event.place.node(), candidate, kind, event, earliest: event.at });
         }
     }
     if !voters_log_grants(run) {
@@ -46,14 +48,34 @@ pub(super) fn all<'a>(run: &Conditions<'a>) -> Vec<Answer<'a>> {
     answers
 }
 
-/// Returns the grant that a candidate has logged, unless the state of the voter has changed since the
-/// request.
+/// Returns the grant that a candidate has logged, unless the voter may have been in another state when it
+/// answered.
 fn received_grant<'a>(run: &Conditions<'a>, voter: NodeId, place: Place<'a>) -> Option<Answer<'a>> {
     let candidate = place.node();
     let at = run.evidence.time(place);
     let round = run.events().latest(candidate, ElectionEvent::PreVote, at)?;
-    let state = run.events().node(voter)?.before(at).filter(|state| state.at < round.at)?;
-    Some(Answer { voter, candidate, kind: PreVoteAnswer::Granted, event: NodeEvent { place, at, ..*state } })
+    let earliest = held_since(run, voter, candidate, round.at);
+
+    let state = run.events().node(voter)?.before(at).filter(|state| state.at < earliest)?;
+    let event = NodeEvent { place, at, ..*state };
+    Some(Answer { voter, candidate, kind: PreVoteAnswer::Granted, event, earliest })
+}
+
+/// Returns since when faults may have held the answers of a voter that are still on their way at this time.
+///
+/// All rounds of a candidate ask for the same term, so a late grant looks like one of the newest round.
+fn held_since(run: &Conditions<'_>, voter: NodeId, candidate: NodeId, time: Time) -> Time {
+    // A node that was killed sends and receives nothing late.
+    let may_hold = |acting: &&FaultPeriod| {
+        acting.impact.affects_link(voter, candidate) && acting.fault.effect.down.is_empty()
+    };
+    let faults = run.health.acting_on_connections(Window::ending(time, 0)).filter(may_hold);
+
+    // Another fault may have held the answer before this one began.
+    match faults.map(|acting| acting.window.from).min() {
+        Some(began) if began < time => held_since(run, voter, candidate, began),
+        _ => time,
+    }
 }
 
 pub(super) fn judge(run: &Conditions<'_>, answers: &[Answer<'_>], violations: &mut Violations<'_>) {
@@ -87,7 +109,7 @@ fn grant(run: &Conditions<'_>, answer: &Answer<'_>, violations: &mut Violations<
         let what = format!("{granted} only {} ms after a message from its leader", age / MILLISECOND);
         let contact = (contact, format!("followed the leader of term {}", event.term));
         violations.add(WRONG_GRANT, event.place, &what, &[contact]);
-    } else if let Some((tenure, heard)) = recent_leader(run, voter, event) {
+    } else if let Some((tenure, heard)) = recent_leader(run, answer) {
         let what = format!(
             "{granted}, although the heartbeats of {} had reached {voter} until at least {}",
             tenure.leader(),
@@ -110,25 +132,24 @@ fn recent_message<'a>(run: &Conditions<'_>, event: &NodeEvent<'a>) -> Option<(Pl
     is_recent.then_some((contact, age))
 }
 
-/// Returns the leader that a follower has certainly heard within the last election timeout, and a time until
-/// which it has.
+/// Returns the leader that a follower has certainly heard within the election timeout before its answer, and
+/// a time until which it has.
 ///
 /// No log shows heartbeats. But if timers are punctual, they arrive for as long as no fault acts on the link.
 /// The margin allows for the interval between two of them, and for a timer that counts whole ticks.
-fn recent_leader<'r, 'a>(
-    run: &'r Conditions<'a>,
-    node: NodeId,
-    event: &NodeEvent<'_>,
-) -> Option<(&'r Tenure<'a>, Time)> {
+fn recent_leader<'r, 'a>(run: &'r Conditions<'a>, answer: &Answer<'_>) -> Option<(&'r Tenure<'a>, Time)> {
+    let Answer { voter: node, ref event, earliest, .. } = *answer;
     // Some libraries refuse because of a leader only with CheckQuorum.
     if event.role != Role::Follower || !run.is_punctual() || !run.settings.check_quorum {
         return None;
     }
+
     let whole_ticks = run.election - run.election % run.heartbeat;
     let defended = whole_ticks.checked_sub(2 * run.heartbeat + run.election / 10)?;
     let heard = event.at.checked_sub(defended)?;
-    let connected = Window::ending(heard, run.election);
+    let connected = Window::ending(heard, run.election + (event.at - earliest));
     let whole = Window { until: event.at, ..connected };
+
     // Some followers do not log their term, so it may be higher than their log shows.
     let tenure = run.events().last_tenure(event.at).filter(|tenure| tenure.elected.term >= event.term)?;
     // Any other event, such as a timeout or a new role, may have made the node forget its leader.
@@ -193,7 +214,7 @@ fn why_leaderless(run: &Conditions<'_>, event: &NodeEvent<'_>) -> Option<String>
 /// two ticks of a tenth more.
 fn answers_to_former_leaders(run: &Conditions<'_>, answers: &[Answer<'_>], violations: &mut Violations<'_>) {
     let mut refusals = RepeatedViolations::default();
-    for &Answer { voter, candidate, kind, ref event } in answers {
+    for &Answer { voter, candidate, kind, ref event, .. } in answers {
         let Some(led) = run.events().last_tenure(event.at).filter(|led| led.leader() == candidate) else {
             continue;
         };
