@@ -63,26 +63,34 @@ fn contradiction(case: &SuiteCase, written: &RunSpec) -> Option<TestResult> {
     skip(premises.to_settings().into_iter().find(|setting| !actual.contains(setting))?)
 }
 
-/// Finds a switch that the case sets, or a fault that it injects, but that its system does not have. Any
-/// other mistake in the options is left to the planner.
+/// Finds a switch that the case sets or prefers, or a fault that it injects, but that its system does not
+/// have. Any other mistake in the options is left to the planner.
 fn lacking_feature(case: &SuiteCase, entry: &SuiteEntry) -> Option<TestResult> {
     let (system, _) = case.spec.cluster.system().ok()?;
-    let wanted = case.spec.cluster.settings(system);
+    let scenarios = case.spec.scenario.iter().flat_map(|names| scenario::select(names)).flatten();
+    let with_preferences = scenarios.fold(case.spec.clone(), |spec, scenario| spec.over(&scenario.prefers));
 
+    let required = case.spec.cluster.settings(system);
+    let preferred = with_preferences.cluster.settings(system);
     let fixed = &system.default_settings;
     let switches = [
-        ("PreVote", "pre_vote", wanted.pre_vote, fixed.pre_vote),
-        ("CheckQuorum", "check_quorum", wanted.check_quorum, fixed.check_quorum),
+        ("PreVote", "pre_vote", required.pre_vote, preferred.pre_vote, fixed.pre_vote),
+        ("CheckQuorum", "check_quorum", required.check_quorum, preferred.check_quorum, fixed.check_quorum),
     ];
-    for (name, field, wanted, fixed) in switches {
-        if wanted != fixed && !system.passes(field) {
-            return Some(match fixed {
-                Some(true) => for_feature(format!("{name} is always on")),
-                Some(false) => for_feature(format!("{name} is always off")),
-                // The system may well have the feature.
-                None => TestState::Skipped
-                    .because(format!("the description has neither {{{field}}} nor `settings.{field}`")),
-            });
+    for (name, field, required, preferred, fixed) in switches {
+        if preferred == fixed || system.passes(field) {
+            continue;
+        }
+        match fixed {
+            Some(true) => return Some(for_feature(format!("{name} is always on"))),
+            Some(false) => return Some(for_feature(format!("{name} is always off"))),
+            // The system may well have the feature.
+            None if required.is_some() => {
+                let reason = format!("the description has neither {{{field}}} nor `settings.{field}`");
+                return Some(TestState::Skipped.because(reason));
+            }
+            // A scenario that only prefers a setting finds out by itself whether it can be staged.
+            None => {}
         }
     }
 

@@ -49,6 +49,31 @@ fn a_timer_that_restarts_with_each_higher_term_fails_no_test_but_stalls_without_
 }
 
 #[apply(case)]
+fn a_refused_pre_vote_that_restarts_the_timer_fails_its_test() {
+    require_exactness();
+    let checkout = with_ordinary("correct");
+    let suite = format!("suite raft timer-refusal-with-pre-vote --system kv.toml {OPTIONS}");
+    assert_contains(&checkout.run(0, &suite), &["1 test passed"]);
+
+    let handler = "def on_request_pre_vote(self, peer, its_round, position):\n";
+    let restart = "        if self.role != 'leader':\n            self.reset_election_timer()\n";
+    checkout.edit("kv.py", handler, &format!("{handler}{restart}"));
+    assert_contains(&checkout.run(1, &suite), &["successor_writes was 0", "a refused PreVote restarts no"]);
+}
+
+/// With CheckQuorum or PreVote, the bugs of these tests would go unnoticed.
+#[apply(case)]
+fn a_test_of_timers_does_not_pass_if_nothing_shows_that_the_outdated_node_was_heard() {
+    require_exactness();
+    let checkout = with_ordinary("correct");
+    let suite = format!("suite raft timer-old-leader timer-refusal --runs 1 --system kv.toml {OPTIONS}");
+    assert_contains(&checkout.run(2, &suite), &["CheckQuorum is always on", "PreVote is always on"]);
+
+    checkout.edit("kv.toml", "settings = { pre_vote = true, check_quorum = true }", "");
+    assert_contains(&checkout.run(2, &suite), &["no failure in 2 runs", "2 tests not staged"]);
+}
+
+#[apply(case)]
 fn an_assertion_is_not_judged_after_a_failed_step() {
     require_exactness();
     let checkout = with_ordinary("correct");
