@@ -37,6 +37,7 @@
 //! fault kill inject installed n1      (a partition separates these nodes from all other nodes of the story)
 //! fault partition-chain inject installed n1 n2 cut n1 n3 n3 n1   (or cuts these links, as pairs: from, to)
 //! fault slow-fsync inject installed delay 800 n1   (in milliseconds; for `clock-step`, the size of the step)
+//! fault clock-rate inject installed rate 1000 n1   (in percent)
 //! fault delay inject installed delay 10 n1 cut n1 n2   (delays these links)
 //! fault power-loss inject installed damages n1 data/log n1
 //! fault kill heal installed seen rejoined n1 n1   (an observation from this source, about this node)
@@ -358,6 +359,7 @@ impl<'a> StoryLine<'a> {
                 }
                 let began = if self.accept("since") { self.time() } else { time };
                 let delay_ms = self.accept("delay").then(|| self.number());
+                let rate_percent = self.accept("rate").then(|| self.parse("a rate"));
                 let (nodes, cut) = self.nodes_and_cut(&fault);
                 let mut effect = match action {
                     FaultAction::Inject if fault == "delay" && !cut.is_empty() => FaultEffect {
@@ -369,6 +371,7 @@ impl<'a> StoryLine<'a> {
                     FaultAction::Inject => FaultEffect { cut, ..FaultEffect::default() },
                     FaultAction::Heal => FaultEffect::default(),
                 };
+                effect.clock_rate_percent = rate_percent;
                 if fault == "delay" {
                     effect.packet_delay_ms = delay_ms;
                 } else if fault == "clock-step" {

@@ -65,9 +65,10 @@ fn received_grant<'a>(run: &Conditions<'a>, voter: NodeId, place: Place<'a>) -> 
 ///
 /// All rounds of a candidate ask for the same term, so a late grant looks like one of the newest round.
 fn held_since(run: &Conditions<'_>, voter: NodeId, candidate: NodeId, time: Time) -> Time {
-    // A node that was killed sends and receives nothing late.
-    let may_hold = |acting: &&FaultPeriod| {
-        acting.impact.affects_link(voter, candidate) && acting.fault.effect.down.is_empty()
+    // A node that was killed, or whose clock is fast, sends and receives nothing late.
+    let may_hold = |FaultPeriod { fault, impact, .. }: &&FaultPeriod| {
+        let is_fast = fault.effect.clock_rate_percent.is_some_and(|percent| percent > 100);
+        impact.affects_link(voter, candidate) && fault.effect.down.is_empty() && !is_fast
     };
     let faults = run.health.acting_on_connections(Window::ending(time, 0)).filter(may_hold);
 
