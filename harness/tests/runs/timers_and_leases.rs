@@ -48,6 +48,32 @@ fn a_timer_that_restarts_with_each_higher_term_fails_no_test_but_stalls_without_
     checkout.run(0, &format!("{test} --pre-vote on"));
 }
 
+/// A candidate that repeats its requests can win without another timeout, which must not hide the bug.
+#[apply(case)]
+#[each(["timer-old-leader", "timer-refusal"])]
+fn a_message_of_an_older_term_that_restarts_the_timer_fails_its_test(test: &str) {
+    require_exactness();
+    let checkout = with_switches();
+    let handler = "    def on_request_vote(";
+    let repeat = r#"        self.repeat_requests(self.term)
+
+    def repeat_requests(self, term):
+        if self.role == "candidate" and self.term == term:
+            for peer in self.peers:
+                self.send(peer, "request_vote", self.last_position())
+            asyncio.get_running_loop().call_later(self.timeout / 5, self.repeat_requests, term)
+
+"#;
+    checkout.edit("kv.py", handler, &format!("{repeat}{handler}"));
+    let suite = format!("suite raft {test} {TEXTBOOK} {OPTIONS}");
+    assert_contains(&checkout.run(0, &suite), &["1 test passed"]);
+
+    let is_outdated = "if term < self.term:\n";
+    let restart = "            if self.role != 'leader':\n                self.reset_election_timer()\n";
+    checkout.edit("kv.py", is_outdated, &format!("{is_outdated}{restart}"));
+    assert_contains(&checkout.run(1, &suite), &["successor_writes was 0"]);
+}
+
 #[apply(case)]
 fn a_refused_pre_vote_that_restarts_the_timer_fails_its_test() {
     require_exactness();
