@@ -95,7 +95,7 @@ fn doubts(evidence: &Evidence, summary: &Summary) -> Vec<Doubt> {
     }
     for (_, event) in history.incidents() {
         if let (Event::Fault { fault, .. }, Some(text)) = (event, receipts::heal(event)) {
-            doubt(UnknownReason::UnprovenHeal, fault, text);
+            doubt(UnknownReason::for_heal(event), fault, text);
         }
     }
     // Other faults of the run must not hide that its disk faults test nothing.

@@ -37,7 +37,11 @@ impl From<Verdict> for Exit {
 
 impl From<&Error> for Exit {
     fn from(error: &Error) -> Self {
-        if error.origin == ErrorOrigin::Usage { Self::Usage } else { Self::Error }
+        if matches!(error.origin, ErrorOrigin::Usage | ErrorOrigin::NewerVersion) {
+            Self::Usage
+        } else {
+            Self::Error
+        }
     }
 }
 

@@ -29,6 +29,7 @@ mod check;
 pub mod cli;
 pub mod exit;
 mod failures;
+mod formats;
 pub mod os;
 pub mod plan;
 pub mod report;

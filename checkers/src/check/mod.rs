@@ -221,9 +221,7 @@ pub fn completed(evidence: &Evidence, mut findings: Vec<Finding>) -> Vec<Finding
 /// still counts.
 fn discount_outages(evidence: &Evidence, findings: &mut [Finding]) {
     let mut incidents = evidence.history.incidents().iter();
-    let Some((failed_at, failed)) =
-        incidents.find_map(|(_, event)| Some((event.time(), failed_heal(event)?)))
-    else {
+    let Some((heal, failed)) = incidents.find_map(|(_, event)| Some((event, failed_heal(event)?))) else {
         return;
     };
     for finding in findings {
@@ -232,11 +230,11 @@ fn discount_outages(evidence: &Evidence, findings: &mut [Finding]) {
         }
         let is_outage = finding.violation_form == ViolationForm::Outage;
         finding.violations.retain(|violation| {
-            is_outage && diagnosis::completed_at(evidence, violation).is_some_and(|at| at < failed_at)
+            is_outage && diagnosis::completed_at(evidence, violation).is_some_and(|at| at < heal.time())
         });
         finding.total = finding.violations.len();
         finding.doubts.push(
-            Doubt::new(UnknownReason::UnprovenHeal, format!("not judged, because {failed}"))
+            Doubt::new(UnknownReason::for_heal(heal), format!("not judged, because {failed}"))
                 .excused_by(Exception::FailedHeal),
         );
         finding.summarize();

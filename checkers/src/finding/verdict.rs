@@ -4,7 +4,8 @@
 //! find a violation, and [`Finding::verdict`] derives the verdict from them. So a checker that saw nothing is
 //! never valid.
 
-use evidence::Exception;
+use evidence::history::Event;
+use evidence::{Exception, receipts};
 use serde::{Deserialize, Serialize};
 
 use super::Finding;
@@ -72,6 +73,8 @@ pub enum UnknownReason {
     Undecided,
     /// A fault may have stayed in force after its heal.
     UnprovenHeal,
+    /// Like `UnprovenHeal`, if only a probe of the harness says so, which does not involve the system.
+    FailedProbe,
     /// A time limit was missed on a machine that was too slow to blame the system.
     Overload,
     /// The machine ran out of disk space, memory, threads or open files.
@@ -90,6 +93,11 @@ pub enum UnknownReason {
 impl UnknownReason {
     /// All reasons.
     pub const ALL: &[Self] = <Self as strum::VariantArray>::VARIANTS;
+
+    /// The reason for the doubts that follow from a heal without proof.
+    pub(crate) fn for_heal(heal: &Event) -> Self {
+        if receipts::is_doubt_of_probe(heal) { Self::FailedProbe } else { Self::UnprovenHeal }
+    }
 }
 
 /// Something that keeps a checker from reporting that its property holds.

@@ -33,8 +33,9 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
         return Finding::skipped("no node reported its configuration");
     };
     // If a fault is still in force, a node may be cut off or removed.
-    if let Some(doubt) = evidence.history.incidents().iter().find_map(|(_, event)| receipts::heal(event)) {
-        return Finding::unknown(UnknownReason::UnprovenHeal, format!("not checked, because {doubt}"));
+    let mut incidents = evidence.history.incidents().iter();
+    if let Some((heal, doubt)) = incidents.find_map(|(_, event)| Some((event, receipts::heal(event)?))) {
+        return Finding::unknown(UnknownReason::for_heal(heal), format!("not checked, because {doubt}"));
     }
 
     // The nodes must agree on the members, and all expected nodes must be voters.

@@ -9,12 +9,18 @@ use std::{fmt, io};
 
 use evidence::text::plain::one_line;
 
+/// The end of the help for a file that users write, and that cannot be parsed.
+pub const UPGRADING: &str =
+    "if another version accepted this file, see \"Upgrading\" in the harness's CHANGELOG.md";
+
 /// What has caused an error.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum ErrorOrigin {
     /// An invalid option, or an invalid file that the user has named.
     Usage,
+    /// A stored file in a format that only a newer version of the harness reads.
+    NewerVersion,
     /// A failure of the machine, or of a program other than the system under test.
     Machine,
     /// The machine has run out of disk space, memory or processes.
@@ -90,7 +96,7 @@ impl Error {
     pub fn io(action: &str, path: &Path, source: &io::Error) -> Self {
         let error = Self::file(action, path, source);
         match source.kind() {
-            io::ErrorKind::StorageFull => {
+            io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => {
                 Self { origin: ErrorOrigin::Exhausted, ..error }.help("the disk is full: free some space, or write results to another directory with --results DIR")
             }
             io::ErrorKind::PermissionDenied => {

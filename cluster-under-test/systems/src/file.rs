@@ -51,8 +51,8 @@ pub fn replace(path: &Path, text: &[u8]) -> io::Result<()> {
 
 /// Returns the cache directory: the value of `HARNESS_CACHE`, or `harness` in the user's cache directory.
 ///
-/// Under `sudo -E`, that directory is another user's, who could not replace the files that root leaves in it.
-/// So root takes its own.
+/// Under `sudo`, that directory may be another user's, who could not replace the files that root leaves in
+/// it. So root takes its own.
 ///
 /// # Errors
 ///
@@ -72,7 +72,7 @@ pub fn cache() -> Result<PathBuf> {
     Ok(cache)
 }
 
-/// The cache of the user who has called `sudo -E`, for reading only. Root can trust its programs, because
+/// The cache of the user who has called `sudo`, for reading only. Root can trust its programs, because
 /// that user can name any program on the command line anyway.
 pub(crate) fn cache_of_sudo_caller() -> Option<PathBuf> {
     let cache = configured_cache().ok()?;
@@ -80,7 +80,7 @@ pub(crate) fn cache_of_sudo_caller() -> Option<PathBuf> {
     (owner_other_than_root(&cache) == Some(caller) && !is_writable_by_others(&cache, caller)).then_some(cache)
 }
 
-/// Under `sudo -E`, keeps a package client from leaving root's files in the user's caches. It still reads the
+/// Under `sudo`, keeps a package client from leaving root's files in the user's caches. It still reads the
 /// user's configuration, which may name mirrors.
 pub(crate) fn spare_user_caches(client: &mut Command) {
     if path_in("HOME").is_some_and(|home| owner_other_than_root(&home).is_some()) {

@@ -77,8 +77,9 @@ impl Check<'_> {
             self.refuse_history_options()?;
         }
         let evidence = &mut record.evidence;
-        let has_checker = |plan: &&Plan| plan.workload == CUSTOM.name && plan.system().workload.is_some();
+        let has_checker = |plan: &&Plan| plan.workload == CUSTOM.name && plan.has_own_checker();
         if let Some(plan) = record.plan.as_ref().filter(has_checker) {
+            plan.require_whole()?;
             let plan = admit_checker(plan, &record.path, self.allows_programs)?;
             evidence.checker_output = own_checker::check(&plan, record.run.as_ref(), &evidence.history)?;
         }

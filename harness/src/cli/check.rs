@@ -15,7 +15,7 @@ use systems::error::{Error, Result};
 use crate::check::limits::{self, CheckLimits};
 use crate::check::{Check, Judged, Progress, watch};
 use crate::exit::Exit;
-use crate::os::output::write_named;
+use crate::os::output::{Syntax, write_named};
 use crate::report::{self, JudgedRun};
 use crate::results::argument::LATEST;
 use crate::results::history_source::STDIN;
@@ -187,7 +187,7 @@ fn show(judged: &Judged, path: &Path, args: &Args) -> Result<()> {
 
     match (&judgement.picture, &args.picture) {
         (Some(picture), Some(out)) => {
-            write_named("--picture", out, picture, |old| old.starts_with(b"<svg"))?;
+            write_named("--picture", out, picture, Syntax::Markup)?;
         }
         (None, Some(out)) => eprintln!(
             "warning: {} was not written, because there is no counterexample to draw",
@@ -204,7 +204,7 @@ fn show(judged: &Judged, path: &Path, args: &Args) -> Result<()> {
             .help("record a run with a single --workload"));
         }
         let edn = import::to_edn(&record.evidence.history);
-        write_named("--export-edn", out, &edn, |_| false)?;
+        write_named("--export-edn", out, &edn, Syntax::Foreign)?;
     }
 
     printed

@@ -1,12 +1,14 @@
 //! `harness clean`: deletes old runs.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use evidence::text::count;
 use systems::error::Result;
 
-use crate::report::index;
+use crate::report::index::{self, IndexedRun};
+use crate::results::locate::has_only_own_files;
+use crate::results::run_dir::{RunDir, has_dated_name};
 
 #[derive(clap::Args)]
 pub(super) struct CleanArgs {
@@ -22,16 +24,35 @@ pub(super) struct CleanArgs {
 }
 
 pub(super) fn run(args: &CleanArgs) -> Result<ExitCode> {
-    let deleted = index::clean(&args.results, args.keep, args.dry_run)?;
+    let mut disposable = index::entries(&args.results)?;
+    disposable.retain(is_disposable);
+    let deleted = disposable.split_off(args.keep.min(disposable.len()));
+
     let mut text = String::new();
     for entry in &deleted {
+        if !args.dry_run {
+            RunDir::open(&entry.path)?.remove()?;
+        }
         text.push_str(&format!("  {}\n", super::short_path(&entry.path)));
     }
     let runs = count(deleted.len(), "run");
     let what = if args.dry_run { "would be deleted" } else { "deleted" };
     text.push_str(&format!(
-        "  {runs} {what}; copies from `report --save` and runs without a verdict are kept\n"
+        "  {runs} {what}; runs without a verdict, and those that you have saved, moved or changed, are kept\n"
     ));
     super::print(&text)?;
     Ok(ExitCode::SUCCESS)
+}
+
+/// Whether a run has ended, and is still where and as the harness has left it.
+fn is_disposable(entry: &IndexedRun) -> bool {
+    let run = RunDir::at(&entry.path);
+    let folder = entry.path.parent().and_then(Path::file_name).unwrap_or_default().to_string_lossy();
+    let is_in_place = folder.starts_with(&format!("{}-", entry.system)) && has_dated_name(&entry.path);
+
+    // Users edit a plan to try a variation. The harness completes the history after it has written the plan.
+    let modified = |path: PathBuf| path.metadata().and_then(|file| file.modified()).ok();
+    let is_edited = modified(run.plan()) > modified(run.history());
+
+    entry.verdict.is_some() && is_in_place && !run.is_saved() && !is_edited && has_only_own_files(&entry.path)
 }

@@ -11,7 +11,7 @@ use crate::report::index;
 use crate::reproduce::saved;
 use crate::results::argument::Record;
 use crate::results::history_source::HistorySource;
-use crate::results::locate::{JOURNAL, ignore_in_git};
+use crate::results::locate::{JOURNAL, ignore_in_git, is_series};
 use crate::results::run_dir::RunDir;
 use crate::series::{self, NightlyOptions};
 
@@ -45,8 +45,8 @@ pub(super) fn run(args: &ReportArgs) -> Result<ExitCode> {
         directories.push(if args.save.is_some() { results.join("latest") } else { results.clone() });
     }
 
-    let is_series = directories.iter().any(|path| path.join(JOURNAL).exists());
-    if is_series && args.save.is_none() {
+    let has_journal = directories.iter().any(|path| path.join(JOURNAL).exists());
+    if has_journal && args.save.is_none() {
         ignore_in_git(results);
         let merged = series::write_report(&directories, None, results, &args.nightly)?;
         return super::series::print(&merged, args.json, args.verbose);
@@ -91,6 +91,10 @@ fn write(path: &Path) -> Result<PathBuf> {
                 "{} contains no journal: this shard has not started",
                 path.display()
             )));
+        }
+        // Merged shards have no journal from which their page could be written again.
+        if is_series(path) {
+            return Ok(path.join("index.html"));
         }
         return index::write(path);
     }

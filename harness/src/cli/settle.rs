@@ -9,7 +9,7 @@ use systems::error::{Error, Result};
 
 use super::locations::Locations;
 use super::path_argument;
-use crate::failures::{self, Occurrence, Saved, State, SymptomKey};
+use crate::failures::{self, Closed, Occurrence, Saved, State, SymptomKey};
 use crate::report::labelled;
 use crate::reproduce::listing::{Listing, is_in_checkout};
 use crate::reproduce::named::{Named, no_failure};
@@ -159,10 +159,15 @@ pub(super) fn close(args: &SettleArgs) -> Result<ExitCode> {
         args.subject(|path| args.locations.open_shrunk(path))?;
     let example = &occurrences[0];
 
-    // A mistake in another file must show before anything has changed.
-    Saved::read(&saved)?;
-    let file = failures::close(&saved, example, &args.reason)?;
     let mut text = labelled("closes", 9, &[format!("{}: {}", example.name(), example.harms().join(", "))]);
+    let file = match failures::close(&saved, example, &args.reason)? {
+        Closed::Now(file) => file,
+        Closed::Before(file) => {
+            let notice = "that file existed, and is unchanged; edit it, or delete it and repeat this command";
+            text += &labelled("kept", 9, &[notice.to_owned()]);
+            file
+        }
+    };
     for (file, new_owner) in failures::remove_rules(&saved, &example.name(), &others, &example.night)? {
         let file = path_argument(&file);
         text += &match new_owner {

@@ -126,10 +126,9 @@ pub(super) fn run(args: &ShrinkArgs) -> Result<ExitCode> {
     let original = occurrence.reproduction.clone();
     smallest.apply(&mut occurrence);
     let is_kept = save(&occurrence)? && shrunk::may_replace(&occurrence.reproduction, &original);
-    let options = scenario::write(&directory, &occurrence.reproduction)?;
+    let (file, options) = scenario::write(&directory, &occurrence.reproduction)?;
 
     let command = |name, path| format!("{} {name} {}", super::program(), super::path_argument(path));
-    let file = directory.join(scenario::FILE);
     let rate = match occurrence.reproduction.rate {
         None => "once so far; its rate is not measured".to_owned(),
         Some(rate) => format!("in {rate} runs with new randomness"),

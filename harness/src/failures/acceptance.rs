@@ -20,6 +20,7 @@ use std::collections::BTreeSet;
 
 use nemesis::faults::FAULTS;
 use regex::Regex;
+use serde::de::IgnoredAny;
 use serde::{Deserialize, Serialize};
 
 use super::occurrence::{FaultNames, Occurrence, SavedViolation};
@@ -32,6 +33,9 @@ use crate::plan::{SettingSet, TEST_SETTING, is_setting};
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct Acceptance {
+    /// The number of its format, which the reader of its file has checked.
+    #[serde(default, skip_serializing)]
+    pub format: IgnoredAny,
     /// The failure for which it was written, and whose closing removes it. It plays no part in matching.
     pub failure: Option<String>,
     pub system: String,
@@ -147,6 +151,7 @@ impl Acceptance {
     ) -> Self {
         let symptom = &violation.symptom;
         let mut rule = Self {
+            format: IgnoredAny,
             failure: Some(failure.to_owned()),
             system: occurrence.system.clone(),
             kinds: symptom.forms().into_iter().map(|form| form.kind).collect(),

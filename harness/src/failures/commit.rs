@@ -60,8 +60,20 @@ pub(crate) fn accept(
     Ok((path, rules.iter().map(Acceptance::to_toml).collect::<Vec<_>>().join("\n")))
 }
 
-/// Writes the regression scenario that closes the failure with this example, and returns its file.
-pub(crate) fn close(directory: &Path, example: &Occurrence, reason: &str) -> Result<PathBuf> {
+/// The file of the regression scenario that closes a failure.
+pub(crate) enum Closed {
+    Now(PathBuf),
+    /// The user may have edited, renamed or committed it, so it stays as it is.
+    Before(PathBuf),
+}
+
+/// Writes the regression scenario that closes the failure with this example, unless there is one.
+pub(crate) fn close(directory: &Path, example: &Occurrence, reason: &str) -> Result<Closed> {
+    let saved = Saved::read(directory)?;
+    if let Some((file, _)) = saved.regressions.iter().find(|(_, old)| old.failure == example.name()) {
+        return Ok(Closed::Before(directory.join(file)));
+    }
+
     let mut regression = Regression {
         failure: example.name(),
         signature: Signature::from_example(example),
@@ -75,11 +87,10 @@ pub(crate) fn close(directory: &Path, example: &Occurrence, reason: &str) -> Res
         option.take_if(|path| Path::new(path).is_absolute());
     }
     let path = directory.join(format!("closed-{}.toml", regression.failure));
-    let file = SavedFile::read_if_exists(&path)?;
-    if !file.accept.is_empty() || file.regression.is_some_and(|old| old.failure != regression.failure) {
+    if path.exists() {
         return Err(is_taken(&path));
     }
-    crate::os::write(&path, &regression.to_toml()).map(|()| path)
+    crate::os::write(&path, &regression.to_toml()).map(|()| Closed::Now(path))
 }
 
 /// Removes the rules that were written for the failure `name`. One that any of the `others` needs passes to
@@ -118,13 +129,9 @@ pub(crate) fn remove_rules(
 }
 
 /// Passes a rule on to the failure `new_owner`, or else removes it. The comments of its file stay. Deletes
-/// the file with its last rule.
+/// the file if nothing else is left.
 fn edit_rule(path: &Path, rule: &Acceptance, new_owner: Option<&str>) -> Result<()> {
     let file = SavedFile::read(path)?;
-    if new_owner.is_none() && file.accept == [rule.clone()] {
-        return fs::remove_file(path).map_err(|error| Error::io("delete", path, &error));
-    }
-
     let mut document: DocumentMut = file.text.parse().map_err(Error::usage)?;
     let position = file.accept.iter().position(|other| other == rule);
     let rules = document.get_mut("accept").and_then(Item::as_array_of_tables_mut);
@@ -149,7 +156,10 @@ fn edit_rule(path: &Path, rule: &Acceptance, new_owner: Option<&str>) -> Result<
         }
     }
 
-    crate::os::write(path, document.to_string().trim_start())
+    match document.to_string().trim_start() {
+        "" => fs::remove_file(path).map_err(|error| Error::io("delete", path, &error)),
+        text => crate::os::write(path, text),
+    }
 }
 
 fn text_above(table: &Table) -> String {

@@ -188,6 +188,8 @@ fn rank_as_example(occurrence: &Occurrence) -> impl Ord + use<> {
         (!occurrence.is_shrunk(), untested),
         // Others can join it, because it fixes few settings.
         occurrence.fixed.len(),
+        // Its run can be studied.
+        occurrence.is_surplus,
         // It shows the most, with the fewest faults.
         (occurrence.is_cut_short, Reverse(occurrence.violations.len()), occurrence.faults.len()),
         // The order must not depend on that of the shards.
@@ -302,7 +304,7 @@ impl Group {
             occurrence.test().is_none() || !occurrence.lead().symptom.is_same_damage(&symptom)
         };
         self.new.sort_by_key(|occurrence| {
-            (is_unfit(occurrence), occurrence.is_cut_short, occurrence.complexity())
+            (is_unfit(occurrence), occurrence.is_surplus, occurrence.is_cut_short, occurrence.complexity())
         });
 
         if let Some(simplest) = self.new.first().filter(|simplest| !is_unfit(simplest)) {

@@ -50,10 +50,10 @@ mod symptom;
 pub(crate) mod tests;
 
 pub(crate) use acceptance::{Acceptance, Mismatch};
-pub(crate) use commit::{accept, close, remove_rules};
+pub(crate) use commit::{Closed, accept, close, remove_rules};
 pub(crate) use failure::Failure;
 pub(crate) use group::failures;
-pub(crate) use occurrence::{FaultNames, Occurrence, RunPurpose, SavedViolation, Shrunk};
+pub(crate) use occurrence::{FaultNames, Occurrence, Repetition, RunPurpose, SavedViolation, Shrunk};
 pub(crate) use rate::Rate;
 pub(crate) use regression::Regression;
 pub(crate) use reproduction::Reproduction;

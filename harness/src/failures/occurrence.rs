@@ -6,13 +6,14 @@
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
+use std::sync::Arc;
 
 use checkers::Verdict;
 use checkers::explain::narrative::StoryLine;
 use checkers::finding::{Harm, ViolationKind};
 use evidence::history::NodeId;
 use evidence::text::{count, listed};
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use systems::names::is_plain_name;
 use systems::program::sha256_of;
 
@@ -25,7 +26,7 @@ pub(crate) type FaultNames = BTreeSet<String>;
 
 /// Violations of one run, of which the later ones can be consequences of the first.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-#[serde(default)]
+#[serde(default, remote = "Self")]
 pub(crate) struct Occurrence {
     /// A digest that no other occurrence has.
     pub id: String,
@@ -50,6 +51,9 @@ pub(crate) struct Occurrence {
     /// example.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_cut_short: bool,
+    /// Whether its night had kept enough runs of its failure, and has deleted this one.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_surplus: bool,
     /// The faults of the scripts during which it happened; once it is shrunk, those of the smallest scenario.
     pub faults: FaultNames,
     /// In a search, the combinations that ran between its onset and its proof.
@@ -59,6 +63,35 @@ pub(crate) struct Occurrence {
     pub reproduction: Reproduction,
     /// Lines from the logs of its nodes: one of each form, and one for each acceptance whose `log` matched.
     pub log: Vec<String>,
+    /// The later runs of this series that it stands for. Grouping copies occurrences, and these may be many.
+    #[serde(skip)]
+    pub repetitions: Arc<Vec<Repetition>>,
+}
+
+/// A run that has shown nothing but what an earlier occurrence of its case has.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub(crate) struct Repetition {
+    pub seed: u64,
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub combinations: BTreeSet<String>,
+}
+
+impl Serialize for Occurrence {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        Self::serialize(self, serializer)
+    }
+}
+
+impl<'de> Deserialize<'de> for Occurrence {
+    /// Migrates an occurrence without `history`, whose name is derived from its ID. With an empty digest, all
+    /// such occurrences of one symptom would have the same name, and closing one would close all.
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        let mut occurrence = Self::deserialize(deserializer)?;
+        if occurrence.history.is_empty() {
+            occurrence.history.clone_from(&occurrence.id);
+        }
+        Ok(occurrence)
+    }
 }
 
 /// A run's first violation with a given symptom. Doubts such as a failed boot count too, unless they are
@@ -121,6 +154,12 @@ impl Occurrence {
     /// The violation after which it is named. Occurrences without one are refused when they are read.
     pub(crate) fn lead(&self) -> &SavedViolation {
         &self.violations[0]
+    }
+
+    /// The seed and the combinations of its own run, and those of its repetitions.
+    pub(crate) fn runs(&self) -> impl Iterator<Item = (u64, &BTreeSet<String>)> {
+        let repeated = self.repetitions.iter().map(|repetition| (repetition.seed, &repetition.combinations));
+        std::iter::once((self.seed, &self.combinations)).chain(repeated)
     }
 
     /// The test that its run has performed, such as `raft/one-vote`.
@@ -219,8 +258,10 @@ impl Occurrence {
     /// that the other need not be stored. This decides nothing about their failures.
     pub(crate) fn makes_redundant(&self, other: &Self) -> bool {
         let covers = |kept: &SavedViolation, dropped: &SavedViolation| {
+            let is_reduced = self.is_shrunk() && self.faults.is_subset(&kept.faults);
+            let required = if is_reduced { &self.faults } else { &kept.faults };
             (&kept.symptom, &kept.regression) == (&dropped.symptom, &dropped.regression)
-                && (kept.is_named_by_message || kept.faults.is_subset(&dropped.faults))
+                && (kept.is_named_by_message || required.is_subset(&dropped.faults))
         };
         (&self.system, &self.fixed, self.test()) == (&other.system, &other.fixed, other.test())
             && self.despite.is_superset(&other.despite)

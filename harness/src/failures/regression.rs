@@ -68,10 +68,10 @@ impl Regression {
     }
 }
 
-/// Writes these fields of a table as TOML, each on one line.
+/// Writes the number of the format and these fields of a table as TOML, each on one line.
 pub(super) fn lines(table: &impl Serialize, names: &[&str]) -> String {
     let fields = serde_json::json!(table);
-    let mut text = String::new();
+    let mut text = format!("format = {}\n", crate::formats::COMMITTED.number);
     for &name in names {
         // A field that is not set has no value in TOML.
         if let Ok(value) = toml::Value::try_from(&fields[name]) {

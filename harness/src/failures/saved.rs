@@ -5,11 +5,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 use serde::{Deserialize, Serialize};
-use systems::error::{Error, Result};
+use systems::error::{Error, Result, UPGRADING};
 
 use super::acceptance::Acceptance;
 use super::occurrence::{Occurrence, SavedViolation};
 use super::regression::{self, Regression};
+use crate::formats::{self, Number};
 use crate::os::untrusted;
 
 /// The default directory. It belongs to the checkout, so `--results` does not move it.
@@ -46,6 +47,17 @@ pub(super) struct SavedFile {
     pub regression: Option<Regression>,
     #[serde(skip)]
     pub text: String,
+}
+
+/// The format numbers of one file.
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct Numbers {
+    accept: Vec<Number>,
+    regression: Option<Number>,
+    /// A newer format may have other tables.
+    #[serde(flatten)]
+    whole: Number,
 }
 
 impl Saved {
@@ -104,10 +116,15 @@ impl SavedFile {
     pub(super) fn read(path: &Path) -> Result<Self> {
         let refuse = |reason: &str| {
             Error::usage(format!("{}: {reason}", path.display()))
-                .help("correct or delete it; docs/nightly.md describes the format")
+                .help(format!("correct or delete it; docs/nightly.md describes the format\n{UPGRADING}"))
         };
 
         let text = untrusted::read_text(&path.with_file_name(""), path)?;
+        let numbers: Numbers = toml::from_str(&text).unwrap_or_default();
+        for number in numbers.accept.iter().chain(&numbers.regression).chain([&numbers.whole]) {
+            formats::COMMITTED.require(number, path)?;
+        }
+
         let mut file: Self = toml::from_str(&text).map_err(|error| refuse(&error.to_string()))?;
         let tables: toml::Table = text.parse().unwrap_or_default();
 
@@ -126,7 +143,9 @@ impl SavedFile {
         if let Some(regression) = &mut file.regression {
             // Serde cannot refuse unknown fields beside flattened ones.
             let mut fields = tables["regression"].as_table().into_iter().flat_map(toml::Table::keys);
-            if let Some(field) = fields.find(|field| !regression::FIELDS.contains(&field.as_str())) {
+            if let Some(field) =
+                fields.find(|field| *field != "format" && !regression::FIELDS.contains(&field.as_str()))
+            {
                 return Err(refuse(&format!("[regression] has no field `{field}`")));
             }
             if regression.signature.symptoms.is_empty() {

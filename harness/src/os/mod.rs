@@ -82,5 +82,6 @@ pub(crate) fn sudo_command() -> Option<String> {
     Some(format!("{SUDO} {}", words.join(" ")))
 }
 
-/// Plain `sudo` would reset `PATH`, in which the programs of a description are looked up.
-pub(crate) const SUDO: &str = "sudo -E env \"PATH=$PATH\"";
+/// Plain `sudo` would reset `PATH`, in which the programs of a description are looked up, and the variables
+/// that lead to the user's downloads. Its implementation sudo-rs ignores `-E`.
+pub(crate) const SUDO: &str = "sudo --preserve-env=HOME,HARNESS_CACHE,XDG_CACHE_HOME env \"PATH=$PATH\"";

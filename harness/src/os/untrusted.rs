@@ -9,33 +9,11 @@ use std::io::{self, ErrorKind, Read};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Component, Path};
 
-use evidence::history::json::check_format;
 use flate2::Compression;
 use flate2::read::{GzDecoder, GzEncoder};
 use nix::fcntl::{self, AtFlags, OFlag};
 use nix::sys::stat::{Mode, fstatat};
-use serde::Deserialize;
 use systems::error::{Error, Result};
-
-/// The version of a recorded file. It is read first, because the other fields depend on it.
-#[derive(Deserialize)]
-pub(crate) struct Versioned {
-    format: Option<u32>,
-}
-
-impl Versioned {
-    /// Fails unless the file has the `known` format.
-    pub(crate) fn require(&self, known: u32, path: &Path) -> Result<()> {
-        let Some(format) = self.format else {
-            let reason = "it has no field `format`, so it is another kind of file, or from an older version of harness";
-            return Err(Error::usage(format!("{}: {reason}", path.display())));
-        };
-        check_format(format, known).map_err(|error| {
-            Error::usage(format!("{}: {error}", path.display()))
-                .help("read it with the version that wrote it")
-        })
-    }
-}
 
 /// The content of a file may have this many bytes, plus [`EXPANSION_MAX`] times its size on the disk. So the
 /// history of a long run has no limit, but its sender must pay for it.
@@ -101,15 +79,20 @@ pub(crate) fn list(directory: &Path) -> Result<Vec<std::path::PathBuf>> {
 /// Copies a file out of a record, and compresses it if the name `to` ends with `.gz`. Creates its directory
 /// if necessary.
 pub(crate) fn copy(record: &Path, from: &Path, to: &Path) -> Result<()> {
-    let mut content: Box<dyn Read> = Box::new(open(record, from).map_err(|error| unreadable(from, &error))?);
+    let content = open(record, from).map_err(|error| unreadable(from, &error))?;
+    write_copy(content, to).map_err(|error| Error::io("copy", from, &error))
+}
+
+/// Like [`copy`], for a caller that changes the content on its way.
+pub(crate) fn write_copy(content: impl Read, to: &Path) -> io::Result<()> {
+    let mut content: Box<dyn Read> = Box::new(content);
     if is_compressed(to) {
         content = Box::new(GzEncoder::new(content, Compression::best()));
     }
     // Usually there is no such file. If one stays, `create_new` fails.
     let _ = fs::remove_file(to);
     let created = to.parent().map_or(Ok(()), fs::create_dir_all).and_then(|()| File::create_new(to));
-    let copied = created.and_then(|mut file| io::copy(&mut content, &mut file));
-    copied.map(drop).map_err(|error| Error::io("copy", from, &error))
+    io::copy(&mut content, &mut created?).map(drop)
 }
 
 /// The error for input that cannot be read.

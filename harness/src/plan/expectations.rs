@@ -211,6 +211,9 @@ impl Plan {
 
     /// Whether it requires less service than a named scenario with the same options would.
     pub(crate) fn excuses_disruption(&self) -> bool {
+        if let Some(outline) = &self.outline {
+            return outline.excuses_disruption;
+        }
         let mut named = self.clone();
         named.expectations.exceptions.clear();
         named.expect_service(false);

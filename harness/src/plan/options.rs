@@ -20,8 +20,8 @@ use systems::System;
 use systems::error::{Error, Result};
 use systems::parameters::{Assignments, Value};
 
+use super::Plan;
 use super::scenarios::TOUR;
-use super::{FORMAT, Plan};
 use crate::spec::scenario::Scenario;
 use crate::spec::syntax::plain;
 use crate::spec::{ClientTimeouts, ClusterSpec, Mode, OnOff, RunSpec, Span};
@@ -110,7 +110,7 @@ pub(super) fn resolve(
 
     let recovery_s = system.defaults.recovery_limit_s.unwrap_or(RECOVERY_LIMIT_S);
     let mut plan = Plan {
-        format: FORMAT,
+        format: crate::formats::PLAN.number,
         harness: env!("CARGO_PKG_VERSION").to_owned(),
         spec: Some(given.clone()),
         system: programs.system.clone(),
@@ -197,6 +197,10 @@ impl Plan {
     /// Returns what a scenario for this number of nodes must prefer to get the options of this plan: only
     /// what differs from the defaults.
     pub(crate) fn scenario_options(&self) -> Vec<String> {
+        if let Some(outline) = &self.outline {
+            return outline.scenario_options.clone();
+        }
+
         let all = self.options();
         let given = RunSpec::with(|spec| spec.cluster.nodes = Some(self.nodes));
         let mut needed = all.to_settings();

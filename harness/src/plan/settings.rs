@@ -35,6 +35,14 @@ impl Plan {
         settings
     }
 
+    /// Returns the [fixed settings](Self::fixed_settings) for the options from which it was drawn.
+    pub(crate) fn own_fixed_settings(&self) -> SettingSet {
+        match &self.outline {
+            Some(outline) => outline.fixed_settings.clone(),
+            None => self.fixed_settings(&self.spec.clone().unwrap_or_default()),
+        }
+    }
+
     /// Returns the settings on which the promises of its system may rest: those that the user has `chosen`,
     /// and the parameters that no search varies. Their default may well be the unsafe value.
     ///

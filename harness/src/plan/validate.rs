@@ -62,6 +62,46 @@ impl Plan {
             return Err(Error::usage(format!("seed: it must be at most {}", super::SEED_MAX)));
         }
 
+        self.check_expectations()?;
+        // The rest of a published plan is checked when it gets its description.
+        if self.outline.is_none() {
+            self.check_with_description()?;
+        }
+        self.schedule.0.iter().try_for_each(|script| check_script(script, &self.topology()))
+    }
+
+    /// Checks what the checkers take from a plan.
+    pub(super) fn check_expectations(&self) -> Result<()> {
+        let expected = &self.expectations;
+        self.check_size()?;
+        if let Some(node) = expected.nodes.iter().find(|node| !(1..=self.nodes).contains(&node.0)) {
+            return Err(Error::usage(format!("expectations.nodes: {node} does not exist")));
+        }
+        let mut grouped = expected.groups.iter().flat_map(|group| &group.nodes);
+        if let Some(node) = grouped.find(|node| !(1..=NODES_MAX).contains(&node.0)) {
+            return Err(Error::usage(format!("expectations.groups: {node} does not exist")));
+        }
+
+        time_within("--recovery-limit", expected.recovery_limit_ms.max(1), STAGE_MAX_S * 1000)?;
+        time_within("--unavailable-max", expected.unavailable_max_ms.unwrap_or(1), STAGE_MAX_S * 1000)?;
+        if let Consistency::StaleWithinMs(bound_ms) = expected.consistency
+            && bound_ms > STAGE_MAX_S * 1000
+        {
+            let message =
+                format!("--consistency stale-ms={bound_ms}: the maximum is {} ms", STAGE_MAX_S * 1000);
+            return Err(Error::usage(message));
+        }
+        Ok(())
+    }
+
+    fn check_size(&self) -> Result<()> {
+        if (1..=NODES_MAX).contains(&self.nodes) {
+            return Ok(());
+        }
+        Err(Error::usage(format!("--nodes {}: choose 1 to {NODES_MAX} nodes", self.nodes)))
+    }
+
+    fn check_with_description(&self) -> Result<()> {
         // The names of the system and of the bug must be known, because they are used as names of
         // directories.
         let name = &systems::resolve(&self.system, self.described.as_ref())?.name;
@@ -82,12 +122,7 @@ impl Plan {
         if self.other_program.is_some() && self.program.is_none() {
             return Err(Error::usage("other_program: the plan has no first program"));
         }
-
-        let mut nodes = self.expectations.nodes.iter();
-        if let Some(node) = nodes.find(|node| !(1..=self.nodes).contains(&node.0)) {
-            return Err(Error::usage(format!("expectations.nodes: {node} does not exist")));
-        }
-        self.schedule.0.iter().try_for_each(|script| check_script(script, &self.topology()))
+        Ok(())
     }
 
     /// Checks that the system supports the settings and the workload of the plan.
@@ -120,9 +155,7 @@ impl Plan {
             return Err(Error::usage(format!("`{}` is not a version of {}", program.version, self.system)));
         }
 
-        if !(1..=NODES_MAX).contains(&self.nodes) {
-            return Err(Error::usage(format!("--nodes {}: choose 1 to {NODES_MAX} nodes", self.nodes)));
-        }
+        self.check_size()?;
         let topology = self.topology();
         if topology.0[0].nodes.is_empty() {
             return Err(Error::usage(format!(
@@ -138,10 +171,6 @@ impl Plan {
         }
         self.settings.parameters.check(self.system(), self.nodes)?;
 
-        let time_within = |option: &str, ms: u64, max_ms: u64| {
-            let too_long = |_| Error::usage(format!("{option} must be 1ms to {}", Span::<false>(max_ms)));
-            within(option, ms, max_ms).map_err(too_long)
-        };
         within("--concurrency", self.concurrency.into(), PROCESSES_MAX.into())?;
         within("--rate", self.rate.into(), RATE_MAX.into())?;
         time_within("--operation-timeout", self.operation_timeout_ms, TIMEOUT_MAX_MS)?;
@@ -169,23 +198,9 @@ impl Plan {
             ));
         }
 
-        for (option, ms) in [
-            ("--time-limit", self.time_limit_ms),
-            ("--recovery-limit", self.recovery_limit_ms.max(self.expectations.recovery_limit_ms)),
-            ("--unavailable-max", self.expectations.unavailable_max_ms.unwrap_or(1)),
-        ] {
-            time_within(option, ms, STAGE_MAX_S * 1000)?;
-        }
-
-        if let Consistency::StaleWithinMs(bound_ms) = self.expectations.consistency
-            && bound_ms > STAGE_MAX_S * 1000
-        {
-            let message =
-                format!("--consistency stale-ms={bound_ms}: the maximum is {} ms", STAGE_MAX_S * 1000);
-            return Err(Error::usage(message));
-        }
-
-        Ok(())
+        time_within("--time-limit", self.time_limit_ms, STAGE_MAX_S * 1000)?;
+        time_within("--recovery-limit", self.recovery_limit_ms, STAGE_MAX_S * 1000)?;
+        self.check_expectations()
     }
 
     /// Whether the run checks a promise about time: a lease, the age of a read, or a stated outage limit.
@@ -409,6 +424,11 @@ pub(super) fn check_targets(script: &Script, topology: &Topology) -> Result<()> 
 
 fn is_before_boot(params: &Params) -> bool {
     params.optional_word(BEFORE.name).is_some()
+}
+
+fn time_within(option: &str, ms: u64, max_ms: u64) -> Result<()> {
+    let too_long = |_| Error::usage(format!("{option} must be 1ms to {}", Span::<false>(max_ms)));
+    within(option, ms, max_ms).map_err(too_long)
 }
 
 fn within(option: &str, value: u64, max: u64) -> Result<()> {

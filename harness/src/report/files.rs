@@ -10,7 +10,7 @@ use checkers::{Budget, CHECKERS, Verdict};
 use systems::error::{Error, Result};
 
 use super::page::RunPage;
-use crate::os::output::write_named;
+use crate::os::output::{Syntax, write_beside};
 use crate::results::argument::Record;
 use crate::results::earlier::EarlierJudgement;
 use crate::results::history_source::STDIN;
@@ -47,7 +47,7 @@ pub(crate) fn write_page(record: &Record) -> Result<PathBuf> {
     }
     let path = record.path.with_added_extension("html");
     let page = RunPage::new(record, &judgement).to_html();
-    write_named("the page", &path, &page, |old| old.starts_with(b"<!doctype html>")).map(|()| path)
+    write_beside(&path, &page, Syntax::Markup)
 }
 
 /// Judges a record. If it has a run directory, writes the files like [`judge_run`], and with `always` also
@@ -77,7 +77,8 @@ pub(crate) fn judge_record(record: &Record, always: bool) -> Judgement {
 
     // Keep a copy of the earlier findings if they hold more than the new ones.
     let findings = checkers::explain::to_json(&judgement.findings, evidence);
-    if earlier.has_more_than(&judgement.findings)
+    if !run.is_saved()
+        && earlier.has_more_than(&judgement.findings)
         && let Err(error) = crate::os::write(&run.path().join("findings.earlier.json"), &earlier.text)
     {
         return Judgement { unwritten: vec![error], ..judgement };
@@ -89,9 +90,12 @@ pub(crate) fn judge_record(record: &Record, always: bool) -> Judgement {
         return Judgement { has_report: true, ..judgement };
     }
 
-    let written =
-        [replace(&run.findings(), Some(&findings)), replace(&run.picture(), judgement.picture.as_deref())];
-    judgement.unwritten.extend(written.into_iter().filter_map(Result::err));
+    for (path, text) in [(run.findings(), Some(&*findings)), (run.picture(), judgement.picture.as_deref())] {
+        // The user has committed these files of a saved run, and nights compare their findings with them.
+        if !(run.is_saved() && path.exists()) {
+            judgement.unwritten.extend(replace(&path, text).err());
+        }
+    }
 
     // If the run already has a report, replace it, because the old report could contradict the current
     // judgement.

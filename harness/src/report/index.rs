@@ -14,6 +14,7 @@ use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::Deserialize;
 use systems::error::{Error, Result};
 
+use crate::os::output::{Syntax, write_beside};
 use crate::os::untrusted;
 use crate::report::page::frame::{page, table_head};
 use crate::results::findings::{SavedFindings, read_findings};
@@ -116,8 +117,7 @@ fn entry(run: &Path) -> Option<IndexedRun> {
 ///
 /// Fails if the directory cannot be read or the file cannot be written.
 pub(crate) fn write(results: &Path) -> Result<PathBuf> {
-    let path = results.join("index.html");
-    crate::os::write(&path, &to_html(results)?).map(|()| path)
+    write_beside(&results.join("index.html"), &to_html(results)?, Syntax::Markup)
 }
 
 /// The runs as a web page. Its links are relative to the results directory.
@@ -192,22 +192,4 @@ fn row(results: &Path, entry: &IndexedRun) -> Markup {
 /// The link to a file in a directory, whose path is relative to the page.
 fn link(directory: &Path, file: &str) -> String {
     format!("{}/{file}", utf8_percent_encode(&directory.to_string_lossy(), ENCODED))
-}
-
-/// Deletes all runs of a results directory except the newest `keep` ones, and returns the deleted ones. Keeps
-/// saved failures, and runs that were not judged, because they may still be in progress.
-///
-/// # Errors
-///
-/// Fails if the directory cannot be read, or a run cannot be deleted.
-pub(crate) fn clean(results: &Path, keep: usize, dry_run: bool) -> Result<Vec<IndexedRun>> {
-    let mut entries = entries(results)?;
-    entries.retain(|entry| !entry.date.is_empty() && entry.verdict.is_some());
-    let old = entries.split_off(keep.min(entries.len()));
-    if !dry_run {
-        for entry in &old {
-            RunDir::open(&entry.path)?.remove()?;
-        }
-    }
-    Ok(old)
 }

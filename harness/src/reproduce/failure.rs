@@ -203,7 +203,7 @@ fn occurrence(
         night: date(SystemTime::now()),
         seed: plan.seed,
         settings: plan.setting_set(),
-        fixed: plan.fixed_settings(&plan.spec.clone().unwrap_or_default()),
+        fixed: plan.own_fixed_settings(),
         reproduction: candidate.reproduction(plan, &faults),
         faults,
         violations,

@@ -3,11 +3,12 @@
 use std::path::{Component, Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
-use systems::error::{Error, Result};
+use systems::error::Result;
 use systems::names::is_plain_name;
 
 use super::named;
 use crate::failures::{Failure, Occurrence, Reproduction, State};
+use crate::formats;
 use crate::os::untrusted;
 use crate::results::locate::{EXAMPLES, SUMMARY};
 
@@ -53,8 +54,7 @@ impl Listing {
     /// Reads the report in the directory of a series.
     pub(crate) fn read(directory: &Path) -> Result<Self> {
         let path = directory.join(SUMMARY);
-        let mut listing: Self = serde_json::from_str(&untrusted::read_text(directory, &path)?)
-            .map_err(|error| Error::usage(error).within(path.display()))?;
+        let mut listing: Self = formats::SERIES.parse(&untrusted::read_text(directory, &path)?, &path)?;
         listing.failures.retain(|failure| failure.state != State::Closed && is_plain_name(&failure.name));
         for failure in &mut listing.failures {
             failure.occurrences.retain(|occurrence| !occurrence.violations.is_empty());

@@ -124,7 +124,7 @@ pub(crate) fn localize(
     let keeps_version = version.is_none() && plan.system == recorded.system;
     let keeps_program = keeps_version && named.binary.is_none() && !system.is_built_in;
     let kept = if keeps_program { recorded.program.as_ref() } else { None };
-    let from_record = kept.filter(|program| was_given(recorded, program));
+    let from_record = kept.filter(|program| recorded.was_given(program));
     plan.program = if let Some(path) = &named.binary {
         Some(program_at(path)?)
     } else if let Some(program) = from_record {
@@ -204,20 +204,20 @@ pub(crate) fn admit_checker(recorded: &Plan, record: &Path, allows_programs: boo
 }
 
 /// Returns the plan with another description, and with the evidence and the quirks that this one declares.
-fn with_system(recorded: &Plan, system: &System) -> Plan {
+pub(crate) fn with_system(recorded: &Plan, system: &System) -> Plan {
     let mut plan = recorded.clone();
     env!("CARGO_PKG_VERSION").clone_into(&mut plan.harness);
     system.name.clone_into(&mut plan.system);
     plan.described = system.recorded().cloned();
-    if plan.described != recorded.described {
+    plan.outline = None;
+
+    if !plan.changed_fields(recorded).is_empty() {
         plan.expectations.shown = system.shown.clone();
-        let exceptions = &mut plan.expectations.exceptions;
-        if let Some(old) = &recorded.described {
-            exceptions.retain(|exception, _| !old.description.quirks().contains_key(exception));
-        }
-        if let Some(new) = system.recorded() {
-            exceptions.extend(new.description.quirks());
-        }
+        let former = recorded.quirks();
+        plan.expectations.exceptions.retain(|exception, _| !former.contains(exception));
+        plan.expectations
+            .exceptions
+            .extend(system.recorded().iter().flat_map(|new| new.description.quirks()));
     }
     plan
 }
@@ -287,26 +287,15 @@ pub(crate) fn build_of(plan: &Plan) -> String {
     sha256_of(json!([plan.system().file.description, files, built_in]).to_string().as_bytes())
 }
 
-/// Whether the program was given with `--binary` or by an edit of the plan, so that the description does not
-/// lead to it.
-pub(super) fn was_given(plan: &Plan, program: &Program) -> bool {
-    let has_option = plan.spec.as_ref().is_some_and(|spec| spec.cluster.binary.is_some());
-    let is_described = plan.described.as_ref().is_some_and(|file| {
-        let has_name = file.first_word().file_name() == program.path.file_name();
-        file.description.download.is_empty() && (has_name || file.description.node.image.is_some())
-    });
-    program.package.is_none() && (has_option || !is_described)
-}
-
 /// Finds the description of a recorded plan: at the relative path that the user typed, at one of the
-/// [`places`] of its recorded path, or else as the copy in the plan.
+/// [`places`] of its recorded path, or else as the copy in the plan, if that has one.
 fn find_system(recorded: &Plan, record: &Path, allows_programs: bool) -> Result<&'static System> {
-    let Some(file) = recorded.described.as_ref().filter(|file| file.path.is_absolute()) else {
+    let Some(recorded_path) = recorded.description_path().filter(|path| path.is_absolute()) else {
         return systems::find(&recorded.system);
     };
     let typed = recorded.spec.as_ref().and_then(|spec| spec.cluster.system.as_ref()).map(PathBuf::from);
     let typed = typed.filter(|path| path.is_relative() && path.is_file());
-    for path in typed.into_iter().chain(places(&file.path, record)) {
+    for path in typed.into_iter().chain(places(recorded_path, record)) {
         consent::require_reading(&path, allows_programs, &recorded.commands())?;
         // Fail if a description cannot be read or parsed. Skipping it could select that of another checkout.
         let (system, _) = systems::find_version(&path.to_string_lossy())?;
@@ -314,14 +303,21 @@ fn find_system(recorded: &Plan, record: &Path, allows_programs: bool) -> Result<
             return Ok(system);
         }
     }
+
+    let missing = format!(
+        "the description {} is neither there nor in the current directory",
+        shell::quoted(recorded_path)
+    );
+    let Some(file) = &recorded.described else {
+        let message = format!("{missing}, and the record has no copy, because it may contain secrets");
+        return Err(
+            Error::usage(message).help("go to a checkout that has it, or name it with --system FILE.toml")
+        );
+    };
     // The copy in the plan is enough for a description that needs no files beside it.
     if json!(file.description).to_string().contains("{here}") && !file.path.parent().is_some_and(Path::is_dir)
     {
-        let message = format!(
-            "the description {} is neither there nor in the current directory",
-            shell::quoted(&file.path)
-        );
-        return Err(Error::usage(message).help(HELP));
+        return Err(Error::usage(missing).help(HELP));
     }
     systems::resolve(&recorded.system, Some(file))
 }
@@ -363,18 +359,11 @@ fn differences(recorded: &Plan, plan: &Plan) -> Vec<Difference> {
         found.push(Difference::Version { recorded: recorded.system_label() });
     }
 
-    if let (Some(old), Some(new)) = (&recorded.described, &plan.described) {
-        if old.path != new.path {
-            found.push(Difference::Moved { recorded: old.path.clone() });
+    if let (Some(old), Some(new)) = (recorded.description_path(), plan.description_path()) {
+        if old != new {
+            found.push(Difference::Moved { recorded: old.to_owned() });
         }
-        let old = json!(old.description);
-        let new = json!(new.description);
-        let fields = old.as_object().into_iter().chain(new.as_object()).flat_map(serde_json::Map::keys);
-        for name in fields.collect::<BTreeSet<_>>() {
-            if old[name] != new[name] {
-                found.push(Difference::Field { name: name.clone() });
-            }
-        }
+        found.extend(recorded.changed_fields(plan).into_iter().map(|name| Difference::Field { name }));
     }
 
     let old = digests(recorded);
@@ -394,7 +383,7 @@ fn differences(recorded: &Plan, plan: &Plan) -> Vec<Difference> {
 
 /// Returns the SHA-256 of each program and script, by a name that is the same in every checkout.
 fn digests(plan: &Plan) -> BTreeMap<PathBuf, String> {
-    let directory = plan.described.as_ref().and_then(|file| file.path.parent());
+    let directory = plan.description_path().and_then(Path::parent);
     let mut digests = BTreeMap::new();
     if let Some(program) = &plan.program {
         for (path, digest) in program.others.iter().chain([(&program.path, &program.sha256)]) {

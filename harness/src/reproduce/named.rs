@@ -13,15 +13,13 @@ use systems::error::{Error, Result};
 
 use super::failure::RunOccurrence;
 use crate::failures::{Occurrence, Regression, SavedViolation, SymptomKey, is_toml};
-use crate::os::untrusted::{Versioned, read_text};
+use crate::formats::{self, Number};
+use crate::os::untrusted::read_text;
 use crate::results::argument::Record;
 use crate::results::findings::example_of;
 use crate::results::locate::FAILURE;
 use crate::results::run_dir::RunDir;
 use crate::results::symptom::Symptom;
-
-/// The version of the format of an occurrence's file.
-const FORMAT: u32 = 1;
 
 /// The file of an occurrence, in an example and beside a shrunk scenario.
 pub(crate) const FILE: &str = FAILURE;
@@ -66,10 +64,15 @@ pub(crate) fn read(path: &Path) -> Result<Occurrence> {
     let damaged = |error: toml::de::Error| {
         Error::usage(format!("{}: not the file of a failure: {}", path.display(), error.message()))
     };
+    let number: Number = toml::from_str(&text).map_err(damaged)?;
+    // A regression file has its number in a table.
+    if number.format.is_some() {
+        formats::FAILURE.require(&number, path)?;
+    }
+
     let occurrence: Occurrence = toml::from_str(&text).map_err(damaged)?;
     if !occurrence.violations.is_empty() {
-        toml::from_str::<Versioned>(&text).map_err(damaged)?.require(FORMAT, path)?;
-        return Ok(occurrence);
+        return formats::FAILURE.require(&number, path).map(|()| occurrence);
     }
     let Regression { failure, signature, reproduction, .. } = Regression::read(path)?;
     let violation = |symptom: SymptomKey| SavedViolation {
@@ -86,12 +89,8 @@ pub(crate) fn read(path: &Path) -> Result<Occurrence> {
 /// Writes the file of an occurrence.
 pub(crate) fn write(path: &Path, occurrence: &Occurrence) -> Result<()> {
     let text = toml::to_string(&Occurrence { run: None, ..occurrence.clone() }).map_err(Error::harness)?;
-    crate::os::write(
-        path,
-        &format!(
-            "# A failure that harness has found. `harness replay FILE` runs its scenario.\nformat = {FORMAT}\n{text}"
-        ),
-    )
+    let comment = "# A failure that harness has found. `harness replay FILE` runs its scenario.";
+    crate::os::write(path, &format!("{comment}\nformat = {}\n{text}", formats::FAILURE.number))
 }
 
 /// The error for a record in which a command needs a failure.

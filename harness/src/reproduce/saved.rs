@@ -5,6 +5,7 @@
 //! the traces. Logs, packets and data directories are not saved.
 
 use std::fs;
+use std::io::{self, BufRead, BufReader, Read};
 use std::path::{Path, PathBuf};
 
 use checkers::{Budget, CHECKERS, Verdict};
@@ -12,8 +13,8 @@ use systems::error::{Error, Result};
 
 use crate::os::untrusted;
 use crate::report::files::judge_run;
+use crate::results::argument::Record;
 use crate::results::earlier::EarlierJudgement;
-use crate::results::evidence::read_evidence;
 use crate::results::findings::{SavedFindings, read_findings};
 use crate::results::run_dir::RunDir;
 
@@ -33,11 +34,12 @@ pub(crate) fn save(run: &RunDir, results: &Path, name: &str) -> Result<PathBuf> 
     fs::create_dir_all(&parent).map_err(|error| Error::io("create", &parent, &error))?;
     let place = parent.join(name);
     fs::create_dir(&place).map_err(|error| match error.kind() {
-        std::io::ErrorKind::AlreadyExists => Error::usage(format!("{} already exists", place.display()))
+        io::ErrorKind::AlreadyExists => Error::usage(format!("{} already exists", place.display()))
             .help("choose another name, or remove it first"),
         _ => Error::io("create", &place, &error),
     })?;
-    copy(run, &place, true)?;
+    // Half a copy would be an error in every night.
+    copy(run, &place, true).inspect_err(|_| drop(fs::remove_dir_all(&place)))?;
     Ok(place)
 }
 
@@ -50,31 +52,48 @@ fn check_name(name: &str) -> Result<()> {
         .help("use letters, digits and hyphens, as in stale-read-after-partition"))
 }
 
-/// Copies the files that are needed to judge a run into an existing directory, and judges the copy. Files
-/// that will be committed are worth compressing.
+/// Copies the files that are needed to judge a run into an existing directory, and judges the copy. It will
+/// be uploaded or committed, so it gets the [published](crate::plan::Plan::published) plan. Files that will
+/// be committed are worth compressing.
 ///
 /// # Errors
 ///
 /// Fails if a file cannot be copied, or if the run cannot be judged.
 pub(crate) fn copy(run: &RunDir, place: &Path, compresses: bool) -> Result<()> {
-    let copy = |from: PathBuf| -> Result<()> {
+    let destination = |from: &Path| {
         let mut to = place.join(from.strip_prefix(run.path()).expect("these files are in the run directory"));
         if compresses && to.extension() == Some("jsonl".as_ref()) {
             to.add_extension("gz");
         }
-        untrusted::copy(run.path(), &from, &to)
+        to
     };
-    for file in [run.plan(), run.history()] {
-        copy(file)?;
-    }
-    let traces = run.read_plan()?.node_ids().into_iter().map(|node| run.trace(node));
-    traces.chain([run.steps(), run.checker_output()]).filter(|file| file.exists()).try_for_each(copy)?;
-    // The findings show whether the run is complete. If it is, judging the copy brings them up to date.
+
+    let record = Record::from_run(run)?;
+    let plan = record.plan_to_run()?.published();
+    plan.write(&destination(&run.plan()))?;
+    let first_line = record.evidence.history.header().to_line_with(&plan) + "\n";
+    copy_history(run, &first_line, &destination(&run.history()))
+        .map_err(|error| Error::io("copy", &run.history(), &error))?;
+
+    let mut files: Vec<_> = plan.node_ids().into_iter().map(|node| run.trace(node)).collect();
+    files.extend([run.steps(), run.checker_output()]);
+    // The findings show whether the run is complete.
     if !EarlierJudgement::read(run).text.is_empty() {
-        copy(run.findings())?;
+        files.push(run.findings());
     }
+    for file in files.iter().filter(|file| file.exists()) {
+        untrusted::copy(run.path(), file, &destination(file))?;
+    }
+
     let saved = judge_run(&RunDir::open(place)?)?;
     saved.unwritten.into_iter().next().map_or(Ok(()), Err)
+}
+
+/// Copies a history with another first line. Whatever wrote the original may have left a description there.
+fn copy_history(run: &RunDir, first_line: &str, to: &Path) -> io::Result<()> {
+    let mut history = BufReader::new(untrusted::open(run.path(), &run.history())?);
+    history.skip_until(b'\n')?;
+    untrusted::write_copy(first_line.as_bytes().chain(history), to)
 }
 
 /// The paths of all saved failures in a directory, sorted by name.
@@ -100,9 +119,8 @@ pub(crate) fn check_all(directory: &Path) -> Result<Vec<String>> {
         ));
     }
     for place in places {
-        let findings =
-            checkers::check(CHECKERS, &read_evidence(&RunDir::open(&place)?)?.0, Budget::default());
-        let current = SavedFindings::from(findings);
+        let record = Record::from_run(&RunDir::open(&place)?)?;
+        let current = SavedFindings::from(checkers::check(CHECKERS, &record.evidence, Budget::default()));
         let [then, now] = [read_findings(&place)?, current].map(|found| found.failed_checkers().join(", "));
         if then != now {
             changed.push(format!("{}: found by {then} when it was saved, now by {now}", place.display()));

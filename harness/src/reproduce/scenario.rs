@@ -4,7 +4,7 @@
 //! keeps the options, limits and exceptions of the original, so a correct system passes it.
 
 use std::collections::BTreeSet;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use evidence::Bound;
 use evidence::history::{Event, History, Source};
@@ -14,8 +14,8 @@ use serde::{Deserialize, Serialize};
 use systems::error::{Error, Result};
 use systems::program::Program;
 
-use super::local::was_given;
 use crate::failures::{FaultNames, Reproduction};
+use crate::os::output::{Syntax, write_beside};
 use crate::plan::consent::Admitted;
 use crate::plan::{FaultSource, Plan, Planner};
 use crate::spec::{Mode, RunSpec, SYSTEM, scenario};
@@ -182,12 +182,12 @@ pub(crate) fn programs_of(plan: &Plan) -> RunSpec {
     let current = std::env::current_dir().unwrap_or_default();
     let short =
         |path: &Path| Path::new(".").join(path.strip_prefix(&current).unwrap_or(path)).display().to_string();
-    let description = &plan.system().file.path;
-    let mut system = if description.is_absolute() { short(description) } else { plan.system.clone() };
+    let description = plan.description_path().filter(|path| path.is_absolute());
+    let mut system = description.map_or_else(|| plan.system.clone(), short);
     let mut spec = RunSpec::default();
     match &plan.program {
         Some(program) if program.package.is_some() => system += &format!("@{}", program.version),
-        Some(program) if was_given(plan, program) => spec.cluster.binary = Some(short(&program.path)),
+        Some(program) if plan.was_given(program) => spec.cluster.binary = Some(short(&program.path)),
         _ => {}
     }
     let name =
@@ -242,11 +242,11 @@ pub(crate) fn plan(reproduction: &Reproduction, programs: &Admitted<Plan>) -> Re
     programs.admit(plan)
 }
 
-/// Writes the scenario into a directory. Its first line is the command that runs it; returns the options of
-/// that command.
-pub(crate) fn write(directory: &Path, reproduction: &Reproduction) -> Result<String> {
+/// Writes the scenario into a directory, beside one that the user has edited. Its first line is the command
+/// that runs it. Returns the file, and the options of that command.
+pub(crate) fn write(directory: &Path, reproduction: &Reproduction) -> Result<(PathBuf, String)> {
     let options = format!("{} --seed {}", reproduction.programs.to_options(), reproduction.seed);
     let options = evidence::text::plain::one_line(options.trim_start()).into_owned();
     let text = format!("# harness test --scenario {FILE} {options}\n{}", reproduction.scenario);
-    crate::os::write(&directory.join(FILE), &text).map(|()| options)
+    Ok((write_beside(&directory.join(FILE), &text, Syntax::Toml)?, options))
 }

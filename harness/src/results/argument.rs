@@ -25,7 +25,7 @@ use super::history_source::{HistorySource, STDIN};
 use super::judgement::{Judgement, judge, judgement};
 use super::locate::{is_run, locate};
 use super::run_dir::RunDir;
-use super::{appendix, history_file};
+use super::{appendix, findings, history_file, steps};
 use crate::plan::Plan;
 
 /// The record that commands open by default.
@@ -77,6 +77,8 @@ impl Record {
 
     /// Reads the files of a run.
     pub(crate) fn from_run(run: &RunDir) -> Result<Self> {
+        findings::refuse_newer(run.path())?;
+        steps::require_format(run)?;
         let (evidence, warnings) = read_evidence(run)?;
         Ok(Self::with_evidence(run, run.read_plan()?, evidence, warnings))
     }
@@ -101,9 +103,9 @@ impl Record {
     ///
     /// # Errors
     ///
-    /// Says why the record has none.
+    /// Says why the record has none, or only a part of one.
     pub(crate) fn plan_to_run(&self) -> Result<&Plan> {
-        self.plan.as_ref().ok_or_else(|| {
+        let plan = self.plan.as_ref().ok_or_else(|| {
             let path = self.path.display();
             if self.is_imported() {
                 Error::usage(format!(
@@ -114,7 +116,8 @@ impl Record {
                 Error::usage(format!("cannot run {path}: its first line has no plan that this version can read"))
                     .help("name the directory of its run, which has plan.json")
             }
-        })
+        })?;
+        plan.require_whole().map(|()| plan)
     }
 
     /// Runs the checkers for which the record has enough evidence. Writes no file.

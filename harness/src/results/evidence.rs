@@ -9,6 +9,7 @@ use evidence::trace::Trace;
 use evidence::{CheckerOutput, Evidence};
 use systems::error::{Error, Result};
 
+use crate::formats;
 use crate::os::untrusted::{self, unreadable};
 use crate::plan::Plan;
 use crate::results::history_source;
@@ -24,7 +25,7 @@ pub fn read_evidence(run: &RunDir) -> Result<(Evidence, Vec<Warning>)> {
     let (plan, history, warnings) = read_plan_and_history(run)?;
     // A report does without a log that it cannot read. But it links to these files, so a forged one must not
     // go unnoticed.
-    for path in run.diagnostics(&plan).into_iter().chain([run.steps(), run.pcap()]) {
+    for path in [run.diagnostics(&plan), run.confidential(&plan), vec![run.steps()]].concat() {
         if let Err(error) = untrusted::open(run.path(), &path)
             && error.kind() == io::ErrorKind::InvalidInput
         {
@@ -71,9 +72,10 @@ fn read_checker_output(run: &RunDir) -> Result<Option<CheckerOutput>> {
     if !path.exists() {
         return Ok(None);
     }
-    serde_json::from_str(&untrusted::read_text(run.path(), &path)?).map_err(|error| {
-        Error::usage(format!("{}: {error}", path.display()))
-            .help("remove the file; `harness check` then writes it again")
+    let output = formats::CHECKER_OUTPUT.parse(&untrusted::read_text(run.path(), &path)?, &path);
+    output.map(Some).map_err(|error| match error.help {
+        Some(_) => error,
+        None => error.help("remove the file; `harness check` then writes it again"),
     })
 }
 

@@ -2,14 +2,14 @@
 
 use std::path::Path;
 
-use checkers::explain::FINDINGS_FORMAT;
 use checkers::finding::ViolationKind;
 use checkers::{Finding, NotChecked, Verdict};
 use serde::Deserialize;
-use systems::error::{Error, Result};
+use systems::error::Result;
 
 use super::symptom::{Symptom, symptoms};
-use crate::os::untrusted::{self, Versioned};
+use crate::formats;
+use crate::os::untrusted;
 
 /// The findings that were saved with a failure.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
@@ -30,10 +30,7 @@ pub struct SavedFindings {
 /// Fails if `findings.json` does not exist or has an invalid format.
 pub fn read_findings(place: &Path) -> Result<SavedFindings> {
     let path = place.join("findings.json");
-    let text = untrusted::read_text(place, &path)?;
-    let damaged = |error| Error::usage(format!("{}: {error}", path.display()));
-    serde_json::from_str::<Versioned>(&text).map_err(damaged)?.require(FINDINGS_FORMAT, &path)?;
-    serde_json::from_str(&text).map_err(damaged)
+    formats::FINDINGS.parse(&untrusted::read_text(place, &path)?, &path)
 }
 
 /// The file in which the example of a series names the failure that it stands for.
@@ -41,7 +38,19 @@ pub(crate) const EXAMPLE_OF: &str = "symptom.json";
 
 /// Returns the symptom that a run stands for, if it is the example of a series.
 pub(crate) fn example_of(run: &Path) -> Option<Symptom> {
-    serde_json::from_str(&untrusted::read_text(run, &run.join(EXAMPLE_OF)).ok()?).ok()
+    read_example_of(run).ok()
+}
+
+fn read_example_of(run: &Path) -> Result<Symptom> {
+    let path = run.join(EXAMPLE_OF);
+    formats::SYMPTOM.parse(&untrusted::read_text(run, &path)?, &path)
+}
+
+/// Fails if a newer version has judged a run. A command that judges it again can do without these files, and
+/// would replace them.
+pub(super) fn refuse_newer(run: &Path) -> Result<()> {
+    formats::unless_damaged(read_findings(run))?;
+    formats::unless_damaged(read_example_of(run)).map(drop)
 }
 
 impl From<Vec<Finding>> for SavedFindings {

@@ -7,7 +7,7 @@ use evidence::Evidence;
 use evidence::history::History;
 use evidence::history::json::Warning;
 use import::{CheckOptions, CheckOutcome, Format, Recording};
-use systems::error::{Error, Result};
+use systems::error::{Error, ErrorOrigin, Result};
 
 use super::argument::{Imported, Record};
 use super::evidence::{check_belongs, damaged, read_history};
@@ -97,8 +97,8 @@ fn read_file(path: &Path) -> Result<(HistoryContent, Vec<Warning>)> {
     Ok((content, warnings))
 }
 
-/// Reads a history of the harness. A plan that cannot be used, such as that of a later version, only causes a
-/// warning, because the operations can still be judged.
+/// Reads a history of the harness. A damaged plan only causes a warning, because the operations can still be
+/// judged.
 fn read_own(input: &mut dyn BufRead, path: &Path, name: &str) -> Result<(HistoryContent, Vec<Warning>)> {
     let mut header = Vec::new();
     input.read_until(b'\n', &mut header).map_err(|error| unreadable(path, &error))?;
@@ -106,9 +106,10 @@ fn read_own(input: &mut dyn BufRead, path: &Path, name: &str) -> Result<(History
     let fields: serde_json::Value = serde_json::from_slice(&header).unwrap_or_default();
     let mut plan = None;
     if let Some(text) = fields.get("plan").map(ToString::to_string) {
-        let parsed = Plan::parse(&text, Path::new("its plan"));
+        let parsed = Plan::parse_recorded(&text, Path::new("its plan"));
         match parsed.and_then(|parsed| check_belongs(&parsed, &history).map(|()| parsed)) {
             Ok(parsed) => plan = Some(Box::new(parsed)),
+            Err(error) if error.origin == ErrorOrigin::NewerVersion => return Err(error.within(name)),
             Err(error) => {
                 let text = format!("{}; the history is judged without a plan", error.message);
                 warnings.push(Warning { file: name.to_owned(), line: 1, text, lacks_end: false });

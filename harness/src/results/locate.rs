@@ -17,6 +17,8 @@ use systems::error::{Error, Result};
 use systems::names::is_plain_name;
 
 use super::findings::{EXAMPLE_OF, read_findings};
+use super::run_dir::has_dated_name;
+use crate::formats;
 use crate::os::untrusted;
 
 /// The file of an occurrence, in an example and beside a shrunk scenario.
@@ -33,14 +35,16 @@ pub(crate) const EXAMPLES: &str = "examples";
 const SEARCH_DEPTH: usize = 5;
 
 /// The files directly in the directory of a run. Any other one is the user's, such as an exported history.
-const FILES_OF_RUN: [&str; 15] = [
+const FILES_OF_RUN: [&str; 17] = [
     "plan.json",
     "history.jsonl",
     "history.jsonl.gz",
     "steps.jsonl",
     "steps.jsonl.gz",
     "findings.json",
+    "findings.earlier.json",
     "checker.json",
+    "checker.earlier.json",
     "traffic.json",
     "report.html",
     "counterexample.svg",
@@ -162,7 +166,14 @@ pub(super) fn is_run(directory: &Path) -> bool {
     directory.join("plan.json").exists() || directory.join("nodes/n1").exists()
 }
 
-fn is_series(directory: &Path) -> bool {
+/// Whether the user has put no file into the directory of a run.
+pub(crate) fn has_only_own_files(run: &Path) -> bool {
+    let is_own =
+        |path: &PathBuf| path.ends_with("nodes") || FILES_OF_RUN.iter().any(|name| path.ends_with(name));
+    untrusted::list(run).is_ok_and(|paths| paths.iter().all(is_own))
+}
+
+pub(crate) fn is_series(directory: &Path) -> bool {
     directory.join(JOURNAL).exists()
         || (directory.join(SUMMARY).exists() && directory.join("junit.xml").exists())
 }
@@ -185,7 +196,8 @@ fn first_failure(series: &Path) -> Result<PathBuf> {
     }
 
     let text = untrusted::read_text(series, &series.join(SUMMARY)).unwrap_or_default();
-    let summary: Summary = serde_json::from_str(&text).unwrap_or_default();
+    let summary = formats::SERIES.parse::<Summary>(&text, &series.join(SUMMARY));
+    let summary = formats::unless_damaged(summary)?.unwrap_or_default();
     let examples = series.join(EXAMPLES);
 
     // A series may come from anyone, so neither a name nor a link may lead out of it. A closed failure has no
@@ -218,10 +230,18 @@ fn first_failure(series: &Path) -> Result<PathBuf> {
 ///
 /// # Errors
 ///
-/// Fails if the link cannot be created, or if `latest` is not a link. The caller may ignore this error,
+/// Fails if the link cannot be created, or if `latest` is the user's. The caller may ignore this error,
 /// because nothing but the default of other commands depends on the link.
 pub fn make_latest(results: &Path, directory: &Path) -> Result<()> {
     let latest = results.join("latest");
+    let is_ours = |target: PathBuf| has_dated_name(&target) || is_series(&latest) || !latest.exists();
+    if latest.symlink_metadata().is_ok() && !fs::read_link(&latest).is_ok_and(is_ours) {
+        return Err(Error::usage(format!(
+            "{} is not a link to a run, and stays as it is; other commands need the path of this one",
+            latest.display()
+        )));
+    }
+
     let real = results.canonicalize().unwrap_or_default();
     let target = directory.strip_prefix(results).or(directory.strip_prefix(real)).unwrap_or(directory);
     // Replace the link atomically, so that it always exists for readers. The temporary name contains the name

@@ -18,9 +18,11 @@
 use std::fs;
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
+use std::sync::LazyLock;
 use std::time::SystemTime;
 
 use evidence::history::NodeId;
+use regex::Regex;
 use serde_json::json;
 use systems::error::{Error, Result};
 
@@ -120,14 +122,17 @@ impl RunDir {
             for log in self.logs(node).into_iter().chain([self.status_log(node)]) {
                 paths.extend([times_path(&log), log]);
             }
-            paths.extend([
-                self.stacks(node),
-                self.lives(node),
-                self.disk_journal(node),
-                self.node(node).join("steps.log"),
-            ]);
+            paths.extend([self.stacks(node), self.lives(node), self.disk_journal(node)]);
         }
         paths
+    }
+
+    /// Like [`diagnostics`](Self::diagnostics), for the files that quote the description: the log of its
+    /// startup commands and actions, and the packets. They may contain its secrets, so no published copy of a
+    /// run has them.
+    pub(crate) fn confidential(&self, plan: &Plan) -> Vec<PathBuf> {
+        let logs = plan.node_ids().into_iter().map(|node| self.node(node).join("steps.log"));
+        logs.chain([self.pcap()]).collect()
     }
 
     /// Copies those of these files that exist into another directory.
@@ -152,9 +157,14 @@ impl RunDir {
         serde_json::from_str::<serde_json::Value>(&text).ok()?[field].as_f64()
     }
 
-    /// Reads the plan of the run.
+    /// Whether it is a copy from `report --save`, which belongs to the user. Only those are compressed.
+    pub(crate) fn is_saved(&self) -> bool {
+        self.history().extension() == Some("gz".as_ref())
+    }
+
+    /// Reads the plan of the run, [as far as this version can](Plan::parse_recorded).
     pub fn read_plan(&self) -> Result<Plan> {
-        Plan::parse(&untrusted::read_text(&self.path, &self.plan())?, &self.plan())
+        Plan::parse_recorded(&untrusted::read_text(&self.path, &self.plan())?, &self.plan())
     }
 
     /// The path of the run directory.
@@ -272,6 +282,13 @@ pub(crate) fn date_of(run: &Path) -> String {
         }
         _ => String::new(),
     }
+}
+
+/// Whether a directory still has the name that the harness has given to a run.
+pub(crate) fn has_dated_name(run: &Path) -> bool {
+    static NAME: LazyLock<Regex> =
+        LazyLock::new(|| Regex::new(r"^[0-9]{8}T[0-9]{6}(-[0-9]+|-reread)+$").expect("the pattern is valid"));
+    run.file_name().is_some_and(|name| NAME.is_match(&name.to_string_lossy()))
 }
 
 /// Creates a new directory for a run in `parent`, whose name has the current time and the seed.

@@ -8,6 +8,7 @@ use evidence::history::trace::Role;
 use serde::{Deserialize, Serialize};
 use systems::error::{Error, Result};
 
+use crate::formats;
 use crate::os::untrusted;
 use crate::results::run_dir::RunDir;
 
@@ -80,6 +81,8 @@ pub(crate) fn read(run: &RunDir) -> Result<Vec<StepRecord>> {
     if !path.exists() {
         return Ok(Vec::new());
     }
+    require_format(run)?;
+
     let file = untrusted::open(run.path(), &path).map_err(|error| untrusted::unreadable(&path, &error))?;
     let steps = serde_json::Deserializer::from_reader(BufReader::new(file)).into_iter();
     steps
@@ -88,7 +91,24 @@ pub(crate) fn read(run: &RunDir) -> Result<Vec<StepRecord>> {
         .map_err(|error| Error::usage(format!("{}: {error}", path.display())))
 }
 
+/// Fails if the first line of the steps has a format that this version does not read.
+pub(super) fn require_format(run: &RunDir) -> Result<()> {
+    let Ok(file) = untrusted::open(run.path(), &run.steps()) else { return Ok(()) };
+    let first = serde_json::Deserializer::from_reader(BufReader::new(file)).into_iter().next();
+    formats::STEPS.require(&first.and_then(Result::ok).unwrap_or_default(), &run.steps())
+}
+
 impl StepRecord {
+    /// Its line in the file. The first one also has the number of the format.
+    pub(crate) fn to_line(&self, is_first: bool) -> String {
+        let line = if is_first {
+            serde_json::to_string(&formats::STEPS.stamp(self))
+        } else {
+            serde_json::to_string(self)
+        };
+        line.expect("all keys are strings")
+    }
+
     /// The state afterwards, such as `leader in term 3`. The term is left out while it is unknown, which is
     /// recorded as 0.
     pub(crate) fn state(&self) -> Option<String> {

@@ -78,11 +78,12 @@ pub(crate) fn symptoms(findings: &[Finding]) -> Vec<(Symptom, String)> {
 
     // If one heal fails, the final heal usually does too, and other checkers withhold their findings. The
     // checker `coverage` lists the heals in their order, and its first one stands for all that.
-    let is_unproven_heal =
-        |symptom: &Symptom| symptom.kind == SymptomKind::Unknown(UnknownReason::UnprovenHeal);
-    let mut heals = all.iter().map(|(symptom, _)| symptom).filter(|symptom| is_unproven_heal(symptom));
-    if let Some(first) = heals.find(|symptom| symptom.checker == checkers::COVERAGE.name).cloned() {
-        all.retain(|(symptom, _)| !is_unproven_heal(symptom) || *symptom == first);
+    for reason in [UnknownReason::UnprovenHeal, UnknownReason::FailedProbe] {
+        let is_heal = |symptom: &Symptom| symptom.kind == SymptomKind::Unknown(reason);
+        let mut heals = all.iter().map(|(symptom, _)| symptom).filter(|symptom| is_heal(symptom));
+        if let Some(first) = heals.find(|symptom| symptom.checker == checkers::COVERAGE.name).cloned() {
+            all.retain(|(symptom, _)| !is_heal(symptom) || *symptom == first);
+        }
     }
     all
 }
@@ -185,10 +186,13 @@ impl Symptom {
     }
 
     /// Whether it is a doubt that says nothing against the system: the machine was too slow or too small, a
-    /// checker or the run ran out of time, or the run missed its aim.
+    /// checker or the run ran out of time, a probe of the harness failed, or the run missed its aim.
     pub(crate) fn is_noise(&self) -> bool {
-        use UnknownReason::{Incomplete, NotExercised, Overload, Shortage, Undecided};
-        matches!(self.kind, SymptomKind::Unknown(Overload | Shortage | Undecided | Incomplete | NotExercised))
+        use UnknownReason::{FailedProbe, Incomplete, NotExercised, Overload, Shortage, Undecided};
+        matches!(
+            self.kind,
+            SymptomKind::Unknown(Overload | Shortage | Undecided | Incomplete | FailedProbe | NotExercised)
+        )
     }
 
     pub(crate) fn is_overload(&self) -> bool {
@@ -249,9 +253,10 @@ impl Symptom {
             ),
             UnknownReason::Undecided => ended_early,
             // A node that is down answers no request, and cannot be healed.
-            UnknownReason::UnprovenHeal | UnknownReason::Overload | UnknownReason::MissingEvidence => {
-                ended_early || leaves_node_down
-            }
+            UnknownReason::UnprovenHeal
+            | UnknownReason::FailedProbe
+            | UnknownReason::Overload
+            | UnknownReason::MissingEvidence => ended_early || leaves_node_down,
             UnknownReason::Incomplete | UnknownReason::NotExercised => true,
             _ => false,
         }

@@ -17,6 +17,7 @@ use std::path::PathBuf;
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::time::{Duration, Instant};
 
+use checkers::Budget;
 use nix::sys::prctl::set_pdeathsig;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
@@ -231,7 +232,9 @@ impl Runner {
             return Err(Error { run: Some(run.path().to_owned()), ..Error::harness("interrupted") });
         }
 
-        let found = read_findings(run.path())?;
+        // A full disk must not hide the verdict, so the run is judged again if it could not write that.
+        let judge = |_| Record::from_run(&run).map(|record| record.judge(Budget::default()).findings.into());
+        let found = read_findings(run.path()).or_else(judge)?;
         let is_cut_short = children.is_cancelled() && found.verdict != checkers::Verdict::Valid;
         Ok(RunResult { found, run, cpu_s, is_cut_short })
     }

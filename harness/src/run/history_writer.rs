@@ -67,12 +67,12 @@ struct HistoryWriter {
 }
 
 impl Recorder {
-    /// Creates the history file with its header, which carries the plan. Returns an error if the file exists,
-    /// so that no history is overwritten.
+    /// Creates the history file with its header, which has the published plan. Returns an error if the file
+    /// exists, so that no history is overwritten.
     pub(crate) fn create(path: &Path, header: &Header, plan: &Plan, stop: StopRequest) -> Result<Self> {
         let failed = |error| Error::io("create the history", path, &error);
         let mut file = File::options().append(true).create_new(true).open(path).map_err(failed)?;
-        file.write_all((header.to_line_with(plan) + "\n").as_bytes()).map_err(failed)?;
+        file.write_all((header.to_line_with(&plan.published()) + "\n").as_bytes()).map_err(failed)?;
         reserve_space(&file);
         Ok(Self {
             origin_ns: header.origin_ns,

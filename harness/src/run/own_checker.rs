@@ -17,6 +17,7 @@ use nix::unistd::Pid;
 use serde_json::json;
 use systems::error::{Error, Result};
 
+use crate::formats::CHECKER_OUTPUT;
 use crate::os::untrusted;
 use crate::plan::Plan;
 use crate::plan::consent::Admitted;
@@ -54,17 +55,22 @@ pub(crate) fn check(
     Ok(Some(output))
 }
 
-/// An earlier, different output is kept beside the new one.
+/// An earlier, different output is kept beside the new one. That of a saved run stays as it is.
 fn save(run: &RunDir, output: &CheckerOutput) -> Result<()> {
     let path = run.checker_output();
-    let text = serde_json::to_string_pretty(output).map_err(Error::harness)? + "\n";
     let earlier = path.with_extension("earlier.json");
-    match untrusted::read_text(run.path(), &path) {
-        Ok(old) if old == text => return Ok(()),
-        Ok(old) if !earlier.exists() => crate::os::write(&earlier, &old)?,
-        _ => {}
+    if let Ok(old) = untrusted::read_text(run.path(), &path) {
+        let is_same = CHECKER_OUTPUT.parse::<CheckerOutput>(&old, &path).is_ok_and(|old| old == *output);
+        if is_same || run.is_saved() {
+            return Ok(());
+        }
+        if !earlier.exists() {
+            crate::os::write(&earlier, &old)?;
+        }
     }
-    crate::os::write(&path, &text)
+
+    let text = serde_json::to_string_pretty(&CHECKER_OUTPUT.stamp(output)).map_err(Error::harness)?;
+    crate::os::write(&path, &(text + "\n"))
 }
 
 fn execute(mut command: Command, history: &History, limit: Duration) -> io::Result<CheckerOutput> {

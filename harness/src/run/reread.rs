@@ -106,6 +106,11 @@ pub(crate) fn reread(run: &RunDir, system: &System) -> Result<RunDir> {
 /// Replaces the log patterns in the description of a plan. Its other fields have influenced the run, and
 /// cannot change afterwards.
 fn corrected(mut plan: Plan, system: &System) -> Result<Plan> {
+    plan.require_whole()?;
+    if plan.system == system.name && plan.outline.take().is_some() {
+        plan.described = system.recorded().cloned();
+    }
+
     let Some(file) = plan.described.as_mut().filter(|file| file.description.name == system.name) else {
         return Err(Error::usage(format!(
             "--system: this is a run of {}, not of a description named {}",
@@ -153,7 +158,8 @@ fn translate(translator: &mut dyn Translator, at_ns: u64, node: NodeId, seen: Se
 fn write(run: &RunDir, plan: &Plan, traces: impl Iterator<Item = String>) -> Result<RunDir> {
     let name = run.path().file_name().unwrap_or_default().display();
     let place = fresh_directory(run.path().parent().unwrap_or(run.path()), &format!("{name}-reread"))?;
-    run.share(run.diagnostics(plan).into_iter().chain([run.history(), run.steps(), run.pcap()]), &place)?;
+    let recorded = vec![run.history(), run.steps()];
+    run.share([run.diagnostics(plan), run.confidential(plan), recorded].concat(), &place)?;
     let copy = RunDir::open(&place)?;
     plan.write(&copy.plan())?;
     for (node, trace) in plan.node_ids().into_iter().zip(traces) {
@@ -161,7 +167,7 @@ fn write(run: &RunDir, plan: &Plan, traces: impl Iterator<Item = String>) -> Res
     }
     // The first line of the history has the old patterns, and its appendix has what they have matched.
     let (evidence, _) = read_evidence(&copy)?;
-    let mut text = evidence.history.header().to_line_with(plan) + "\n";
+    let mut text = evidence.history.header().to_line_with(&plan.published()) + "\n";
     for event in evidence.history.to_events() {
         text += &(write_line(&event) + "\n");
     }

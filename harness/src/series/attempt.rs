@@ -10,7 +10,7 @@ use systems::error::{Error, ErrorOrigin, Result};
 use systems::program::sha256;
 
 use super::case::{PreparedCase, mistakes, require_a_system};
-use super::journal::{self, JournalLine, RunEntry, SeriesEnd, SeriesHeader, SeriesJournal};
+use super::journal::{JournalLine, RunEntry, SeriesEnd, SeriesHeader, SeriesJournal};
 use super::missing_faults::MissingFaults;
 use super::nightly_state::NightlyState;
 use super::options::SeriesOptions;
@@ -69,6 +69,15 @@ pub(super) fn with_first_seed(suite: &Suite, seed: u64) -> Vec<SuiteEntry> {
     entries
 }
 
+/// Checks the saved runs in a directory again, and returns the errors for the report. Only the run of a newer
+/// version keeps the series from starting.
+pub(super) fn check_saved_runs(directory: &Path) -> Result<Vec<String>> {
+    match saved::check_all(directory) {
+        Err(error) if error.origin != ErrorOrigin::NewerVersion => Ok(vec![error.message]),
+        checked => checked,
+    }
+}
+
 impl<'a> Series<'a> {
     /// The `label` names the directory of the series among those of its suite.
     pub(super) fn new(
@@ -112,7 +121,7 @@ impl<'a> Series<'a> {
     pub(super) fn begin_attempt(&mut self, cases: Vec<PreparedCase>) -> Result<Attempt<'_, 'a>> {
         ignore_in_git(&self.options.results);
         let header = SeriesHeader {
-            format: journal::FORMAT,
+            format: crate::formats::SERIES.number,
             suite: self.suite.name.clone(),
             label: self.label.clone(),
             shard: self.options.shard,
@@ -191,11 +200,9 @@ impl Attempt<'_, '_> {
         Ok(Some(SeriesEnd { errors, has_usage_error, ..end }))
     }
 
-    /// Checks the saved runs in a directory again, completes the journal, and writes the reports from it.
-    pub(super) fn report(&self, mut end: SeriesEnd, saved_runs: Option<&Path>) -> Result<SeriesOutput> {
-        if let Some(directory) = saved_runs {
-            end.errors.extend(saved::check_all(directory).unwrap_or_else(|error| vec![error.message]));
-        }
+    /// Completes the journal with these further errors, and writes the reports from it.
+    pub(super) fn report(&self, mut end: SeriesEnd, errors: &[String]) -> Result<SeriesOutput> {
+        end.errors.extend_from_slice(errors);
         self.journal.append(&JournalLine::End(end))?;
         let Series { directory, options, .. } = &*self.series;
         report::write(std::slice::from_ref(directory), Some(directory), &options.results, &options.nightly)

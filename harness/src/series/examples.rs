@@ -1,13 +1,17 @@
 //! The example of a failure: a directory with everything that is needed to study, replay, accept or close it.
 //!
-//! It has a copy of one failed run without the data directories of its nodes, the file of the occurrence, and
-//! its scenario. Violations that the suite allows, and noise, get examples too, which have only a run.
+//! It has a copy of one failed run, the file of the occurrence, and its scenario. Violations that the suite
+//! allows, and noise, get examples too, which have only a run.
+//!
+//! CI uploads the examples. So the copy lacks the data directories of the nodes, and all files that quote the
+//! description.
 
 use std::path::{Path, PathBuf};
 
 use systems::error::Result;
 
 use crate::failures::{Failure, SymptomKey};
+use crate::formats;
 use crate::os::untrusted;
 use crate::reproduce::{named, saved, scenario};
 use crate::results::findings::{EXAMPLE_OF, read_findings};
@@ -62,20 +66,16 @@ pub(super) fn gather(shards: &[PathBuf], source: &Path, sought: &SymptomKey, pla
     copy(&RunDir::open(&run)?, sought, place)
 }
 
-/// Copies the files that are needed to judge a run, its logs, and its packet capture if the symptom is a
-/// violation or an unexpected exit. The file [`EXAMPLE_OF`] says which symptom the run is an example of.
+/// Copies the files that are needed to judge a run, and its logs. The file [`EXAMPLE_OF`] says which symptom
+/// the run is an example of.
 pub(super) fn copy(run: &RunDir, sought: &SymptomKey, place: &Path) -> Result<()> {
-    let mut files = run.diagnostics(&run.read_plan()?);
     let symptoms = symptoms(&read_findings(run.path())?.findings);
     if let Some((symptom, _)) =
         symptoms.iter().find(|(symptom, _)| SymptomKey::from_symptom(symptom) == *sought)
     {
-        crate::os::write(&place.join(EXAMPLE_OF), &super::encode::json(symptom))?;
-        if symptom.is_of_system() {
-            files.push(run.pcap());
-        }
+        crate::os::write(&place.join(EXAMPLE_OF), &super::encode::json(&formats::SYMPTOM.stamp(symptom)))?;
     }
-    run.share(files, place)?;
+    run.share(run.diagnostics(&run.read_plan()?), place)?;
     // This copies the plan, history and traces without compression (`false`), runs the checkers on the copy,
     // and writes its report, which shows the logs. So the logs must be in place first.
     saved::copy(run, place, false)

@@ -15,7 +15,7 @@
 
 use std::collections::BTreeMap;
 use std::fs::{self, File, TryLockError};
-use std::io::Write;
+use std::io::{BufRead, BufReader, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Component, Path, PathBuf};
 use std::time::Duration;
@@ -23,24 +23,24 @@ use std::time::Duration;
 use evidence::text::ParseError;
 use parking_lot::{Mutex, MutexGuard};
 use serde::{Deserialize, Serialize};
-use systems::error::{Error, Result};
+use serde_json::{Value as Json, json};
+use systems::error::{Error, ErrorOrigin, Result};
 use systems::names::is_plain_name;
 
+use super::journal_format::{Baselines, migrate_header};
 use super::missing_faults::MissingFaults;
 use super::observations::{Observation, Observations};
 use super::suite::{SuiteCommand, SuiteEntry, cases};
 use super::tally::Tally;
 use crate::failures::Occurrence;
-use crate::os::untrusted::{self, Versioned};
+use crate::formats::{self, Number};
+use crate::os::untrusted;
 use crate::report::print_progress;
 use crate::results::locate;
 use crate::results::run_dir::{fresh_directory, start_of_day};
 use crate::search::Grid;
 
 pub(super) const FILE: &str = locate::JOURNAL;
-
-/// The version of the format of journals and of `summary.json`.
-pub(super) const FORMAT: u32 = 6;
 
 /// The folder, beside the directories of a suite's series, to which a replaced one is moved.
 const REPLACED: &str = "replaced";
@@ -78,7 +78,7 @@ pub(super) enum JournalLine {
 /// The part of a journal's first line that is the same in every format.
 #[derive(Deserialize)]
 struct FirstLine {
-    header: Versioned,
+    header: Number,
 }
 
 /// All that the results depend on. A journal is resumed only if its header is unchanged.
@@ -156,6 +156,8 @@ pub(super) struct SeriesJournal {
     /// it must check.
     pub replaced: Vec<PathBuf>,
     file: File,
+    /// Its lock also keeps the lines in the order in which they were shortened.
+    baselines: Mutex<Baselines>,
     /// All observations about failures that the file contains.
     observations: Mutex<Observations>,
 }
@@ -165,7 +167,7 @@ impl SeriesJournal {
     ///
     /// An existing journal is resumed if its series was interrupted, or was ended by a smaller budget than
     /// this one. If it is complete, damaged or has another header, its directory is moved away and the series
-    /// starts again.
+    /// starts again. That of a newer version is an error.
     pub(super) fn open(
         directory: &Path,
         header: SeriesHeader,
@@ -194,6 +196,7 @@ impl SeriesJournal {
             header,
             replaced: Vec::new(),
             file,
+            baselines: Mutex::default(),
             observations: Mutex::default(),
         };
         if journal.file.metadata().map_err(failed)?.len() == 0 {
@@ -206,6 +209,7 @@ impl SeriesJournal {
         let earlier = read(directory);
         let has_same_code = earlier.as_ref().is_ok_and(|(earlier, ..)| earlier.has_code_of(&journal.header));
         let reason = match earlier {
+            Err(error) if error.origin == ErrorOrigin::NewerVersion => return Err(error),
             Err(error) => error.message,
             Ok((earlier, ..)) if earlier != journal.header => {
                 format!("{} changed", earlier.difference(&journal.header))
@@ -348,19 +352,27 @@ impl SeriesJournal {
         self.observations.lock()
     }
 
-    /// Appends an observation and adds it to the others. The lock is held across both, so that both have the
-    /// same order.
     pub(super) fn observe(&self, observation: Observation) -> Result<()> {
+        self.observe_all(vec![observation])
+    }
+
+    /// Appends observations with a single sync, and adds them to the others. The lock is held across both, so
+    /// that both have the same order.
+    pub(super) fn observe_all(&self, new: Vec<Observation>) -> Result<()> {
         let mut observations = self.observations();
-        self.append(&JournalLine::Failures(observation.clone()))?;
-        observations.add(observation);
+        self.append_all(&new.iter().cloned().map(JournalLine::Failures).collect::<Vec<_>>())?;
+        new.into_iter().for_each(|observation| observations.add(observation));
         Ok(())
     }
 
     pub(super) fn append(&self, line: &JournalLine) -> Result<()> {
-        let written = (&self.file)
-            .write_all((super::encode::json(line) + "\n").as_bytes())
-            .and_then(|()| self.file.sync_data());
+        self.append_all(std::slice::from_ref(line))
+    }
+
+    fn append_all(&self, lines: &[JournalLine]) -> Result<()> {
+        let mut baselines = self.baselines.lock();
+        let text: String = lines.iter().map(|line| format!("{}\n", baselines.shorten(json!(line)))).collect();
+        let written = (&self.file).write_all(text.as_bytes()).and_then(|()| self.file.sync_data());
         written.map_err(|error| Error::io("write", &self.directory.join(FILE), &error))
     }
 }
@@ -406,19 +418,21 @@ pub(super) fn read(directory: &Path) -> Result<(SeriesHeader, Vec<JournalLine>, 
     let path = directory.join(FILE);
     let refuse = |reason: String| Error::usage(format!("{}: {reason}", path.display()));
     let bytes = untrusted::read(directory, &path).map_err(|error| refuse(error.to_string()))?;
+    require_format(directory)?;
+
+    let mut baselines = Baselines::default();
+    let mut parse = |text: &[u8]| {
+        let mut line: Json = serde_json::from_slice(text)?;
+        if let Some(Json::Object(header)) = line.get_mut("header") {
+            migrate_header(header);
+        }
+        serde_json::from_value(baselines.expand(line))
+    };
 
     let mut lines = Vec::<JournalLine>::new();
     let mut end = 0;
-    for text in bytes.split_inclusive(|byte| *byte == b'\n') {
-        if !text.ends_with(b"\n") {
-            break;
-        }
-        if lines.is_empty()
-            && let Ok(FirstLine { header }) = serde_json::from_slice(text)
-        {
-            header.require(FORMAT, &path)?;
-        }
-        match serde_json::from_slice(text) {
+    for text in bytes.split_inclusive(|byte| *byte == b'\n').take_while(|text| text.ends_with(b"\n")) {
+        match parse(text) {
             Ok(line) => lines.push(line),
             Err(error) => return Err(refuse(format!("line {} is damaged: {error}", lines.len() + 1))),
         }
@@ -443,6 +457,17 @@ pub(super) fn read(directory: &Path) -> Result<(SeriesHeader, Vec<JournalLine>, 
     }
 
     Ok((*header, lines.collect(), end))
+}
+
+/// Fails if the first line of a journal has a format that this version does not read.
+pub(super) fn require_format(directory: &Path) -> Result<()> {
+    let path = directory.join(FILE);
+    let first =
+        untrusted::open(directory, &path).ok().and_then(|file| BufReader::new(file).lines().next()?.ok());
+    match serde_json::from_str(&first.unwrap_or_default()) {
+        Ok(FirstLine { header }) => formats::SERIES.require(&header, &path),
+        Err(_) => Ok(()),
+    }
 }
 
 /// Whether a line is a second header, or refers to an unknown case or to a path outside its shard.

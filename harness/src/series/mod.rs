@@ -41,7 +41,7 @@
 //! 1. `suite` parses the entries and expands them into cases. `set_up` finds the systems that cannot run, and
 //!    `case` gives each other case a calibrated planner.
 //! 2. `runner` decides which run starts next. `work` performs it, compares it with `expect`, and journals its
-//!    `tally` and its `observations`.
+//!    `tally` and its `observations`. `retention` limits what a night keeps of a frequent failure.
 //! 3. `triage` runs the regression scenarios, and replays and shrinks the open failures.
 //! 4. `summary` adds up the journals, evaluates `compare` and `rules`, and derives the verdict. For tests,
 //!    `verdict` says whether they have shown enough.
@@ -60,6 +60,7 @@ mod encode;
 mod examples;
 mod expect;
 mod journal;
+mod journal_format;
 mod log_sample;
 mod missing_faults;
 pub(crate) mod night;
@@ -68,6 +69,7 @@ mod observations;
 mod options;
 mod policy;
 mod report;
+mod retention;
 mod rules;
 mod runner;
 mod set_up;
@@ -88,7 +90,7 @@ use std::path::Path;
 use systems::error::Result;
 
 use crate::run::calibrate::Calibrator;
-use attempt::{Series, calibrate, with_first_seed};
+use attempt::{Series, calibrate, check_saved_runs, with_first_seed};
 use case::PreparedCase;
 pub(crate) use compare::DECISIVE;
 use encode::digest;
@@ -108,11 +110,12 @@ pub(crate) fn run(suite: &Suite, options: &SeriesOptions) -> Result<SeriesOutput
     let entries = with_first_seed(suite, 1);
     // The same command must find the same directory again, so that it can resume the journal in it.
     let label = digest(&entries)[..8].to_owned();
+    let saved_runs = suite.saved.as_deref().map(check_saved_runs).transpose()?.unwrap_or_default();
     Series::new(suite, options, &policy::SINGLE, entries, label)?.with_restarts(|series| {
         let cases = series.prepare_cases()?;
         let mut attempt = series.begin_attempt(cases)?;
         let Some(end) = attempt.perform(&NightlyState::default())? else { return Ok(None) };
-        attempt.report(end, suite.saved.as_deref()).map(Some)
+        attempt.report(end, &saved_runs).map(Some)
     })
 }
 

@@ -7,8 +7,8 @@ use std::path::Path;
 use nemesis::faults::FAULTS;
 use systems::error::Result;
 
-use super::attempt::{Series, with_first_seed};
-use super::journal::{SeriesJournal, Shard, first_seed, was_killed};
+use super::attempt::{Series, check_saved_runs, with_first_seed};
+use super::journal::{SeriesJournal, Shard, first_seed, require_format, was_killed};
 use super::nightly_state::NightlyState;
 use super::observations::Observation;
 use super::options::SeriesOptions;
@@ -16,7 +16,9 @@ use super::policy;
 use super::report::SeriesOutput;
 use super::suite::Suite;
 use crate::failures::{self, Saved, State};
+use crate::formats::unless_damaged;
 use crate::os::untrusted;
+use crate::results::locate::folders;
 use crate::spec::faults::check_machine;
 
 /// Runs the night of this date, or the rest of an interrupted one.
@@ -27,6 +29,14 @@ use crate::spec::faults::check_machine;
 pub(crate) fn run(suite: &Suite, options: &SeriesOptions, date: &str) -> Result<SeriesOutput> {
     let entries = with_first_seed(suite, first_seed(date)?);
     let saved = suite.saved.as_deref().unwrap_or(Path::new(failures::DIRECTORY));
+    // The directory of the committed files may be missing unless the suite names it.
+    let has_saved = suite.saved.is_some() || saved.exists();
+    let saved_runs = if has_saved { check_saved_runs(saved)? } else { Vec::new() };
+    // This night may take over the failures of a killed one, so it must be able to read them.
+    for killed in folders(options.results.join(&suite.name)).filter(|directory| was_killed(directory)) {
+        unless_damaged(require_format(&killed))?;
+    }
+
     Series::new(suite, options, &policy::NIGHT, entries, date.to_owned())?.with_restarts(|series| {
         let cases = series.prepare_cases()?;
 
@@ -41,10 +51,8 @@ pub(crate) fn run(suite: &Suite, options: &SeriesOptions, date: &str) -> Result<
         let Some(end) = attempt.perform(&earlier)? else { return Ok(None) };
 
         // The report passes the journal's occurrences to `failures::failures`, which groups them, and stores
-        // the result for the next night. The directory of the committed files may be missing unless the suite
-        // names it.
-        let has_saved = suite.saved.is_some() || saved.exists();
-        attempt.report(end, has_saved.then_some(saved)).map(Some)
+        // the result for the next night.
+        attempt.report(end, &saved_runs).map(Some)
     })
 }
 
@@ -83,14 +91,17 @@ fn inherit(journal: &SeriesJournal, saved: Saved, nightly_state: &NightlyState) 
     if !nightly_state.directory.exists() {
         crate::os::write(&nightly_state.directory.join(".gitignore"), "*\n")?;
     }
+
+    let mut observations = Vec::new();
     for occurrence in nightly_state.occurrences.values().chain(&nightly_state.recovered) {
         let is_closed =
             |violation| saved.state(occurrence, violation, &journal.header.label) == State::Closed;
         if !occurrence.violations.iter().all(is_closed) {
-            journal.observe(Observation::Earlier(occurrence.clone().into()))?;
+            observations.push(Observation::Earlier(occurrence.clone().into()));
         }
     }
     let faults =
         FAULTS.iter().filter(|fault| check_machine(fault).is_ok()).map(|fault| fault.name.to_owned());
-    journal.observe(Observation::Start { saved, faults: faults.collect() })
+    observations.push(Observation::Start { saved, faults: faults.collect() });
+    journal.observe_all(observations)
 }

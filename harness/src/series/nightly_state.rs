@@ -7,30 +7,32 @@
 //! ```text
 //! 2026-12-22.json     one night: its runs, its open failures, and what its searches have covered
 //! failures/ID.toml    one occurrence, with the names under which its violations were listed
+//! ANY.json            {"lost": "REASON"}, from a CI job that could not restore the state
 //! ```
 //!
 //! The state contains facts and no conclusions, so nights can be reported twice or out of order. It is often
 //! a cache that cannot be edited. So a file that is missing or unreadable does not stop a night, but becomes
-//! a failure of its own, which a commit closes like any other.
+//! a failure of its own, which a commit closes like any other. Only the file of a newer version is an error.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
-use systems::error::{Error, Result};
+use systems::error::Result;
 
 use super::encode::{digest, json};
 use crate::failures::{
     Failure, FaultNames, Occurrence, Reproduction, SavedViolation, State, SymptomKey, is_toml,
 };
+use crate::formats::{self, unless_damaged};
 use crate::os::untrusted;
 use crate::reproduce::listing::Listing;
 use crate::reproduce::named;
 use crate::results::locate::reports_in;
 use crate::search::Coverage;
 
-/// A night stores this many occurrences of an open failure, and beyond them only distinct ones. A broken
-/// build can fail thousands of runs.
+/// All nights together store this many occurrences of a failure, and beyond them only distinct ones of an
+/// open failure. A broken build can fail thousands of runs in each night.
 const OCCURRENCES_MAX: usize = 30;
 
 /// The summary of one night.
@@ -42,12 +44,22 @@ pub(super) struct Night {
     pub runs: BTreeMap<String, u64>,
     /// The names of its open failures, each with the ID of one occurrence.
     pub failures: BTreeMap<String, String>,
+    /// The open failures that have occurred in it, each with the number of its ordinary runs that have
+    /// failed.
+    #[serde(default)]
+    pub hits: BTreeMap<String, usize>,
     /// The number of replays that each open failure has passed, by its name.
     pub passes: BTreeMap<String, u32>,
     /// The faults that all its machines could inject.
     pub faults: FaultNames,
     /// What each case that is a search has covered.
     pub coverage: BTreeMap<String, Coverage>,
+}
+
+/// The note of a CI job that earlier nights have left a state, which it could not restore.
+#[derive(Deserialize)]
+struct Lost {
+    lost: String,
 }
 
 /// The nightly state, as one night sees it.
@@ -75,7 +87,7 @@ impl NightlyState {
             let help =
                 "make it a directory that this user can read and write, or choose another with --history";
             for path in untrusted::list(folder).map_err(|error| error.help(help))? {
-                if state.add_file(&path).is_err() {
+                if unless_damaged(state.add_file(&path))?.is_none() {
                     state.losses.insert(path.clone(), format!("{} is damaged or unreadable", path.display()));
                 }
             }
@@ -92,7 +104,7 @@ impl NightlyState {
         // The report of a night that this state does not know may have failures that it lacks.
         for (report, night, is_whole) in reports_in(reports) {
             if !state.losses.is_empty() || state.nights.iter().all(|known| known.night != night) {
-                state.recover(&report, is_whole);
+                state.recover(&report, is_whole)?;
             }
         }
 
@@ -111,17 +123,21 @@ impl NightlyState {
             let occurrence = named::read(path)?;
             self.occurrences.insert(occurrence.id.clone(), Occurrence { run: None, ..occurrence });
         } else if path.extension() == Some("json".as_ref()) {
-            let night = serde_json::from_str(&untrusted::read_text(&self.directory, path)?);
-            self.nights.push(night.map_err(|error| Error::usage(error).within(path.display()))?);
+            let text = untrusted::read_text(&self.directory, path)?;
+            match serde_json::from_str(&text) {
+                Ok(Lost { lost }) => drop(self.losses.insert(path.to_owned(), lost)),
+                Err(_) => self.nights.push(formats::NIGHT.parse(&text, path)?),
+            }
         }
         Ok(())
     }
 
     /// Takes the failures that this state lacks from a report. That saves them if the state was deleted, or
     /// `--history` names a new directory.
-    fn recover(&mut self, report: &Path, is_whole: bool) {
-        let Ok(listing) = Listing::read(report) else { return };
-        for mut example in listing.failures.iter().flat_map(|failure| listing.example(failure)) {
+    fn recover(&mut self, report: &Path, is_whole: bool) -> Result<()> {
+        let Some(listing) = unless_damaged(Listing::read(report))? else { return Ok(()) };
+        for failure in &listing.failures {
+            let Some(mut example) = unless_damaged(listing.example(failure))? else { continue };
             if self.occurrences.contains_key(&example.id) {
                 continue;
             }
@@ -134,6 +150,7 @@ impl NightlyState {
             self.losses.remove(&self.file_of(&example.id));
             self.recovered.push(example);
         }
+        Ok(())
     }
 
     pub(super) fn has_losses(&self) -> bool {
@@ -184,7 +201,8 @@ impl NightlyState {
     }
 
     pub(super) fn write_night(&self, night: &Night) -> Result<()> {
-        crate::os::write(&self.directory.join(format!("{}.json", night.night)), &json(night))
+        let path = self.directory.join(format!("{}.json", night.night));
+        crate::os::write(&path, &json(&formats::NIGHT.stamp(night)))
     }
 
     /// Stores an occurrence, unless it is stored like this already.
@@ -201,17 +219,17 @@ impl NightlyState {
     pub(super) fn worth_storing<'f>(&self, failure: &'f Failure) -> Vec<&'f String> {
         let (stored, others): (Vec<_>, Vec<_>) =
             failure.occurrences().partition(|occurrence| self.occurrences.contains_key(&occurrence.id));
+        let room = OCCURRENCES_MAX.saturating_sub(stored.len());
         let mut chosen = stored;
         match failure.state {
             State::Open => {
                 chosen.push(&failure.example);
                 chosen.extend(failure.distinct());
-                chosen.extend(others.into_iter().take(OCCURRENCES_MAX));
+                chosen.extend(others.into_iter().take(room));
             }
-            // It may recur every night, so its limit is for all nights together.
-            State::Accepted if chosen.len() < OCCURRENCES_MAX => {
+            State::Accepted if room > 0 => {
                 chosen.push(&failure.example);
-                chosen.extend(failure.distinct().into_iter().take(OCCURRENCES_MAX));
+                chosen.extend(failure.distinct().into_iter().take(room));
             }
             State::Accepted | State::Closed => {}
         }

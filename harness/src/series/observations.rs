@@ -2,12 +2,13 @@
 //! replays.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
 use super::encode::digest;
-use crate::failures::{self, Failure, FaultNames, Occurrence, Regression, Saved};
+use crate::failures::{self, Failure, FaultNames, Occurrence, Regression, Repetition, Saved};
 use crate::reproduce::replay::{Replay, Replays};
 
 /// A line of the journal about failures.
@@ -20,6 +21,8 @@ pub(super) enum Observation {
     Earlier(Box<Occurrence>),
     /// A run has failed. Shrinking writes the occurrence again, with its smallest scenario.
     Occurred(Box<Occurrence>),
+    /// A run has failed in the same way as the occurrence with this ID.
+    Repeated { id: String, repetition: Repetition },
     /// A replay of the occurrence with this [name](Occurrence::own_name), or of a
     /// [regression scenario](regression_name).
     Replayed { name: String, replay: Replay },
@@ -68,8 +71,14 @@ impl Observations {
                 if let Some(known) = self.earlier.remove(&occurrence.id).or(self.new.remove(&occurrence.id)) {
                     occurrence.take_names(&known);
                     occurrence.despite = known.despite;
+                    occurrence.repetitions = known.repetitions;
                 }
                 self.new.insert(occurrence.id.clone(), *occurrence);
+            }
+            Observation::Repeated { id, repetition } => {
+                if let Some(first) = self.new.get_mut(&id) {
+                    Arc::make_mut(&mut first.repetitions).push(repetition);
+                }
             }
             Observation::Retired(system) => drop(self.retired.insert(system)),
             Observation::Replayed { name, replay } => self.replays.entry(name).or_default().0.push(replay),

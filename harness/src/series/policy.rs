@@ -13,6 +13,7 @@ use super::log_sample;
 use super::nightly_state::NightlyState;
 use super::observations::Observation;
 use super::options::SeriesOptions;
+use super::retention;
 use crate::failures::{Occurrence, State};
 use crate::results::run_dir::RunDir;
 use crate::run::warn;
@@ -21,13 +22,15 @@ use crate::run::warn;
 pub(super) struct Policy {
     /// The failures that a new journal takes over from the one that it replaces.
     pub inheritance: Inheritance,
-    /// Writes the occurrences of one run to the journal.
-    pub record: fn(&SeriesJournal, &SeriesOptions, Vec<Occurrence>, run: Option<&RunDir>) -> Result<()>,
+    /// Writes the occurrences of one run to the journal. Returns whether one of them needs that run.
+    pub record: fn(&SeriesJournal, &SeriesOptions, Vec<Occurrence>, run: Option<&RunDir>) -> Result<bool>,
     /// Whether a run that ends with an error is a failure, which a person can accept. Otherwise it is an
     /// error of the whole series.
     pub errors_are_failures: bool,
     /// Whether the directory of a run with an unknown verdict is kept.
     pub keeps_unknown_runs: bool,
+    /// The number of runs that a case keeps for each allowed violation, and for each kind of noise.
+    pub runs_per_symptom: usize,
     /// Whether inconclusive runs are only limited to a share of all runs, and tests need not pass. Otherwise
     /// each case must have enough results of its own.
     pub tolerates_noise: bool,
@@ -47,6 +50,7 @@ pub(super) const SINGLE: Policy = Policy {
     record: record_as_found,
     errors_are_failures: false,
     keeps_unknown_runs: false,
+    runs_per_symptom: usize::MAX,
     tolerates_noise: false,
     skips_unsuited_tests: false,
     // There is no next night, in which shrinking could continue.
@@ -62,6 +66,7 @@ pub(super) const NIGHT: Policy = Policy {
     record: record_for_later_nights,
     errors_are_failures: true,
     keeps_unknown_runs: true,
+    runs_per_symptom: retention::RUNS_MAX,
     tolerates_noise: true,
     skips_unsuited_tests: true,
     triage_share: 0.25,
@@ -81,11 +86,12 @@ fn record_as_found(
     _: &SeriesOptions,
     occurrences: Vec<Occurrence>,
     _: Option<&RunDir>,
-) -> Result<()> {
+) -> Result<bool> {
+    let needs_run = !occurrences.is_empty();
     for occurrence in occurrences {
         journal.observe(Observation::Occurred(occurrence.into()))?;
     }
-    Ok(())
+    Ok(needs_run)
 }
 
 /// Also gives each occurrence the date and a sample of the logs, because it will outlive its run.
@@ -94,29 +100,41 @@ fn record_for_later_nights(
     options: &SeriesOptions,
     occurrences: Vec<Occurrence>,
     run: Option<&RunDir>,
-) -> Result<()> {
+) -> Result<bool> {
     if occurrences.is_empty() {
-        return Ok(());
+        return Ok(false);
     }
     let saved = journal.observations().saved.clone();
     let log = run.map(|run| log_sample::of_run(run, &saved)).unwrap_or_default();
+
+    let mut needs_run = false;
     for occurrence in occurrences {
         let id = occurrence.id.clone();
         let dated = Occurrence { night: journal.header.label.clone(), log: log.clone(), ..occurrence };
-        journal.observe(Observation::Occurred(dated.into()))?;
+        let observation = if options.keeps_runs {
+            Observation::Occurred(dated.into())
+        } else {
+            retention::observation(&journal.observations(), dated)
+        };
+        needs_run |= matches!(&observation, Observation::Occurred(kept) if kept.run.is_some());
+        journal.observe(observation)?;
         store_early(journal, options, &id);
     }
-    Ok(())
+    Ok(needs_run)
 }
 
 /// Stores the occurrence that was just journaled in the nightly state, if it is open and of a new kind. A
 /// night may be killed before its report, and that state may be all that the next one gets.
 fn store_early(journal: &SeriesJournal, options: &SeriesOptions, id: &str) {
     let observed = journal.observations();
-    let occurrence = &observed.new[id];
-    let is_open = |violation| observed.saved.state(occurrence, violation, &occurrence.night) == State::Open;
-    let is_redundant = observed.new.values().any(|other| other.id != id && other.makes_redundant(occurrence));
-    if occurrence.violations.iter().any(is_open) && !is_redundant {
+    let Some(occurrence) = observed.new.get(id) else { return };
+    let is_open = |known: &Occurrence| {
+        let state = |violation| observed.saved.state(known, violation, &occurrence.night);
+        known.violations.iter().any(|violation| state(violation) == State::Open)
+    };
+    let mut others = observed.new.values().chain(observed.earlier.values()).filter(|other| other.id != id);
+    let is_redundant = others.any(|other| other.makes_redundant(occurrence) && is_open(other));
+    if is_open(occurrence) && !is_redundant {
         warn(NightlyState::at(&options.nightly.directory(&options.results)).write(occurrence));
     }
 }

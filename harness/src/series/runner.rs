@@ -236,7 +236,8 @@ impl<'a> SeriesRunner<'a> {
             triage.replay(&triage.subjects[subject], nth)?;
         } else {
             let record = self.worker.perform(job, plan, &|| self.is_over(job.case))?;
-            may_have_failed = !record.tally.failures.is_empty();
+            // Without its run, a failure can be neither shrunk nor replayed.
+            may_have_failed = !record.tally.failures.is_empty() && record.run.is_some();
             task.count(record.tally.failures.len() > record.tally.doubts().count());
             self.finish(job, planned, record)?;
         }
@@ -288,6 +289,11 @@ impl<'a> SeriesRunner<'a> {
         }
 
         record.ended_s = self.elapsed_s();
+        // This list is long, and most runs do not change what all runs of their case have left out.
+        if let Some(so_far) = &state.tallies[job.case].left_out {
+            record.tally.left_out.take_if(|own| so_far.clone().common(own.clone()) == *so_far);
+        }
+
         let (label, remark) = result(&record.tally);
         let remark = remark.map(|text| format!(": {text}")).unwrap_or_default();
         print_labelled(label, &format!("{}, seed {}{remark}", case.name, record.seed));

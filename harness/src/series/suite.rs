@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value as Json, json};
-use systems::error::{Error, Result};
+use systems::error::{Error, Result, UPGRADING};
 use systems::{file, names};
 
 use super::expect::Expect;
@@ -178,7 +178,7 @@ impl Suite {
         let help =
             "`harness init` writes an example of a suite; the description of a system belongs after --system";
         let SuiteFile { about, saved, include, defaults, entries } =
-            toml::from_str(text).map_err(|error| Error::usage(error).help(help))?;
+            toml::from_str(text).map_err(|error| Error::usage(error).help(format!("{help}\n{UPGRADING}")))?;
         let entries =
             entries.into_iter().map(|table| entry(defaults.clone(), table)).collect::<Result<Vec<_>>>()?;
         let written = entries.iter().map(|entry| (entry.name.clone(), entry.run.clone())).collect();
@@ -307,7 +307,7 @@ fn entry(defaults: Map<String, Json>, own: Map<String, Json>) -> Result<SuiteEnt
         // Options have their own rules, the same as in `vary`. For example, a scenario replaces the faults.
         if let Some(options) = table.remove("run") {
             let options: RunSpec = serde_json::from_value(options)
-                .map_err(|error| Error::usage(format!("entry {name}: run: {error}")))?;
+                .map_err(|error| Error::usage(format!("entry {name}: run: {error}")).help(UPGRADING))?;
             run = options.over(&run);
         }
         merge(&mut fields, table.into());
@@ -320,7 +320,7 @@ fn entry(defaults: Map<String, Json>, own: Map<String, Json>) -> Result<SuiteEnt
         }
     }
     let entry: SuiteEntry = serde_path_to_error::deserialize(&fields)
-        .map_err(|error| Error::usage(format!("entry {name}: {error}")))?;
+        .map_err(|error| Error::usage(format!("entry {name}: {error}")).help(UPGRADING))?;
     Ok(SuiteEntry { run, ..entry })
 }
 

@@ -412,6 +412,13 @@ impl SeriesSummary {
         }
 
         self.failures = self.observations.failures(&self.night.night);
+        // The state has only some occurrences of a frequent failure, and perhaps not the last one.
+        for Failure { name, example, .. } in &mut self.failures {
+            if let Some(last) = self.nightly_state.nights.iter().rfind(|night| night.hits.contains_key(name))
+            {
+                example.night = last.night.clone().max(example.night.clone());
+            }
+        }
         if self.has_tests() {
             // The first failure gets the story, so that should be a test's, and the simplest.
             self.failures.sort_by_key(|Failure { state, example, .. }| {
@@ -426,6 +433,9 @@ impl SeriesSummary {
                 self.night.failures.insert(failure.name.clone(), failure.example.id.clone());
                 let passes = self.observations.replays_of_failure(failure).passes();
                 self.night.passes.insert(failure.name.clone(), passes);
+                if !failure.new.is_empty() {
+                    self.night.hits.insert(failure.name.clone(), hits(failure));
+                }
             }
 
             // JUnit lists failures by case. One whose cases have been renamed or removed goes to the first.
@@ -560,7 +570,8 @@ impl SeriesSummary {
 
 /// The number of runs from which some occurrences come.
 pub(super) fn count_runs<'a>(occurrences: impl Iterator<Item = &'a Occurrence>) -> usize {
-    occurrences.map(|occurrence| (&occurrence.case, occurrence.seed)).collect::<BTreeSet<_>>().len()
+    let runs = occurrences.flat_map(|occurrence| occurrence.runs().map(|(seed, _)| (&occurrence.case, seed)));
+    runs.collect::<BTreeSet<_>>().len()
 }
 
 /// The number of ordinary runs of this series that have a failure.

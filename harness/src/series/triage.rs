@@ -9,6 +9,7 @@
 //! violation in any of these runs is journaled like every other.
 
 use std::collections::BTreeSet;
+use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
@@ -24,17 +25,19 @@ use crate::plan::Plan;
 use crate::plan::consent::Admitted;
 use crate::report::print_progress;
 use crate::reproduce::failure::{RunOccurrence, history_digest};
-use crate::reproduce::local::calibrated_here;
+use crate::reproduce::local::{calibrated_here, with_system};
 use crate::reproduce::replay::{
     REPLAYS, Replay, ReplayOutcome, Sought, neighbours, nth_replay, real_time_control,
 };
 use crate::reproduce::scenario::{self, programs_of};
-use crate::reproduce::shrink::ShrinkOptions;
+use crate::reproduce::shrink::{STATE_FILE, ShrinkOptions};
 use crate::results::argument::Record;
 use crate::results::exact::Exactness;
+use crate::results::locate::folders;
 use crate::results::run_dir::RunDir;
 use crate::results::symptom::system_of;
 use crate::run::child::{RunResult, is_interrupted};
+use crate::run::warn;
 use crate::spec::RunSpec;
 
 /// The budget of a series that has none.
@@ -318,11 +321,12 @@ impl<'a> Triage<'a> {
 
         match ran {
             Ok(ran) => {
-                self.worker.observe(subject.case, &ran, &subject.sought)?;
+                let needs_run = self.worker.observe(subject.case, &ran, &subject.sought)?;
+                // The report names the run of a replay that has not passed.
                 let is_valid =
                     matches!(replay.outcome, ReplayOutcome::Passed | ReplayOutcome::AbsentInOtherMode);
-                if is_valid && !self.worker.options.keeps_runs {
-                    ran.prune()?;
+                if is_valid && !needs_run && !self.worker.options.keeps_runs {
+                    ran.run.remove()?;
                 }
             }
             Err(error) => {
@@ -338,6 +342,10 @@ impl<'a> Triage<'a> {
     pub(super) fn shrink_open(&self) -> Result<()> {
         while let Some(occurrence) = self.next_to_shrink() {
             let remark = self.spend(|| self.shrink(&occurrence))?;
+            // After an error, a run may have a failure that the journal lacks.
+            if remark.is_ok() {
+                self.remove_trials(&occurrence);
+            }
             if let Some(text) = remark.unwrap_or_else(|error| Some(format!("not shrunk: {}", error.message)))
             {
                 self.worker.journal.observe(Observation::Remark { id: occurrence.id, text })?;
@@ -378,7 +386,7 @@ impl<'a> Triage<'a> {
     fn compare(&self, occurrence: &Occurrence) -> Result<String> {
         let (case, run) = self.origin(occurrence)?;
         let record = Record::from_run(&run)?;
-        let plan = self.worker.cases[case].planner()?.base.admit(record.plan_to_run()?.clone())?;
+        let plan = self.admit(case, record.plan_to_run()?)?;
         if !plan.stepped {
             return Ok("its run was in real time, so it cannot repeat exactly".to_owned());
         }
@@ -393,6 +401,12 @@ impl<'a> Triage<'a> {
             self.worker.observe(case, &ran, &Sought::default())?;
         }
         Ok(format!("its replay is {}", crate::report::replay::summary(&exactness)))
+    }
+
+    /// Admits the plan of a run of this case. The copy of an inherited run lacks its description.
+    fn admit(&self, case: usize, recorded: &Plan) -> Result<Admitted<Plan>> {
+        let programs = &self.worker.cases[case].planner()?.base;
+        programs.admit(with_system(recorded, programs.system()))
     }
 
     /// Returns the case and the run of an occurrence of this series.
@@ -435,6 +449,31 @@ impl<'a> Triage<'a> {
         None
     }
 
+    fn directory_for(&self, shrunk: &Occurrence) -> PathBuf {
+        self.worker.journal.directory.join(TRIAGE_RUNS).join(shrunk.own_name())
+    }
+
+    /// Deletes the judged runs of the shrinker that no occurrence needs, and its state, which refers to them.
+    /// A later attempt continues from the smallest run.
+    fn remove_trials(&self, shrunk: &Occurrence) {
+        if self.worker.options.keeps_runs || is_interrupted() {
+            return;
+        }
+        let observed = self.worker.journal.observations();
+        let needed: BTreeSet<_> = observed.new.values().filter_map(|known| known.run.clone()).collect();
+        drop(observed);
+
+        let directory = self.directory_for(shrunk);
+        for run in folders(directory.join("runs")).flat_map(folders).flat_map(|path| RunDir::open(&path)) {
+            let is_needed = self.worker.relative(run.path()).is_none_or(|path| needed.contains(&path));
+            if !is_needed && run.findings().exists() {
+                warn(run.remove());
+            }
+        }
+        // Shrinking may have ended before it had a state.
+        let _ = std::fs::remove_file(directory.join(STATE_FILE));
+    }
+
     /// Shrinks the first violation of an occurrence, and journals the result. Returns a remark for the
     /// report, if there is one.
     fn shrink(&self, open: &Occurrence) -> Result<Option<String>> {
@@ -443,14 +482,14 @@ impl<'a> Triage<'a> {
         let symptom = &open.lead().symptom;
         // A doubt, such as a failed boot, cannot be shrunk.
         let Some(failure) = RunOccurrence::find(&run, symptom)? else { return Ok(None) };
-        let plan = cases[case].planner()?.base.admit(failure.plan.clone())?;
+        let plan = self.admit(case, &failure.plan)?;
         let fitting = cores() as f64 / cases[case].processors(&plan).max(1.0);
-        let observe = |ran: &RunResult| self.worker.observe(case, ran, &Sought::default());
+        let observe = |ran: &RunResult| self.worker.observe(case, ran, &Sought::default()).map(drop);
         print_progress(&format!("shrinking {}", open.title()));
         let shrinking = ShrinkOptions {
             failure: &failure,
             plan: &plan,
-            directory: &journal.directory.join(TRIAGE_RUNS).join(open.own_name()),
+            directory: &self.directory_for(open),
             jobs: options.jobs.or(Some((fitting as u32).max(1))),
             budget: self.shrink_time.min(self.left()),
             on_failure: &observe,

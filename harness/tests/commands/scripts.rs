@@ -1,6 +1,8 @@
 //! What the lines of a scenario do, and how they decide the verdict. The nemesis of real runs executes them
 //! in the simulation.
 
+use serde_json::json;
+
 use crate::support::{Checkout, assert_contains};
 
 #[apply(case)]
@@ -95,4 +97,28 @@ fn a_run_is_unknown_unless_its_history_proves_each_injection_and_each_heal() {
     assert_contains(&checkout.run(2, "check"), &["fault kill took effect 0 times"]);
     checkout.write(HISTORY, &history.replace(heal, ""));
     assert_contains(&checkout.run(2, "check"), &["was never healed"]);
+}
+
+#[apply(case)]
+fn a_failed_probe_is_noise_unless_its_node_has_filled_the_disk_and_excuses_no_lost_write() {
+    let checkout = Checkout::new();
+    checkout.write_steps(3, "partition leader; until successor; wait 1; heal");
+    for (bug, sources, status, reason) in [
+        ("", &["clock-probe"][..], 2, "failed-probe"),
+        ("", &["filled-disk", "disk-probe"], 2, "unproven-heal"),
+        ("", &["waitid"], 2, "unproven-heal"),
+        ("--bug ack-before-commit", &["link-probe"], 1, "failed-probe"),
+    ] {
+        checkout.simulate(i32::from(status == 1), &format!("--rate 20 --scenario steps.toml {bug}"));
+        let mut lines = checkout.read_json_lines("results/latest/history.jsonl");
+        let heal = lines.iter_mut().find(|event| event["action"] == "heal").expect("it has a heal");
+        let evidence: Vec<_> =
+            sources.iter().map(|source| json!({ "source": source, "seen": "no" })).collect();
+        heal["receipt"] = json!({ "outcome": "indeterminate", "evidence": evidence });
+        let text: String = lines.iter().map(|line| format!("{line}\n")).collect();
+        checkout.write("results/latest/history.jsonl", &text);
+
+        checkout.run(status, "check results/latest");
+        assert_eq!(checkout.finding("coverage")["doubts"][0]["reason"], reason);
+    }
 }

@@ -208,10 +208,10 @@ fn a_lone_history_is_valid_if_and_only_if_its_run_is() {
 fn a_history_without_a_usable_plan_is_judged_but_not_run() {
     let checkout = Checkout::new();
     checkout.simulate(0, "--rate 10 --faults none --time-limit 2");
-    let later =
-        checkout.edited("results/latest/history.jsonl", r#""plan":{"format":4"#, r#""plan":{"format":99"#);
-    checkout.write("history.jsonl", &later);
-    assert_contains(&checkout.run(0, "check history.jsonl"), &["in format 99", "judged without a plan"]);
+    let ancient =
+        checkout.edited("results/latest/history.jsonl", r#""plan":{"format":4"#, r#""plan":{"format":3"#);
+    checkout.write("history.jsonl", &ancient);
+    assert_contains(&checkout.run(0, "check history.jsonl"), &["in format 3", "judged without a plan"]);
     assert_contains(&checkout.run(254, "replay history.jsonl"), &["has no plan", "plan.json"]);
 }
 

@@ -126,6 +126,8 @@ pub enum Source {
     TornFile,
     /// A faulty disk on which its node has never stored anything.
     UnusedDisk,
+    /// A faulty disk that has no space left after a heal, because its node has filled it.
+    FilledDisk,
     /// The members that the nodes report.
     MemberList,
     /// The response of a node to a request of the nemesis.
@@ -184,7 +186,7 @@ impl Observation {
             Source::SwitchCounters => "switch counters",
             Source::SwitchRules => "link settings",
             Source::LinkProbe | Source::ClockProbe => "probe",
-            Source::DiskProbe => "probe on the disk",
+            Source::DiskProbe | Source::FilledDisk => "probe on the disk",
             Source::TcpInfo => "TCP_INFO of a new connection",
             Source::Mount => "files through the mount",
             Source::DiskJournal | Source::DiskLoss | Source::TornFile | Source::UnusedDisk => "disk journal",

@@ -15,6 +15,12 @@ pub fn failed_heal(event: &Event) -> Option<String> {
     if contrary(receipt)?.source.is_probe() { heal(event) } else { None }
 }
 
+/// Whether a heal has failed only according to a probe, for a reason that the system cannot have caused.
+pub fn is_doubt_of_probe(event: &Event) -> bool {
+    let Event::Fault { receipt, .. } = event else { return false };
+    failed_heal(event).is_some() && !receipt.has(Source::FilledDisk)
+}
+
 /// Reports a heal if the evidence does not show that the heal worked, because the fault may still have been
 /// in force. An uncertain heal can also mean that the fault was incomplete. For example, the packets that
 /// passed through a cut link are counted only when the link is healed.

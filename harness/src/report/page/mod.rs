@@ -108,7 +108,7 @@ impl<'a> RunPage<'a> {
             Err(error) => return html!(p.note { (error.message) }),
         };
         let origin_ns = self.evidence.history.header().origin_ns;
-        if !plan.system().has_terms() {
+        if !plan.expectations.shown.contains(evidence::Observable::Term) {
             steps.iter_mut().for_each(|step| step.term = 0);
         }
         let (_, until_ms) = chart.focus;
@@ -233,7 +233,7 @@ impl<'a> RunPage<'a> {
                     @if unlisted > 0 { p.note { (unlisted) " more faults are in the timeline; history.jsonl contains their evidence." } }
                 }
             }
-            @if let Some(plan) = &self.record.plan {
+            @if let Ok(plan) = self.record.plan_to_run() {
                 section #plan {
                     h2 { "Plan" }
                     div.tables { @for (caption, rows) in Self::tables(plan) { (table(caption, &rows)) } }
@@ -246,7 +246,7 @@ impl<'a> RunPage<'a> {
     /// the checkout, and the script corrects it if the page has moved.
     fn commands(&self, verdict: Verdict) -> Markup {
         let commands: &[_] = match verdict {
-            Verdict::Invalid if self.record.plan.is_none() => &["explain"],
+            Verdict::Invalid if self.record.plan_to_run().is_err() => &["explain"],
             Verdict::Invalid => &["explain", "replay", "shrink"],
             Verdict::Valid | Verdict::Unknown => &["check"],
         };
@@ -288,9 +288,9 @@ impl<'a> RunPage<'a> {
 
         let settings = serde_json::to_value(&plan.settings).expect("settings have string keys only");
         // A description file passes only some of the settings to the nodes.
-        let is_used = |name: &str| plan.system().passes(name);
+        let passed = plan.passed_settings();
         let settings = settings.as_object().into_iter().flatten();
-        let settings = settings.filter(|(name, value)| !value.is_null() && is_used(name));
+        let settings = settings.filter(|(name, value)| !value.is_null() && passed.contains(*name));
         let settings = settings.map(|(name, value)| {
             let value = match value {
                 Json::Bool(is_on) => if *is_on { "on" } else { "off" }.to_owned(),

@@ -124,11 +124,15 @@ impl SearchGrid<'_> {
 
     fn cell(&self, name: &str) -> Markup {
         let visits = self.covered.visits(name);
-        let found: Vec<_> =
-            self.found.iter().filter(|occurrence| occurrence.combinations.contains(name)).collect();
+        // Each failed run, with the number of its combinations.
+        let mut found = Vec::new();
+        for occurrence in &self.found {
+            let runs = occurrence.runs().filter(|(_, combinations)| combinations.contains(name));
+            found.extend(runs.map(|(_, combinations)| (occurrence, combinations.len())));
+        }
         // A violation may end its run before the combination counts as covered.
         let (class, state) = match visits {
-            _ if found.iter().any(|occurrence| occurrence.combinations.len() == 1) => FAILED,
+            _ if found.iter().any(|(_, combinations)| *combinations == 1) => FAILED,
             _ if !found.is_empty() => SUSPECT,
             _ if visits.covered > 0 => COVERED,
             _ if self.earlier.is_covered(name) => EARLIER,
@@ -136,7 +140,7 @@ impl SearchGrid<'_> {
             _ => WAITING,
         };
         let detail = match found.first() {
-            Some(occurrence) => occurrence.lead().symptom.title(),
+            Some((occurrence, _)) => occurrence.lead().symptom.title(),
             None => format!("{} of {} attempts", visits.covered, visits.attempts),
         };
         html! { i class=(class) role="img" title=(one_line(&format!("{name}: {state} ({detail})"))) {} }

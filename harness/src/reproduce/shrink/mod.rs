@@ -34,6 +34,7 @@ use systems::error::{Error, Result};
 use super::failure::RunOccurrence;
 use super::replay::REPLAYS;
 use crate::failures::{FaultNames, Occurrence, Rate, Reproduction, SavedViolation, Shrunk};
+use crate::formats::{SHRINKING, unless_damaged};
 use crate::os::pool::cores;
 use crate::plan::Plan;
 use crate::plan::consent::Admitted;
@@ -41,6 +42,9 @@ use crate::report::{Task, print_progress};
 use crate::results::run_dir::RunDir;
 use crate::run::child::{RunResult, is_interrupted};
 use trial::{Goal, Hit, Question, Round, TestedCandidate};
+
+/// The file from which an interrupted shrinker continues.
+pub(crate) const STATE_FILE: &str = "shrink.json";
 
 /// A rate counts as measured once the failure has recurred this many times.
 const HITS_FOR_RATE: u32 = 4;
@@ -157,7 +161,7 @@ impl ShrinkOptions<'_> {
         let mut shrinker = Shrinker {
             task: self,
             progress: Task::begin("shrink", None, Some(self.budget)),
-            file: self.directory.join("shrink.json"),
+            file: self.directory.join(STATE_FILE),
             began,
             deadline: began + self.budget,
             state: ShrinkState::default(),
@@ -186,7 +190,8 @@ impl Shrinker<'_> {
             Error::usage(format!("{}: {reason}", self.file.display()))
                 .help("delete the file to start shrinking again")
         };
-        let state: ShrinkState = serde_json::from_str(&text).map_err(|error| damaged(&error))?;
+        let state = unless_damaged(SHRINKING.parse::<ShrinkState>(&text, &self.file))?;
+        let state = state.ok_or_else(|| damaged(&"it is damaged"))?;
         if state.accepted.iter().any(|trial| trial.last_hit.is_none()) {
             return Err(damaged(&"an accepted candidate has no failed run"));
         }
@@ -198,7 +203,7 @@ impl Shrinker<'_> {
     fn save(&self) -> Result<()> {
         crate::os::write(
             &self.file,
-            &serde_json::to_string_pretty(&self.state).expect("all keys are strings"),
+            &serde_json::to_string_pretty(&SHRINKING.stamp(&self.state)).expect("all keys are strings"),
         )
     }
 

@@ -1,7 +1,7 @@
 //! What is known to differ between the circumstances of two stepped runs.
 
 use std::fmt;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use evidence::history::Stepping;
 use evidence::text::log_lines::printable;
@@ -42,10 +42,9 @@ pub(super) fn between(recorded: &Record, replayed: &Record, stepping: Option<&St
     };
 
     if let (Some(one), Some(other)) = (&recorded.plan, &replayed.plan) {
-        let [old, new] = [one, other].map(|plan| plan.described.as_ref().map(|file| &file.description));
         add(Change::Program, hashes(one) != hashes(other));
         add(Change::Path, paths(one) != paths(other));
-        add(Change::Description, old != new);
+        add(Change::Description, !one.changed_fields(other).is_empty());
         add(Change::Settings, one.settings != other.settings);
     }
     if let (Some(one), Some(other)) = (recorded.stepping(), stepping) {
@@ -70,7 +69,7 @@ fn hashes(plan: &Plan) -> Vec<&String> {
 
 /// Whatever moves with the description has a fixed path in a stepped run, and is left out.
 fn paths(plan: &Plan) -> Vec<&PathBuf> {
-    let here = plan.described.as_ref().and_then(|file| file.path.parent());
+    let here = plan.description_path().and_then(Path::parent);
     let programs = plan.program.iter().chain(&plan.other_program).map(|program| &program.path);
     programs.filter(|path| !here.is_some_and(|here| path.starts_with(here))).collect()
 }

@@ -15,7 +15,7 @@ use rand::{RngExt, SeedableRng};
 use rand_pcg::Pcg64Mcg;
 
 use crate::failures::tests::occurrence;
-use crate::failures::{self, Occurrence, Saved, Shrunk, State};
+use crate::failures::{self, Closed, Occurrence, Saved, Shrunk, State};
 use crate::os::untrusted;
 use crate::reproduce::listing::{Listed, Listing};
 use crate::reproduce::named::Named;
@@ -46,7 +46,7 @@ pub(super) fn open(
 ) -> SeriesJournal {
     let header = SeriesHeader {
         code: None,
-        format: crate::series::journal::FORMAT,
+        format: crate::formats::SERIES.number,
         suite: "nightly".to_owned(),
         label: date.to_owned(),
         shard,
@@ -265,7 +265,8 @@ impl World {
             let (file, _) = failures::accept(&branch, &occurrences, "a reason", false).expect("a new file");
             self.pending.insert(file, Commit::Accepts(bugs_of(failure)));
         } else {
-            let file = failures::close(&branch, &example, "a reason").expect("a new file");
+            let (Closed::Now(file) | Closed::Before(file)) =
+                failures::close(&branch, &example, "a reason").expect("a new file");
             self.pending.insert(file, Commit::Closes(failure.name.clone()));
         }
     }

@@ -1,6 +1,6 @@
 //! What a report says about one failure: what happened, why, how often, and what a person can do next.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 use checkers::Verdict;
@@ -168,16 +168,19 @@ impl SeriesSummary {
         item.more.extend(replays.into_iter().filter(|line| !item.lines.contains(line)));
         item.lines.extend(self.near_misses(failure));
 
-        let mut nights: BTreeSet<_> =
-            self.nightly_state.nights.iter().chain([&self.night]).map(|summary| &summary.night).collect();
-        nights.extend(failure.occurrences().map(|occurrence| &occurrence.night));
-        for &night in nights.iter().skip(nights.len().saturating_sub(NIGHTS_SHOWN)) {
-            let then = || failure.occurrences().filter(|occurrence| occurrence.night == *night);
-            let occurred =
-                match count_runs(then().filter(|occurrence| occurrence.source == RunPurpose::Ordinary)) {
-                    0 => then().next().map(|_| "seen".to_owned()),
-                    runs => Some(count(runs, "run")),
-                };
+        // The number of failed ordinary runs in each night; `None` if the failure has not occurred at all.
+        let mut nights = BTreeMap::new();
+        for night in failure.occurrences().map(|occurrence| &occurrence.night).collect::<BTreeSet<_>>() {
+            let ordinary =
+                failure.occurrences().filter(|occurrence| occurrence.source == RunPurpose::Ordinary);
+            nights.insert(night, Some(count_runs(ordinary.filter(|occurrence| occurrence.night == *night))));
+        }
+        for summary in self.nightly_state.nights.iter().chain([&self.night]) {
+            let runs = nights.entry(&summary.night).or_default();
+            *runs = summary.hits.get(&failure.name).copied().max(*runs);
+        }
+        for (&night, runs) in nights.iter().skip(nights.len().saturating_sub(NIGHTS_SHOWN)) {
+            let occurred = runs.map(|runs| if runs == 0 { "seen".to_owned() } else { count(runs, "run") });
             item.nights.push((night.clone(), occurred));
         }
     }

@@ -94,3 +94,20 @@ fn a_series_names_the_crash_that_a_shortage_has_excused() {
     let text = run_command(2, checkout.program("sh", "-c").arg(command));
     assert_contains(&text, &["excused", "n1 crashed or exited"]);
 }
+
+#[apply(case)]
+fn a_full_disk_fails_the_next_night_only_if_a_node_has_filled_it() {
+    require(Needs::Packets);
+    require_program("unshare");
+    for (path, status) in [("run + '/../../../../../foreign'", 0), ("'leak'", 1)] {
+        let checkout = after_boot(&format!("os.path.exists(run + '/../../../../../first') and fill({path})"));
+        checkout.write_suite("system = 'mine.toml', nodes = 1, faults = 'none', time-limit = 2, rate = 20");
+        let night = "harness nightly --runs 1 --jobs 1 --shrink-budget 0 --allow-programs --night";
+        let script = format!(
+            "mkdir results && mount -t tmpfs -o size=48m tmpfs results && touch results/first
+            {night} 2027-01-01 && exit 99
+            mount -o remount,size=200m results && rm results/first && {night} 2027-01-02"
+        );
+        run_command(status, checkout.program("unshare", "--map-root-user --mount sh -c").arg(script));
+    }
+}

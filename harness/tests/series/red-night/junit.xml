@@ -2,10 +2,10 @@
 <testsuites name="harness"><testsuite name="nightly" tests="1" failures="1" errors="0" skipped="0">
 <testcase name="guided" classname="nightly" time="59.177"><failure message="failure: node crashed on n4 · partly shrunk · seen in 2 of 2 runs · open since 2027-01-01">failure: node crashed on n4 · partly shrunk · seen in 2 of 2 runs · open since 2027-01-01
 node crashed: n4 died at 9.659 s with exit status 2: panic: failed to find local ID in cluster members at go.etcd.io/etcd/server/v3/etcdserver/api/membership.(*RaftCluster).IsLocalMemberLearner
-harness replay node-crashed-9c7b1a
-harness accept node-crashed-9c7b1a REASON
-harness close node-crashed-9c7b1a REASON
-harness shrink node-crashed-9c7b1a
+harness replay node-crashed-0ce889
+harness accept node-crashed-0ce889 REASON
+harness close node-crashed-0ce889 REASON
+harness shrink node-crashed-0ce889
 At 8.4 s, the leader n2 had a faulty disk (disk-hang:path=*). The follower n4 was removed from the voters (remove-member:stay=removed). n4 won term 5. n2 stepped down and dropped its log entries from index 48. n4 crashed.
 n4 is refused a vote by n2 at 9.337 s; is refused a PreVote by n2 at 9.330 s; refuses a PreVote to n1 at 9.269 s; restarts at 5.706 s; discards its Raft state at 5.706 s.
 symptom: node-crashed: panic: failed to find local ID in cluster members at go.etcd.io/etcd/server/N/etcdserver/api/membership.(*RaftCluster).IsLocalMemberLearner

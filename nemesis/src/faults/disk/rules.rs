@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use evidence::history::NodeId;
-use evidence::history::Source::{DiskJournal, DiskProbe, Nemesis};
+use evidence::history::Source::{DiskJournal, DiskProbe, FilledDisk, Nemesis};
 use evidence::text::wording::{Remark, Wording};
 use nix::errno::Errno;
 use parking_lot::Mutex;
@@ -286,8 +286,12 @@ pub(in crate::faults) fn require_sound(
         let next = disk.probe(path, Duration::ZERO).map_err(failed)?;
         best.sync_time = best.sync_time.min(next.sync_time);
     }
-    let all_done = [best.create, best.write, best.sync, best.read].iter().all(Result::is_ok);
-    let shown = all_done && !is_still_delayed(&best);
+
+    let results = [best.create, best.write, best.sync, best.read];
+    if results.contains(&Err(Errno::ENOSPC)) {
+        proof.note(FilledDisk.saw("no space is left").on(node));
+    }
+    let shown = results.iter().all(Result::is_ok) && !is_still_delayed(&best);
     proof.require(shown, DiskProbe.saw(in_words(&best)).on(node));
     Ok(())
 }
