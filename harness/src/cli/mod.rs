@@ -122,6 +122,9 @@ pub fn main() -> ExitCode {
 
     let cli = match Cli::try_parse() {
         Ok(cli) => cli,
+        Err(error) if error.kind() == clap::error::ErrorKind::DisplayVersion => {
+            return print(&version()).map_or(Exit::Error, |()| Exit::Success).into();
+        }
         Err(mut error) => {
             hints::correct(&mut error, Cli::command());
             let _ = error.print();
@@ -194,6 +197,15 @@ fn print_wrapped(text: &str) -> Result<()> {
     print(&wrap::for_stream(text, io::stdout()))
 }
 
+/// Many builds have the same version number, so this adds the revision, and the digest by which journals and
+/// stepped runs tell builds apart.
+fn version() -> String {
+    let revision = option_env!("HARNESS_REVISION").map(|revision| format!("revision {revision}, "));
+    let digest =
+        systems::program::sha256(Path::new("/proc/self/exe")).unwrap_or_else(|_| "unknown".to_owned());
+    format!("harness {} ({}build {digest:.8})\n", env!("CARGO_PKG_VERSION"), revision.unwrap_or_default())
+}
+
 /// What the user can do after the verdict.
 fn next_steps(judgement: &Judgement, record: &Path, plan: &Plan) -> NextSteps {
     NextSteps {
@@ -223,7 +235,8 @@ fn shortest_argument(record: &Path) -> String {
 fn toured_system(plan: &Plan) -> Option<String> {
     let spec = plan.spec.as_ref()?;
     let is_tour = plan.scenario.is_none() && plan.search.is_empty() && spec.faults.is_none();
-    let is_raft = plan.described.is_some() && plan.expectations.shown.contains(Observable::DurableTerm);
+    let is_raft =
+        plan.description_path().is_some() && plan.expectations.shown.contains(Observable::DurableTerm);
     let system = spec.cluster.system.as_ref().filter(|_| is_tour && is_raft)?;
     Some(format!("--system {}", quoted(system.clone())))
 }
