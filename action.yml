@@ -22,7 +22,7 @@ inputs:
     description: With `true`, the action combines the shards of this workflow run, and tests nothing.
     default: "false"
   history:
-    description: Directory for the results of earlier nights. Two nightlies in one repository need different directories.
+    description: Directory for the results of earlier nights. Two nightlies in one repository need different directories, which also give their artifacts different names.
     default: results/nightly/history
 runs:
   using: composite
@@ -56,20 +56,45 @@ runs:
           cargo "+$toolchain" install --locked --path harness --root "$RUNNER_TEMP/harness"
         fi
 
+    - name: Name the artifacts
+      id: names
+      shell: bash
+      env:
+        SHARD: ${{ inputs.shard }}
+        HISTORY: ${{ inputs.history }}
+      run: |
+        night=nightly
+        if [ "$HISTORY" != results/nightly/history ]; then
+          night=nightly.$(printf %s "$HISTORY" | tr -cs A-Za-z0-9 _).$(sha256sum <<< "$HISTORY" | cut -c -6)
+        fi
+        if [[ $SHARD = */1 ]]; then own=$night; else own=$night-${SHARD/\//of}; fi
+        printf '%s\n' "night=$night" "own=$own" >> "$GITHUB_OUTPUT"
+
     # A cache cannot be changed. So each run saves a new one, and the next run restores the newest.
-    - name: Restore the history
+    - name: Restore the history from the cache
+      id: cache
       uses: actions/cache/restore@27d5ce7f107fe9357f9df03efb73ab90386fccae # v5.0.5
       with:
         path: ${{ inputs.history }}
         key: harness-history-${{ github.run_id }}-${{ github.run_attempt }}
         restore-keys: harness-history-
 
+    - name: Restore what the cache lacks
+      shell: bash
+      env:
+        HISTORY: ${{ inputs.history }}
+        NAME: ${{ steps.names.outputs.night }}
+        CACHED: ${{ steps.cache.outputs.cache-matched-key }}
+        TOKEN: ${{ github.token }}
+        DEFAULT_BRANCH: ${{ github.event.repository.default_branch }}
+      run: bash "$GITHUB_ACTION_PATH/.github/action/restore"
+
     - name: Download the shards
       if: inputs.merge == 'true'
       uses: actions/download-artifact@3e5f45b2cfb9172054b4087a40e8e0b5a5461e7c # v8.0.1
       with:
-        pattern: nightly-*of*
-        path: ${{ runner.temp }}/shards
+        pattern: ${{ steps.names.outputs.night }}-*of*
+        path: ${{ runner.temp }}/shards/${{ steps.names.outputs.night }}
         merge-multiple: true
 
     - name: Run
@@ -82,9 +107,10 @@ runs:
         NIGHT: ${{ inputs.night }}
         MERGE: ${{ inputs.merge }}
         HISTORY: ${{ inputs.history }}
+        NAME: ${{ steps.names.outputs.night }}
       run: |
         if [ "$MERGE" = true ]; then
-          set -- report "$RUNNER_TEMP"/shards/*/*of*/
+          set -- report "$RUNNER_TEMP/shards/$NAME"/*/*of*/
         else
           set -- nightly ${FILE:+"$FILE"} --allow-programs --budget "$BUDGET" --shard "$SHARD" ${NIGHT:+--night "$NIGHT"}
           # The job that merges the shards writes the summary.
@@ -92,40 +118,41 @@ runs:
         fi
         set -- "$RUNNER_TEMP/harness/bin/harness" "$@" --history "$HISTORY"
         # As root if possible: on Ubuntu, AppArmor denies ordinary users the namespaces that packet and disk faults need.
-        if [ "$(id -u)" -ne 0 ] && sudo -n true 2>/dev/null; then set -- sudo -E env "PATH=$PATH" "$@"; fi
-        mkdir -p results "$HISTORY"
+        # The variables are named one by one, because sudo-rs ignores `-E`.
+        if [ "$(id -u)" -ne 0 ] && sudo -n true 2>/dev/null; then
+          set -- sudo --preserve-env="$(compgen -e | paste -sd ,)" env "PATH=$PATH" "$@"
+        fi
+        mkdir -p results
+        # It must not lead to an earlier night of this job if this one fails to begin.
+        if [ -L results/latest ]; then rm results/latest; fi
         exec "$@"
 
     # The next steps also follow a red night, a timeout and a cancellation. The harness stores each new failure
     # at once, so the history has it even then.
     - name: Collect the results
-      id: collect
       if: always() && steps.run.outcome != 'skipped'
       shell: bash
       env:
-        SHARD: ${{ inputs.shard }}
         HISTORY: ${{ inputs.history }}
+        IS_WHOLE: ${{ steps.names.outputs.own == steps.names.outputs.night }}
       run: |
-        if [[ $SHARD = */1 ]]; then artifact=nightly; else artifact=nightly-${SHARD/\//of}; fi
-        echo "artifact=$artifact" >> "$GITHUB_OUTPUT"
         sudo -n chown -R "$(id -u)" results "$HISTORY" 2>/dev/null || true
+        bash "$GITHUB_ACTION_PATH/.github/action/collect" "$RUNNER_TEMP/harness/upload"
 
     - name: Save the history
-      if: always() && steps.collect.outputs.artifact == 'nightly'
+      if: always() && steps.run.outcome != 'skipped' && steps.names.outputs.own == steps.names.outputs.night
       uses: actions/cache/save@27d5ce7f107fe9357f9df03efb73ab90386fccae # v5.0.5
       with:
         path: ${{ inputs.history }}
         key: harness-history-${{ github.run_id }}-${{ github.run_attempt }}
 
     - name: Upload the reports
-      if: always() && steps.collect.outputs.artifact != ''
+      if: always() && steps.run.outcome != 'skipped'
       uses: actions/upload-artifact@bbbca2ddaa5d8feaa63e36b76fdaad77386f024f # v7.0.0
       with:
-        name: ${{ steps.collect.outputs.artifact }}
-        # A job that is run again replaces its earlier results.
-        overwrite: true
+        name: ${{ steps.names.outputs.own }}
+        # A job that is run again replaces its earlier results. In a first attempt, an artifact with this name belongs
+        # to another night with the same history, and the upload must fail.
+        overwrite: ${{ github.run_attempt != '1' }}
         retention-days: 30
-        # The directories of nights, SUITE/DATE…, without the complete runs. The artifact keeps the path from the first `*` on.
-        path: |
-          results/*/2???-??-??*
-          !results/*/2???-??-??*/runs
+        path: ${{ runner.temp }}/harness/upload

@@ -16,16 +16,16 @@ runs:
         $2
 END
 }
-# An artifact keeps a path from its first `*` on.
-stand_in upload-artifact 'mkdir -p $stored; case $path in *\**) cd ${path%%\**}; path=${path#*/} ;; esac; cp -r --parents $path $stored || true'
+# The artifact of a directory has its content.
+stand_in upload-artifact 'mkdir -p $stored; if [ -d $path ]; then path=$path/.; fi; cp -r $path $stored'
 stand_in download-artifact 'mkdir -p ${path:=.}; cp -r $stored/* $path || true'
 stand_in cache/save 'cp -r $path $stored'
 stand_in cache/restore true
-repositories=(--local-repository "OWNER/harness@main=$PWD/actions/harness")
+repositories=(--local-repository "OWNER/harness@REVISION=$PWD/actions/harness")
 for used in $(grep -Eoh 'actions/[a-z/-]+@\w+' "$here/../../action.yml" "$examples/ci/github.yml" | grep -v checkout | sed -E 's,/(save|restore),,' | sort -u); do
   repositories+=(--local-repository "$used=$PWD/${used%@*}")
 done
-mkdir actions/harness && cp "$here"/../../{action.yml,Cargo.toml} actions/harness
+mkdir actions/harness && cp -r "$here"/../../{action.yml,Cargo.toml,.github} actions/harness
 
 release=server/OWNER/harness/releases/download/v0.1.0
 archive=harness-$(uname -m)-unknown-linux-gnu-v0.1.0.tgz
@@ -43,7 +43,8 @@ sed -i -e "s,cargo +stable install .*,install -D $HARNESS .harness/bin/harness,"
   -e '/^  report:/,$s/binary: .*/version: v0.1.0/' .github/workflows/nightly.yml
 git init --quiet && git add . && git -c user.name=test -c user.email=test@example.com commit --quiet --message test
 act=(env ACT_DISABLE_VERSION_CHECK=1 act workflow_dispatch --platform ubuntu-24.04=-self-hosted --container-daemon-socket - --no-cache-server
-  --secret GITHUB_TOKEN=none --env GITHUB_SERVER_URL=http://127.0.0.1:8099 "${repositories[@]}")
+  --secret GITHUB_TOKEN=none --env GITHUB_SERVER_URL=http://127.0.0.1:8099 --env GITHUB_API_URL=http://127.0.0.1:8099
+  "${repositories[@]}")
 expect 0 'report.* VALID' "${act[@]}"
 ls "$store"/history/* "$store"/nightly/nightly/*/index.html
 

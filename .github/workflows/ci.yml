@@ -26,7 +26,7 @@ jobs:
           key: cargo-${{ runner.os }}-${{ hashFiles('Cargo.lock') }}
       - run: rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile minimal
       # As root: the runner's AppArmor profile denies ordinary users the namespaces that the sandbox is made of.
-      - run: sudo -E env "PATH=$PATH" "HOME=$HOME" bash .ci/run
+      - run: sudo --preserve-env="$(compgen -e | paste -sd ,)" env "PATH=$PATH" "HOME=$HOME" bash .ci/run
         env:
           HARNESS_TESTS_REQUIRE: links packets disks clocks
       - run: sudo chown -R "$USER" target ~/.cargo

@@ -1,6 +1,7 @@
 # Tests your system every night on four machines. Copy this file to .github/workflows/nightly.yml in your repository. Replace
 # OWNER with the owner of the harness repository, `make` with the command that builds your system, and `mykv` with what it makes.
-# To pin the harness, replace `--branch main` with `--rev COMMIT`, and `@main` with `@COMMIT`.
+# Replace each REVISION with the same full commit ID of the harness. To upgrade, read "Upgrading" in its CHANGELOG.md, and
+# change that ID.
 name: nightly
 on:
   schedule:
@@ -8,6 +9,8 @@ on:
   workflow_dispatch:
 permissions:
   contents: read
+  # If the cache has lost the history of the nights, the action takes it from the last night's artifact.
+  actions: read
 jobs:
   # Two builds rarely give the same bytes, and only shards of the same programs can be merged.
   build:
@@ -23,7 +26,7 @@ jobs:
         with:
           persist-credentials: false
       - run: make
-      - run: cargo +stable install --locked --git https://github.com/OWNER/harness --branch main --root .harness raft-harness
+      - run: cargo +stable install --locked --git https://github.com/OWNER/harness --rev REVISION --root .harness raft-harness
       # An artifact loses the permissions of its files, but an archive keeps them.
       - run: tar --create --file system.tar mykv .harness
       - uses: actions/upload-artifact@bbbca2ddaa5d8feaa63e36b76fdaad77386f024f # v7.0.0
@@ -49,7 +52,7 @@ jobs:
         with:
           name: system
       - run: tar --extract --file system.tar
-      - uses: OWNER/harness@main
+      - uses: OWNER/harness@REVISION
         with:
           binary: .harness/bin/harness
           file: nightly.toml
@@ -69,7 +72,7 @@ jobs:
         with:
           name: system
       - run: tar --extract --file system.tar
-      - uses: OWNER/harness@main
+      - uses: OWNER/harness@REVISION
         with:
           binary: .harness/bin/harness
           merge: true
