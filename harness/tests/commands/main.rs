@@ -7,11 +7,13 @@ extern crate test_runner;
 #[path = "../support/mod.rs"]
 mod support;
 
+mod action;
 mod check;
 mod cli;
 mod consent;
 mod docs;
 mod hostile;
+mod own_files;
 mod reports;
 mod scripts;
 mod structure;

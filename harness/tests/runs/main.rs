@@ -17,6 +17,7 @@ mod support;
 mod fallback;
 mod habits;
 mod lifecycle;
+mod published;
 mod raft_rules;
 mod readme;
 mod scenarios;
@@ -30,6 +31,7 @@ mod disks;
 mod links;
 
 // Verdicts.
+mod corpora;
 mod crashes;
 mod endings;
 mod evidence;
