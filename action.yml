@@ -22,7 +22,7 @@ inputs:
     description: With `true`, the action combines the shards of this workflow run, and tests nothing.
     default: "false"
   history:
-    description: Directory for the results of earlier nights. Two nightlies in one repository need different directories, which also give their artifacts different names.
+    description: Directory in which nights keep their failures. Two nightlies in one repository need different directories, which also give their artifacts different names.
     default: results/nightly/history
 runs:
   using: composite
@@ -84,6 +84,7 @@ runs:
       env:
         HISTORY: ${{ inputs.history }}
         NAME: ${{ steps.names.outputs.night }}
+        IS_WHOLE: ${{ steps.names.outputs.own == steps.names.outputs.night }}
         CACHED: ${{ steps.cache.outputs.cache-matched-key }}
         TOKEN: ${{ github.token }}
         DEFAULT_BRANCH: ${{ github.event.repository.default_branch }}
@@ -134,7 +135,6 @@ runs:
       shell: bash
       env:
         HISTORY: ${{ inputs.history }}
-        IS_WHOLE: ${{ steps.names.outputs.own == steps.names.outputs.night }}
       run: |
         sudo -n chown -R "$(id -u)" results "$HISTORY" 2>/dev/null || true
         bash "$GITHUB_ACTION_PATH/.github/action/collect" "$RUNNER_TEMP/harness/upload"

@@ -42,6 +42,8 @@ pub struct Error {
     pub bare_message: Option<String>,
     /// What the user can do.
     pub help: Option<String>,
+    /// A line of help that quotes a description, and so may have a secret. Only the terminal shows it.
+    pub confidential: Option<Box<str>>,
     /// The directory of the run that has ended with this error.
     pub run: Option<PathBuf>,
 }
@@ -57,6 +59,7 @@ impl Error {
             message: message.to_string(),
             bare_message: None,
             help: None,
+            confidential: None,
             run: None,
         }
     }
@@ -68,6 +71,7 @@ impl Error {
             message: message.to_string(),
             bare_message: None,
             help: None,
+            confidential: None,
             run: None,
         }
     }
@@ -114,7 +118,8 @@ impl fmt::Display for Error {
         let mut lines = self.message.lines().map(one_line);
         write!(f, "error: {}", lines.next().unwrap_or_default())?;
         lines.try_for_each(|line| write!(f, "\n       | {line}"))?;
-        let mut help = self.help.iter().flat_map(|help| help.lines().map(one_line));
+        let help = self.help.iter().flat_map(|help| help.lines());
+        let mut help = help.chain(self.confidential.as_deref()).map(one_line);
         help.try_for_each(|line| write!(f, "\n  help: {line}"))
     }
 }

@@ -6,8 +6,9 @@ use std::process::ExitCode;
 use evidence::text::count;
 use systems::error::Result;
 
+use crate::os::untrusted;
 use crate::report::index::{self, IndexedRun};
-use crate::results::locate::has_only_own_files;
+use crate::results::locate::{folders, has_only_own_files};
 use crate::results::run_dir::{RunDir, has_dated_name};
 
 #[derive(clap::Args)]
@@ -50,9 +51,17 @@ fn is_disposable(entry: &IndexedRun) -> bool {
     let folder = entry.path.parent().and_then(Path::file_name).unwrap_or_default().to_string_lossy();
     let is_in_place = folder.starts_with(&format!("{}-", entry.system)) && has_dated_name(&entry.path);
 
-    // Users edit a plan to try a variation. The harness completes the history after it has written the plan.
-    let modified = |path: PathBuf| path.metadata().and_then(|file| file.modified()).ok();
-    let is_edited = modified(run.plan()) > modified(run.history());
+    // The harness completes the history after it has written these files. Users edit a plan to try a
+    // variation, and put notes beside the logs.
+    let nodes = entry.path.join("nodes");
+    let mut files = vec![run.plan()];
+    for directory in folders(nodes.clone()).chain([nodes]) {
+        files.extend(
+            untrusted::list(&directory).unwrap_or_default().into_iter().filter(|path| path.is_file()),
+        );
+    }
+    let modified = |path: &Path| path.metadata().and_then(|file| file.modified()).ok();
+    let is_edited = files.iter().any(|file| modified(file) > modified(&run.history()));
 
     entry.verdict.is_some() && is_in_place && !run.is_saved() && !is_edited && has_only_own_files(&entry.path)
 }

@@ -44,22 +44,24 @@ impl Syntax {
 }
 
 /// Writes a file whose name the harness has chosen, and returns its path. If the user has a file with that
-/// name, it takes another, such as `index-2.html`.
+/// name, it takes another, such as `index-2.html`. `text` gives the content for a name.
 ///
 /// # Errors
 ///
 /// Fails if the file cannot be written.
-pub(crate) fn write_beside(path: &Path, text: &str, syntax: Syntax) -> Result<PathBuf> {
-    let mut free = path.to_owned();
-    for number in 2.. {
-        if obstacle(&free, text, syntax)?.is_none() {
-            break;
+pub(crate) fn write_beside(path: &Path, text: impl Fn(&str) -> String, syntax: Syntax) -> Result<PathBuf> {
+    let [stem, extension] =
+        [path.file_stem(), path.extension()].map(|part| part.unwrap_or_default().display());
+    for number in 1.. {
+        let name =
+            if number == 1 { format!("{stem}.{extension}") } else { format!("{stem}-{number}.{extension}") };
+        let candidate = path.with_file_name(&name);
+        let text = text(&name);
+        if obstacle(&candidate, &text, syntax)?.is_none() {
+            return super::write(&candidate, &syntax.seal(&text)).map(|()| candidate);
         }
-        let [stem, extension] =
-            [path.file_stem(), path.extension()].map(|part| part.unwrap_or_default().display());
-        free = path.with_file_name(format!("{stem}-{number}.{extension}"));
     }
-    super::write(&free, &syntax.seal(text)).map(|()| free)
+    unreachable!("the disk is full before the numbers overflow")
 }
 
 /// Writes the output of an option, such as `--picture`, to the file that the option names. Devices and pipes,

@@ -17,8 +17,8 @@ use systems::program::{Program, sha256_of};
 
 use super::{Plan, SettingSet};
 
-/// The length of a field's digest, in hexadecimal digits. That suffices to notice a change, but is too short
-/// to confirm a guessed secret.
+/// The length of a field's digest, in hexadecimal digits. That suffices to notice a change, and reveals
+/// little of a long secret.
 const DIGEST_DIGITS: usize = 5;
 
 /// What follows from a description for one plan.

@@ -47,7 +47,7 @@ pub(crate) fn write_page(record: &Record) -> Result<PathBuf> {
     }
     let path = record.path.with_added_extension("html");
     let page = RunPage::new(record, &judgement).to_html();
-    write_beside(&path, &page, Syntax::Markup)
+    write_beside(&path, |_| page.clone(), Syntax::Markup)
 }
 
 /// Judges a record. If it has a run directory, writes the files like [`judge_run`], and with `always` also

@@ -117,7 +117,8 @@ fn entry(run: &Path) -> Option<IndexedRun> {
 ///
 /// Fails if the directory cannot be read or the file cannot be written.
 pub(crate) fn write(results: &Path) -> Result<PathBuf> {
-    write_beside(&results.join("index.html"), &to_html(results)?, Syntax::Markup)
+    let page = to_html(results)?;
+    write_beside(&results.join("index.html"), |_| page.clone(), Syntax::Markup)
 }
 
 /// The runs as a web page. Its links are relative to the results directory.

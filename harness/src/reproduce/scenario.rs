@@ -247,6 +247,6 @@ pub(crate) fn plan(reproduction: &Reproduction, programs: &Admitted<Plan>) -> Re
 pub(crate) fn write(directory: &Path, reproduction: &Reproduction) -> Result<(PathBuf, String)> {
     let options = format!("{} --seed {}", reproduction.programs.to_options(), reproduction.seed);
     let options = evidence::text::plain::one_line(options.trim_start()).into_owned();
-    let text = format!("# harness test --scenario {FILE} {options}\n{}", reproduction.scenario);
-    Ok((write_beside(&directory.join(FILE), &text, Syntax::Toml)?, options))
+    let text = |name: &str| format!("# harness test --scenario {name} {options}\n{}", reproduction.scenario);
+    Ok((write_beside(&directory.join(FILE), text, Syntax::Toml)?, options))
 }

@@ -289,8 +289,8 @@ fn exit_error(cluster: &RunningCluster, exit: &UnexpectedExit, exits: usize) -> 
     let origin = if exit.crash { ErrorOrigin::Machine } else { ErrorOrigin::ExitAtBoot };
     let has_one_user = system.node.image.is_some() && cluster.network.kind() == SandboxKind::User;
     let hint = if has_one_user && system.node.user.is_none() { ONE_USER } else { "" };
-    Error { origin, ..Error::harness(message) }
-        .help(cluster.unsupported().to_text() + hint + &command_and_logs(cluster, exit.node))
+    Error { origin, confidential: command_of(cluster, exit.node), ..Error::harness(message) }
+        .help(cluster.unsupported().to_text() + hint + &log_excerpts(cluster.specs.iter(), exit.node))
 }
 
 /// The error for a node that does not serve in time, with the possible causes.
@@ -316,8 +316,8 @@ fn timeout_error(
     if let Some(exit) = last_exit {
         help += &format!("{} ended and was restarted: {}\n", exit.node, exit.status);
     }
-    help += &command_and_logs(cluster, node);
-    Error { origin, ..Error::harness(message) }.help(help)
+    help += &log_excerpts(cluster.specs.iter(), node);
+    Error { origin, confidential: command_of(cluster, node), ..Error::harness(message) }.help(help)
 }
 
 /// Whether another node serves while the description has no `not_leader` pattern. This node is then probably
@@ -476,13 +476,11 @@ const NODES_SHOWN: usize = 5;
 const LINE_CHARS: usize = 300;
 const REASON_CHARS: usize = 1000;
 
-/// Returns the command of a node that has failed to boot, and excerpts of the logs. A placeholder with an
-/// unexpected value shows only in that command.
-fn command_and_logs(cluster: &RunningCluster, node: NodeId) -> String {
-    let command = cluster.specs.system_of(node).command_line(cluster.specs.for_node(node));
-    let started =
-        command.map(|command| format!("{node} was started with: {}\n", printable(&command, REASON_CHARS)));
-    started.unwrap_or_default() + &log_excerpts(cluster.specs.iter(), node)
+/// Returns the command of a node that has failed to boot. A placeholder with an unexpected value shows only
+/// there.
+fn command_of(cluster: &RunningCluster, node: NodeId) -> Option<Box<str>> {
+    let command = cluster.specs.system_of(node).command_line(cluster.specs.for_node(node))?;
+    Some(format!("{node} was started with: {}", printable(&command, REASON_CHARS)).into())
 }
 
 /// Returns excerpts of the logs of the `suspect` node and of every other node that logged an error. Each

@@ -93,9 +93,10 @@ impl TimeMode {
     /// Lets an error name the files of the run by the paths that they have outside of it.
     pub(super) fn with_outer_paths(&self, mut error: Error, run: &RunDir) -> Error {
         let [inner, outer] = [self.seen_by_nodes(run), run].map(|run| run.path().to_string_lossy());
-        for text in error.help.iter_mut().chain([&mut error.message]) {
-            *text = checkout::with_real_paths(&text.replace(&*inner, &outer));
-        }
+        let translate = |text: &str| checkout::with_real_paths(&text.replace(&*inner, &outer));
+        error.message = translate(&error.message);
+        error.help = error.help.as_deref().map(translate);
+        error.confidential = error.confidential.map(|line| translate(&line).into());
         error
     }
 

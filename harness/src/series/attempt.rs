@@ -166,6 +166,7 @@ impl Attempt<'_, '_> {
         let mistakes = mistakes(&self.cases);
         for mistake in &mistakes {
             print_labelled("error", mistake.message.lines().next().unwrap_or_default());
+            mistake.confidential.iter().for_each(|line| print_labelled("", line));
         }
         let errors: Vec<_> = mistakes.iter().map(|mistake| without_prefix(mistake)).collect();
         let has_usage_error = mistakes.iter().any(|mistake| mistake.origin == ErrorOrigin::Usage);

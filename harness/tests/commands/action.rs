@@ -9,7 +9,7 @@ use serde_json::{Value as Json, json};
 
 use crate::support::{Checkout, assert_contains, repository, run_command};
 
-const OPEN_FAILURE: &str = "results/nightly/history/failures/open.toml";
+const HISTORY: &str = "results/nightly/history";
 
 /// A job of the workflow run 500.
 fn job() -> Checkout {
@@ -18,7 +18,8 @@ fn job() -> Checkout {
         test_runner::ignore("this machine has no unzip");
     }
     Checkout::with_python()
-        .env("HISTORY", "results/nightly/history")
+        .env("HISTORY", HISTORY)
+        .env("IS_WHOLE", "true")
         .env("NAME", "nightly")
         .env("TOKEN", "a-token")
         .env("DEFAULT_BRANCH", "main")
@@ -35,41 +36,46 @@ fn script(job: &Checkout, name: &str) -> std::process::Command {
     command
 }
 
-/// Returns the artifact of a night with an open failure, as GitHub serves it.
-fn artifact_of_red_night() -> Vec<u8> {
+/// Returns the artifact of a job that has found a failure in this run, as GitHub serves it.
+fn artifact_of(run: &str) -> Vec<u8> {
     let job = job();
-    job.write(OPEN_FAILURE, "a failure");
-    run_command(0, script(&job, "collect").arg("upload").env("IS_WHOLE", "true"));
+    job.write(&format!("{HISTORY}/failures/{run}.toml"), "a failure");
+    run_command(0, script(&job, "collect").arg("upload"));
     run_command(0, &mut job.program("python3", "-m zipfile -c night.zip upload/history.tar"));
     std::fs::read(job.path("night.zip")).expect("it was just written")
 }
 
-fn listed(id: u32, run: u32, branch: &str, repository: u32) -> Json {
-    let run =
+/// The artifact of a run has the same ID. Below 400, it has expired.
+fn listed(run: u32, name: &str, branch: &str, repository: u32) -> Json {
+    let origin =
         json!({ "id": run, "head_branch": branch, "head_repository_id": repository, "repository_id": 1 });
-    json!({ "id": id, "created_at": format!("2027-01-0{id}T03:00:00Z"), "workflow_run": run })
+    json!({ "id": run, "name": name, "created_at": run.to_string(), "workflow_run": origin })
 }
 
-/// Serves this list of artifacts, or refuses to list any. Only the artifact 2 can be downloaded.
+fn night(run: u32) -> Json {
+    listed(run, "nightly", "main", 1)
+}
+
+/// Serves this list of artifacts, or refuses to list any.
 fn serve(artifacts: Option<Json>) -> String {
     let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
     let url = format!("http://{}", listener.local_addr().expect("it is bound"));
-    let archive = artifact_of_red_night();
 
     std::thread::spawn(move || {
         for mut stream in listener.incoming().flatten() {
             let lines = BufReader::new(&stream).lines().map_while(Result::ok);
             let head: Vec<_> = lines.take_while(|line| !line.is_empty()).collect();
             let has_token = head.iter().any(|line| line == "Authorization: Bearer a-token");
-            let path =
-                head[0].split(' ').nth(1).and_then(|path| path.strip_prefix("/repos/us/mykv/actions/"));
+            let path = head[0].split(' ').nth(1).expect("a request line");
+            let parts: Vec<_> =
+                path.trim_start_matches("/repos/us/mykv/actions/").split(['/', '?']).collect();
 
-            let (status, body) = match (path, artifacts.as_ref().filter(|_| has_token)) {
+            let (status, body) = match (&parts[..], artifacts.as_ref().filter(|_| has_token)) {
                 (_, None) => (403, Vec::new()),
-                (Some("artifacts?name=nightly&per_page=100"), Some(list)) => {
+                (["artifacts", _], Some(list)) => {
                     (200, json!({ "artifacts": list }).to_string().into_bytes())
                 }
-                (Some("artifacts/2/zip"), _) => (200, archive.clone()),
+                (["artifacts", id, "zip"], _) if *id >= "400" => (200, artifact_of(id)),
                 _ => (410, Vec::new()),
             };
             let head = format!("HTTP/1.1 {status} -\r\nContent-Length: {}\r\n\r\n", body.len());
@@ -79,52 +85,65 @@ fn serve(artifacts: Option<Json>) -> String {
     url
 }
 
-/// Runs the restore step in the nth run of the workflow, after the cache has matched this key.
-fn restore(nth_run: u32, cached: &str, artifacts: Option<Json>) -> Checkout {
-    let job = job().env("GITHUB_RUN_NUMBER", nth_run.to_string()).env("CACHED", cached);
+/// Runs the restore step in the nth run of the workflow. The cache has restored the nights of the `cached`
+/// runs.
+fn restore(nth_run: u32, cached: &[u32], artifacts: Option<Json>) -> Checkout {
+    let key = cached.last().map(|run| format!("harness-history-{run}-1")).unwrap_or_default();
+    let job = job().env("GITHUB_RUN_NUMBER", nth_run.to_string()).env("CACHED", key);
+    cached.iter().for_each(|run| job.write(&format!("{HISTORY}/included/{run}-nightly"), ""));
     run_command(0, script(&job, "restore").env("GITHUB_API_URL", serve(artifacts)));
     job
 }
 
 fn has_lost_history(job: &Checkout) -> bool {
-    !job.find("results", "lost-in-run-500.json").is_empty()
+    job.path(HISTORY).join("lost-in-run-500.json").exists()
+}
+
+/// The runs whose failures have come from artifacts.
+fn downloaded(job: &Checkout) -> Vec<u32> {
+    (400..500).filter(|run| job.path(&format!("{HISTORY}/failures/{run}.toml")).exists()).collect()
 }
 
 #[apply(case)]
 fn a_current_cache_and_a_first_night_need_no_artifact() {
-    let last = json!([listed(2, 400, "main", 1)]);
     for (nth_run, cached, artifacts) in [
-        (9, "harness-history-400-1", Some(last)),
-        (9, "harness-history-400-1", None),
-        (1, "", Some(json!([]))),
-        (1, "", None),
+        (9, &[300, 400][..], Some(json!([night(300), night(400)]))),
+        (9, &[400], None),
+        (1, &[], Some(json!([]))),
+        (1, &[], None),
     ] {
         let job = restore(nth_run, cached, artifacts);
-        assert!(!has_lost_history(&job) && !job.path(OPEN_FAILURE).exists(), "{nth_run} {cached}");
+        assert!(!has_lost_history(&job) && downloaded(&job).is_empty(), "{nth_run} {cached:?}");
     }
 }
 
 #[apply(case)]
-fn a_missing_or_outdated_cache_is_completed_from_the_last_artifact_of_this_branch() {
-    let of_fork = listed(4, 470, "main", 2);
-    let artifacts =
-        json!([listed(1, 300, "main", 1), of_fork, listed(3, 450, "topic", 1), listed(2, 400, "main", 1)]);
-    for cached in ["", "harness-history-300-1"] {
-        let job = restore(9, cached, Some(artifacts.clone()));
-        assert!(!has_lost_history(&job) && job.read(OPEN_FAILURE) == "a failure", "{cached}");
+fn what_the_cache_lacks_comes_from_the_artifacts_of_these_nights_on_this_branch() {
+    let foreign = [
+        listed(470, "nightly", "main", 2),
+        listed(471, "nightly", "topic", 1),
+        listed(472, "nightly.b", "main", 1),
+    ];
+    let unmerged = listed(420, "nightly-2of4", "main", 1);
+    for (cached, own, expected) in [
+        (&[][..], vec![night(400)], &[400][..]),
+        // The cache is that of a run which has overlapped with another.
+        (&[410], vec![night(400), night(410), unmerged], &[400, 420]),
+    ] {
+        let job = restore(9, cached, Some([&foreign[..], &own].concat().into()));
+        assert!(!has_lost_history(&job));
+        assert_eq!(downloaded(&job), expected);
     }
 }
 
 #[apply(case)]
 fn a_lost_history_keeps_nights_from_passing_until_a_commit_closes_that() {
-    let expired = json!([listed(2, 300, "main", 1), listed(3, 400, "main", 1)]);
-    for (cached, artifacts) in
-        [("", Some(expired.clone())), ("harness-history-300-1", Some(expired)), ("", None)]
-    {
-        assert!(has_lost_history(&restore(9, cached, artifacts)), "{cached}");
+    let expired = json!([night(200), night(300)]);
+    for (cached, artifacts) in [(&[][..], Some(expired.clone())), (&[200], Some(expired)), (&[], None)] {
+        assert!(has_lost_history(&restore(9, cached, artifacts)), "{cached:?}");
     }
 
-    let job = restore(9, "", Some(json!([])));
+    let job = restore(9, &[], Some(json!([])));
     let report = format!("report {}", repository().join("harness/tests/series/green-night").display());
     assert_contains(&job.run(2, &report), &["could not restore the history", "harness close"]);
     let name = job.json(2, &report)["failures"][0]["name"].take();
@@ -145,7 +164,8 @@ fn the_artifact_has_the_reports_of_this_night_and_no_file_of_a_node() {
     }
     symlink("nightly/2027-01-02-1of2", job.path("results/latest")).expect("a link");
 
-    run_command(0, script(&job, "collect").arg("upload").env("IS_WHOLE", "false"));
+    run_command(0, script(&job, "collect").arg("upload").env("HISTORY", "results/nightly"));
+    assert_eq!(run_command(0, &mut job.program("tar", "--list --file upload/history.tar")), "");
     let night = "upload/nightly/2027-01-02-1of2";
     assert_eq!(job.find("upload", "plan.json"), [format!("{night}/examples/lost-write-3fa2c1/plan.json")]);
     assert_eq!(job.find("upload", "journal.jsonl"), [format!("{night}/journal.jsonl")]);

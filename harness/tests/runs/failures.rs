@@ -61,7 +61,7 @@ fn a_failure_is_red_until_a_commit_accepts_or_closes_it_and_again_when_it_return
     let new = &checkout.nightly(1, "loss-at-restart", SHRINKING, 1, &["open"])["failures"][0];
     assert_eq!([&new["faults"], &new["shrunk"]["untested"]], [&json!(["kill"]), &json!([])]);
     let (rule, output) = checkout.commit(1, "accept");
-    assert!(checkout.read(&rule).lines().count() == 7 && !output.contains("warning"), "{output}");
+    assert!(checkout.read(&rule).lines().count() == 8 && !output.contains("warning"), "{output}");
 
     checkout.edit("nightly.toml", "'a'", "'renamed'");
     assert_eq!(

@@ -6,6 +6,7 @@ use test_runner::require;
 use crate::support::{Checkout, assert_contains, run_command};
 
 const NIGHT: &str = "nightly --night 2027-01-01 --shrink-budget 0 --jobs 1 --allow-programs";
+const SEARCH: &str = "--recursive --exclude-dir=runs --exclude-dir=calibration SECRET results";
 const CUT: &str = "scenario = 'steps.toml', mode = 'stepped', rate = 10, concurrency = 6";
 
 /// raft-kv with a planted bug. Each word that begins with SECRET stands for one.
@@ -51,8 +52,7 @@ fn no_published_file_has_a_secret_and_a_replay_takes_the_description_from_the_ch
     let run = history.trim_end_matches("/history.jsonl");
     ci.run(0, &format!("report {run} --save lost"));
     assert_contains(&ci.read(&format!("{run}/plan.json")), &["SECRET-env"]);
-    let search = "--recursive --exclude-dir=runs --exclude-dir=calibration SECRET results";
-    run_command(1, ci.program("grep", search).arg(&history));
+    run_command(1, ci.program("grep", SEARCH).arg(&history));
 
     // Without the description, a history is still judged and settled like its run.
     let laptop = Checkout::new();
@@ -84,4 +84,20 @@ fn a_night_keeps_about_ten_runs_of_a_failure_and_counts_all() {
     let kept = checkout.find("results/nightly/2027-01-01-1of1/runs", "plan.json").len();
     // A run with a new symptom is kept too.
     assert!((10..=12).contains(&kept), "{kept} runs");
+}
+
+#[apply(case)]
+fn the_command_of_a_failed_boot_reaches_the_terminal_but_no_report() {
+    let checkout = with_short_partition();
+    checkout.write(
+        "mykv.toml",
+        &DESCRIPTION.replace(r#""/proc/self/exe", "raft-kv""#, r#""false", "SECRET-flag""#),
+    );
+    // Beside a system that works, the night gets a report.
+    checkout.write_suite(&format!("system = './mykv.toml', {CUT}"));
+    checkout.append("nightly.toml", &format!("[[entries]]\nname = 'b'\nrun = {{ {CUT} }}"));
+
+    assert_contains(&checkout.run(255, &format!("{NIGHT} --runs 1")), &["started with: ", "SECRET-flag"]);
+    assert_contains(&checkout.read("results/latest/summary.md"), &["while booting"]);
+    run_command(1, &mut checkout.program("grep", SEARCH));
 }

@@ -256,6 +256,16 @@ impl DescriptionFile {
                     Ok(output) => break output,
                     Err(reason) => {
                         std::thread::sleep(RETRY_PERIOD);
+                        // Reports quote the reason, and the output from which a value is saved may be a
+                        // secret.
+                        let reason = if spec.save.is_empty() {
+                            reason.to_string()
+                        } else {
+                            format!(
+                                "it has failed, or `save` does not match; see {}",
+                                node.steps_log().display()
+                            )
+                        };
                         if !goes_on(format!("{field}: {reason}")) {
                             return false;
                         }

@@ -59,7 +59,7 @@ impl Call {
     pub(crate) fn parse(&self, body: &str) -> Result<Json, GrpcError> {
         let body = if body.is_empty() { "{}" } else { body };
         let mut json = serde_json::from_str(body)
-            .map_err(|error| GrpcError::Request(format!("`{body}` is not JSON: {error}")))?;
+            .map_err(|error| GrpcError::Request(format!("the body is not JSON: {error}")))?;
         convert_bytes(&mut json, &Kind::Message(self.0.input()), |text| Some(STANDARD.encode(text)))?;
         Ok(wrapped(&self.0.input()).and(json.get("value").cloned()).unwrap_or(json))
     }
@@ -68,7 +68,7 @@ impl Call {
     pub(crate) fn encode(&self, body: &str) -> Result<Vec<u8>, GrpcError> {
         let input = self.0.input();
         let message = DynamicMessage::deserialize(input.clone(), self.parse(body)?)
-            .map_err(|error| GrpcError::Request(format!("`{body}` is no {}: {error}", input.name())))?
+            .map_err(|error| GrpcError::Request(format!("the body is no {}: {error}", input.name())))?
             .encode_to_vec();
         Ok([&[0][..], &(message.len() as u32).to_be_bytes(), &message].concat())
     }
