@@ -82,8 +82,10 @@ fn contents(directory: &Path) -> BTreeMap<std::path::PathBuf, Vec<u8>> {
 #[each([OLDER, NEWER])]
 fn runs_and_histories_keep_their_verdicts_and_names(revision: &str) {
     let checkout = unpack(revision);
-    let plan = Plan::read(&checkout.path("failure/plan.json")).expect("it can still run");
-    require_fields(&checkout.read_json("failure/plan.json"), &json!(plan), true, "plan.json");
+    for file in checkout.find(".", "plan.json") {
+        let plan = Plan::read(&checkout.path(&file)).expect("it can still run");
+        require_fields(&checkout.read_json(&file), &json!(plan), true, &file);
+    }
 
     let saved = contents(&checkout.path("results/saved"));
     let findings = checkout.read_json("failure/findings.json");
@@ -132,6 +134,10 @@ fn each_series_gives_its_report_again(revision: &str) {
         series.push((directory.to_owned(), directory.to_owned()));
     }
 
+    let examples = checkout.find("results/nightly/2027-01-02", "failure.toml");
+    let read = |file: &String| toml::from_str::<Json>(&checkout.read(file)).expect(file);
+    let stored_examples: Vec<_> = examples.iter().map(read).collect();
+
     for (shards, directory) in series {
         let stored = checkout.read_json(&format!("{directory}/summary.json"));
         let status = stored["status"].as_i64().expect("a number") as i32;
@@ -150,6 +156,11 @@ fn each_series_gives_its_report_again(revision: &str) {
                 require_fields(&stored[field], &now[field], true, field);
             }
         }
+    }
+
+    // The report has written these files again, and only they have the logs.
+    for (file, stored) in examples.iter().zip(&stored_examples) {
+        require_fields(stored, &read(file), true, file);
     }
 }
 
