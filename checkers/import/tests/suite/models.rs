@@ -194,6 +194,49 @@ mod fifo_queue {
         let twice = "0 invoke enqueue 1 | 0 ok enqueue 1 | 1 invoke dequeue | 1 ok dequeue 2";
         violates(MODEL, &format!("{ENQUEUE}{twice}"), "not linearizable");
     }
+
+    /// A history in which no element came out proves nothing, so these tests begin with one that did.
+    const SERVED: &str = "0 invoke enqueue -1 | 0 ok enqueue -1 | 0 invoke dequeue | 0 ok dequeue -1 |";
+
+    #[test]
+    fn a_timeout_excuses_one_element_and_only_after_it_began() {
+        const TIMEOUT: &str = "1 invoke dequeue | 1 info dequeue |";
+        for empty in ["2 invoke dequeue | 2 ok dequeue nil", "2 invoke drain | 2 ok drain []"] {
+            let twice = format!("{SERVED}{ENQUEUE}{TIMEOUT} 3 invoke dequeue | 3 info dequeue | {empty}");
+            has_verdict(MODEL, &twice, Verdict::Valid);
+            has_verdict(
+                MODEL,
+                &format!("{SERVED}{ENQUEUE}1 invoke drain | 1 info drain | {empty}"),
+                Verdict::Valid,
+            );
+
+            violates(MODEL, &format!("{SERVED}{ENQUEUE}{TIMEOUT}{empty}"), "queue not empty");
+            violates(
+                MODEL,
+                &format!("{SERVED}{ENQUEUE}{empty} | 1 invoke drain | 1 info drain"),
+                "queue not empty",
+            );
+        }
+    }
+
+    #[test]
+    fn many_timeouts_get_a_verdict() {
+        let round = |n: u32| {
+            let process = n + 2;
+            format!(
+                "0 invoke enqueue {n} | 0 ok enqueue {n} | {process} invoke dequeue | {process} info dequeue | "
+            )
+        };
+        let rounds: String = (0..300).map(round).collect();
+        let empty = "1 invoke dequeue | 1 ok dequeue nil";
+
+        has_verdict(MODEL, &format!("{SERVED}{rounds}{empty}"), Verdict::Valid);
+        violates(
+            MODEL,
+            &format!("{SERVED}{rounds}0 invoke enqueue 300 | 0 ok enqueue 300 | {empty}"),
+            "queue not empty",
+        );
+    }
 }
 
 mod total_queue {

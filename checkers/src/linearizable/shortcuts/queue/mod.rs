@@ -5,8 +5,7 @@
 //!
 //! - An element comes out at most once, and not before it was put in.
 //! - If the enqueue of `a` returned before the enqueue of `b` began, no dequeue of `b` returns before a
-//!   dequeue of `a` begins. An element that was never dequeued can have been taken by a dequeue with an
-//!   unknown outcome.
+//!   dequeue of `a` begins.
 //! - A dequeue does not find the queue empty while elements are certainly in the queue during the whole
 //!   dequeue.
 //!
@@ -17,8 +16,10 @@
 //!
 //! A drain dequeues its elements in the order of its result, and then finds the queue empty.
 //!
-//! If an element was enqueued several times, or an empty queue was found while dequeues have an unknown
-//! outcome, the search of [`crate::LINEARIZABLE`] decides.
+//! An element that never came out can have been taken by a dequeue or a drain with an unknown outcome. No
+//! search is needed to decide by which one: see [`stays`].
+//!
+//! If an element was enqueued several times, the search of [`crate::LINEARIZABLE`] decides.
 
 mod elements;
 
@@ -38,30 +39,55 @@ pub(crate) fn check(operations: &[&Operation], budget: Budget, report: &mut Find
         return;
     }
 
-    let is_unique = queue.elements.iter().all(|element| element.enqueues.len() <= 1);
-    let has_open = !queue.open.is_empty() || !queue.open_drains.is_empty();
-    if is_unique {
-        check_order(&queue, report);
+    if queue.elements.iter().all(|element| element.enqueues.len() <= 1) {
+        let stays = stays(&queue);
+        check_order(&queue, &stays, report);
         check_drains(&queue, &queue.drains, report);
+        check_empty(&stays, &queue.empty, report);
+        check_empty(&stays, &queue.drains, report);
+    } else if let Some(drain) = operations.iter().find(|operation| matches!(operation.op, Op::Drain { .. })) {
+        report.undecided_at(drain, "this queue needs the search, which does not support `drain`");
+    } else {
+        report.add(crate::linearizable::objects::judge_key::<model::Queue>(
+            report.history,
+            operations,
+            budget,
+        ));
     }
+}
 
-    // The rules suffice if the elements are unique and all outcomes of dequeues are known. Otherwise, the
-    // search may have to decide.
-    if is_unique && !has_open {
-        check_empty(&queue, &queue.empty, report);
-        check_empty(&queue, &queue.drains, report);
-    } else if report.total() == before && (!is_unique || !queue.empty.is_empty()) {
-        match operations.iter().find(|operation| matches!(operation.op, Op::Drain { .. })) {
-            Some(drain) => {
-                report.undecided_at(drain, "this queue needs the search, which does not support `drain`");
-            }
-            None => report.add(crate::linearizable::objects::judge_key::<model::Queue>(
-                report.history,
-                operations,
-                budget,
-            )),
-        }
+/// The time during which an element was certainly in the queue.
+struct Stay<'a> {
+    element: &'a QueueElement<'a>,
+    /// The completion of its enqueue.
+    from: Time,
+    /// The invocation of the dequeue that took it, or that may have taken it.
+    until: Time,
+}
+
+/// Returns the stays of the elements whose enqueues returned, the earliest first.
+///
+/// The oldest element that never came out gets the earliest dequeue with an unknown outcome, the second
+/// oldest gets the next one, and so on. A drain with an unknown outcome can take all that remain. No other
+/// assignment satisfies more rules: an older element must leave no later than a younger one, and this
+/// assignment leaves the fewest elements in the queue at every moment.
+fn stays<'a>(queue: &'a QueueCalls<'a>) -> Vec<Stay<'a>> {
+    let mut stays: Vec<_> = queue
+        .elements
+        .iter()
+        .filter_map(|element| Some(Stay { element, from: enqueued(element)?, until: Time::MAX }))
+        .collect();
+    stays.sort_by_key(|stay| stay.from);
+
+    let drained = queue.open_drains.iter().map(|drain| drain.invoked_at).min().unwrap_or(Time::MAX);
+    let mut open = queue.open.iter();
+    for stay in &mut stays {
+        stay.until = match stay.element.dequeues.first() {
+            Some(dequeue) => dequeue.invoked_at,
+            None => open.next().map_or(drained, |dequeue| dequeue.invoked_at.min(drained)),
+        };
     }
+    stays
 }
 
 /// Returns the time at which the element was certainly in the queue, if its enqueue returned.
@@ -70,7 +96,7 @@ fn enqueued(element: &QueueElement<'_>) -> Option<Time> {
 }
 
 /// Reports elements that were overtaken by an element that was enqueued later.
-fn check_order(queue: &QueueCalls<'_>, report: &mut FindingBuilder<'_>) {
+fn check_order(queue: &QueueCalls<'_>, stays: &[Stay<'_>], report: &mut FindingBuilder<'_>) {
     // The elements that came out, the last enqueue first. Each one has the earliest completion of a dequeue
     // among the elements up to this one.
     let mut out: Vec<(Time, &QueueElement<'_>)> = Vec::new();
@@ -89,27 +115,11 @@ fn check_order(queue: &QueueCalls<'_>, report: &mut FindingBuilder<'_>) {
         first_out.push(if is_earlier { element } else { earliest });
     }
 
-    let mut missing = Vec::new();
-    for element in &queue.elements {
-        let Some(enqueued) = enqueued(element) else { continue };
-        let later = out.partition_point(|&(began, _)| began > enqueued);
+    for stay in stays {
+        let later = out.partition_point(|&(began, _)| began > stay.from);
         let Some(&other) = later.checked_sub(1).and_then(|last| first_out.get(last)) else { continue };
-        let Some(out) = other.dequeues[0].returned() else { continue };
-        match element.dequeues.first() {
-            Some(dequeue) if dequeue.invoked_at <= out => {}
-            Some(dequeue) => overtaken(element, other, Some(dequeue), report),
-            None => missing.push((out, element, other)),
-        }
-    }
-
-    // Each element that must have come out needs its own dequeue with an unknown outcome that began in time.
-    if queue.open_drains.is_empty() {
-        missing.sort_by_key(|&(out, ..)| out);
-        let mut open = queue.open.iter();
-        for (out, element, other) in missing {
-            if open.next().is_none_or(|dequeue| dequeue.invoked_at > out) {
-                overtaken(element, other, None, report);
-            }
+        if other.dequeues[0].returned().is_some_and(|out| out < stay.until) {
+            overtaken(stay.element, other, stay.element.dequeues.first().copied(), report);
         }
     }
 }
@@ -158,19 +168,12 @@ fn overtaken(
 }
 
 /// Reports dequeues that found the queue empty although it certainly had elements all the time.
-fn check_empty(queue: &QueueCalls<'_>, dequeues: &[&Operation], report: &mut FindingBuilder<'_>) {
+fn check_empty(stays: &[Stay<'_>], dequeues: &[&Operation], report: &mut FindingBuilder<'_>) {
     let values = report.history.values();
-    let filled = queue.elements.iter().filter_map(|element| {
-        let taken = element.dequeues.first().map_or(Time::MAX, |dequeue| dequeue.invoked_at);
-        let enqueued = enqueued(element).filter(|&enqueued| enqueued < taken)?;
-        Some((enqueued, taken, element))
-    });
-    let mut filled: Vec<_> = filled.collect();
-    filled.sort_by_key(|&(enqueued, ..)| enqueued);
 
     // The times during which the queue was not empty.
     let mut spans: Vec<(Time, Time, &QueueElement<'_>)> = Vec::new();
-    for (start, end, element) in filled {
+    for &Stay { element, from: start, until: end } in stays.iter().filter(|stay| stay.from < stay.until) {
         match spans.last_mut() {
             Some((_, last, _)) if start < *last => *last = end.max(*last),
             _ => spans.push((start, end, element)),
