@@ -1,7 +1,8 @@
 """Measures `harness suite raft` on the matrix of bugs × designs in harness/tests/fixtures/tinykv.
 
-A cell is one bug in one design, and its result is that of the bug's own test. The bug `none` stands for the correct
-store, which gets the whole suite. Each cell keeps its description and its output in a directory of its own.
+A cell is one bug in one design, or in a variant of one, such as another election timeout. Its result is that of the
+bug's own test. The bug `none` stands for the correct store, which gets the whole suite.
+Each cell keeps its description and its output in a directory of its own.
 
 The exit status is 1 if a correct design is not VALID, or if a cell contradicts matrix.toml.
 """
@@ -20,6 +21,7 @@ from pathlib import Path
 
 STORE = Path(__file__).resolve().parents[2] / "harness/tests/fixtures/tinykv"
 MATRIX = tomllib.loads((STORE / "matrix.toml").read_text())
+COLUMNS = [*MATRIX["designs"], *MATRIX["variants"]]
 CORRECT = "none"
 # If a name selects several tests, the first of these states that one of them has counts.
 STATES = ["failed", "passed", "not-staged", "not-run", "skipped"]
@@ -32,19 +34,39 @@ def check_names():
         sys.exit(f"the store and matrix.toml do not both have these bugs: {sorted(different)}")
 
 
-def can_have(design, bug):
-    """Whether the design has the feature in which the bug is planted."""
-    return design in MATRIX["bugs"].get(bug, {}).get("designs", MATRIX["designs"])
+def design_of(column: str, bug: str) -> str | None:
+    """Returns the design of a cell, or None if it lacks the feature in which the bug is planted."""
+    listed = MATRIX["bugs"].get(bug, {})
+    possible = listed.get("designs", MATRIX["designs"])
+    if column in MATRIX["designs"]:
+        return column if column in possible else None
+
+    variant = MATRIX["variants"][column]
+    if bug != CORRECT and bug not in variant.get("bugs", [bug]):
+        return None
+    excluded = {*listed.get("harmless", {}), *listed.get("missed", {})}
+    return next((design for design in variant["designs"] if design in possible and design not in excluded), None)
 
 
-def run_suite(bug, design, options):
+def as_variant(description: str, column: str) -> str:
+    """Returns the description with the flags and the settings of the column, if that is a variant."""
+    variant = MATRIX["variants"].get(column, {})
+    if flags := variant.get("flags"):
+        description = description.replace('"-election={election_ms}ms"', json.dumps(flags)[1:-1])
+    if settings := variant.get("settings"):
+        description = description.replace("settings = {", f"settings = {{ {settings},")
+    return description
+
+
+def run_suite(bug, column, options):
     """Returns the exit status of the suite, and the states of its tests by their names."""
-    directory = options.results / design / bug
+    design = design_of(column, bug)
+    directory = options.results / column / bug
     directory.mkdir(parents=True, exist_ok=True)
     description = (STORE / "kv.toml").read_text()
     description = description.replace("-design=textbook", f"-design={design}").replace("-bug=none", f"-bug={bug}")
     description = description.replace(MATRIX["designs"]["textbook"], MATRIX["designs"][design])
-    description += MATRIX["additions"].get(design, "")
+    description = as_variant(description, column) + MATRIX["additions"].get(design, "")
     if field := MATRIX["bugs"].get(bug, {}).get("without"):
         description = re.sub(f"(?m)^{field} = .*\n", "", description)
     (directory / "kv.toml").write_text(description.replace("./tinykv", "../../tinykv"))
@@ -81,7 +103,8 @@ def judge_bug(bug, design, options):
 def main():
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("bugs", nargs="*", help=f"only these bugs; `{CORRECT}` is the correct store")
-    parser.add_argument("--design", action="append", choices=MATRIX["designs"], help="only this design")
+    parser.add_argument("--design", action="append", choices=COLUMNS, help="only this design or variant")
+    parser.add_argument("--jobs", type=int, default=os.cpu_count(), help="the number of cells at once")
     parser.add_argument("--seed", type=int, default=1, help="the first seed of each test")
     parser.add_argument("--results", type=Path, default=Path("results/designs"))
     options = parser.parse_args()
@@ -97,9 +120,9 @@ def main():
         print(f"{outcome:12}  {bug:27} {design:10} {details}".rstrip(), flush=True)
         return outcome
 
-    cells = itertools.product(options.bugs or all_bugs, options.design or MATRIX["designs"])
-    cells = [(bug, design) for bug, design in cells if can_have(design, bug)]
-    with ThreadPoolExecutor(os.cpu_count()) as pool:
+    cells = itertools.product(options.bugs or all_bugs, options.design or COLUMNS)
+    cells = [(bug, design) for bug, design in cells if design_of(design, bug)]
+    with ThreadPoolExecutor(options.jobs) as pool:
         outcomes = Counter(pool.map(judge, cells))
     print(", ".join(f"{times} {outcome}" for outcome, times in outcomes.most_common()))
     sys.exit(1 if any(outcome.isupper() for outcome in outcomes) else 0)

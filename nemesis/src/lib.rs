@@ -8,7 +8,8 @@
 //!
 //! ```
 //! let lines = nemesis::script::alternatives("{kill|delay:delay_ms=0.5t} leader")?;
-//! let step = lines[1].draw(1000, &mut nemesis::Rng::new(7, 0)).expect("a fault is a step");
+//! let timers = nemesis::Timers::usual(1000);
+//! let step = lines[1].draw(timers, &mut nemesis::Rng::new(7, 0)).expect("a fault is a step");
 //! assert_eq!(step.to_string(), "delay:delay_ms=500 leader");
 //! # Ok::<(), Box<dyn std::error::Error>>(())
 //! ```
@@ -24,6 +25,9 @@ pub mod cluster;
 pub mod faults;
 pub mod script;
 pub mod targets;
+mod timers;
+
+pub use timers::Timers;
 
 /// The random number generator for all choices. The algorithm of this generator is fixed, so a seed always
 /// gives the same choices.

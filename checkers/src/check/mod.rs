@@ -207,6 +207,7 @@ pub fn survive<T>(checker: &str, check: &dyn Fn() -> T) -> Result<T, Box<Finding
 pub fn completed(evidence: &Evidence, mut findings: Vec<Finding>) -> Vec<Finding> {
     liveness::shortage::discount_delays(evidence, &mut findings);
     discount_outages(evidence, &mut findings);
+    liveness::refused_return::discount(evidence, &mut findings);
     raft::logged_terms::discount_rises(evidence, &mut findings);
     for [one, other] in EITHER_FIRST {
         diagnosis::order(evidence, &mut findings, [one.name, other.name]);

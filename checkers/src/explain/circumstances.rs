@@ -111,7 +111,10 @@ impl Circumstances<'_> {
     pub(super) fn undeclared_lease(&self) -> Option<String> {
         let kind = self.violation.kind;
         let is_stale = matches!(kind, ViolationKind::StaleRead | ViolationKind::StaleReadOrLostWrite);
-        if !is_stale || self.case.evidence.expectations.relies_on_clocks {
+        let expected = &self.case.evidence.expectations;
+        // The calibration would have found a lease.
+        let was_measured = expected.raft.is_some_and(|raft| raft.longest_election_ms.is_some());
+        if !is_stale || expected.relies_on_clocks || was_measured {
             return None;
         }
         let read = self.case.last_read()?;
@@ -128,8 +131,8 @@ impl Circumstances<'_> {
         };
         self.case.faults.iter().any(is_drift).then(|| {
             "The harness had moved the clocks apart, which no lease survives. If your store means to serve reads \
-             under a lease, add `lease_reads = true` to `settings` in the description, and the tests of leases \
-             replace `deposed-read`. A timeout after which a leader steps down is no lease."
+             under a lease, add `lease_reads = true` to `settings` in the description, because this run did not \
+             measure the lease. A timeout after which a leader steps down is no lease."
                 .to_owned()
         })
     }

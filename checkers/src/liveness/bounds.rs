@@ -10,15 +10,17 @@
 //! assertion. Without PreVote, the same scenario is expected to raise the term. If it does not, it could not
 //! have shown a broken PreVote either.
 
-use evidence::history::{Event, EventRef, FaultAction, Outcome, RunStage};
-use evidence::timeline::{ANSWERS, Counter, Timeline};
+use evidence::history::trace::Term;
+use evidence::history::{Event, EventRef, FaultAction, Outcome, RunStage, Source};
+use evidence::timeline::{ANSWERS, Counter, Timeline, leadership_intervals};
 use evidence::{Bound, Evidence, Exception, NO_LOGS, overload, receipts};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use crate::client::lost_writes;
 use crate::finding::{
     Budget, Checker, Doubt, Finding, Opportunities, UnknownReason, Violation, ViolationForm, ViolationKind,
 };
+use crate::raft::transfers;
 
 /// Checks the assertions of a scenario.
 pub const CHECKER: Checker = Checker {
@@ -80,12 +82,19 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
             ));
             continue;
         };
+        let Some((first_term, earlier)) = uncounted_elections(evidence, bound) else {
+            let text = format!("{name} could not be counted, because no step has elected a leader");
+            missed.push(Doubt::new(UnknownReason::NotExercised, text));
+            continue;
+        };
+        let value = value.saturating_sub(earlier);
         if value == bound.value || (value < bound.value) == bound.is_upper {
             kept.push(format!("{name} {value}"));
             continue;
         }
         let side = if bound.is_upper { "most" } else { "least" };
-        let mut text = format!("{name} was {value}, but must be at {side} {}", bound.value);
+        let since = if bound.is_after_elect { format!(" after term {first_term}") } else { String::new() };
+        let mut text = format!("{name} was {value}{since}, but must be at {side} {}", bound.value);
         if !bound.because.is_empty() {
             text += &format!(": {}", bound.because);
         }
@@ -103,18 +112,19 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
             missed.push(Doubt::new(UnknownReason::Overload, text).excused_by(Exception::Overload));
         } else if has_left_script {
             missed.push(Doubt::new(UnknownReason::NotExercised, format!("a step has failed, and {text}")));
-        } else if bound.is_upper && value <= bound.value + own_transfers(evidence, &counted, name) {
+        } else if bound.is_upper && value <= bound.value + own_transfers(evidence, name, first_term) {
             missed.push(Doubt::new(
                 UnknownReason::NotExercised,
-                format!("a leader has handed over, and {text}"),
+                format!("a leader may have handed over, and {text}"),
             ));
         } else if bound.is_asserted && (bound.is_upper || was_scenario_completed) {
             // An incomplete scenario can explain that something happened too rarely, but not that it happened
             // too often.
+            let events = exceeding_events(evidence, bound, earlier);
             broken.push(Violation {
                 title: format!("{name} out of bounds"),
                 identity: name.clone(),
-                ..Violation::new(ViolationKind::OutOfBounds, vec![text], exceeding_events(evidence, bound))
+                ..Violation::new(ViolationKind::OutOfBounds, vec![text], events)
             });
         } else if bound.is_asserted {
             missed.push(Doubt::new(UnknownReason::NotExercised, text).excused_by(Exception::UnfinishedRun));
@@ -140,18 +150,35 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
     finding
 }
 
+/// For a bound that begins after the election that a step command has brought about, returns the term of that
+/// election, and the number of leader changes up to it; `None` if there is no such election.
+fn uncounted_elections(evidence: &Evidence, bound: &Bound) -> Option<(Term, u64)> {
+    if !bound.is_after_elect {
+        return Some((0, 0));
+    }
+    let history = &evidence.history;
+    let term = receipts::from_source(history, Source::Elected).last()?.value?;
+
+    let booted = history.stage_start(RunStage::Drive).unwrap_or(0);
+    let mut leaders = leadership_intervals(evidence);
+    leaders.retain(|leader| leader.from > booted && leader.term <= term);
+    let terms: BTreeSet<_> = leaders.iter().map(|leader| leader.term).collect();
+    Some((term, terms.len() as u64))
+}
+
 /// Returns how much of a counter is due to transfers that no scenario has asked for. A store that prefers one
 /// of its nodes hands over by itself, which costs one term and one election.
-fn own_transfers(evidence: &Evidence, counted: &BTreeMap<String, u64>, counter: &str) -> u64 {
+fn own_transfers(evidence: &Evidence, counter: &str, first_term: Term) -> u64 {
     let counts_elections = matches!(counter, "leader_changes" | "term_rise");
     let is_requested = evidence.expectations.faults.iter().any(|fault| fault.name == "transfer-leadership");
-    if counts_elections && !is_requested { counted.get("transfers").copied().unwrap_or(0) } else { 0 }
+    if counts_elections && !is_requested { transfers::count(evidence, first_term) } else { 0 }
 }
 
 /// Returns the line of a trace or a log that took a counter above its bound, which dates the violation.
-fn exceeding_events(evidence: &Evidence, bound: &Bound) -> Vec<EventRef> {
+/// The `earlier` events do not count for the bound.
+fn exceeding_events(evidence: &Evidence, bound: &Bound, earlier: u64) -> Vec<EventRef> {
     let (true, Some(counter)) = (bound.is_upper, Counter::find(&bound.counter)) else { return Vec::new() };
-    let time = Timeline::first_above(evidence, counter, bound.value);
+    let time = Timeline::first_above(evidence, counter, bound.value.saturating_add(earlier));
     let event = evidence.events().find(|(place, _)| Some(evidence.time(*place)) == time);
     event.map(|(place, _)| place.locate()).into_iter().collect()
 }

@@ -26,6 +26,7 @@ pub(crate) mod crashes;
 mod exceptions;
 mod outage;
 pub(crate) mod recovery;
+pub(crate) mod refused_return;
 mod rejoined;
 mod service;
 pub(crate) mod shortage;

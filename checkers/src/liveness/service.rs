@@ -174,9 +174,9 @@ impl<'a> Service<'a> {
         let last = ending_leader.map_or(reached, |leader| leader.term);
         let won_meanwhile = won.iter().filter(|&&term| first < term && term <= last).count() as u64;
         let failed = last.saturating_sub(first) - won_meanwhile;
-        failed
-            .saturating_mul(2 * self.times.answer)
-            .min(times.failed_elections_ms.saturating_mul(MILLISECOND))
+        let longest_ms = self.evidence.expectations.raft.and_then(|raft| raft.longest_election_ms);
+        let election_ms = times.answer_ms.saturating_mul(2).max(longest_ms.unwrap_or(0));
+        failed.saturating_mul(election_ms).min(times.failed_elections_ms).saturating_mul(MILLISECOND)
     }
 
     /// Whether elections without a winner could explain a gap, but the run shows no terms to count them.

@@ -31,7 +31,7 @@ pub(super) struct Conditions<'a> {
     pub(super) evidence: &'a Evidence,
     pub(super) settings: RaftSettings,
     pub(super) heartbeat: Time,
-    /// The minimum election timeout. The maximum is twice as long.
+    /// The minimum election timeout.
     pub(super) election: Time,
     /// The time by which a timer and a few messages and syncs together can be late without a fault.
     pub(super) slack: Time,
@@ -49,7 +49,7 @@ impl<'a> Conditions<'a> {
         let duration = |ms: u64| ms.clamp(1, u32::MAX.into()) * MILLISECOND;
         let heartbeat = duration(settings.heartbeat_ms);
         let election = duration(settings.election_ms);
-        let mut slack = evidence.expectations.slack(election);
+        let mut slack = evidence.expectations.slack(duration(settings.timeout_limit_ms() / 2));
         if evidence.expectations.tolerance == Tolerance::Load {
             slack = overload::extended(&evidence.history, slack);
         }

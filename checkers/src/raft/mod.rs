@@ -38,7 +38,8 @@ pub(crate) mod same_states;
 pub(crate) mod snapshot_matches_log;
 pub(crate) mod stable_leader;
 pub(crate) mod state_machine_safety;
-mod transfers;
+mod status;
+pub(crate) mod transfers;
 mod voters;
 
 use crate::finding::{

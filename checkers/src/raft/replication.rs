@@ -15,7 +15,7 @@ use std::collections::BTreeMap;
 
 use super::conditions::Conditions;
 use super::events::{NodeEvents, Tenure};
-use super::{Violations, catch_up, when};
+use super::{Violations, catch_up, status, when};
 use crate::UnknownReason;
 use crate::finding::{Budget, Checker, Finding, Opportunities, Stall};
 
@@ -31,6 +31,10 @@ pub(crate) const CHECKER: Checker = Checker {
 };
 
 fn check(evidence: &Evidence, _budget: Budget) -> Finding {
+    if let Some(doubt) = status::doubt(evidence) {
+        return Finding::default().doubting([doubt]);
+    }
+
     let mut violations = Violations::new(evidence);
     let periods = catch_up::judge(evidence, &mut violations);
 

@@ -4,19 +4,65 @@
 //! caught up. The successor then campaigns against a working leader, without PreVotes, and wins. Unless a log
 //! shows the transfer, a node that deposes its leader by mistake can look the same.
 
-use evidence::history::Time;
-use evidence::history::trace::Role;
+use evidence::history::trace::{Role, Term, TraceEvent, TransferProgress};
+use evidence::history::{RunStage, Source, Time};
 use evidence::timeline::Window;
-use evidence::{Exception, Observable, overload};
+use evidence::{Evidence, Exception, Observable, overload, receipts};
 
 use super::conditions::Conditions;
 use super::events::Tenure;
 use super::when;
 use crate::finding::{Doubt, UnknownReason};
 
-/// Returns a doubt if an invisible transfer may have ended this tenure at this time: another node won the
-/// next term at once, could receive from the leader, and had not asked for PreVotes.
+/// Returns a doubt if an invisible transfer may have ended this tenure at this time.
 pub(super) fn doubt(run: &Conditions<'_>, old: &Tenure<'_>, ended: Time) -> Option<Doubt> {
+    let new = possible_successor(run, old, ended)?;
+    let text = format!(
+        "{} took over from the working leader {}; that is a violation unless it was a leadership transfer, \
+         which `leader.transfer` in the description would show",
+        when(run.evidence, new.elected.place),
+        old.leader()
+    );
+    Some(
+        Doubt::new(UnknownReason::ContraryEvidence, text)
+            .about("transfer")
+            .excused_by(Exception::AmbiguousEvidence),
+    )
+}
+
+/// Counts the transfers that may have taken place since the boot, from the leader of `first_term` on: those
+/// in the logs, and the invisible ones.
+///
+/// The assertions that need this number are about timers, so a campaign that the steps of the run attribute
+/// to a timeout is no transfer.
+pub(crate) fn count(evidence: &Evidence, first_term: Term) -> u64 {
+    let history = &evidence.history;
+    let booted = history.stage_start(RunStage::Drive).unwrap_or(0);
+    let Some(run) = Conditions::new(evidence).filter(|_| !evidence.shows(Observable::Transfer)) else {
+        let logged = evidence.events().filter(|&(place, event)| {
+            matches!(event, TraceEvent::Transfer { progress: TransferProgress::Sent, .. })
+                && evidence.time(place) >= booted
+        });
+        return logged.count() as u64;
+    };
+
+    let mut transfers = 0;
+    for old in run.events().tenures.iter().filter(|old| old.elected.term >= first_term) {
+        let Some(new) = possible_successor(&run, old, old.until()) else { continue };
+        let has_timed_out = receipts::from_source(history, Source::TimedOut)
+            .any(|seen| (seen.node, seen.value) == (Some(new.leader()), Some(new.elected.term)));
+        transfers += u64::from(new.elected.at >= booted && !has_timed_out);
+    }
+    transfers
+}
+
+/// Returns the next tenure if an invisible transfer may have begun it: another node won the next term at
+/// once, could receive from the leader, and had not asked for PreVotes.
+fn possible_successor<'r, 'a>(
+    run: &'r Conditions<'a>,
+    old: &Tenure<'_>,
+    ended: Time,
+) -> Option<&'r Tenure<'a>> {
     if run.evidence.shows(Observable::Transfer) {
         return None;
     }
@@ -30,19 +76,5 @@ pub(super) fn doubt(run: &Conditions<'_>, old: &Tenure<'_>, ended: Time) -> Opti
     let events = &run.events().node(new.leader())?.events;
     let before_campaign = events.iter().take_while(|event| event.term <= old.elected.term).last();
     let has_timed_out = before_campaign.is_some_and(|event| event.role == Role::PreCandidate);
-    if new.leader() == old.leader() || !is_prompt || !is_reachable || has_timed_out {
-        return None;
-    }
-
-    let text = format!(
-        "{} took over from the working leader {}; that is a violation unless it was a leadership transfer, \
-         which `leader.transfer` in the description would show",
-        when(run.evidence, new.elected.place),
-        old.leader()
-    );
-    Some(
-        Doubt::new(UnknownReason::ContraryEvidence, text)
-            .about("transfer")
-            .excused_by(Exception::AmbiguousEvidence),
-    )
+    (new.leader() != old.leader() && is_prompt && is_reachable && !has_timed_out).then_some(new)
 }

@@ -293,6 +293,7 @@ impl<'a> StoryLine<'a> {
                     value,
                     is_upper,
                     is_asserted,
+                    is_after_elect: false,
                     because: "the story requires it".into(),
                 });
             }
@@ -307,6 +308,7 @@ impl<'a> StoryLine<'a> {
                     election_ms,
                     pre_vote,
                     check_quorum,
+                    longest_election_ms: None,
                     is_timeout_guessed: false,
                     step_down_ms: None,
                 });

@@ -30,7 +30,7 @@ pub use description::leader::PRESETS;
 pub use description::reader::{PatternMatches, recognize_library};
 pub use description::{ActionError, DescriptionFile, MAIN_PROCESS, checkout};
 pub use node::observe::{LogLine, Observe, StateDigest, Translator};
-pub use node::settings::{Reads, Settings, TIMEOUT_MAX_MS};
+pub use node::settings::{BOOT_LIMIT_S, Reads, Settings, TIMEOUT_MAX_MS};
 pub use node::version::VersionChanges;
 pub use node::{NodeSpec, parameters, program};
 pub use protocol::etcd::{Posted, simulated_client};

@@ -10,13 +10,14 @@ use systems::Reads;
 use systems::error::Result;
 
 use super::single_run::{SingleRun, with_current_programs, with_derived_expectations};
-use crate::plan::Plan;
 use crate::plan::consent::Admitted;
+use crate::plan::{Calibration, Plan};
 use crate::report::{self, JudgedRun, files, print_labelled};
 use crate::reproduce::local::{Replacements, localize};
 use crate::results::judgement::Judgement;
 use crate::results::run_dir::RunDir;
 use crate::run::RunOptions;
+use crate::run::calibrate::measure_for;
 use crate::search::single_run_planner;
 use crate::series::suite::{Suite, SuiteEntry};
 use crate::spec::RunSpec;
@@ -49,10 +50,16 @@ impl TestArgs {
     /// Draws a plan from the options, and runs it.
     fn run_options(&self) -> Result<ExitCode> {
         let seed = self.series.seed.unwrap_or_else(super::fresh_seed);
-        let planner = single_run_planner(&Admitted::spec(self.spec.clone(), true)?)?;
-        let plan = planner.plan(seed)?;
+        let mut planner = single_run_planner(&Admitted::spec(self.spec.clone(), true)?)?;
+        let mut plan = planner.plan(seed)?;
         if self.series.print_spec {
             return super::print(&planner.to_toml()).map(|()| ExitCode::SUCCESS);
+        }
+
+        plan.check_machine()?;
+        if let Some(measured) = measure_for(&planner, &plan, self.series.locations.prepared())? {
+            planner.calibrate(Calibration { measured: Some(measured), ..Calibration::default() })?;
+            plan = planner.plan(seed)?;
         }
         self.run_plan(&planner.base.admit(plan)?)
     }
@@ -118,6 +125,9 @@ pub(super) fn run(args: &TestArgs) -> Result<ExitCode> {
 /// Says what is about to run. A plan from a file may start any program, so its commands are shown.
 fn announce(plan: &Plan, is_from_file: bool) {
     print_labelled("plan", &describe(plan));
+    for remark in plan.timer_remarks() {
+        print_labelled("measured", &remark.to_string());
+    }
     if plan.scenario.is_none() {
         print_labelled("schedule", &plan.schedule.to_string());
     }

@@ -8,14 +8,17 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-/// A calibration run: a short run without faults, which answers one question.
+use super::Measured;
+
+/// A calibration run: a short run that answers one question.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, strum::Display)]
 #[serde(rename_all = "kebab-case")]
 pub(crate) enum Trial {
     /// How much CPU and memory does a run in real time need? This affects no plan, only how many run at once.
     #[strum(to_string = "real time")]
     RealTime,
-    /// Does the system work in stepped time, at an acceptable cost?
+    /// Does the system work in stepped time, at an acceptable cost? For Raft, this run also measures the
+    /// timers.
     #[strum(to_string = "stepped time")]
     Stepping,
     /// Does a cluster of one node serve?
@@ -60,6 +63,9 @@ impl Trial {
 pub struct Calibration {
     /// What each trial has shown: `None` if the system works that way, or else why it does not.
     pub(crate) obstacles: BTreeMap<Trial, Option<String>>,
+    /// The timers, if [`Trial::Stepping`] has measured them.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) measured: Option<Measured>,
 }
 
 impl Calibration {
@@ -74,6 +80,6 @@ impl Calibration {
     }
 
     pub(super) fn is_empty(&self) -> bool {
-        self.obstacles.is_empty()
+        self.obstacles.is_empty() && self.measured.is_none()
     }
 }

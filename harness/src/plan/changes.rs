@@ -57,6 +57,7 @@ impl Plan {
             nodes: resolved.nodes,
             workload: resolved.workload.clone(),
             settings: resolved.settings.clone(),
+            assumed_heartbeat_ms: resolved.assumed_heartbeat_ms,
             concurrency: resolved.concurrency,
             rate: resolved.rate,
             value_bytes: resolved.value_bytes,

@@ -5,7 +5,7 @@
 //! [`ScheduleContext::allows`] before it uses a fault, and the answer depends on whether the user has asked
 //! for it ([`ChosenBy`]).
 
-use evidence::{LEASE_RATE_PERCENT, NodeGroup, Observable};
+use evidence::{LEASE_RATE_PERCENT, Observable};
 use nemesis::faults::{CLOCK_RATE, Fault, Needs, Params};
 use nemesis::script::{Condition, Injection, Instruction, alternatives};
 use nemesis::targets::Target;
@@ -145,7 +145,7 @@ impl<'a> ScheduleContext<'a> {
     /// may not choose for these plans.
     pub(crate) fn step(&mut self, line: &str) -> Option<Instruction> {
         let line = self.pick(&alternatives(line).expect("the planner writes only valid lines"));
-        match line.draw(self.plan.settings.election_ms, &mut self.rng)? {
+        match line.draw(self.plan.timers(), &mut self.rng)? {
             Instruction::Inject(Injection { fault, params, target }) => {
                 self.allows(fault, &params, ChosenBy::Seed).ok()?;
                 if !matches!(target, Target::Role(_)) {
@@ -159,7 +159,7 @@ impl<'a> ScheduleContext<'a> {
 
     /// Returns a wait with the usual limit.
     pub(crate) fn until(&self, condition: Condition) -> Instruction {
-        Instruction::Until(condition, WAIT_TIMEOUTS * self.plan.settings.election_ms)
+        Instruction::Until(condition, self.plan.timers().limit_ms(WAIT_TIMEOUTS))
     }
 
     /// Draws one of the values, of which there must be at least one.
@@ -169,7 +169,7 @@ impl<'a> ScheduleContext<'a> {
 
     /// Draws a time between two numbers of election timeouts, in milliseconds.
     pub(crate) fn timeouts(&mut self, min: f64, max: f64) -> u64 {
-        (self.rng.random_range(min..=max) * self.plan.settings.election_ms as f64) as u64
+        (self.rng.random_range(min..=max) * self.plan.election_ms() as f64) as u64
     }
 }
 
@@ -200,8 +200,7 @@ fn risk(
         if fault.needs == Needs::Steps && !plan.expectations.shown.contains(Observable::Role) {
             return Some("its step commands assume Raft elections");
         }
-        let is_in_the_way = |group: &NodeGroup| group.spare.is_some() || (group.is_member && !group.serves);
-        if fault.needs == Needs::Steps && plan.topology().0.iter().any(is_in_the_way) {
+        if fault.needs == Needs::Steps && plan.has_members_without_clients() {
             return Some("its step commands assume that each member serves clients without other groups");
         }
 

@@ -7,13 +7,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::time::Duration;
 
 use evidence::timeline::{ANSWERS, Counter};
-use evidence::{Bound, ExpectedFault, MajorityService, Part, Quirk, ServiceTimes, TimeLimit};
+use evidence::{Bound, ExpectedFault, MajorityService, Observable, Part, Quirk, ServiceTimes, TimeLimit};
 use nemesis::faults::BASIC_FAULTS;
 use nemesis::script::{ConditionSetting, Expectation, Instruction, Line, Schedule, Script, StepCommand};
-use systems::Reads;
 
 use super::Plan;
 use super::options::FaultSource;
@@ -101,11 +99,6 @@ impl Plan {
         restricted.any(|fault| fault.starts_with("clock-"))
     }
 
-    /// The longest time for which a leader may answer reads by itself; `None` if reads use no lease.
-    pub(crate) fn longest_lease(&self) -> Option<Duration> {
-        (self.settings.reads == Reads::Lease).then(|| Duration::from_millis(self.settings.election_ms))
-    }
-
     /// Sets the expectations for scripts that the harness has chosen: half of their kills, pauses and
     /// partitions must take effect. Any other fault may find nothing to act on.
     pub(crate) fn expect_drawn_scripts(&mut self) {
@@ -125,6 +118,7 @@ impl Plan {
             value: 1,
             is_upper: false,
             is_asserted: false,
+            is_after_elect: false,
             because: "the scenario controls elections with step commands".to_owned(),
         });
     }
@@ -226,6 +220,9 @@ impl Plan {
         let system = self.system();
         let has_leases = self.client_options().lease.is_some();
         let write_timeout_ms = self.write_timeout_ms();
+        let answer_ms = self.election_ms();
+        // The calibration does not know yet how long a failover takes.
+        let failover_ms = self.failover_ms().filter(|_| !self.schedule.measures_timers());
         let Self { settings, expectations: expected, .. } = self;
         expected.exceptions.extend(system.quirks());
 
@@ -238,14 +235,15 @@ impl Plan {
             expected.exceptions.entry(Quirk::PartialPartition).or_insert(weakness.to_owned());
         }
 
-        let failover_ms = system.failover_ms(settings.election_ms);
         let planned = failover_ms.map(|ms| TimeLimit::planned(ms, write_timeout_ms));
         // Without PreVote, a candidate that cannot win may delay the one that can. That delay has no bound
         // where each higher term resets the election timer, as in etcd. If only one of three nodes can win,
         // about 70 % of the rounds fail. The usual limit holds ten rounds, which would all fail in 3 % of
         // such elections. With thirty rounds, it is one in 40,000.
+        // With PreVote, votes still split if the timeouts are close, which the terms then show.
+        let may_fail = settings.pre_vote == Some(false) || expected.shown.contains(Observable::Term);
         let mut failed_elections_ms = 0;
-        if settings.pre_vote == Some(false) && expected.unavailable_max_ms.is_none() {
+        if may_fail && expected.unavailable_max_ms.is_none() {
             failed_elections_ms = failover_ms.unwrap_or(0).saturating_mul(2);
         }
 
@@ -261,7 +259,7 @@ impl Plan {
                 let times = ServiceTimes {
                     limit,
                     failed_elections_ms,
-                    answer_ms: settings.election_ms,
+                    answer_ms,
                     operation_timeout_ms: self.operation_timeout_ms,
                 };
                 expected.majority_service = MajorityService::Required(times);

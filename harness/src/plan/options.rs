@@ -108,7 +108,6 @@ pub(super) fn resolve(
         None => workload.consistency,
     };
 
-    let recovery_s = system.defaults.recovery_limit_s.unwrap_or(RECOVERY_LIMIT_S);
     let mut plan = Plan {
         format: crate::formats::PLAN.number,
         harness: env!("CARGO_PKG_VERSION").to_owned(),
@@ -123,7 +122,6 @@ pub(super) fn resolve(
         settings: spec.cluster.settings(system),
         workload: workloads.to_owned(),
         value_bytes: spec.value_bytes,
-        recovery_limit_ms: spec.recovery_limit.map_or(recovery_s.saturating_mul(1000), |time| time.0),
         tcp: tcp(&spec.tcp.clone().unwrap_or_default())?,
         expectations: Expectations {
             consistency,
@@ -135,9 +133,11 @@ pub(super) fn resolve(
         ..Plan::default()
     };
     plan.settings.check()?;
+    plan.assumed_heartbeat_ms = plan.assume_heartbeat_ms();
+    plan.recovery_limit_ms = spec.recovery_limit.map_or_else(|| recovery_limit_ms(&plan), |time| time.0);
     set_clients(&mut plan, &spec, workload);
 
-    let election_ms = plan.settings.election_ms;
+    let election_ms = plan.election_ms();
     let stated_s = system.defaults.time_limit_s.or(workload.load.map(|load| load.time_limit_s));
     plan.time_limit_ms = match (spec.time_limit, source, stated_s) {
         (Some(limit), ..) => limit.0,
@@ -152,10 +152,20 @@ pub(super) fn resolve(
     Ok(plan)
 }
 
+/// The default of `--recovery-limit`. One that the description states is meant for its own election timeout.
+fn recovery_limit_ms(plan: &Plan) -> u64 {
+    let system = plan.system();
+    let Some(stated_s) = system.defaults.recovery_limit_s else {
+        return plan.service_limit_ms(RECOVERY_LIMIT_S * 1000);
+    };
+    let stated_ms = stated_s.saturating_mul(1000);
+    stated_ms.max(stated_ms.saturating_mul(plan.election_ms()) / system.default_settings.election_ms.max(1))
+}
+
 /// Sets the number of the clients, their rate and their timeouts.
 fn set_clients(plan: &mut Plan, spec: &RunSpec, workload: &Workload) {
     let system = plan.system();
-    let election_ms = plan.settings.election_ms;
+    let election_ms = plan.election_ms();
 
     // A client with the short timeout gives up on a stuck leader before its successor is elected, and so is
     // free to use the successor at once. A client program gets more time, because it must be restarted after

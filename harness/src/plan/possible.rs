@@ -45,7 +45,7 @@ impl ScheduleContext<'_> {
                     continue;
                 }
                 // No rule depends on the value of a range, so any value will do.
-                _ => match line.draw(self.plan.settings.election_ms, &mut nemesis::Rng::new(0, 0)) {
+                _ => match line.draw(self.plan.timers(), &mut nemesis::Rng::new(0, 0)) {
                     Some(step) => self.check_step(scenario, &step, chosen).map(|()| Some(step)),
                     None => Ok(None),
                 },
@@ -124,8 +124,7 @@ impl ScheduleContext<'_> {
     /// Whether the system promises that any majority of its members serves.
     pub(super) fn serves_with_any_majority(&self) -> bool {
         let topology = self.plan.topology();
-        topology.members() == topology.voters()
-            && self.plan.system().failover_ms(self.plan.settings.election_ms).is_some()
+        topology.members() == topology.voters() && self.plan.failover_ms().is_some()
     }
 
     /// Whether the line `any`, with this target, may stand for the fault.

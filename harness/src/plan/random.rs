@@ -63,7 +63,7 @@ impl ScheduleContext<'_> {
     pub(super) fn random(&mut self, choices: &[Choice]) -> Result<Schedule> {
         // A fault outlasts the longest election timeout, which is twice the minimum, and the quiet time
         // allows another election.
-        let quiet_min_ms = self.plan.settings.election_ms;
+        let quiet_min_ms = self.plan.election_ms();
         let fault_min_ms = quiet_min_ms * 5 / 2;
         let round_ms = quiet_min_ms + fault_min_ms;
         let mut left_ms = self.plan.time_limit_ms;

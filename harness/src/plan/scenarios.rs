@@ -71,7 +71,7 @@ impl ScheduleContext<'_> {
                 let drawn = self.scripts(scenario, chosen);
                 round.0.extend(drawn.map_err(|error| error.within(format!("scenario {}", scenario.name)))?.0);
             }
-            length_ms += round.length_ms(self.plan.settings.election_ms);
+            length_ms += round.length_ms(self.plan.election_ms());
             let fits = is_repeated && length_ms <= self.plan.time_limit_ms && schedule.0.len() < SCRIPTS_MAX;
             if !fits && !schedule.0.is_empty() {
                 if scenarios.iter().any(|scenario| scenario.each_node_leads) && self.needs_reads_of_replicas()
@@ -132,7 +132,7 @@ impl ScheduleContext<'_> {
             }
             let mut lines = match &lines[0] {
                 Line::Rounds(amount) => {
-                    let rounds = amount.draw(1, &mut self.rng);
+                    let rounds = amount.draw(self.plan.timers(), &mut self.rng);
                     self.rounds(&mut script, rounds);
                     continue;
                 }
@@ -210,7 +210,7 @@ impl ScheduleContext<'_> {
         let chosen = chosen.among(lines);
         let mut refusal = Error::usage("no fault is possible");
         for line in lines {
-            let mut step = line.draw(self.plan.settings.election_ms, &mut self.rng);
+            let mut step = line.draw(self.plan.timers(), &mut self.rng);
 
             // Adapt the step to what the clients can do.
             if let Some(Instruction::StepCommand(StepCommand::Write(times, _))) = &mut step
@@ -284,7 +284,7 @@ impl ScheduleContext<'_> {
                 && Counter::find(counter).is_some_and(|counter| !counter.needs.is_empty())
                 && (chosen != ChosenBy::Name || matches!(step, Instruction::Optional(_)))
             {
-                *step = Instruction::Wait(FALLBACK_WAIT_TIMEOUTS * self.plan.settings.election_ms);
+                *step = Instruction::Wait(FALLBACK_WAIT_TIMEOUTS * self.plan.election_ms());
             }
         }
         Ok(())

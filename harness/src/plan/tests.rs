@@ -139,7 +139,7 @@ fn a_search_keeps_within_its_calibration_and_gives_a_seed_and_its_visits_the_sam
         .expect("valid options");
     for refused in Trial::ALL {
         let obstacles = Trial::ALL.map(|trial| (trial, (trial == refused).then(|| "it fails".to_owned())));
-        let calibration = Calibration { obstacles: obstacles.into() };
+        let calibration = Calibration { obstacles: obstacles.into(), measured: None };
         let first = rng.random_range(0..u64::MAX / 2);
         let mut seeds: Vec<_> = (first..first + 16).collect();
         let [one, other] = [(); 2].map(|()| {

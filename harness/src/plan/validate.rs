@@ -143,6 +143,8 @@ impl Plan {
     /// Checks that all values are in range.
     pub(super) fn check_ranges(&self) -> Result<()> {
         self.settings.check()?;
+        self.calibration.measured.iter().try_for_each(super::Measured::check)?;
+        within("assumed_heartbeat_ms", self.heartbeat_ms(), TIMEOUT_MAX_MS)?;
         self.check_consistency()?;
 
         // The version is used as the name of a directory, so it must not contain path separators.

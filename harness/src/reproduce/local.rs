@@ -94,11 +94,13 @@ pub(crate) fn calibrated_here(plan: &Admitted<Plan>, results: &Path) -> Result<A
     let given = RunSpec { other_version: None, ..programs_of(plan).over(&plan.options()) };
     let planner = Planner::with_programs(plan, &given, FaultSource::NONE)?;
     let calibrator = Calibrator::new(results, &is_interrupted);
-    let Calibrated { calibration, failures, .. } = calibrator.calibrate(&planner, &[Trial::Stepping])?;
+    let Calibrated { mut calibration, failures, .. } = calibrator.calibrate(&planner, &[Trial::Stepping])?;
     // An error, such as a failed boot, says nothing about stepping. The replay will meet it too.
     if failures.iter().any(Result::is_err) {
         return Ok(plan.clone());
     }
+    // The times of the plan rest on its own measurement.
+    calibration.measured = plan.calibration.measured;
     plan.admit(Plan { calibration, ..Plan::clone(plan) }.for_this_machine()?)
 }
 

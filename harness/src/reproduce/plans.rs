@@ -8,8 +8,9 @@ use super::local::{LocalSystem, Replacements, calibrated_here, localize, program
 use super::named::Named;
 use super::replay::Sought;
 use super::{scenario, settings};
-use crate::plan::Plan;
 use crate::plan::consent::Admitted;
+use crate::plan::{FaultSource, Plan, Planner};
+use crate::run::calibrate::measure_for;
 use crate::spec::{Mode, RunSpec};
 
 pub(crate) struct Plans {
@@ -39,7 +40,11 @@ impl Plans {
                 let (plan, local) = localize(&recorded, path, replacements, allows_programs)?;
                 (plan, Some(local))
             }
-            (None, Some(stored)) => (programs_for(stored, replacements, allows_programs)?, None),
+            (None, Some(stored)) => {
+                let programs = programs_for(stored, replacements, allows_programs)?;
+                let plan = scenario::plan(&stored.reproduction, &programs)?;
+                (with_measurement(&programs, &plan, results)?, None)
+            }
             (None, None) => unreachable!("a path without a run or a history is the file of a failure"),
         };
 
@@ -82,6 +87,20 @@ impl Plans {
         let changed = Self { recorded, targeted, sought: self.sought.clone(), local: self.local.take() };
         Ok(std::mem::replace(self, changed))
     }
+}
+
+/// Adds what a scenario file lacks and a record has: the measured timers, if the `plan` depends on them.
+fn with_measurement(programs: &Admitted<Plan>, plan: &Plan, results: &Path) -> Result<Admitted<Plan>> {
+    let mut given = RunSpec { other_version: None, ..scenario::programs_of(programs) };
+    given.cluster.election_timeout = plan.options().cluster.election_timeout;
+    given.cluster.param = plan.options().cluster.param;
+    let Ok(planner) = Planner::with_programs(programs, &given, FaultSource::NONE) else {
+        return Ok(programs.clone());
+    };
+
+    let mut measured = Plan::clone(programs);
+    measured.calibration.measured = measure_for(&planner, plan, results)?;
+    programs.admit(measured)
 }
 
 fn in_mode(plan: Plan, mode: Option<Mode>) -> Result<Plan> {

@@ -154,8 +154,12 @@ impl Candidate {
             if position == 0 {
                 text += &field("nodes", &[self.nodes]);
                 text += &field("prefers", &(!self.options.is_empty()).then(|| self.options.join(",")));
-                for Bound { counter, is_upper, value, .. } in &self.assertions {
-                    lines.push(format!("assert {counter} {} {value}", if *is_upper { "<=" } else { ">=" }));
+                for Bound { counter, is_upper, value, is_after_elect, .. } in &self.assertions {
+                    let since = if *is_after_elect { " after elect" } else { "" };
+                    lines.push(format!(
+                        "assert {counter} {} {value}{since}",
+                        if *is_upper { "<=" } else { ">=" }
+                    ));
                 }
             }
 

@@ -35,6 +35,9 @@ pub(crate) struct StepRecord {
     pub term: u64,
     /// The number of its syncs during the step. They are counted only on a faulty disk of the harness.
     pub syncs: u64,
+    /// The same for its writes.
+    #[serde(default)]
+    pub writes: u64,
     /// The first lines that it has logged, without repetitions.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub log: Vec<String>,

@@ -90,7 +90,7 @@ pub async fn boot(plan: &Plan, cluster: &RunningCluster, stop: &StopRequest) -> 
     match late {
         None => serve(&nodes).await?,
         Some(late) => {
-            let limit = Duration::from_secs(cluster.specs.system().node.boot_limit_s) / LATE_FOUNDER_PART;
+            let limit = plan.boot_limit() / LATE_FOUNDER_PART;
             match timeout(limit, serve(&nodes)).await {
                 Ok(served) => served?,
                 // Some systems do not serve until all initial members have started. Start the last one too;
@@ -130,7 +130,7 @@ pub(super) async fn missing_leader(
     stop: &StopRequest,
 ) -> Option<String> {
     let began = Instant::now();
-    let limit = Duration::from_millis(LEADER_TIMEOUTS * plan.settings.election_ms);
+    let limit = Duration::from_millis(plan.timers().limit_ms(LEADER_TIMEOUTS));
     loop {
         if !plan.system().shows_leader || cluster.observer.has_seen_a_leader() {
             return None;
@@ -196,8 +196,7 @@ async fn wait_until_serving(
     began: Instant,
     stop: &StopRequest,
 ) -> Result<()> {
-    let limit_s =
-        cluster.specs.system().of_each_group().map(|group| group.node.boot_limit_s).max().unwrap_or(0);
+    let limit_s = plan.boot_limit().as_secs();
     let mut options = first_probe_options(plan);
     let mut client = cluster.specs.client(node, options);
     let mut marker = Marker::new(plan, cluster, node);
@@ -250,7 +249,9 @@ async fn wait_until_serving(
             options.timeout = longer;
             client = cluster.specs.client(node, options);
         }
-        sleep(RETRY_PERIOD).await;
+        // A single node that has not elected itself soon probably never will, and in a stepped run, the
+        // probes are all that its boot costs.
+        sleep(if plan.nodes == 1 { RETRY_PERIOD.max(began.elapsed() / 20) } else { RETRY_PERIOD }).await;
     }
     Ok(())
 }

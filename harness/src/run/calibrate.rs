@@ -23,19 +23,22 @@ use std::time::{Duration, Instant};
 use checkers::{UnknownReason, Verdict};
 use evidence::overload;
 use nemesis::faults::Needs;
+use nemesis::script::{Instruction, StepCommand};
 use sandbox::os::resources::used_by_descendants;
 use serde::{Deserialize, Serialize};
 use systems::DescriptionFile;
 use systems::error::{ErrorOrigin, Result};
 use systems::program::{sha256, sha256_of};
 
-use super::child::{RunResult, Runner};
+use super::child::{RunResult, Runner, is_interrupted};
 use crate::os::pool::cores;
+use crate::os::short_path;
 use crate::plan::consent::Admitted;
-use crate::plan::{Calibration, Plan, Planner, Trial};
+use crate::plan::{Calibration, Measured, Plan, Planner, Trial};
 use crate::results::evidence::read_plan_and_history;
-use crate::results::symptom::{SymptomKind, symptoms};
+use crate::results::symptom::{Symptom, SymptomKind, symptoms};
 use crate::run::event::{self, RunEvent};
+use crate::spec::Mode;
 use crate::spec::faults::machine;
 
 /// Stepping is too expensive if its calibration run needs more CPU time. Most systems need a few seconds; a
@@ -55,7 +58,9 @@ pub(crate) struct Calibrator<'a> {
     /// Whether the trials are repeated, and their stored results replaced.
     ignores_cache: bool,
     /// Whether the command has no time left.
-    is_over: &'a dyn Fn() -> bool,
+    is_over: &'a (dyn Fn() -> bool + Sync),
+    /// Whether a stepped trial ends after [`STEPPING_CPU_MAX`].
+    limits_cpu: bool,
     /// The results of the trials so far, by their keys. One that cannot be stored still serves all cases of
     /// this command, so a failure in it is reported once.
     performed: RefCell<BTreeMap<String, TrialResult>>,
@@ -85,16 +90,22 @@ pub(crate) struct Demand {
 struct TrialResult {
     obstacle: Option<String>,
     demand: Demand,
+    measured: Option<Measured>,
 }
 
 impl<'a> Calibrator<'a> {
-    pub(crate) fn new(results: &'a Path, is_over: &'a dyn Fn() -> bool) -> Self {
-        Self { results, ignores_cache: false, is_over, performed: RefCell::default() }
+    pub(crate) fn new(results: &'a Path, is_over: &'a (dyn Fn() -> bool + Sync)) -> Self {
+        Self { results, ignores_cache: false, is_over, limits_cpu: true, performed: RefCell::default() }
     }
 
     /// Makes it repeat the trials, and replace their stored results.
     pub(crate) fn without_cache(self) -> Self {
         Self { ignores_cache: true, ..self }
+    }
+
+    /// For trials beside other runs, whose CPU time would count too.
+    pub(crate) fn without_cpu_limit(self) -> Self {
+        Self { limits_cpu: false, ..self }
     }
 
     /// Returns the results of these trials for the system of a planner.
@@ -104,8 +115,10 @@ impl<'a> Calibrator<'a> {
     /// Fails if the machine cannot be probed.
     pub(crate) fn calibrate(&self, planner: &Planner, trials: &[Trial]) -> Result<Calibrated> {
         let mut all = Calibrated::default();
-        for &trial in trials {
-            let plan = match planner.trial(trial) {
+        for trial in Trial::ALL.into_iter().filter(|trial| trials.contains(trial)) {
+            // A cluster that never serves takes the whole boot limit, which a stepped run skips.
+            let can_step = all.calibration.obstacles.get(&Trial::Stepping) == Some(&None);
+            let plan = match planner.trial(trial, if can_step { Mode::Stepped } else { Mode::RealTime }) {
                 Ok(plan) => plan,
                 // The description or the machine rules it out.
                 Err(error) => {
@@ -117,6 +130,7 @@ impl<'a> Calibrator<'a> {
             if trial == Trial::RealTime {
                 all.demand = result.demand;
             }
+            all.calibration.measured = all.calibration.measured.or(result.measured);
             all.calibration.obstacles.insert(trial, result.obstacle);
         }
         Ok(all)
@@ -173,7 +187,7 @@ impl<'a> Calibrator<'a> {
         };
 
         let meter = Meter::start();
-        let is_too_expensive = || plan.stepped && meter.cpu.get() > STEPPING_CPU_MAX;
+        let is_too_expensive = || plan.stepped && self.limits_cpu && meter.cpu.get() > STEPPING_CPU_MAX;
         let is_over = || {
             meter.sample();
             (self.is_over)() || is_too_expensive()
@@ -208,20 +222,20 @@ impl<'a> Calibrator<'a> {
         };
 
         let symptoms = symptoms(&ran.found.findings);
-        // Only an unknown verdict rules out a mode. A violation is a bug of the system, and is reported.
-        let doubts = symptoms.iter().filter(|(symptom, _)| symptom.verdict() == Verdict::Unknown);
+        let doubts = symptoms.iter().filter(|(symptom, _)| is_obstacle(symptom));
         // A run that cannot be stepped has also ended early and checked nothing, but these are only
         // consequences.
         let cause = doubts.min_by_key(|(symptom, _)| {
             (symptom.kind != SymptomKind::Unknown(UnknownReason::NotSteppable), symptom.kind)
         });
 
+        let history = read_plan_and_history(&ran.run).ok().map(|(_, history, _)| history);
         let was_starved = symptoms.iter().any(|(symptom, _)| symptom.is_overload())
-            || read_plan_and_history(&ran.run)
-                .is_ok_and(|(_, history, _)| overload::occurred(&history, 0, history.last_time()));
+            || history.iter().any(|history| overload::occurred(history, 0, history.last_time()));
         let mut result = TrialResult {
             obstacle: cause.map(|(_, text)| text.clone()),
             demand: meter.demand(plan, ran.cpu_s),
+            measured: history.and_then(|history| Measured::from_run(plan, &history)),
         };
         if was_starved {
             // The load explains its doubts, and it has got less CPU than it needs.
@@ -235,6 +249,44 @@ impl<'a> Calibrator<'a> {
         }
         (result, !has_failed && !was_starved && !(self.is_over)())
     }
+}
+
+/// Measures the timers for a single plan. That costs more than its run, so it is done only for step commands
+/// that could otherwise go wrong: all of them if the harness does not set the timeout, and a read under a
+/// lease. The timers of a built-in system are known.
+///
+/// # Errors
+///
+/// Fails if the machine cannot be probed.
+pub(crate) fn measure_for(planner: &Planner, plan: &Plan, results: &Path) -> Result<Option<Measured>> {
+    let mut steps = plan.schedule.0.iter().flat_map(|script| &script.steps);
+    let depends_on_timers = steps.any(|step| match step.unmarked() {
+        Instruction::StepCommand(StepCommand::Read(_)) => !plan.system().passes("lease_reads"),
+        Instruction::StepCommand(_) => !plan.system().passes("election_ms"),
+        _ => false,
+    });
+    if !depends_on_timers || plan.system().is_built_in {
+        return Ok(None);
+    }
+
+    let calibrated = Calibrator::new(results, &is_interrupted).calibrate(planner, &[Trial::Stepping])?;
+    // The run itself will meet an error too, such as a failed boot.
+    for failed in calibrated.failures.iter().flatten() {
+        event::warn(format!("the calibration run has failed; see {}", short_path(&failed.run.report())));
+    }
+    Ok(calibrated.calibration.measured)
+}
+
+/// Whether a symptom of a trial rules out its mode or its size. A violation is a bug of the system, and is
+/// reported. Some doubts concern a log, a status or an action, and every run has them until the description
+/// is corrected.
+fn is_obstacle(symptom: &Symptom) -> bool {
+    use UnknownReason::{ContraryEvidence, MissingEvidence, UnprovenHeal, UnreadableResponse};
+    let is_of_description = matches!(
+        symptom.kind,
+        SymptomKind::Unknown(ContraryEvidence | MissingEvidence | UnprovenHeal | UnreadableResponse)
+    );
+    symptom.verdict() == Verdict::Unknown && !is_of_description
 }
 
 /// Measures the processes of a trial. No other run is in progress during a calibration.
@@ -264,7 +316,7 @@ impl Meter {
     fn demand(&self, plan: &Plan, cpu_s: f64) -> Demand {
         let elapsed = self.began.elapsed();
         // The cluster is idle while it waits for its first election.
-        let idle = Duration::from_millis(plan.settings.election_ms).min(elapsed / 2);
+        let idle = Duration::from_millis(plan.election_ms()).min(elapsed / 2);
         let share = PEAK_LOAD / plan.node_ids().len() as f64;
         Demand {
             processors: Some(share * cpu_s / (elapsed - idle).as_secs_f64()),
@@ -291,7 +343,8 @@ fn key(trial: Trial, plan: &Plan) -> Result<String> {
             &plan.program,
             &plan.settings,
             plan.nodes,
-            plan.measures_disks
+            plan.measures_disks,
+            plan.stepped
         ),
         (&plan.workload, plan.expectations.consistency.to_string(), plan.recovery_limit_ms),
         fs::metadata("/proc/self/exe").and_then(|harness| harness.modified()).ok(),

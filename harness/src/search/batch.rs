@@ -169,7 +169,7 @@ impl Search {
 
     /// The part of a run's time that a script takes.
     fn share_of_run(&self, script: &Script) -> f64 {
-        let election_ms = self.planner().base.settings.election_ms;
+        let election_ms = self.planner().base.election_ms();
         let run_ms = if self.planner().given.time_limit.is_some() {
             self.planner().base.time_limit_ms
         } else {
@@ -343,7 +343,7 @@ impl Search {
         let plan =
             planner.with_options(&chosen).map_err(|error| error.within("defaults.short_election_ms"))?;
         if !has_own_load && plan.main_workload().load.is_none() {
-            let rate = (RATE_PER_ELECTION * 1000 / plan.settings.election_ms).max(RATE_MIN);
+            let rate = (RATE_PER_ELECTION * 1000 / plan.election_ms()).max(RATE_MIN);
             chosen.rate = Some(plan.rate.min(rate as u32));
         }
         Ok(chosen)

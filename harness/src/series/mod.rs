@@ -74,6 +74,7 @@ mod rules;
 mod runner;
 mod set_up;
 mod sides;
+mod situations;
 mod skip;
 pub(crate) mod suite;
 mod summary;

@@ -11,9 +11,11 @@
 //! | skipped | no run can: see [`super::skip`] |
 
 use std::collections::BTreeMap;
+use std::path::PathBuf;
 
 use checkers::finding::ViolationKind;
 use checkers::{BOUNDS, COVERAGE, Finding, Target};
+use evidence::history::Source;
 use evidence::text::seconds;
 use evidence::timeline::COUNTERS;
 use evidence::{Evidence, Observable, receipts};
@@ -23,6 +25,7 @@ use systems::error::{Error, Result};
 use systems::names;
 
 use super::expect::parse_kind;
+use super::situations::{self, Situation, SteppedRun};
 
 /// What checkers count among the things that they have examined, as far as a test can need it.
 const SITUATIONS: [&str; 7] = [
@@ -34,6 +37,10 @@ const SITUATIONS: [&str; 7] = [
     "rounds after a lost campaign",
     "torn writes",
 ];
+
+/// A test gets no further seeds after this number of runs that have failed at the same step, if these are
+/// most of its runs. By then, it has also had a long timeout, if that is possible.
+const SAME_STEP_MAX: usize = 3;
 
 /// A test of one rule. The tests of a suite entry share its runs.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -53,7 +60,7 @@ pub(crate) struct Test {
     /// The counter of an `assert` that measures the rule itself. It counts as one of the checks, and only its
     /// violation shows that this rule is broken.
     pub measured_by: Option<String>,
-    /// The events that must have occurred. Each is a counter, or one of the [`SITUATIONS`].
+    /// The events that must have occurred. Each is a counter, one of the [`SITUATIONS`], or a [`Situation`].
     pub needs: Vec<String>,
     /// The kinds of events that the logs must show, in addition to those of its checks and its counters.
     pub shows: Vec<Observable>,
@@ -72,6 +79,32 @@ pub(super) struct TestResult {
     /// Whether its run had kills in place of power losses.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_without_syncs: bool,
+    /// For a test that is not staged: the run that the reason is about, within the directory of the series.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub run: Option<PathBuf>,
+}
+
+/// What has kept one run from staging a test.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub(super) enum Obstacle {
+    /// Something that another seed may well change, such as a node's timeout.
+    Chance,
+    /// The step command at this position of the script has failed.
+    Step(u64),
+    /// A property of the description, such as the directory of its log.
+    Lasting,
+}
+
+impl Obstacle {
+    /// Whether these obstacles of all runs of some `tests` show that no other seed will stage one of them.
+    pub(super) fn rule_out_staging(all: &[Self], tests: usize) -> bool {
+        let times = |wanted: &Self| all.iter().filter(|obstacle| *obstacle == wanted).count();
+        let steps = all.iter().filter(|obstacle| matches!(obstacle, Self::Step(_)));
+        let at_one_step = steps.map(times).max().unwrap_or(0);
+        times(&Self::Lasting) >= tests
+            || (at_one_step >= SAME_STEP_MAX * tests && 2 * at_one_step > all.len())
+    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, strum::Display)]
@@ -93,7 +126,13 @@ pub(super) type TestResults = BTreeMap<String, TestResult>;
 
 impl TestState {
     pub(super) fn because(self, reason: impl Into<String>) -> TestResult {
-        TestResult { state: self, reason: reason.into(), lacks_feature: false, is_without_syncs: false }
+        TestResult {
+            state: self,
+            reason: reason.into(),
+            lacks_feature: false,
+            is_without_syncs: false,
+            run: None,
+        }
     }
 }
 
@@ -106,7 +145,8 @@ impl Test {
             names::find("counter", name, COUNTERS.iter(), |counter| counter.name)?;
         }
         for name in &self.needs {
-            let known = COUNTERS.iter().map(|counter| counter.name).chain(SITUATIONS);
+            let stepped = situations::SITUATIONS.map(|situation| situation.name);
+            let known = COUNTERS.iter().map(|counter| counter.name).chain(SITUATIONS).chain(stepped);
             names::find("counter", name, known, |known| known).map_err(|error| error.within("needs"))?;
         }
         self.checks.iter().try_for_each(|check| parse_kind(check).map(drop))
@@ -120,18 +160,33 @@ impl Test {
         assertion.into_iter().chain(self.checks.iter().flat_map(|check| parse_kind(check)))
     }
 
-    /// Returns the result of one run, which has these `counters`.
+    /// Returns the result of one run, which has these `counters`, and why it has not staged the test.
     pub(super) fn judge(
         &self,
-        evidence: &Evidence,
+        run: &SteppedRun<'_>,
         findings: &[Finding],
         counters: &BTreeMap<String, f64>,
-    ) -> TestResult {
-        let has_power_loss = evidence.expectations.faults.iter().any(|fault| fault.name == POWER_LOSS.name);
-        TestResult {
-            is_without_syncs: self.rule_without_syncs.is_some() && !has_power_loss,
-            ..self.result(evidence, findings, counters)
+    ) -> (TestResult, Option<Obstacle>) {
+        let evidence = run.evidence;
+        let mut result = self.result(evidence, findings, counters);
+        let mut obstacle = None;
+        if result.state == TestState::NotStaged {
+            let first_failure = receipts::from_source(&evidence.history, Source::Expired).next();
+            obstacle =
+                Some(first_failure.and_then(|seen| seen.value).map_or(Obstacle::Chance, Obstacle::Step));
         }
+
+        let mut situations = self.needs.iter().filter_map(|name| Situation::find(name));
+        if result.state == TestState::Passed
+            && let Some(absent) = situations.find(|situation| situation.is_absent(run))
+        {
+            result = TestState::NotStaged.because(absent.if_absent);
+            obstacle = Some(if absent.is_lasting { Obstacle::Lasting } else { Obstacle::Chance });
+        }
+
+        let has_power_loss = evidence.expectations.faults.iter().any(|fault| fault.name == POWER_LOSS.name);
+        result.is_without_syncs = self.rule_without_syncs.is_some() && !has_power_loss;
+        (result, obstacle)
     }
 
     fn result(
@@ -159,7 +214,7 @@ impl Test {
         }
 
         let mut seen = vec![format!("seed {}", evidence.history.header().seed)];
-        for name in &self.needs {
+        for name in self.needs.iter().filter(|name| Situation::find(name).is_none()) {
             let examined = findings.iter().filter_map(|finding| finding.checked.get(name)).sum();
             match counters.get(name).map_or(examined, |&times| times as u64) {
                 0 => {

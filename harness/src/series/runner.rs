@@ -25,7 +25,7 @@ use systems::error::{Error, Result};
 use super::case::PreparedCase;
 use super::compare;
 use super::journal::{JournalLine, RunEntry, SeriesEnd};
-use super::rules::{Test, TestState};
+use super::rules::{Obstacle, Test, TestState};
 use super::tally::Tally;
 use super::triage::Triage;
 use super::work::{RunJob, Worker};
@@ -516,7 +516,8 @@ impl<'a> SeriesRunner<'a> {
         // A failure in a calibration run says nothing about a test.
         let has_failed = !tally.failures.is_empty() && tally.runs > 0;
         let cannot_run = self.cases[case].planner.is_err();
-        !tests.is_empty() && (has_failed || cannot_run || tests.iter().all(is_decided))
+        let is_hopeless = Obstacle::rule_out_staging(&tally.obstacles, tests.len());
+        !tests.is_empty() && (has_failed || cannot_run || is_hopeless || tests.iter().all(is_decided))
     }
 
     /// Marks a suite entry as decided if all cases that expect a violation have shown it, all its tests have

@@ -8,7 +8,7 @@
 //! boot that fails after it is a result of the series, like any other.
 
 use evidence::history::RunStage;
-use systems::error::{Error, Result};
+use systems::error::{Error, ErrorOrigin, Result};
 
 use super::suite::{Suite, SuiteCase};
 use crate::plan::consent::Admitted;
@@ -16,7 +16,10 @@ use crate::plan::{Planner, Trial};
 use crate::results::evidence::read_plan_and_history;
 use crate::run::calibrate::Calibrator;
 use crate::run::child::{RunResult, is_interrupted};
-use crate::spec::{ClusterSpec, RunSpec};
+use crate::spec::{ClusterSpec, Mode, RunSpec};
+
+/// The numbers of nodes for which the built-in tests are written.
+const TEST_SIZES: [u16; 3] = [3, 4, 5];
 
 /// The options of a case that select its programs and configure them, without those that a test chooses.
 #[derive(Clone)]
@@ -54,7 +57,16 @@ impl SetUp {
 
     /// Fails if no run at all can be planned. The user must have permitted the programs.
     pub(super) fn check(&self) -> Result<()> {
-        Planner::faultless(&Admitted::spec(self.0.clone(), true)?).map(drop)
+        let with_size = |nodes| {
+            let spec = RunSpec::with(|spec| spec.cluster.nodes = nodes);
+            Planner::faultless(&Admitted::spec(self.0.over(&spec), true)?).map(drop)
+        };
+        // A description may require a size that is not its default. The tests that have that size can run.
+        with_size(None).or_else(|error| {
+            let is_possible = error.origin == ErrorOrigin::Usage
+                && TEST_SIZES.into_iter().any(|nodes| with_size(Some(nodes)).is_ok());
+            if is_possible { Ok(()) } else { Err(error) }
+        })
     }
 }
 
@@ -65,7 +77,8 @@ pub(super) fn boot(
     calibrator: &Calibrator<'_>,
 ) -> Result<FirstBoot> {
     // Take the calibration run that the case needs anyway.
-    let is_stepped = (planner.base.stepped || wants_stepping) && planner.trial(Trial::Stepping).is_ok();
+    let is_stepped =
+        (planner.base.stepped || wants_stepping) && planner.trial(Trial::Stepping, Mode::Stepped).is_ok();
     let trial = if is_stepped { Trial::Stepping } else { Trial::RealTime };
 
     let mut boot = FirstBoot::default();

@@ -94,18 +94,8 @@ fn lacking_feature(case: &SuiteCase, entry: &SuiteEntry) -> Option<TestResult> {
         }
     }
 
-    if entry.run.cluster.reads == Some(Reads::Lease) {
-        if fixed.reads != Reads::Lease && !system.passes("lease_reads") {
-            return Some(for_feature("the description states no `settings.lease_reads`".to_owned()));
-        }
-        if system.opt_in_faults.contains_key(CLOCK_RATE.name) {
-            return Some(for_feature("the description lists `clock-rate` under [opt_in_faults]".to_owned()));
-        }
-    }
-
-    // The faults of a scenario last for a number of election timeouts. With a guess, no timer may fire.
-    if entry.has_tests() && !system.knows_election_timeout() {
-        return Some(TestState::Skipped.because("the description does not state `settings.election_ms`"));
+    if entry.is_test_of_lease() && system.opt_in_faults.contains_key(CLOCK_RATE.name) {
+        return Some(for_feature("the description lists `clock-rate` under [opt_in_faults]".to_owned()));
     }
 
     let needs_snapshots =
@@ -133,6 +123,29 @@ fn lacking_feature(case: &SuiteCase, entry: &SuiteEntry) -> Option<TestResult> {
     }
 
     None
+}
+
+impl SuiteEntry {
+    /// Whether its tests apply only to reads under a lease.
+    pub(super) fn is_test_of_lease(&self) -> bool {
+        self.has_tests() && self.run.cluster.reads == Some(Reads::Lease)
+    }
+}
+
+/// Returns why the tests of an entry get no run with the timers of this plan, which has been calibrated.
+pub(super) fn for_timers(entry: &SuiteEntry, base: &Plan) -> Option<TestResult> {
+    if entry.is_test_of_lease() && !base.has_lease() {
+        let reason = match base.measured() {
+            Some(_) => "reads use no lease",
+            None => "the description states no `settings.lease_reads`",
+        };
+        return Some(for_feature(reason.to_owned()));
+    }
+
+    // The faults of a scenario last for a number of election timeouts. With a guess, no timer may fire.
+    let reason =
+        "the election timeout was not measured, and the description does not state `settings.election_ms`";
+    (!base.knows_election_timeout()).then(|| TestState::Skipped.because(reason))
 }
 
 /// Skips the tests that need a faulty disk on a machine without one. The planner would name only the deeper

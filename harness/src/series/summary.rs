@@ -376,12 +376,12 @@ impl SeriesSummary {
     /// Replaces the outcomes of the cases with tests, which depend on the results of these instead of on an
     /// expectation.
     fn add_tests(&mut self) {
-        let scope = if Policy::from_header(&self.header).tolerates_noise {
-            Scope::Night
-        } else if self.header.shard == Shard::WHOLE {
-            Scope::Suite
-        } else {
-            Scope::Shard
+        let is_night = Policy::from_header(&self.header).tolerates_noise;
+        let scope = match (is_night, self.header.shard == Shard::WHOLE) {
+            (true, true) => Scope::Night,
+            (true, false) => Scope::ShardOfNight,
+            (false, true) => Scope::Suite,
+            (false, false) => Scope::Shard,
         };
 
         let entries = &self.header.entries;

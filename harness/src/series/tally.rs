@@ -15,9 +15,10 @@ use checkers::{CHECKERS, Verdict};
 use serde::{Deserialize, Serialize};
 
 use super::covered::{CoverageCounts, Dimension};
-use super::rules::TestResults;
+use super::rules::{Obstacle, TestResults};
 use super::suite::SuiteCase;
 use crate::failures::SymptomKey;
+use crate::plan::TimerRemark;
 use crate::results::findings::SavedFindings;
 use crate::results::symptom::{Symptom, SymptomKind, SystemSymptom, symptoms};
 use crate::search::Coverage;
@@ -53,6 +54,12 @@ pub(super) struct Tally {
     /// The result of each test of the entry.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub test_results: TestResults,
+    /// What has kept a test from being staged, for each such run, in sorted order.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub obstacles: Vec<Obstacle>,
+    /// What the calibration has changed about the description.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub timer_remarks: BTreeSet<TimerRemark>,
     /// What was requested but left out of every one of the runs. `None` if there is no run.
     pub left_out: Option<LeftOut>,
     /// The symptoms that count against the case, in sorted order.
@@ -237,6 +244,9 @@ impl Tally {
         self.nodes_cpu_s += other.nodes_cpu_s;
         self.search.add(&other.search);
         self.leader_changes += other.leader_changes;
+        self.obstacles.extend(other.obstacles);
+        self.obstacles.sort_unstable();
+        self.timer_remarks.extend(other.timer_remarks);
 
         for (kind, items) in other.covered.0 {
             for (name, times) in &items {

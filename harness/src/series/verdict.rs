@@ -93,8 +93,10 @@ pub(super) enum Scope {
     Suite,
     /// One shard of a suite, which may leave that half to the other shards.
     Shard,
-    /// A night only has to try each test, because other seeds follow tomorrow.
+    /// A whole night. It has to try each test, but to stage only one, because other seeds follow tomorrow.
     Night,
+    /// One shard of a night, which may leave that one to the other shards.
+    ShardOfNight,
 }
 
 /// The tests that share the runs of one case.
@@ -126,10 +128,15 @@ pub(super) fn judge_tests(cases: &[TestedCase<'_>], scope: Scope) -> TestsVerdic
     let results: Vec<_> = cases.iter().flat_map(|case| case.tests).map(|row| &row.result).collect();
     let passed = results.iter().filter(|result| result.state == TestState::Passed).count();
     let counted = results.iter().filter(|result| !is_optional(result, &results)).count();
-    let needed = counted.div_ceil(2).max(1);
+    let has = |state| results.iter().any(|result| result.state == state);
+    let needed = match scope {
+        Scope::Suite if !results.is_empty() => counted.div_ceil(2).max(1),
+        // A test that fails was staged, and its failure may be accepted.
+        Scope::Night => usize::from(has(TestState::NotStaged) && !has(TestState::Failed)),
+        Scope::Suite | Scope::Shard | Scope::ShardOfNight => 0,
+    };
 
-    let needs_passes = scope == Scope::Suite && !results.is_empty();
-    let too_few_passes = (needs_passes && passed < needed).then_some(Passes { passed, needed });
+    let too_few_passes = (passed < needed).then_some(Passes { passed, needed });
     TestsVerdict { outcomes, too_few_passes }
 }
 
@@ -140,7 +147,7 @@ fn outcome(case: &TestedCase<'_>, scope: Scope) -> CaseOutcome {
 
     let needs_runs = case.tests.iter().any(|row| row.result.state != TestState::Skipped);
     let is_untested = match scope {
-        Scope::Night => needs_runs && !case.has_run,
+        Scope::Night | Scope::ShardOfNight => needs_runs && !case.has_run,
         Scope::Suite | Scope::Shard => {
             (needs_runs && case.is_unfinished) || case.tests.iter().any(TestRow::is_missing)
         }
@@ -214,11 +221,13 @@ mod tests {
             ("passed no-lease no-lease no-pre-vote", [true, true, true]),
             ("passed no-pre-vote no-pre-vote", [false, true, true]),
             ("no-lease no-pre-vote", [false, true, true]),
+            ("unstaged unstaged no-lease ruled-out", [false, true, false]),
         ];
 
         for (words, expected) in table {
             let results = [Scope::Suite, Scope::Shard, Scope::Night].map(|scope| may_pass(scope, words));
             assert_eq!(results, expected, "{words}");
         }
+        assert!(may_pass(Scope::ShardOfNight, "unstaged unstaged"));
     }
 }

@@ -254,11 +254,16 @@ impl ClusterSpec {
     pub(crate) fn settings(&self, system: &System) -> Settings {
         let defaults = &system.default_settings;
         let is_on = |switch: Option<OnOff>, default| switch.map(|switch| switch == OnOff::On).or(default);
+
+        let election_ms = self.election_timeout.map_or(defaults.election_ms, |time| time.0);
+        let is_derived = system.passes("heartbeat_ms") && system.settings.heartbeat_ms.is_none();
+        let heartbeat_ms =
+            if is_derived { Settings::usual_heartbeat_ms(election_ms) } else { defaults.heartbeat_ms };
         Settings {
             pre_vote: is_on(self.pre_vote, defaults.pre_vote),
             check_quorum: is_on(self.check_quorum, defaults.check_quorum),
-            heartbeat_ms: self.heartbeat.map_or(defaults.heartbeat_ms, |time| time.0),
-            election_ms: self.election_timeout.map_or(defaults.election_ms, |time| time.0),
+            heartbeat_ms: self.heartbeat.map_or(heartbeat_ms, |time| time.0),
+            election_ms,
             snapshot_entries: self.snapshot_entries.unwrap_or(defaults.snapshot_entries),
             reads: self.reads.unwrap_or(defaults.reads),
             unsafe_no_fsync: self.unsafe_no_fsync.unwrap_or(false),

@@ -304,7 +304,7 @@ impl Scenario {
                 if let Some(reason) = self.misplacement(line, &lines) {
                     return Err(source.error(start, &reason));
                 }
-                if let Some(step) = line.draw(1, &mut nemesis::Rng::new(0, 0)) {
+                if let Some(step) = line.draw(nemesis::Timers::usual(1), &mut nemesis::Rng::new(0, 0)) {
                     script.check(&step, faults, u16::MAX).map_err(|error| source.error(start, &error))?;
                 }
             }

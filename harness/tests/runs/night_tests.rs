@@ -127,7 +127,7 @@ fn the_self_test_precedes_the_tests_and_these_the_other_entries() {
 }
 
 #[apply(case)]
-fn a_test_that_is_not_staged_leaves_a_night_green_but_one_without_a_run_does_not() {
+fn a_night_is_green_if_it_stages_some_test_and_gives_each_a_run() {
     require(Needs::Steps);
     let checkout = Checkout::new();
     checkout.write_steps(1, "wait 1; expect answers");
@@ -136,10 +136,14 @@ fn a_test_that_is_not_staged_leaves_a_night_green_but_one_without_a_run_does_not
     checkout.append("nightly.toml", &format!("runs = 2\ntests = [{test}]"));
 
     checkout.run(2, "suite nightly.toml --jobs 1");
-    assert_contains(&checkout.run(0, &format!("{NIGHT} 2027-01-01")), &["1 test not staged"]);
+    assert_contains(&checkout.run(2, &format!("{NIGHT} 2027-01-01")), &["1 test not staged"]);
+
+    let staged = checkout.edited("nightly.toml", ", needs = ['exits']", "").replace("'a'", "'b'");
+    checkout.append("nightly.toml", &staged);
+    assert_contains(&checkout.run(0, &format!("{NIGHT} 2027-01-02")), &["1 test passed, 1 not staged"]);
     assert_contains(
-        &checkout.run(2, &format!("{NIGHT} 2027-01-02 --budget 0")),
-        &["1 test not run", "the budget ended too early"],
+        &checkout.run(2, &format!("{NIGHT} 2027-01-03 --budget 0")),
+        &["2 tests not run", "the budget ended too early"],
     );
 }
 

@@ -27,7 +27,7 @@ fn a_vote_that_leaves_the_timer_running_fails_its_test() {
     checkout.edit("kv.py", &format!("self.reset_election_timer()\n            {vote}"), vote);
     assert_contains(
         &checkout.run(1, &suite),
-        &["leader_changes was 2", "a vote restarts the election timer"],
+        &["leader_changes was 1 after term", "a vote restarts the election timer"],
     );
 }
 
@@ -123,7 +123,7 @@ fn a_transfer_that_the_store_makes_by_itself_explains_one_election_only() {
     let elections = "hold all; deliver all; elect n2 by n3; heal; wait 3";
 
     checkout.write_steps(3, &format!("{elections}; assert leader_changes <= 1"));
-    assert_contains(&checkout.run(2, test), &["a leader has handed over, and leader_changes was 2"]);
+    assert_contains(&checkout.run(2, test), &["a leader may have handed over, and leader_changes was 2"]);
 
     checkout.write_steps(3, &format!("{elections}; assert leader_changes <= 0"));
     checkout.run(1, test);
@@ -147,11 +147,11 @@ fn a_planted_bug_fails_its_test(bug: &str) {
 #[apply(case)]
 fn the_tests_of_leases_are_skipped_without_a_lease_or_without_drift() {
     require_exactness();
-    let checkout = with_ordinary("lease");
-    let suite = format!("suite raft lease-* --system kv.toml {OPTIONS}");
-    assert_contains(&checkout.run(2, &suite), &["6 tests skipped", "states no `settings.lease_reads`"]);
-
+    let checkout = with_ordinary("correct");
     checkout.edit("kv.toml", "settings = {", "settings = { lease_reads = true,");
+    let suite = format!("suite raft lease-* --system kv.toml {OPTIONS}");
+    assert_contains(&checkout.run(2, &suite), &["6 tests skipped", "reads use no lease"]);
+
     checkout.append("kv.toml", "[opt_in_faults]\nclock-rate = 'the lease has no margin'");
     assert_contains(&checkout.run(2, &suite), &["6 tests skipped", "[opt_in_faults]"]);
 }

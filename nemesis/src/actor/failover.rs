@@ -33,6 +33,8 @@ pub struct Failover {
     pub election: Duration,
     /// The time without a write after which the checker `availability` has failed.
     pub limit: Duration,
+    /// What is added to the limit if the term rises during the wait, for elections that no node wins.
+    pub extension: Duration,
 }
 
 /// The state of the waits for failovers in one run.
@@ -112,6 +114,8 @@ impl<I: Injector> Nemesis<'_, I> {
         let Some(failover) = self.execution.failover else { return Ok(None) };
 
         let began = self.time_source.now();
+        let first_term = self.faults.injector.counts().highest_term;
+        let mut limit = failover.limit;
         let mut result = None;
         let mut is_failover = false;
         while result.is_none()
@@ -123,11 +127,17 @@ impl<I: Injector> Nemesis<'_, I> {
 
             // The limit counts from the last injection or heal, which began the current period of unchanged
             // faults. One that is still in progress can move it.
-            let end = self.faults.records.changed_at + failover.limit;
+            let end = self.faults.records.changed_at + limit;
             let next_look = end.min(self.time_source.now() + failover.election);
             if self.await_write_after(last_request, next_look)? {
                 result = Some(true);
-            } else if self.time_source.now() >= self.faults.records.changed_at + failover.limit {
+                continue;
+            }
+
+            if self.faults.injector.counts().highest_term > first_term {
+                limit = failover.limit + failover.extension;
+            }
+            if self.time_source.now() >= self.faults.records.changed_at + limit {
                 result = Some(false);
             }
         }
@@ -169,7 +179,7 @@ impl<I: Injector> Nemesis<'_, I> {
                 self.faults.injector.write_to_leader();
             }
             let limit_ms =
-                (left.as_nanos().div_ceil(MILLISECOND.into()) as u64).min(self.execution.election_ms);
+                (left.as_nanos().div_ceil(MILLISECOND.into()) as u64).min(self.execution.timers.shortest_ms);
             self.wait_for(limit_ms, &|_| Awaited::write_after(last_request))?;
         }
         Ok(true)
@@ -184,7 +194,7 @@ impl<I: Injector> Nemesis<'_, I> {
         StablePeriod::under(
             &self.faults.injector.topology(),
             &effects,
-            self.execution.election_ms * MILLISECOND,
+            self.execution.timers.shortest_ms * MILLISECOND,
         )
     }
 }

@@ -68,7 +68,7 @@ impl<I: Injector> Nemesis<'_, I> {
             }
 
             // Some stores send entries only with their heartbeats, so vary the time until the next one.
-            let election_ms = self.execution.election_ms;
+            let election_ms = self.execution.timers.shortest_ms;
             self.sleep(rng.random_range(election_ms / 2..=election_ms))?;
         }
 

@@ -83,7 +83,7 @@ impl<'a, I: Injector> Nemesis<'a, I> {
     /// this wait is short, and cannot fail.
     fn await_heals(&mut self, limit_ms: u64) -> Result<bool, ScheduleAbort> {
         let has_healed = self.wait_for(limit_ms, &|faults| Awaited::Task.only_if(faults.is_healing()))?;
-        self.wait_for(self.execution.election_ms, &|faults| {
+        self.wait_for(self.execution.timers.shortest_ms, &|faults| {
             Awaited::Poll.only_if(faults.injector.steps().is_some_and(StepControl::is_any_node_starting))
         })?;
         Ok(has_healed)

@@ -9,9 +9,9 @@ use evidence::Bound;
 use evidence::timeline::Counter;
 use rand::RngExt;
 
-use crate::Rng;
 use crate::faults::{Fault, Params};
 use crate::targets::Target;
+use crate::{Rng, Timers};
 
 /// One line of a script. Its times are in milliseconds.
 #[derive(Clone, Debug, PartialEq)]
@@ -85,6 +85,17 @@ pub enum StepCommand {
     Advance(u64, Target),
     /// Makes all that these nodes have written so far durable, as the kernel does after some time.
     Sync(Target),
+    /// Measures the timers of these nodes, for the calibration.
+    Measure(Measurement, Target),
+}
+
+/// What `measure` finds out.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Measurement {
+    /// The range of the election timeouts, and the lease.
+    Timeouts,
+    /// For how long a node that has just started ignores candidates.
+    Start,
 }
 
 /// An event at which `deliver` stops, before the other nodes hear of it.
@@ -110,6 +121,7 @@ impl StepCommand {
             | Self::Lose(target)
             | Self::Read(target)
             | Self::Sync(target)
+            | Self::Measure(_, target)
             | Self::Write(_, target)
             | Self::Advance(_, target) => vec![target],
         }
@@ -137,6 +149,8 @@ impl fmt::Display for StepCommand {
             }
             Self::SameTerm(nodes) => write!(f, "same-term {nodes}"),
             Self::Sync(nodes) => write!(f, "sync at {nodes}"),
+            Self::Measure(Measurement::Timeouts, nodes) => write!(f, "measure timeouts at {nodes}"),
+            Self::Measure(Measurement::Start, nodes) => write!(f, "measure start at {nodes}"),
             Self::Lose(links) => write!(f, "lose {links}"),
             Self::Read(nodes) => write!(f, "read at {nodes}"),
             Self::Write(times, nodes) => write!(f, "write {times} at {nodes}"),
@@ -263,21 +277,50 @@ impl Condition {
     }
 }
 
-/// A number or a range, such as `2`, `0.5..1.5t` or `200ms`.
+/// A number or a range, such as `2`, `0.5..1.5t`, `200ms` or `1tmax+0.1`.
 #[derive(Clone, Copy, Debug)]
 pub struct Amount {
     pub(super) min: f64,
     pub(super) max: f64,
-    /// The factor for `min` and `max`: 1 for a count or `ms`, 1000 for `s`, and `None` for the election
-    /// timeout.
-    pub(super) unit: Option<u64>,
+    pub(super) unit: Unit,
+    /// What is added, in shortest election timeouts. It may be negative.
+    pub(super) offset: f64,
+}
+
+/// The factor of an [`Amount`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Unit {
+    /// 1 for a count or `ms`, and 1000 for `s`.
+    Fixed(u64),
+    /// `t`: the shortest election timeout.
+    Shortest,
+    /// `tmax`: the longest one.
+    Longest,
+    /// `tstart`: the time for which a node ignores candidates after its start.
+    Start,
 }
 
 impl Amount {
+    pub(super) fn exactly(number: f64, unit: Unit) -> Self {
+        Self { min: number, max: number, unit, offset: 0.0 }
+    }
+
     /// Draws a number, or a time in milliseconds.
-    pub fn draw(self, election_ms: u64, rng: &mut Rng) -> u64 {
-        let unit = self.unit.unwrap_or(election_ms) as f64;
-        rng.random_range((self.min * unit).round() as u64..=(self.max * unit).round() as u64)
+    pub fn draw(self, timers: Timers, rng: &mut Rng) -> u64 {
+        let unit = match self.unit {
+            Unit::Fixed(factor) => factor,
+            Unit::Shortest => timers.shortest_ms,
+            Unit::Longest => timers.longest_ms,
+            Unit::Start => timers.start_ms,
+        };
+        let value = |number: f64| (number * unit as f64 + self.offset * timers.shortest_ms as f64).round();
+        rng.random_range(value(self.min) as u64..=value(self.max) as u64)
+    }
+
+    /// Draws the limit of a wait. One that is long enough for an election grows with the longest timeout.
+    fn draw_limit(self, timers: Timers, rng: &mut Rng) -> u64 {
+        let holds_elections = self.unit == Unit::Shortest && self.min >= 2.0;
+        self.draw(if holds_elections { Timers::usual(timers.limit_ms(1)) } else { timers }, rng)
     }
 }
 
@@ -300,8 +343,8 @@ impl Line {
 
     /// Draws the ranges, and converts times to milliseconds. Returns `None` for an expectation, a
     /// placeholder, or a line that the planner must expand, such as `any`.
-    pub fn draw(&self, election_ms: u64, rng: &mut Rng) -> Option<Instruction> {
-        let mut draw = |amount: &Amount| amount.draw(election_ms, rng);
+    pub fn draw(&self, timers: Timers, rng: &mut Rng) -> Option<Instruction> {
+        let mut draw = |amount: &Amount| amount.draw(timers, rng);
         Some(match self {
             Self::Inject(injection, amounts) => {
                 let mut injection = injection.clone();
@@ -312,10 +355,12 @@ impl Line {
             }
             Self::Heal(numbers) => Instruction::Heal(numbers.clone()),
             Self::Wait(time) => Instruction::Wait(draw(time)),
-            Self::Await(condition, limit) => Instruction::Until(condition.clone(), draw(limit)),
+            Self::Await(condition, limit) => {
+                Instruction::Until(condition.clone(), limit.draw_limit(timers, rng))
+            }
             Self::Until(times, counter, by, limit) => Instruction::Until(
                 Condition::Counted { counter: counter.name, times: draw(times), by: by.clone() },
-                draw(limit),
+                limit.draw_limit(timers, rng),
             ),
             Self::StepCommand(command, amount) => {
                 let mut command = command.clone();
@@ -329,8 +374,8 @@ impl Line {
                 Instruction::StepCommand(command)
             }
             // On a fault, `optional` matters only to the planner.
-            Self::Optional(line) if line.is_fault() => return line.draw(election_ms, rng),
-            Self::Optional(line) => Instruction::Optional(Box::new(line.draw(election_ms, rng)?)),
+            Self::Optional(line) if line.is_fault() => return line.draw(timers, rng),
+            Self::Optional(line) => Instruction::Optional(Box::new(line.draw(timers, rng)?)),
             Self::Rounds(_)
             | Self::CrashPoint(_)
             | Self::BareMajority

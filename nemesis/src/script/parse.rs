@@ -3,13 +3,14 @@
 //! ```text
 //! line   = FAULT {":" NAME "=" VALUE} TARGET | "any" [TARGET] | "-" | "heal" {NUMBER} | "wait" amount
 //!        | "until" (CONDITION | [amount] COUNTER ["by" TARGET]) ["within" amount]
-//!        | ("expect" | "assert") COUNTER [(">=" | "<=") NUMBER] ["if" SETTING {"," SETTING}]
-//!          ["because" TEXT]
+//!        | ("expect" | "assert") COUNTER [(">=" | "<=") NUMBER] ["after elect"]
+//!          ["if" SETTING {"," SETTING}] ["because" TEXT]
 //!        | ("elect" | "campaign") TARGET ["by" TARGET] | ("same-term" | "lose") TARGET
 //!        | "deliver" [amount] TARGET ["until" ("commit" | "leader" | "snapshot")]
 //!        | ("write" | "advance") amount "at" TARGET | ("read" | "sync") "at" TARGET
+//!        | "measure" ("timeouts" | "start") "at" TARGET
 //!        | "rounds" amount | "crash-point" TARGET | "bare-majority" | "optional" line
-//! amount = NUMBER [".." NUMBER] ["t" | "ms" | "s"]
+//! amount = NUMBER [".." NUMBER] ["t" | "ms" | "s" | ("tmax" | "tstart") [("+" | "-") NUMBER]]
 //! ```
 //!
 //! A `CONDITION` is one of [`Condition::NAMED`], such as `served`.
@@ -26,7 +27,8 @@ use winnow::token::{rest, take_till, take_until};
 use winnow::{Parser, Result};
 
 use super::line::{
-    Amount, Condition, ConditionSetting, DeliveryGoal, Expectation, Injection, Line, StepCommand,
+    Amount, Condition, ConditionSetting, DeliveryGoal, Expectation, Injection, Line, Measurement,
+    StepCommand, Unit,
 };
 use crate::faults::{self, Params};
 use crate::targets::Target;
@@ -39,6 +41,8 @@ const LIMIT: f64 = 8.0;
 const SUCCESSOR_LIMIT: f64 = 24.0;
 /// The largest amount: a day in milliseconds.
 const NUMBER_MAX: f64 = 86_400_000.0;
+/// The unit of a plain number.
+const COUNT: Unit = Unit::Fixed(1);
 const ALTERNATIVES_MAX: usize = 1000;
 
 /// A mistake in a line.
@@ -135,15 +139,20 @@ fn unmarked(input: &mut &str) -> Result<Line> {
     } else if keyword(input, "heal") {
         repeat(0.., word.parse_to::<usize>()).map(Line::Heal).parse_next(input)
     } else if keyword(input, "wait") {
-        amount(input, None).map(Line::Wait)
+        amount(input, Unit::Shortest).map(Line::Wait)
     } else if keyword(input, "until") {
         until(input)
     } else if keyword(input, "expect") {
         expectation(input, false)
     } else if keyword(input, "rounds") {
-        amount(input, Some(1)).map(Line::Rounds)
+        amount(input, COUNT).map(Line::Rounds)
     } else if keyword(input, "assert") {
         expectation(input, true)
+    } else if keyword(input, "measure") {
+        let what = alt(("timeouts at ".value(Measurement::Timeouts), "start at ".value(Measurement::Start)))
+            .context(Label("`timeouts at` or `start at`"))
+            .parse_next(input)?;
+        Ok(Line::StepCommand(StepCommand::Measure(what, nodes(input)?), None))
     } else if let Some(name) = STEP_COMMANDS.into_iter().find(|name| keyword(input, name)) {
         step_command(input, name)
     } else {
@@ -160,7 +169,7 @@ fn step_command(input: &mut &str, name: &str) -> Result<Line> {
 
     let mut number = None;
     if name == "write" || name == "advance" || (name == "deliver" && input.starts_with(char::is_numeric)) {
-        number = Some(amount(input, (name != "advance").then_some(1))?);
+        number = Some(amount(input, if name == "advance" { Unit::Shortest } else { COUNT })?);
     }
 
     let command = match name {
@@ -218,12 +227,18 @@ fn number(input: &mut &str) -> Result<f64> {
 }
 
 /// `default` is the unit of an amount that names none.
-fn amount(input: &mut &str, default: Option<u64>) -> Result<Amount> {
-    let unit = alt(("ms".value(Some(1)), "s".value(Some(1000)), "t".value(None), "".value(default)));
+fn amount(input: &mut &str, default: Unit) -> Result<Amount> {
+    let measured = alt(("tmax".value(Unit::Longest), "tstart".value(Unit::Start)));
+    let offset = alt((preceded('+', number), preceded('-', number).map(|number| -number), "".value(0.0)));
+    let plain =
+        alt(("ms".value(COUNT), "s".value(Unit::Fixed(1000)), "t".value(Unit::Shortest), "".value(default)));
+    let unit = alt(((measured, offset), plain.map(|unit| (unit, 0.0))));
+
     (number, opt(preceded("..", number)), unit)
-        .map(|(min, max, unit)| Amount { min, max: max.unwrap_or(min), unit })
+        .map(|(min, max, (unit, offset))| Amount { min, max: max.unwrap_or(min), unit, offset })
         .verify(|amount| {
-            amount.min <= amount.max && amount.max * amount.unit.unwrap_or(1000) as f64 <= NUMBER_MAX
+            let factor = if let Unit::Fixed(factor) = amount.unit { factor } else { 1000 };
+            amount.min <= amount.max && (amount.max + amount.offset.abs()) * factor as f64 <= NUMBER_MAX
         })
         .context(Label("a number or a rising range, such as 2, 0.5..1.5 or 200ms"))
         .parse_next(input)
@@ -236,15 +251,14 @@ fn injection(input: &mut &str) -> Result<Line> {
     let mut params = Params::default();
     let mut amounts = Vec::new();
     while opt(':').parse_next(input)?.is_some() {
-        let set = |(name, value): (&str, &str)| match (|input: &mut &str| amount(input, Some(1))).parse(value)
-        {
+        let set = |(name, value): (&str, &str)| match (|input: &mut &str| amount(input, COUNT)).parse(value) {
             // A range, or a number with a unit, is drawn later. A plain number or a word is set at once.
             Ok(amount) if value.parse::<f64>().is_err() => {
                 amounts.push((name.to_owned(), amount));
                 // A time in election timeouts is clamped when it is drawn. Any other value must be in the
                 // setting's range.
-                let ends =
-                    amount.unit.map(|unit| [amount.min, amount.max].map(|end| (end * unit as f64) as i64));
+                let factor = if let Unit::Fixed(factor) = amount.unit { Some(factor as f64) } else { None };
+                let ends = factor.map(|factor| [amount.min, amount.max].map(|end| (end * factor) as i64));
                 faults::check_range(fault.params, name, ends)
             }
             _ => params.set(fault.params, name, value),
@@ -273,9 +287,9 @@ fn until(input: &mut &str) -> Result<Line> {
     if let Some((_, condition)) = Condition::NAMED.into_iter().find(|(name, _)| keyword(input, name)) {
         return Ok(Line::Await(condition, limit(input, LIMIT)?));
     }
-    let mut times = Amount { min: 1.0, max: 1.0, unit: Some(1) };
+    let mut times = Amount::exactly(1.0, COUNT);
     if input.starts_with(char::is_numeric) {
-        times = amount(input, Some(1))?;
+        times = amount(input, COUNT)?;
         *input = input.trim_start();
     }
     let counter = counter
@@ -292,18 +306,23 @@ fn until(input: &mut &str) -> Result<Line> {
 
 fn limit(input: &mut &str, default: f64) -> Result<Amount> {
     if keyword(input, "within") {
-        amount(input, None)
+        amount(input, Unit::Shortest)
     } else {
-        Ok(Amount { min: default, max: default, unit: None })
+        Ok(Amount::exactly(default, Unit::Shortest))
     }
 }
 
 fn expectation(input: &mut &str, is_asserted: bool) -> Result<Line> {
     let counter = counter(input)?.name.to_owned();
     let is_upper = keyword(input, "<=");
-    let mut bound = Bound { counter, value: 1, is_upper, is_asserted, because: String::new() };
+    let mut bound =
+        Bound { counter, value: 1, is_upper, is_asserted, is_after_elect: false, because: String::new() };
     if is_upper || keyword(input, ">=") {
         bound.value = dec_uint.context(Label("a whole number")).parse_next(input)?;
+    }
+    if bound.counter == "leader_changes" && keyword(input, "after") {
+        word.verify(|word: &str| word == "elect").context(Label("`elect`")).parse_next(input)?;
+        bound.is_after_elect = true;
     }
     let mut when = Vec::new();
     if keyword(input, "if") {

@@ -48,11 +48,12 @@ fn execution(schedule: &Schedule) -> Execution<'_> {
         schedule,
         seed: 7,
         heartbeat_ms: 100,
-        election_ms: 1000,
+        timers: nemesis::Timers::usual(1000),
         recovery_ms: 20_000,
         deadline_ms: Some(100_000),
         clients: 5,
         shows_leader: false,
+        shows_timeouts: false,
         failover: None,
         step_down_ms: None,
     }

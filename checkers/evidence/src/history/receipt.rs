@@ -40,7 +40,7 @@ pub enum Outcome {
     Indeterminate,
 }
 
-/// One observation about the outcome of an injection or heal. Only `source` may influence a decision.
+/// One observation about the outcome of an injection or heal. No decision may depend on its text.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Observation {
     /// Where the observation comes from.
@@ -55,6 +55,9 @@ pub struct Observation {
     /// For a [step](Source::Step): how long before the end of this receipt it began.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub age_ns: Option<u64>,
+    /// The observed number, for the sources that say what it means.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub value: Option<u64>,
 }
 
 /// Where an observation comes from.
@@ -75,10 +78,25 @@ pub enum Source {
     Opening,
     /// `hold` could not keep the messages of Raft, because the nodes send them over UDP.
     NotHeld,
-    /// The condition of a wait that has timed out. Or why a step command, the subject, has failed.
+    /// The condition of a wait that has timed out. Or why a step command, the subject, has failed. The value
+    /// is the position of that line in its script, unless chance is known to decide whether it fails.
     Expired,
     /// Like `Expired`, for a wait or a step command that is optional.
     Waived,
+    /// A step command has made this node win an election. The value is the term.
+    Elected,
+    /// In a stepped run, this node has begun a term, the value, and no message of a leader was the cause.
+    TimedOut,
+    /// The shortest election timeout that `measure` has found. The values of its results are milliseconds.
+    ShortestTimeout,
+    /// The longest one.
+    LongestTimeout,
+    /// For how long at least a follower has ignored candidates after it had heard from its leader.
+    Promise,
+    /// For how long a node may ignore candidates after its start.
+    StartDelay,
+    /// The latest time at which a leader has answered a read, since it last heard from its followers.
+    Lease,
     /// A write after the loss of the leader, without which the faults would have outlasted the limit of
     /// `availability`.
     Failover,
@@ -130,6 +148,8 @@ pub enum Source {
     FilledDisk,
     /// The members that the nodes report.
     MemberList,
+    /// Like `MemberList`, if the system has refused the last request to make this node a voter again.
+    RefusedReturn,
     /// The response of a node to a request of the nemesis.
     Response,
     /// The traces of the nodes.
@@ -141,7 +161,8 @@ pub enum Source {
 impl Source {
     /// Returns an observation from this source.
     pub fn saw(self, seen: impl Into<String>) -> Observation {
-        Observation { source: self, subject: String::new(), node: None, seen: seen.into(), age_ns: None }
+        let seen = seen.into();
+        Observation { source: self, subject: String::new(), node: None, seen, age_ns: None, value: None }
     }
 
     /// Whether the source is a probe, whose result does not depend on the system under test.
@@ -163,6 +184,12 @@ impl Observation {
         Self { node: Some(node), ..self }
     }
 
+    /// Sets the value.
+    #[must_use]
+    pub fn with_value(self, value: u64) -> Self {
+        Self { value: Some(value), ..self }
+    }
+
     /// The source and the subject as text: `switch counters n1→n2`.
     pub fn label(&self) -> String {
         let source = match self.source {
@@ -174,6 +201,13 @@ impl Observation {
             Source::NotHeld => "not held",
             Source::Expired => "expired",
             Source::Waived => "expired (optional)",
+            Source::Elected => "elected",
+            Source::TimedOut => "timed out",
+            Source::ShortestTimeout => "shortest election timeout",
+            Source::LongestTimeout => "longest election timeout",
+            Source::Promise => "candidates ignored after a heartbeat",
+            Source::StartDelay => "candidates ignored after a start",
+            Source::Lease => "lease",
             Source::Failover => "failover",
             Source::RejoinTest | Source::Rejoined => "rejoined",
             Source::StateRead | Source::StateUnread => "read-back",
@@ -190,7 +224,7 @@ impl Observation {
             Source::TcpInfo => "TCP_INFO of a new connection",
             Source::Mount => "files through the mount",
             Source::DiskJournal | Source::DiskLoss | Source::TornFile | Source::UnusedDisk => "disk journal",
-            Source::MemberList => "members",
+            Source::MemberList | Source::RefusedReturn => "members",
             Source::Response => "response",
             Source::Traces => "traces",
             Source::Simulation => "simulation",

@@ -65,7 +65,7 @@ impl Exception {
                 "an outage, a late or early timer, a campaign or a missing line in a log, while a fault that can cause it acts on the nodes or links concerned; a wrong time of day does not count as one"
             }
             Self::FailedElections => {
-                "without PreVote: two more election timeouts of an outage for each of its terms that no node has won, up to three times the limit"
+                "the longest election timeout is added to the limit of an outage for each of its terms that no node has won, up to three times the limit"
             }
             Self::Load => {
                 "unless the run is stepped: a delay within the longer time limits of an overloaded machine; or a timer that is late or early fewer than three times, or on at most two thirds of its occasions, which load can explain"
@@ -86,7 +86,7 @@ impl Exception {
                 "the verdict is unknown instead of invalid: a node that fails when the machine has run out of a resource, and any later delay"
             }
             Self::FailedHeal => {
-                "the verdict is unknown instead of invalid: a delay or an election in a run in which the harness could not undo a fault"
+                "the verdict is unknown instead of invalid: a delay or an election in a run in which the harness could not undo a fault, or the outage of a member that the system has refused to add again"
             }
             Self::UnfinishedRun => {
                 "the verdict is unknown instead of invalid: a busy node or missing writes when the run ended before their time limit; an asserted minimum when a fault of the scenario did not take effect"

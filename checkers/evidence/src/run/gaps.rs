@@ -128,7 +128,8 @@ impl LogsInPeriod<'_> {
         let is_overdue = if !expected.bounds.is_empty() && (shows_rounds || shows_campaigns) {
             // A scenario counts on the timers of Raft. Even if the node is only slow or overloaded, the
             // bounds hold for no reason.
-            (until - from).saturating_sub(WRITTEN_WITHIN) > raft.election_ms.saturating_mul(2 * MILLISECOND)
+            (until - from).saturating_sub(WRITTEN_WITHIN)
+                > raft.timeout_limit_ms().saturating_mul(MILLISECOND)
         } else {
             // If no log has reacted to any fault of the run, a slow timer is the less likely explanation.
             let limit = self.reaction_limit()?;
@@ -182,7 +183,7 @@ impl LogsInPeriod<'_> {
     fn reaction_limit(&self) -> Option<Time> {
         let expected = &self.evidence.expectations;
         let MajorityService::Required(_) = expected.majority_service else { return None };
-        Some(expected.raft?.election_ms.saturating_mul(REACTS_WITHIN_TIMEOUTS * MILLISECOND))
+        Some((expected.raft?.timeout_limit_ms() / 2).saturating_mul(REACTS_WITHIN_TIMEOUTS * MILLISECOND))
     }
 
     /// Whether a voter without a fault of its own logs no role and no round from this time until its process

@@ -316,9 +316,12 @@ impl Expectations {
 pub struct RaftSettings {
     /// The interval between two heartbeats.
     pub heartbeat_ms: u64,
-    /// The minimum election timeout. The maximum is twice as long.
+    /// The minimum election timeout.
     pub election_ms: u64,
-    /// Whether that timeout is only the harness's default, because the description states none.
+    /// The maximum, if the timers were measured.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub longest_election_ms: Option<u64>,
+    /// Whether the minimum is only the harness's default, because it was neither stated nor measured.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_timeout_guessed: bool,
     /// Whether nodes request PreVotes before a campaign.
@@ -331,9 +334,14 @@ pub struct RaftSettings {
 }
 
 impl RaftSettings {
+    /// Returns the time within which an election timer fires. It is at least twice the minimum, as usual.
+    pub fn timeout_limit_ms(self) -> u64 {
+        self.election_ms.saturating_mul(2).max(self.longest_election_ms.unwrap_or(0))
+    }
+
     /// Returns the time within which a leader without a majority steps down, if its timers are punctual.
     pub fn step_down_limit_ms(self) -> u64 {
-        self.election_ms.saturating_mul(2).max(self.step_down_ms.unwrap_or(0))
+        self.timeout_limit_ms().max(self.step_down_ms.unwrap_or(0))
     }
 }
 
@@ -354,8 +362,7 @@ pub struct ServiceTimes {
     /// The maximum time for a connected majority to serve clients after each change of nodes, links or
     /// members.
     pub limit: TimeLimit,
-    /// The most time that elections without a winner may add to the limit, in milliseconds. It is zero with
-    /// PreVote.
+    /// The most time that elections without a winner may add to the limit, in milliseconds.
     #[serde(default)]
     pub failed_elections_ms: u64,
     /// The time within which a request must be answered to count as served promptly, in milliseconds.
@@ -470,6 +477,9 @@ pub struct Bound {
     /// Whether a run outside of the bound is invalid. Otherwise it has not exercised its scenario, and is
     /// unknown.
     pub is_asserted: bool,
+    /// Whether only the elections count that follow the last one that a step command has brought about.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_after_elect: bool,
     /// The reason for this bound; may be empty.
     pub because: String,
 }

@@ -5,8 +5,17 @@
 //! still count, because no fault permits them.
 
 use crate::Evidence;
-use crate::history::{Event, FaultAction, NodeId, Observation, Outcome, Receipt, Source};
+use crate::history::{Event, FaultAction, History, NodeId, Observation, Outcome, Receipt, Source};
 use crate::text::seconds;
+
+/// Returns the observations from this source in all receipts, in their order.
+pub fn from_source(history: &History, source: Source) -> impl Iterator<Item = &Observation> {
+    let receipts = history.incidents().iter().filter_map(|(_, event)| match event {
+        Event::Fault { receipt, .. } => Some(receipt),
+        _ => None,
+    });
+    receipts.flat_map(|receipt| &receipt.evidence).filter(move |seen| seen.source == source)
+}
 
 /// Only probes count, because they do not involve the system. If a node does not start again, the heal is
 /// indeterminate as well, but the cause may be a bug of the system.
@@ -65,11 +74,7 @@ pub fn unheld_messages(evidence: &Evidence) -> Option<&'static str> {
 
 /// Whether a step command that the scenario requires has failed. A wait that has expired has no subject.
 pub fn has_failed_command(evidence: &Evidence) -> bool {
-    let is_failure = |seen: &Observation| seen.source == Source::Expired && !seen.subject.is_empty();
-    let mut incidents = evidence.history.incidents().iter();
-    incidents.any(
-        |(_, event)| matches!(event, Event::Fault { receipt, .. } if receipt.evidence.iter().any(is_failure)),
-    )
+    from_source(&evidence.history, Source::Expired).any(|seen| !seen.subject.is_empty())
 }
 
 fn reason(receipt: &Receipt) -> String {

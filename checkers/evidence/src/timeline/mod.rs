@@ -60,6 +60,8 @@ pub struct CounterValues {
     /// The latest invocation time of any acknowledged write. The cluster has committed an entry after this
     /// time.
     pub last_write_request: Time,
+    /// The highest term of any node.
+    pub highest_term: u64,
     /// Whether a running node considers itself leader, although the faults separate it from the majority.
     pub has_cut_off_leader: bool,
     /// The log index that each node has last reported in its status. A node that has not reported one since
@@ -115,6 +117,7 @@ impl Timeline {
         let is_cut_off = |node| links.running.contains(&node) && links.lacks_majority(node);
         CounterValues {
             now: self.state.now,
+            highest_term: self.state.highest_term,
             has_cut_off_leader: links.disturbed && self.state.leaders().any(|(node, _)| is_cut_off(node)),
             last_write_request: self.state.last_write_request,
             ..self.counts.clone()

@@ -371,7 +371,7 @@ impl<'a> Nodes<'a> {
         let Some(raft) = expected.raft else { return Vec::new() };
         let shows_timeouts = self.evidence.shows(Observable::Candidate)
             && (self.evidence.shows(Observable::PreCandidate) || !raft.pre_vote);
-        if !shows_timeouts || (until - from) / MILLISECOND <= 2 * raft.election_ms {
+        if !shows_timeouts || (until - from) / MILLISECOND <= raft.timeout_limit_ms() {
             return Vec::new();
         }
         let mut idle = expected.nodes.clone();

@@ -7,6 +7,8 @@ use crate::node::parameters::Assignments;
 
 /// The maximum value of a timeout setting: ten minutes. A larger value is probably a typing error.
 pub const TIMEOUT_MAX_MS: u64 = 600_000;
+/// The default of `node.boot_limit_s`.
+pub const BOOT_LIMIT_S: u64 = 30;
 /// The maximum value of `snapshot_entries`. With this maximum, a node takes no snapshots in practice, because
 /// no run applies that many entries, not even in a day.
 const SNAPSHOT_ENTRIES_MAX: u64 = 1_000_000_000_000;
@@ -72,6 +74,12 @@ impl Default for Settings {
 }
 
 impl Settings {
+    /// Returns the heartbeat interval for this election timeout, unless a description or an option states
+    /// one.
+    pub fn usual_heartbeat_ms(election_ms: u64) -> u64 {
+        (election_ms / 10).max(1)
+    }
+
     /// Returns whether the nodes are known to use PreVote.
     pub fn has_pre_vote(&self) -> bool {
         self.pre_vote == Some(true)

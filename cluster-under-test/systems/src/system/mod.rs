@@ -101,10 +101,9 @@ impl System {
         self.settings.election_ms.is_some() || self.passes("election_ms")
     }
 
-    /// Returns the time within which a connected majority serves again; `None` if the description promises
-    /// none.
-    pub fn failover_ms(&self, election_ms: u64) -> Option<u64> {
-        let timeouts = self.settings.failover_timeouts.unwrap_or(FAILOVER_TIMEOUTS);
-        (self.knows_election_timeout() && timeouts > 0).then_some(election_ms.saturating_mul(timeouts))
+    /// Returns the number of election timeouts within which a connected majority serves again; 0 if the
+    /// description promises none.
+    pub fn failover_timeouts(&self) -> u64 {
+        self.settings.failover_timeouts.unwrap_or(FAILOVER_TIMEOUTS)
     }
 }

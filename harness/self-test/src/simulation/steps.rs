@@ -122,6 +122,16 @@ impl StepControl for Simulated<'_> {
         false
     }
 
+    /// Only a calibration asks, and a simulation needs none.
+    fn has_request_succeeded(&self) -> bool {
+        false
+    }
+
+    /// The trace of raft-kv shows its transfers, so no checker needs to know the cause of a campaign.
+    fn timeouts(&self) -> Vec<(NodeId, Term)> {
+        Vec::new()
+    }
+
     fn state(&self, node: NodeId) -> NodeState {
         self.world.borrow_mut().state(node)
     }

@@ -86,13 +86,16 @@ pub(super) fn examine(name: &str, locations: &Locations, verbose: bool) -> Resul
     let mut examination = Examination::after(&plan, &ran);
     let calibrated = examination.calibrate(&spec, &locations.results)?;
     let can_step = calibrated.calibration.obstacles.get(&Trial::Stepping) == Some(&None);
+    let measured = Plan { calibration: calibrated.calibration.clone(), ..Plan::clone(&plan) };
     calibration(calibrated)?;
+    timers(&measured)?;
     if can_step {
         let (runs, exactness) = examination.step_twice(&runner)?;
         stepped_runs(runs, &exactness)?;
     }
 
-    let checkers = CHECKERS.iter().map(|checker| (checker.name.to_owned(), checker_needs(checker, &plan)));
+    let checkers =
+        CHECKERS.iter().map(|checker| (checker.name.to_owned(), checker_needs(checker, &measured)));
     availability(
         [("checkers", checkers.collect()), ("faults", faults(system)), ("phases", phases(&plan)?)],
         verbose,
@@ -105,7 +108,7 @@ pub(super) fn examine(name: &str, locations: &Locations, verbose: bool) -> Resul
     }
     line("run", &short_path(ran.run.path()))?;
     let missing_library = if lacks_library { recognized } else { None };
-    conclusion(examination.verdict(), name, &ran, &missing_fields(&plan, missing_library))
+    conclusion(examination.verdict(), name, &ran, &missing_fields(&measured, missing_library))
 }
 
 /// Prints the verdict, and what to do next. If the description works, the `missing` fields precede that.
@@ -195,7 +198,7 @@ fn checker_needs(checker: &Checker, plan: &Plan) -> Option<String> {
     if OPERATIONS.iter().any(|(name, kind)| *name == checker.name && !system.supports(*kind)) {
         return Some("needs clients with extra operations; see [client.lines]".to_owned());
     }
-    if checker.name == checkers::AVAILABILITY.name && system.failover_ms(1).is_none() {
+    if checker.name == checkers::AVAILABILITY.name && plan.failover_ms().is_none() {
         return Some("needs `settings.election_ms`, with `settings.failover_timeouts` above 0".to_owned());
     }
     None
@@ -223,7 +226,7 @@ fn missing_fields(plan: &Plan, library: Option<&str>) -> Vec<String> {
         (system.shows_leader, "[leader]: faults then hit the leader, and elections are checked"),
         (
             system.knows_election_timeout(),
-            "`settings.election_ms`: faults then fit the timeouts, and outages are checked",
+            "`settings.election_ms`: runs without a calibration then know the timeout too, and check outages",
         ),
         (system.supports(OpKind::Cas), "`cas`: clients then see more violations"),
         (system.supports(OpKind::Delete), "`delete`: finds a deleted key that comes back"),
@@ -292,6 +295,15 @@ fn calibration(calibrated: Calibrated) -> Result<()> {
         line("problem", &format!("{summary}; see {}", short_path(&run.report())))?;
     }
     Ok(())
+}
+
+/// Shows what the calibration has measured, and where that differs from the description.
+fn timers(plan: &Plan) -> Result<()> {
+    let Some(measured) = plan.measured() else {
+        return line("timers", "not measured, so the description counts");
+    };
+    line("timers", &measured.to_string())?;
+    plan.timer_remarks().iter().try_for_each(|remark| line("", &remark.to_string()))
 }
 
 /// Says whether two stepped runs are the same, and keeps them only if there is something to look at.

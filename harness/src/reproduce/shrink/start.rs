@@ -65,7 +65,7 @@ impl ShrinkOptions<'_> {
             // The clients wrote data during the earlier scripts. A wait gives them time to do so without
             // those.
             if failed > 0 {
-                script.steps.insert(0, Instruction::Wait(2 * self.plan.settings.election_ms));
+                script.steps.insert(0, Instruction::Wait(2 * self.plan.election_ms()));
             }
             cuts.push(("the scenario that failed", with(vec![script.clone()])));
 

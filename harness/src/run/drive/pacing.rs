@@ -25,7 +25,7 @@ impl Driver {
     pub(super) fn pace_outages(self: &Arc<Self>) -> Result<Periodic> {
         let driver = Arc::clone(self);
         let mut watch = OutagePacer::default();
-        let period = Duration::from_millis(self.plan.settings.election_ms);
+        let period = Duration::from_millis(self.plan.election_ms());
         Periodic::start("monitor", period, Box::new(move |is_last| watch.examine(&driver, is_last)))
     }
 
@@ -82,7 +82,7 @@ impl OutagePacer {
         }
         self.samples.push_back(progress);
 
-        self.paced_ms = if is_outage { self.paced_ms + driver.plan.settings.election_ms } else { 0 };
+        self.paced_ms = if is_outage { self.paced_ms + driver.plan.election_ms() } else { 0 };
         // After the recovery limit, stop waiting: a timer that is longer would also be too late in a run in
         // real time.
         stepper::limit_to_real_time(is_outage && self.paced_ms <= driver.plan.recovery_limit_ms);

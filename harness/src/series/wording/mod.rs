@@ -214,7 +214,13 @@ impl SeriesSummary {
     }
 
     fn notices(&self) -> Vec<Labelled> {
-        let mut notices = self.test_notices();
+        // Two calibration runs of one system differ slightly in their numbers.
+        let mut remarks: Vec<_> = self.cases.iter().flat_map(|case| &case.tally.timer_remarks).collect();
+        remarks.sort();
+        remarks.dedup_by_key(|remark| std::mem::discriminant(*remark));
+
+        let mut notices: Vec<_> = remarks.iter().map(|remark| ("measured", remark.to_string())).collect();
+        notices.extend(self.test_notices());
         for case in &self.cases {
             if let Some((seed, text)) = case.tally.excused.first_key_value() {
                 let runs = count(case.tally.excused.len(), "run");

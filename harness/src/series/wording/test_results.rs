@@ -1,6 +1,7 @@
 //! What a report says about the [tests](crate::series::rules) of a suite.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
 
 use evidence::text::count;
 use systems::shell::quoted;
@@ -137,8 +138,9 @@ impl SeriesSummary {
         case.failures.is_empty() && case.tally.runs > 0 && !self.is_interrupted
     }
 
-    /// The command that reruns the tests with a failure, or else one that shows why a test was not staged.
-    pub(super) fn rerun(&self) -> Option<Labelled> {
+    /// The command that reruns the tests with a failure, or else the very run that has not staged a test.
+    /// `directory` is that of the series.
+    pub(super) fn rerun(&self, directory: &Path) -> Option<Labelled> {
         let SuiteCommand { suite, options } = self.header.command.as_ref()?;
         let failed = self.cases.iter().filter(|case| !case.failures.is_empty());
         let mut entries: Vec<_> =
@@ -148,9 +150,14 @@ impl SeriesSummary {
             let command = format!("harness suite {suite} {} {options}", entries.join(" "));
             return Some(("rerun", command.trim_end().to_owned()));
         }
-        let (case, _) = self
+        let (case, row) = self
             .tests()
             .find(|(case, row)| row.result.state == TestState::NotStaged && self.is_worth_a_look(case))?;
+        // Only the plan has the date and the timeout of that run.
+        if let Some(run) = &row.result.run {
+            let plan = crate::os::short_path(&directory.join(run).join("plan.json"));
+            return Some(("rerun", format!("harness test --plan {} --keep-files", quoted(&plan))));
+        }
         let entry = quoted(&self.header.entries[case.case.entry].name);
         let command = format!("harness suite {suite} {entry} --keep-files {options}");
         Some(("rerun", format!("{}  # keeps the logs and the report of each run", command.trim_end())))

@@ -63,7 +63,7 @@ impl SeriesSummary {
             let history = self.nightly_state.directory.display();
             facts.push(("nights", format!("the history in {history} begins with this night")));
         }
-        facts.extend(self.rerun());
+        facts.extend(self.rerun(directory));
         facts
     }
 

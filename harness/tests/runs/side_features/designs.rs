@@ -12,14 +12,11 @@ fn declare(checkout: &Checkout, line: &str) {
 }
 
 #[apply(case)]
-fn a_lease_gets_its_line_and_then_its_own_tests_which_fail_if_it_is_too_long() {
+fn a_measured_lease_gets_its_own_tests_which_fail_if_it_is_too_long() {
     require_exactness();
     let checkout = with_ordinary("lease");
     let suite = format!("suite raft deposed-read {OPTIONS}");
-    assert_contains(&checkout.run(1, &suite), &["moved the clocks apart", "`lease_reads = true`"]);
-
-    checkout.edit("kv.toml", "settings = {", "settings = { lease_reads = true,");
-    assert_contains(&checkout.run(2, &suite), &["1 test skipped", "reads use a lease"]);
+    assert_contains(&checkout.run(2, &suite), &["1 test skipped", "reads rely on a lease"]);
     let slow_clock = "suite raft lease-slow-clock --system kv.toml --mode stepped --election-timeout 1s";
     assert_contains(&checkout.run(0, slow_clock), &["1 test passed"]);
 
@@ -27,10 +24,10 @@ fn a_lease_gets_its_line_and_then_its_own_tests_which_fail_if_it_is_too_long() {
     let text = checkout.run(1, slow_clock);
     assert!(text.contains("stale read") && !text.contains("exceeded that bound"), "{text}");
 
-    // `deposed-read` can still fail.
+    // This is how a leader behaves that answers reads until CheckQuorum deposes it.
     checkout.edit("ordinary_variants.py", "LEASE = 1.0", "LEASE = 1.8");
-    let text = checkout.run(1, &suite);
-    assert!(text.contains("stale read") && !text.contains("lease_reads"), "{text}");
+    checkout.edit("kv.toml", "settings = {", "settings = { lease_reads = true,");
+    assert_contains(&checkout.run(1, &suite), &["stale read on", "excuses no stale read"]);
 }
 
 #[apply(case)]
@@ -80,7 +77,7 @@ fn a_store_in_memory_is_never_restarted() {
 fn a_timeout_that_is_not_stated_proves_no_node_late() {
     let checkout = with_ordinary("correct");
     checkout.edit("kv.toml", "{election_ms}", "5000");
-    let text = checkout.run(2, "suite raft leader-cut-off --system kv.toml");
+    let text = checkout.run(2, "suite raft leader-cut-off --system kv.toml --mode real-time");
     assert_contains(&text, &["1 test skipped", "`settings.election_ms`"]);
 
     checkout.write_steps(3, "partition leader; wait 6; heal");

@@ -16,6 +16,7 @@ mod images;
 mod languages;
 mod like_linux;
 mod logs;
+mod measured_timers;
 mod members;
 mod mutants;
 mod nights;

@@ -10,7 +10,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use evidence::history::Source::MemberList;
+use evidence::history::Source::{MemberList, RefusedReturn};
 use evidence::history::{NodeId, Observation};
 
 use crate::cluster::{Answer, Cluster, ClusterError, Membership, Suffrage};
@@ -252,6 +252,7 @@ fn until(
     let mut survey = MemberSurvey::default();
     let mut requested = None::<Answer<()>>;
     let mut refusal = None;
+    let mut is_refused = false;
     let mut asked = None;
     let mut all_asked = BTreeSet::new();
     let mut again_at = began;
@@ -265,6 +266,7 @@ fn until(
         match requested.as_mut().and_then(Answer::take) {
             Some(Ok(())) => {
                 requested = None;
+                is_refused = false;
                 // The reports from before a slow request would cause it to be repeated, which delays the next
                 // change.
                 if cluster.now() > again_at {
@@ -273,6 +275,7 @@ fn until(
             }
             Some(Err(error @ (ClusterError::Refused { .. } | ClusterError::Down(_)))) => {
                 requested = None;
+                is_refused = matches!(error, ClusterError::Refused { .. });
                 refusal = Some(error.to_string());
             }
             Some(Err(error)) => return Err(error.into()),
@@ -312,7 +315,9 @@ fn until(
             let waited_ms = cx.cluster.now().saturating_sub(began).as_millis();
             let refusal = refusal.map(|refusal| format!("; last error: {refusal}")).unwrap_or_default();
             let seen = format!("not applied within {waited_ms} ms; {}{refusal}", survey.in_words());
-            (None, MemberList.saw(seen).on(node))
+            let is_voter = is_voter_for_majority(&survey, node).is_some();
+            let source = if is_refused && !is_voter { RefusedReturn } else { MemberList };
+            (None, source.saw(seen).on(node))
         }
     })
 }

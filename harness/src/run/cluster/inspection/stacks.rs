@@ -148,6 +148,9 @@ pub(crate) struct OutageWatch {
     observer: Arc<Observer>,
     /// The length of an outage at which the next dump is taken.
     limit: Duration,
+    /// What elections without a winner may add to the limit, and the highest term before the outage.
+    extension: Duration,
+    term: u64,
     intrusion: Intrusion,
     last_write: u64,
     /// The start of the current outage.
@@ -162,9 +165,9 @@ impl OutageWatch {
         states: &Arc<StateDigests>,
         observer: &Arc<Observer>,
     ) -> Result<Periodic> {
-        let limit = match &plan.expectations.majority_service {
-            MajorityService::Required(times) => Duration::from_nanos(times.limit_with_failed_elections()),
-            MajorityService::NotJudged(_) => Duration::from_millis(plan.recovery_limit_ms),
+        let (limit, extension) = match &plan.expectations.majority_service {
+            MajorityService::Required(times) => plan.outage_limit(times),
+            MajorityService::NotJudged(_) => (Duration::from_millis(plan.recovery_limit_ms), Duration::ZERO),
         };
         // A signal could wake a stuck node and end the outage before the checker has enough evidence. So the
         // first dump only reads.
@@ -174,21 +177,27 @@ impl OutageWatch {
             states: Arc::clone(states),
             observer: Arc::clone(observer),
             limit,
+            extension,
             intrusion,
             last_write: 0,
+            term: 0,
             since: Instant::now(),
         };
-        let period = Duration::from_millis(plan.settings.election_ms);
+        let period = Duration::from_millis(plan.election_ms());
         Periodic::start("outage watch", period, Box::new(move |is_last| watch.check(is_last)))
     }
 
     fn check(&mut self, is_last: bool) {
-        let last_write = self.observer.counts().last_write_request;
+        let counts = self.observer.counts();
+        let last_write = counts.last_write_request;
+        // One new term is the election that any failover needs.
+        let extension = if counts.highest_term > self.term + 1 { self.extension } else { Duration::ZERO };
         if last_write != self.last_write || !self.observer.has_majority() || self.states.are_being_compared()
         {
             self.last_write = last_write;
+            self.term = counts.highest_term;
             self.since = Instant::now();
-        } else if self.since.elapsed() >= self.limit && !is_last {
+        } else if self.since.elapsed() >= self.limit + extension && !is_last {
             if let Err(error) = self.stacks.record(self.intrusion, &[]) {
                 tracing::warn!(error.message, "failed to record the stacks");
             }

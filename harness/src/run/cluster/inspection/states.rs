@@ -40,7 +40,7 @@ impl StateDigests {
             specs: Arc::clone(specs),
             has_states,
             compares_between_scripts: has_states && should_compare_between_scripts(plan),
-            election_timeout: Duration::from_millis(plan.settings.election_ms),
+            election_timeout: Duration::from_millis(plan.election_ms()),
             have_diverged: AtomicBool::new(false),
             are_being_compared: AtomicBool::new(false),
         }

@@ -1,0 +1,245 @@
+//! The timers and the lease that a run counts on: those that the calibration has measured, or else those of
+//! the description.
+//!
+//! `settings.election_ms` stays what the nodes are told, or what the description states. All times of a run
+//! count in [`Plan::timers`] instead.
+
+use std::fmt;
+use std::time::Duration;
+
+use evidence::history::{History, Source};
+use evidence::{Consistency, LEASE_RATE_PERCENT, receipts};
+use nemesis::Timers;
+use serde::{Deserialize, Serialize};
+use systems::error::{Error, Result};
+use systems::{Reads, TIMEOUT_MAX_MS};
+
+use super::Plan;
+
+/// The limits of a boot and of a recovery are at least this number of election timeouts.
+const SERVICE_TIMEOUTS: u64 = 20;
+
+/// What a calibration run has measured.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Measured {
+    /// The `settings.election_ms` of that run. The times hold only for this one.
+    pub election_ms: u64,
+    pub timers: Timers,
+    /// The latest time at which a leader that heard nothing has answered a read; `None` if it answered none.
+    pub lease_ms: Option<u64>,
+    /// For how long at least a follower has ignored candidates after a heartbeat, if that was measured.
+    pub promise_ms: Option<u64>,
+}
+
+impl Measured {
+    /// Reads the results from the history of a calibration run; `None` if it has not measured the timeouts.
+    pub(crate) fn from_run(plan: &Plan, history: &History) -> Option<Self> {
+        let value = |source| receipts::from_source(history, source).last()?.value;
+        let shortest_ms = value(Source::ShortestTimeout)?;
+        let timers = Timers {
+            shortest_ms,
+            longest_ms: value(Source::LongestTimeout)?,
+            start_ms: value(Source::StartDelay).unwrap_or(shortest_ms),
+        };
+        let measured = Self {
+            election_ms: plan.settings.election_ms,
+            timers,
+            lease_ms: value(Source::Lease),
+            promise_ms: value(Source::Promise),
+        };
+        measured.check().ok().map(|()| measured)
+    }
+
+    /// Checks the values, which a user may have edited.
+    pub(super) fn check(&self) -> Result<()> {
+        let Timers { shortest_ms, longest_ms, start_ms } = self.timers;
+        let mut times_ms =
+            [shortest_ms, longest_ms, start_ms].into_iter().chain(self.lease_ms).chain(self.promise_ms);
+        if shortest_ms > 0 && times_ms.all(|time_ms| time_ms <= TIMEOUT_MAX_MS) {
+            return Ok(());
+        }
+        Err(Error::usage(format!("calibration.measured: each time must be 1 to {TIMEOUT_MAX_MS} ms")))
+    }
+
+    fn lease(&self) -> Lease {
+        match self.lease_ms {
+            None => Lease::Absent,
+            Some(lease_ms)
+                if 100 * lease_ms > LEASE_RATE_PERCENT.unsigned_abs() * self.timers.shortest_ms =>
+            {
+                Lease::TooLong
+            }
+            Some(_) => Lease::Short,
+        }
+    }
+}
+
+/// One line, as `doctor` shows it.
+impl fmt::Display for Measured {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Timers { shortest_ms, longest_ms, start_ms } = self.timers;
+        write!(f, "election timeouts of {shortest_ms} to {longest_ms} ms; ")?;
+        write!(f, "a node answers candidates within {start_ms} ms of its start; ")?;
+        match self.lease_ms {
+            Some(lease_ms) => write!(f, "a leader that is cut off answers reads for at least {lease_ms} ms"),
+            None => f.write_str("a leader that is cut off answers no read"),
+        }
+    }
+}
+
+/// For how long a leader answers reads without hearing from its followers.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Lease {
+    Absent,
+    /// It ends before any follower can time out, even with the tolerated drift.
+    Short,
+    TooLong,
+}
+
+/// What a report must say about the timers on which its verdict rests.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub(crate) enum TimerRemark {
+    /// The measurement contradicts the description.
+    OtherTimeout {
+        stated_ms: u64,
+        measured_ms: u64,
+    },
+    /// The description declares a lease, but none was measured.
+    NoLease,
+    Lease,
+    LongLease,
+}
+
+impl fmt::Display for TimerRemark {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::OtherTimeout { stated_ms, measured_ms } => write!(
+                f,
+                "the shortest election timeout is about {measured_ms} ms, and not the {stated_ms} ms of `election_ms`; the measurement counts"
+            ),
+            Self::NoLease => {
+                f.write_str("reads use no lease, despite `settings.lease_reads`; the measurement counts")
+            }
+            Self::Lease => write!(
+                f,
+                "reads rely on a lease, so they are tested only with clocks that drift by at most {} %",
+                100 - LEASE_RATE_PERCENT
+            ),
+            Self::LongLease => f.write_str(
+                "a leader that is cut off answers reads until its followers can time out, which excuses no stale read",
+            ),
+        }
+    }
+}
+
+impl Plan {
+    /// The measurement, if it was made at the election timeout of this plan.
+    pub(crate) fn measured(&self) -> Option<Measured> {
+        self.calibration.measured.filter(|measured| measured.election_ms == self.settings.election_ms)
+    }
+
+    /// The election timers of the nodes.
+    pub(crate) fn timers(&self) -> Timers {
+        self.measured().map_or(Timers::usual(self.settings.election_ms), |measured| measured.timers)
+    }
+
+    /// The shortest election timeout.
+    pub(crate) fn election_ms(&self) -> u64 {
+        self.timers().shortest_ms
+    }
+
+    /// Whether that timeout is more than a guess.
+    pub(crate) fn knows_election_timeout(&self) -> bool {
+        self.measured().is_some() || self.system().knows_election_timeout()
+    }
+
+    /// The interval between two heartbeats.
+    pub(crate) fn heartbeat_ms(&self) -> u64 {
+        self.assumed_heartbeat_ms.unwrap_or(self.settings.heartbeat_ms)
+    }
+
+    /// Returns the heartbeat interval of nodes that are not told one, if it is not that of the settings.
+    ///
+    /// Step commands advance a leader by this time at once, so with CheckQuorum, one that is too long deposes
+    /// it. One that is too short only costs steps.
+    pub(super) fn assume_heartbeat_ms(&self) -> Option<u64> {
+        let system = self.system();
+        let assumed_ms = match system.settings.heartbeat_ms {
+            _ if system.passes("heartbeat_ms") => return None,
+            Some(stated_ms) => {
+                let scaled_ms =
+                    stated_ms.saturating_mul(self.election_ms()) / system.default_settings.election_ms.max(1);
+                // Nodes that are told their timeout are likely to derive their heartbeat from it.
+                if system.passes("election_ms") { scaled_ms } else { scaled_ms.min(stated_ms) }
+            }
+            None => systems::Settings::usual_heartbeat_ms(self.election_ms()),
+        };
+        Some(assumed_ms.clamp(1, TIMEOUT_MAX_MS))
+            .filter(|&assumed_ms| assumed_ms != self.settings.heartbeat_ms)
+    }
+
+    /// The time within which a connected majority serves again; `None` if there is no such promise.
+    pub(crate) fn failover_ms(&self) -> Option<u64> {
+        let timeouts = self.system().failover_timeouts();
+        (self.knows_election_timeout() && timeouts > 0).then(|| self.timers().limit_ms(timeouts))
+    }
+
+    /// Returns a default limit of a boot or a recovery, or more if elections take long.
+    pub(super) fn service_limit_ms(&self, default_ms: u64) -> u64 {
+        default_ms.max(self.timers().limit_ms(SERVICE_TIMEOUTS))
+    }
+
+    /// The time within which all nodes must serve after their first start.
+    pub(crate) fn boot_limit(&self) -> Duration {
+        let stated_s = self.system().of_each_group().map(|group| group.node.boot_limit_s).max().unwrap_or(0);
+        if stated_s < systems::BOOT_LIMIT_S {
+            // The user has asked for a tight limit.
+            return Duration::from_secs(stated_s);
+        }
+        Duration::from_millis(self.service_limit_ms(stated_s.saturating_mul(1000)))
+    }
+
+    /// The lease that the calibration has found, unless the options choose the kind of reads.
+    fn measured_lease(&self) -> Option<Lease> {
+        let is_chosen = self.system().passes("lease_reads") || self.settings.reads == Reads::Serializable;
+        if is_chosen || self.expectations.consistency != Consistency::Linearizable {
+            return None;
+        }
+        // At another timeout, a lease has another length. But like a declared one, it must still be short.
+        let lease = self.calibration.measured?.lease();
+        (lease == Lease::Short || self.measured().is_some()).then_some(lease)
+    }
+
+    fn lease(&self) -> Lease {
+        let declared = if self.settings.reads == Reads::Lease { Lease::Short } else { Lease::Absent };
+        self.measured_lease().unwrap_or(declared)
+    }
+
+    /// Whether a leader answers reads without its followers, so that the tests of leases apply.
+    pub(crate) fn has_lease(&self) -> bool {
+        self.lease() != Lease::Absent
+    }
+
+    /// The longest time for which a leader may answer reads by itself; `None` if no lease excuses that.
+    pub(crate) fn longest_lease(&self) -> Option<Duration> {
+        let is_valid = self.lease() == Lease::Short || (self.has_lease() && self.forbids_drift());
+        is_valid.then(|| Duration::from_millis(self.election_ms()))
+    }
+
+    /// What the measurement has changed about the description.
+    pub(crate) fn timer_remarks(&self) -> Vec<TimerRemark> {
+        let mut remarks = Vec::new();
+        let stated_ms = self.settings.election_ms;
+        if self.election_ms() != stated_ms && self.system().knows_election_timeout() {
+            remarks.push(TimerRemark::OtherTimeout { stated_ms, measured_ms: self.election_ms() });
+        }
+        remarks.extend(match self.measured_lease() {
+            Some(Lease::Absent) if self.settings.reads == Reads::Lease => Some(TimerRemark::NoLease),
+            Some(Lease::Absent) | None => None,
+            Some(_) if self.longest_lease().is_some() => Some(TimerRemark::Lease),
+            Some(_) => Some(TimerRemark::LongLease),
+        });
+        remarks
+    }
+}

@@ -1,0 +1,94 @@
+//! Verdicts rest on the timers that the calibration measures, and on evidence that a bug could have shown.
+
+use nemesis::faults::Needs;
+use test_runner::require;
+
+use crate::support::{Checkout, assert_contains, require_exactness, with_ordinary};
+
+const OPTIONS: &str = "--system kv.toml --jobs 1 --shrink-budget 0";
+
+/// The ordinary store with a fixed election timeout, and a description that states this one.
+fn with_timeouts(variant: &str, real_ms: u64, stated_ms: u64) -> Checkout {
+    let checkout = with_ordinary(variant);
+    checkout.edit("kv.toml", "{election_ms}", &real_ms.to_string());
+    checkout.edit("kv.toml", "settings = {", &format!("settings = {{ election_ms = {stated_ms},"));
+    checkout
+}
+
+#[apply(case)]
+fn the_measurement_replaces_a_wrong_timeout_and_the_plan_records_it() {
+    require_exactness();
+    let checkout = with_timeouts("correct", 150, 1000);
+    let text = checkout.run(0, &format!("suite raft shorter-log {OPTIONS} --keep-files"));
+    assert_contains(&text, &["1 test passed", "not the 1000 ms of `election_ms`"]);
+
+    let path = checkout.find("results", "plan.json").remove(0);
+    let plan = checkout.read_json(&path);
+    let shortest_ms = plan["calibration"]["measured"]["timers"]["shortest_ms"].as_u64();
+    assert!(matches!(shortest_ms, Some(130..=165)), "{shortest_ms:?}");
+    assert!(!checkout.run(0, &format!("test --plan {path}")).contains("calibrating"));
+}
+
+#[apply(case)]
+fn the_limits_of_the_boot_and_the_recovery_grow_with_the_timeout() {
+    require(Needs::Steps);
+    let checkout = Checkout::new();
+    checkout.write_steps(3, "wait 0.1; kill all; until injected; heal");
+    let timers = "--election-timeout 40s --heartbeat 4s";
+    checkout.run(0, &format!("test --scenario ./steps.toml {timers} --mode stepped --rate 1 --seed 1"));
+}
+
+#[apply(case)]
+fn a_read_after_the_end_of_any_lease_stages_nothing_and_gets_a_long_timeout() {
+    require_exactness();
+    let checkout = with_timeouts("lease", 150, 150);
+    let suite = format!("suite raft lease-slow-clock {OPTIONS}");
+    let text = checkout.run(2, &format!("{suite} --runs 1"));
+    assert_contains(&text, &["1 test not staged", "without any margin", "harness test --plan"]);
+
+    checkout.edit("kv.toml", "\"150\"", "\"{election_ms}\"");
+    let summary = checkout.json(0, &suite);
+    let reason = summary["cases"][0]["tests"][0]["reason"].to_string();
+    assert_contains(&reason, &["with an election timeout of 4000 ms"]);
+}
+
+#[apply(case)]
+fn a_log_beside_the_faulty_disk_stages_no_test_of_syncs_and_gets_no_further_seed() {
+    require_exactness();
+    require(Needs::Disks);
+    let checkout = with_ordinary("correct");
+    checkout.edit("kv.toml", "\"{data}\"", "\"{files}\"");
+    let command = r#"files.conf = "id = {id}"
+command = ["sh", "-c", "echo {id} > {data}/id; exec \"$@\"", "sh", "#;
+    checkout.edit("kv.toml", "command = [", command);
+
+    let text = checkout.run(2, &format!("suite raft durable-entries durable-term {OPTIONS}"));
+    assert_contains(&text, &["in 2 runs", "2 tests not staged", "no majority wrote", "no candidate wrote"]);
+}
+
+#[apply(case)]
+fn a_step_that_fails_with_each_seed_ends_the_attempts() {
+    require_exactness();
+    let summary = Checkout::new().json(2, "suite raft durable-vote --jobs 1");
+    let runs = summary["cases"][0]["runs"].as_u64();
+    assert!(matches!(runs, Some(3..=5)), "{runs:?} of 8 runs");
+}
+
+#[apply(case)]
+fn a_failed_step_names_the_earlier_one_that_left_a_node_behind() {
+    require(Needs::Steps);
+    let checkout = Checkout::new();
+    let opening = "hold all; deliver all; elect n1; deliver all; cut = partition n1<->n2; until injected";
+    checkout.write_steps(3, &format!("{opening}; write 1 at n1; deliver all; elect n2 by n3"));
+    let text = checkout.run(2, "test --scenario ./steps.toml --rate 1 --seed 1");
+    assert_contains(&text, &["n2 did not win", "step 8, `deliver all`, left n2 behind"]);
+}
+
+#[apply(case)]
+fn a_size_that_the_description_excludes_skips_only_its_test() {
+    require_exactness();
+    let checkout = with_ordinary("correct");
+    checkout.edit("kv.toml", "nodes > 1", "nodes == 3");
+    let text = checkout.run(0, &format!("suite raft minority shorter-log {OPTIONS}"));
+    assert_contains(&text, &["1 test passed, 1 skipped"]);
+}

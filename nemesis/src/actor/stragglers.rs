@@ -1,0 +1,54 @@
+//! Remembers the step at which a node has lost touch with its leader.
+//!
+//! A `deliver` among some nodes succeeds even if the leader sends one of them nothing, as it does during the
+//! back-off of its transport. The node then lacks an entry, and a later step fails for no visible reason.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use evidence::history::NodeId;
+use sandbox::net::Link;
+
+use crate::script::StepCommand;
+
+/// The nodes that have not answered a leader since some step.
+#[derive(Default)]
+pub(super) struct Stragglers(BTreeMap<NodeId, LeftBehind>);
+
+struct LeftBehind {
+    /// The position of the command in its script.
+    position: usize,
+    command: StepCommand,
+    leader: NodeId,
+}
+
+impl Stragglers {
+    /// Notes a command that should have let these `followers` talk to their `leader`, and has `used` some
+    /// links.
+    pub(super) fn note(
+        &mut self,
+        (position, command): (usize, &StepCommand),
+        leader: NodeId,
+        followers: &[NodeId],
+        used: &BTreeSet<Link>,
+    ) {
+        for &node in followers {
+            if used.contains(&Link::new(node, leader)) {
+                self.0.remove(&node);
+            } else {
+                self.0.entry(node).or_insert(LeftBehind { position, command: command.clone(), leader });
+            }
+        }
+    }
+
+    /// The clause that names the first such step after the text of a failure; empty if there is none.
+    pub(super) fn remark(&self) -> String {
+        let Some((node, first)) = self.0.iter().min_by_key(|(_, left)| left.position) else {
+            return String::new();
+        };
+        let LeftBehind { position, command, leader } = first;
+        format!(
+            "; before that, step {}, `{command}`, left {node} behind: it did not answer the leader {leader}",
+            position + 1
+        )
+    }
+}
