@@ -255,8 +255,8 @@ fn attributes(reply: ReplyAttr) -> impl FnOnce(Result<FileAttr, Errno>) + Send +
 impl Filesystem for FuseServer {
     fn init(&mut self, _: &Request, config: &mut KernelConfig) -> std::io::Result<()> {
         config.set_max_write(TRANSFER_BYTES_MAX).expect("fuser accepts much longer writes");
-        // Otherwise the kernel asks for the attribute `security.capability` before each write. The price is
-        // that a write leaves a setuid bit alone. Kernels before 5.11 refuse this.
+        // Otherwise the kernel asks for the attribute `security.capability` before each write. The server
+        // must then clear the setuid bits itself. Kernels before 5.11 refuse this.
         let _ = config.add_capabilities(fuser::InitFlags::FUSE_HANDLE_KILLPRIV_V2);
         Ok(())
     }
@@ -279,7 +279,7 @@ impl Filesystem for FuseServer {
 
     fn setattr(
         &self,
-        _: &Request,
+        request: &Request,
         number: INodeNo,
         mode: Option<u32>,
         uid: Option<u32>,
@@ -305,6 +305,9 @@ impl Filesystem for FuseServer {
             }
 
             let inode = state.tree.touch(number.0)?;
+            if uid.is_some() || gid.is_some() || (size.is_some() && request.uid() != 0) {
+                inode.drop_privileges();
+            }
             inode.mode = mode.map_or(inode.mode, |mode| (mode & 0o7777) as u16);
             inode.owner = (uid.unwrap_or(inode.owner.0), gid.unwrap_or(inode.owner.1));
             for (time, new) in [(&mut inode.accessed, accessed), (&mut inode.modified, modified)] {
@@ -526,6 +529,9 @@ impl Filesystem for FuseServer {
         };
 
         self.handle(answer, |state| {
+            if flags.contains(WriteFlags::FUSE_WRITE_KILL_SUIDGID) {
+                state.tree.touch(number.0)?.drop_privileges();
+            }
             let path = Arc::clone(&state.tree.get(number.0)?.path);
             if let Some(mut copy) = state.copy_of(&path) {
                 copy.write_all(bytes).map_err(|_| Errno::EIO)?;
@@ -597,7 +603,7 @@ impl Filesystem for FuseServer {
         // The offset of an entry is a hash of its name. With positions, the next call would skip a file if
         // another file was removed between two calls.
         let position = |name: &OsStr| BuildHasherDefault::<DefaultHasher>::new().hash_one(name) >> 2 | 4;
-        let dots = [(1, OsStr::new("."), number.0), (2, OsStr::new(".."), number.0)];
+        let dots = [(1, OsStr::new("."), number.0), (2, OsStr::new(".."), state.tree.parent_of(number.0))];
         let entries =
             dots.into_iter().chain(names.iter().map(|(name, &child)| (position(name), &**name, child)));
         let mut entries: Vec<_> = entries.filter(|(position, ..)| *position > offset).collect();

@@ -23,6 +23,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::ffi::{OsStr, OsString};
+use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
 
@@ -145,6 +146,13 @@ impl Tree {
             InodeContent::Directory { volatile, .. } => Ok(volatile),
             _ => Err(Errno::ENOTDIR),
         }
+    }
+
+    /// Returns the directory that contains a directory, or else the root.
+    pub(super) fn parent_of(&self, directory: u64) -> u64 {
+        let path = self.get(directory).map_or("", |inode| &inode.path);
+        let parent = Path::new(path).parent().unwrap_or(Path::new(""));
+        parent.iter().try_fold(ROOT, |number, name| self.lookup(number, name)).unwrap_or(ROOT)
     }
 
     pub(super) fn path_in(&self, parent: u64, name: &OsStr) -> Result<Arc<str>, Errno> {
@@ -480,6 +488,14 @@ impl Inode {
             written_back: None,
             dirty_since: None,
             lookups: 0,
+        }
+    }
+
+    /// Clears the setuid bit, and the setgid bit of a program, as a write or a new owner does: see chown(2).
+    pub(super) fn drop_privileges(&mut self) {
+        let is_program = u32::from(self.mode) & libc::S_IXGRP != 0;
+        if self.file_type() != FileType::Directory {
+            self.mode &= !(libc::S_ISUID | if is_program { libc::S_ISGID } else { 0 }) as u16;
         }
     }
 
