@@ -7,7 +7,7 @@ use openraft::alias::VoteOf;
 use openraft::errors::{RPCError, ReplicationClosed, StreamingError, Unreachable};
 use openraft::network::RPCOption;
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, TransferLeaderRequest,
+    AppendEntriesRequest, AppendResult, SnapshotResponse, StreamAppendResult, TransferLeaderRequest,
     TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 use openraft::{BasicNode, RaftNetworkFactory, RaftNetworkV2};
@@ -80,8 +80,10 @@ impl RaftNetworkV2<Types> for Peer {
         &mut self,
         rpc: AppendEntriesRequest<Types>,
         _: RPCOption,
-    ) -> Reply<AppendEntriesResponse<Types>> {
-        self.call(Request::Append(rpc), CALL_TIMEOUT).await
+    ) -> Reply<AppendResult<Types>> {
+        // This form can be serialized. It lacks the hint about a conflict, so the leader searches for it.
+        let result: StreamAppendResult<Types> = self.call(Request::Append(rpc), CALL_TIMEOUT).await?;
+        Ok(result.map_err(Into::into))
     }
 
     async fn vote(&mut self, rpc: VoteRequest<Types>, _: RPCOption) -> Reply<VoteResponse<Types>> {
@@ -128,7 +130,10 @@ async fn answer(stream: TcpStream, raft: Raft) -> Result<(), Box<dyn std::error:
     let connection = &mut prepare(stream)?;
     loop {
         match timeout(IDLE_TIMEOUT, receive(connection)).await?? {
-            Request::Append(rpc) => send(connection, &raft.append_entries(rpc).await?).await?,
+            Request::Append(rpc) => {
+                let result: StreamAppendResult<Types> = raft.append_entries(rpc).await?.map_err(Into::into);
+                send(connection, &result).await?;
+            }
             Request::Vote(rpc) => send(connection, &raft.vote(rpc).await?).await?,
             Request::PreVote(rpc) => send(connection, &raft.pre_vote(rpc).await?).await?,
             Request::Snapshot(vote, state) => {
