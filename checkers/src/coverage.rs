@@ -20,7 +20,7 @@ use crate::finding::{
     Budget, Checker, Doubt, Finding, Opportunities, UnknownReason, Violation, ViolationKind,
 };
 use crate::liveness::shortage;
-use crate::raft::logged_terms;
+use crate::raft::{logged_terms, unreliable_logs};
 
 /// The number of undeclared replies of a healthy cluster from which a run is unknown.
 const UNDECLARED_MIN: usize = 3;
@@ -62,7 +62,8 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
 pub(crate) fn without_visible_leader(evidence: &Evidence) -> Option<Finding> {
     evidence.history.incidents().iter().find_map(|(_, event)| {
         let Event::NoVisibleLeader { text, .. } = event else { return None };
-        let doubt = Doubt::new(UnknownReason::MissingEvidence, text).about("leader");
+        let doubt = unreliable_logs::lost_events(evidence)
+            .unwrap_or_else(|| Doubt::new(UnknownReason::MissingEvidence, text).about("leader"));
         Some(Finding::default().doubting([doubt]).by(CHECKER.name).escaped())
     })
 }
@@ -71,7 +72,9 @@ pub(crate) fn without_visible_leader(evidence: &Evidence) -> Option<Finding> {
 fn doubts(evidence: &Evidence, summary: &Summary) -> Vec<Doubt> {
     let expected = &evidence.expectations;
     let history = &evidence.history;
-    let mut doubts: Vec<_> = undeclared_replies(evidence).into_iter().collect();
+    let mut doubts: Vec<_> = unreliable_logs::lost_events(evidence).into_iter().collect();
+    let can_read_logs = doubts.is_empty();
+    doubts.extend(undeclared_replies(evidence));
     doubts.extend(invalid_responses(history));
     // Users accept a doubt by its reason and its tag, so the tags must not change.
     let mut doubt = |reason, tag: &str, text| doubts.push(Doubt::new(reason, text).about(tag));
@@ -84,7 +87,7 @@ fn doubts(evidence: &Evidence, summary: &Summary) -> Vec<Doubt> {
             break;
         }
     }
-    if let Some(gap) = gaps::in_logs(evidence) {
+    if can_read_logs && let Some(gap) = gaps::in_logs(evidence) {
         // A leader that quotes a higher term seems to step down.
         let cause = logged_terms::suspicion(evidence).map(|text| format!("; {text}")).unwrap_or_default();
         doubt(UnknownReason::MissingEvidence, "log", format!("a log is late or silent: {gap}{cause}"));

@@ -8,7 +8,7 @@ use import::{CheckOptions, Recording, judge, to_edn};
 use libfuzzer_sys::fuzz_target;
 
 fuzz_target!(|bytes: &[u8]| {
-    let Ok(recording) = Recording::read(&mut &*bytes, "history") else { return };
+    let Ok(recording) = Recording::read(evidence::text::input::TextReader::new(bytes), String::new(), "history") else { return };
     let budget = Budget { configurations: 10_000, ..Budget::default() };
     let outcome = judge(recording, &CheckOptions { budget, ..CheckOptions::default() })
         .expect("the default options fit");

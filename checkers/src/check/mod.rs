@@ -6,7 +6,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use evidence::history::{History, RunStage};
 use evidence::receipts::failed_heal;
-use evidence::{Evidence, Exception, NO_LOGS};
+use evidence::{Evidence, Exception, NO_LOGS, Observable};
 
 use crate::explain::{cause, diagnosis};
 use crate::finding::{
@@ -205,7 +205,11 @@ pub fn survive<T>(checker: &str, check: &dyn Fn() -> T) -> Result<T, Box<Finding
 
 /// Sorts findings, adds their likely causes, and makes their texts safe to show.
 pub fn completed(evidence: &Evidence, mut findings: Vec<Finding>) -> Vec<Finding> {
+    for finding in findings.iter_mut().filter(|finding| rests_on_logs(finding)) {
+        raft::unreliable_logs::discount(evidence, finding);
+    }
     liveness::shortage::discount_delays(evidence, &mut findings);
+    liveness::unreadable::discount_stalls(evidence, &mut findings);
     discount_outages(evidence, &mut findings);
     liveness::refused_return::discount(evidence, &mut findings);
     raft::logged_terms::discount_rises(evidence, &mut findings);
@@ -216,6 +220,13 @@ pub fn completed(evidence: &Evidence, mut findings: Vec<Finding>) -> Vec<Finding
     diagnosis::locate(evidence, &mut findings);
     cause::add(evidence, &mut findings);
     findings.into_iter().map(Finding::escaped).collect()
+}
+
+/// Besides roles and terms, logs provide the counters of bounds, and the elections that excuse an outage.
+fn rests_on_logs(finding: &Finding) -> bool {
+    let checker = CHECKERS.iter().find(|checker| checker.name == finding.checker);
+    matches!(finding.violation_form, ViolationForm::OutOfBounds | ViolationForm::Outage)
+        || checker.is_some_and(|checker| checker.needs.contains(&Observable::Leader))
 }
 
 /// Replaces the violations of liveness by a doubt if the harness left a fault in force. An earlier outage

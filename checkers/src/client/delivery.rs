@@ -58,7 +58,9 @@ fn emptied<'a>(history: &History, operations: &[&'a Operation]) -> Option<&'a Op
     let has_drains = operations.iter().any(|operation| matches!(operation.op, Op::Drain { .. }));
     backwards.find(|operation| match operation.op {
         Op::Drain { .. } => operation.reply().is_some(),
-        Op::Dequeue { .. } => !has_drains && !operation.is_uncertain(),
+        Op::Dequeue { .. } => {
+            !has_drains && (operation.failed() || operation.reply() == Some(&Reply::Dequeue { value: None }))
+        }
         _ => false,
     })
 }

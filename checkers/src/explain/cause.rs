@@ -70,7 +70,7 @@ fn refusal(history: &History, violation: &Violation) -> Option<String> {
     let failed = failed.or_else(|| named.iter().find_map(|reader| source(reader)))?;
     Some(format!(
         "Likely cause: {} counts as failed because of the response `{}`. If the system can execute a request despite this \
-         response, the response must not match `refused`, and a client program must answer `info`.",
+         response, let `expected_errors` at the top of the description match it.",
         history.phrase(failed),
         printable(&failed.reason()?.text, 300),
     ))

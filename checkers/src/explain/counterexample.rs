@@ -212,6 +212,7 @@ pub fn describe(evidence: &Evidence, event: &TraceEvent) -> String {
         TraceEvent::Reset => "discards its Raft state".to_owned(),
         TraceEvent::OlderTerm { term } => format!("logs the older term {term}"),
         TraceEvent::LeaderWithoutTerm => "leads an unknown term".to_owned(),
+        TraceEvent::UnreliableLog(_) => "has a log that cannot be read reliably".to_owned(),
         TraceEvent::StillLeads => "still leads".to_owned(),
         TraceEvent::SharedTerms => "allows several leaders in a term".to_owned(),
         TraceEvent::VoteReceived { term, voter, .. } => {

@@ -38,7 +38,7 @@ use crate::finding::{
     Budget, Checker, Finding, FindingBuilder, Opportunities, UnknownReason, Violation, ViolationKind,
     Workloads,
 };
-use crate::model::{Election, List, Lock, Register};
+use crate::model::{Election, List, Lock, Mutex, Register};
 
 /// The linearizability checker. All keys of a history have the same model.
 pub const CHECKER: Checker = Checker {
@@ -87,6 +87,7 @@ fn check(evidence: &Evidence, budget: Budget) -> Finding {
     match object {
         Object::Register => by_search(&mut report, judge_register),
         Object::List => by_search(&mut report, objects::judge_key::<List>),
+        Object::Lock if history.is_imported() => by_search(&mut report, objects::judge_key::<Mutex>),
         Object::Lock => by_search(&mut report, objects::judge_key::<Lock>),
         Object::Lease | Object::Custom => return Finding::skipped("this workload has its own checker"),
         Object::Election => by_search(&mut report, objects::judge_key::<Election>),

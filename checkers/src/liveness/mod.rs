@@ -32,5 +32,6 @@ mod service;
 pub(crate) mod shortage;
 mod stuck;
 mod unanswered;
+pub(crate) mod unreadable;
 
 pub use crashes::STOP_LIMIT;

@@ -9,6 +9,7 @@ mod counter;
 mod election;
 mod list;
 mod lock;
+mod mutex;
 mod queue;
 mod register;
 mod set;
@@ -25,6 +26,7 @@ pub(crate) use counter::Counter;
 pub(crate) use election::Election;
 pub use list::List;
 pub(crate) use lock::Lock;
+pub(crate) use mutex::Mutex;
 pub(crate) use queue::Queue;
 pub use register::Register;
 

@@ -40,6 +40,7 @@ pub(crate) mod stable_leader;
 pub(crate) mod state_machine_safety;
 mod status;
 pub(crate) mod transfers;
+pub(crate) mod unreliable_logs;
 mod voters;
 
 use crate::finding::{

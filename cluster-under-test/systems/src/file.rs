@@ -4,34 +4,42 @@
 //! leave no partial file, and replace a symbolic link instead of its target.
 
 use std::fs::File;
-use std::io::{self, ErrorKind, Read, Write};
+use std::io::{self, ErrorKind, Write};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+use evidence::text::input::TextReader;
 use nix::unistd::geteuid;
 
 use crate::error::{Error, Result};
 
 /// The maximum size of a plan, a scenario, a description or a list of findings.
-const TEXT_BYTES_MAX: u64 = 64 << 20;
+const TEXT_BYTES_MAX: usize = 64 << 20;
 const ROOT_HOME: &str = "/root";
 
-/// Reads a text file that was named on the command line or is in a run directory.
+/// Reads a text file that was named on the command line or is in a run directory. Its lines end with `\n`,
+/// even if Git has checked it out with CRLF, so that its multi-line strings are the same everywhere.
 ///
 /// # Errors
 ///
 /// Returns a usage error that names the file if the file cannot be read or is too large.
 pub fn read(path: &Path) -> Result<String> {
+    let (text, reader) = read_with_invalid_bytes(path)?;
+    reader.require_valid().map_err(|error| Error::usage(format!("{} {error}", path.display())))?;
+    Ok(text)
+}
+
+/// Like [`read`], but replaces invalid bytes. The reader knows whether there were any.
+pub(crate) fn read_with_invalid_bytes(path: &Path) -> Result<(String, TextReader<'static>)> {
     let refused =
         |reason: &dyn std::fmt::Display| Error::usage(format!("cannot read {}: {reason}", path.display()));
-    let file = File::open(path).map_err(|error| refused(&error))?;
+    let mut reader = TextReader::new(File::open(path).map_err(|error| refused(&error))?);
     let mut text = String::new();
-    file.take(TEXT_BYTES_MAX + 1).read_to_string(&mut text).map_err(|error| refused(&error))?;
-    if text.len() as u64 > TEXT_BYTES_MAX {
+    if !reader.append_to(&mut text, TEXT_BYTES_MAX).map_err(|error| refused(&error))? {
         return Err(refused(&format_args!("the file is larger than {} MiB", TEXT_BYTES_MAX >> 20)));
     }
-    Ok(text)
+    Ok((text.replace("\r\n", "\n"), reader))
 }
 
 /// Writes the text to a new file, and then renames the new file to `path`. The rename replaces an existing

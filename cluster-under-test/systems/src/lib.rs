@@ -12,6 +12,7 @@
 //! Every [`System`] is a [`DescriptionFile`] in TOML, including raft-kv. This crate does not know plans,
 //! workloads or scenarios: these belong to the harness.
 
+pub mod compression;
 mod description;
 pub mod error;
 pub mod fetch;
@@ -22,6 +23,7 @@ mod node;
 mod protocol;
 pub mod shell;
 mod system;
+pub mod terminal;
 
 pub use description::actions::Action;
 pub use description::digests::StateComparison;
@@ -29,7 +31,7 @@ pub use description::groups::NODES_MAX;
 pub use description::leader::PRESETS;
 pub use description::reader::{PatternMatches, recognize_library};
 pub use description::{ActionError, DescriptionFile, MAIN_PROCESS, checkout};
-pub use node::observe::{LogLine, Observe, StateDigest, Translator};
+pub use node::observe::{LogLine, Meaning, Observe, StateDigest, Translator};
 pub use node::settings::{BOOT_LIMIT_S, Reads, Settings, TIMEOUT_MAX_MS};
 pub use node::version::VersionChanges;
 pub use node::{NodeSpec, parameters, program};

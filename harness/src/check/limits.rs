@@ -106,12 +106,13 @@ impl CheckLimits {
 /// Parses `500M` or `4G`.
 pub(crate) fn bytes(text: &str) -> Result<u64, ParseError> {
     let invalid = || ParseError("write a whole number with a unit, such as 500M or 4G".to_owned());
-    let shift = match text.chars().last() {
-        Some('M') => 20,
-        Some('G') => 30,
+    let (number, unit) = text.split_at(text.find(char::is_alphabetic).ok_or_else(invalid)?);
+    let shift = match &*unit.to_lowercase() {
+        "m" | "mb" | "mi" | "mib" => 20,
+        "g" | "gb" | "gi" | "gib" => 30,
         _ => return Err(invalid()),
     };
-    let number = text[..text.len() - 1].parse::<u64>().map_err(|_| invalid())?;
+    let number = number.trim_end().parse::<u64>().map_err(|_| invalid())?;
     number.checked_mul(1 << shift).filter(|bytes| *bytes > 0).ok_or_else(invalid)
 }
 

@@ -212,7 +212,7 @@ fn show(judged: &Judged, path: &Path, args: &Args) -> Result<()> {
 
 fn show_progress(progress: Progress<'_>) {
     match progress {
-        Progress::Waiting(error) => eprintln!("  waiting: {}", error.message),
+        Progress::Waiting(error) => systems::terminal::eprint(&format!("  waiting: {}\n", error.message)),
         Progress::Judged(judgement) => {
             let operations = judgement.summary.operations;
             let count = operations.ok + operations.fail + operations.info;

@@ -172,17 +172,15 @@ fn run(command: &Command) -> Result<ExitCode> {
     }
 }
 
-/// Prints an error on standard error. Ignores a failure to print, because the exit status reports the error
-/// too.
 fn print_error(error: &Error) {
-    let _ = writeln!(io::stderr(), "{}", wrap::for_stream(&error.to_string(), io::stderr()));
+    systems::terminal::eprint(&wrap::for_stream(&format!("{error}\n"), io::stderr()));
 }
 
 /// Prints on standard output. Ignores a closed pipe: a reader such as `head` must not change the exit status.
 fn print(text: &str) -> Result<()> {
-    let mut text = plain::lines(text);
+    let mut text = plain::without_ci_commands(&plain::lines(text));
     if AutoStream::choice(&io::stdout()) != ColorChoice::Never {
-        text = coloured(&text).into();
+        text = coloured(&text);
     }
     match io::stdout().write_all(text.as_bytes()).and_then(|()| io::stdout().flush()) {
         Err(error) if error.kind() != io::ErrorKind::BrokenPipe => {

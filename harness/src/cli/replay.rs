@@ -1,6 +1,5 @@
 //! `harness replay`: tests whether a failure recurs, or repeats any recorded run.
 
-use std::io::{Write, stderr};
 use std::path::PathBuf;
 use std::process::ExitCode;
 use std::sync::Arc;
@@ -160,7 +159,7 @@ fn warn_if_inexact() {
     };
     print_labelled("", "for the same run as the record, use");
     // A command must not be wrapped. As with all progress, a closed standard error is ignored.
-    let _ = write!(stderr(), "{}", labelled("", 9, &[command]));
+    systems::terminal::eprint(&labelled("", 9, &[command]));
 }
 
 /// Repeats a stepped run in this process, and freezes it. Returns only if the run ends before that.

@@ -13,7 +13,7 @@ use std::fs::{self, File};
 use std::io::{self, Read, Seek, SeekFrom};
 use std::path::{Path, PathBuf};
 
-use evidence::text::log_lines::without_colours;
+use evidence::text::log_lines::{BYTES_PER_SECOND_MAX, without_colours};
 use nix::fcntl::{FallocateFlags, fallocate};
 
 use super::untrusted;
@@ -67,7 +67,8 @@ impl BoundedLog {
             self.file = File::options().write(true).open(&self.path).ok();
         }
         let Some(file) = &self.file else { return Ok(()) };
-        let delete_to = self.length.saturating_sub(TAIL_BYTES);
+        // Other readers than the caller may be this far behind.
+        let delete_to = self.length.saturating_sub(TAIL_BYTES.max(BYTES_PER_SECOND_MAX));
         if delete_to >= self.deleted_to + DELETE_BYTES_MIN {
             let flags = FallocateFlags::FALLOC_FL_PUNCH_HOLE | FallocateFlags::FALLOC_FL_KEEP_SIZE;
             let offset = |bytes: u64| bytes.cast_signed();
@@ -218,12 +219,12 @@ mod tests {
     fn only_the_middle_of_a_long_log_is_deleted() {
         let mut test_log = TestLog::new();
         let mut log = BoundedLog::new(test_log.path.to_path_buf());
-        for _ in 0..12 {
+        for _ in 0..14 {
             test_log.append(4 << 20);
             log.trim();
         }
         let on_disk = fs::metadata(&test_log.path).expect("it is there").blocks() * 512;
-        assert!(on_disk < HEAD_BYTES + TAIL_BYTES + (6 << 20), "{on_disk} bytes");
+        assert!(on_disk < HEAD_BYTES + BYTES_PER_SECOND_MAX + (6 << 20), "{on_disk} bytes");
         log.finish();
 
         let text = fs::read_to_string(&test_log.path).expect("it is text, without a gap");

@@ -9,10 +9,12 @@ use std::io::{self, ErrorKind, Read};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Component, Path};
 
+use evidence::text::input::TextReader;
 use flate2::Compression;
-use flate2::read::{GzDecoder, GzEncoder};
+use flate2::read::GzEncoder;
 use nix::fcntl::{self, AtFlags, OFlag};
 use nix::sys::stat::{Mode, fstatat};
+use systems::compression::decompressed;
 use systems::error::{Error, Result};
 
 /// The content of a file may have this many bytes, plus [`EXPANSION_MAX`] times its size on the disk. So the
@@ -47,8 +49,7 @@ pub(crate) fn open(record: &Path, path: &Path) -> io::Result<impl Read + use<>> 
     }
     let file = File::from(opened);
     let limit = BYTES_FREE + EXPANSION_MAX * 512 * file.metadata()?.blocks();
-    let content: Box<dyn Read> =
-        if is_compressed(path) { Box::new(GzDecoder::new(file)) } else { Box::new(file) };
+    let content: Box<dyn Read> = if is_compressed(path) { decompressed(file)? } else { Box::new(file) };
     Ok(Limited(content.take(limit)))
 }
 
@@ -61,7 +62,9 @@ pub(crate) fn read(record: &Path, path: &Path) -> io::Result<Vec<u8>> {
 
 /// Returns the text of a file, or an error that names the file.
 pub(crate) fn read_text(record: &Path, path: &Path) -> Result<String> {
-    open(record, path).and_then(io::read_to_string).map_err(|error| unreadable(path, &error))
+    open(record, path)
+        .and_then(|file| TextReader::new(file).read_all())
+        .map_err(|error| unreadable(path, &error))
 }
 
 /// Returns the paths in a directory, sorted. A missing directory is empty, but one that cannot be read is an

@@ -12,7 +12,7 @@
 //! Times are taken from `SystemTime`, because a stepped run has no other real clock.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::io::{IsTerminal, Write, stderr};
+use std::io::{IsTerminal, stderr};
 use std::sync::LazyLock;
 use std::time::{Duration, SystemTime};
 
@@ -150,7 +150,7 @@ impl Display {
     }
 
     /// Replaces the redrawn lines, and puts a text above them. The cursor rests below them, where the echo of
-    /// Ctrl-C cannot shift them. Errors such as a closed pipe are ignored, because they must not end a run.
+    /// Ctrl-C cannot shift them.
     fn write(&mut self, above: &str, area: String) {
         // Move up, and erase the rest of the screen (ECMA-48, CUU and ED).
         let erase = if self.area.is_empty() {
@@ -158,7 +158,7 @@ impl Display {
         } else {
             format!("\r\x1b[{}A\x1b[J", self.area.lines().count())
         };
-        let _ = stderr().write_all(format!("{erase}{above}{area}").as_bytes());
+        systems::terminal::eprint(&format!("{erase}{above}{area}"));
         self.area = area;
     }
 

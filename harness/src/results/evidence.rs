@@ -1,10 +1,11 @@
 //! Reads the evidence of a run from its directory: the plan, the history and the traces.
 
-use std::io::{self, BufRead, BufReader, Read};
+use std::io;
 use std::path::Path;
 
 use evidence::history::json::{Malformed, Warning};
 use evidence::history::{Event, History, HistoryReader, NodeId};
+use evidence::text::input::{EVENT_BYTES_MAX, TextReader, too_long};
 use evidence::trace::Trace;
 use evidence::{CheckerOutput, Evidence};
 use systems::error::{Error, Result};
@@ -39,7 +40,7 @@ pub(crate) fn read_plan_and_history(run: &RunDir) -> Result<(Plan, History, Vec<
     let plan = run.read_plan()?;
     let path = run.history();
     let file = untrusted::open(run.path(), &path).map_err(|error| unreadable(&path, &error))?;
-    let (history, warnings) = read_history(&mut BufReader::new(file), &path, "history.jsonl")?;
+    let (history, _, warnings) = read_history(TextReader::new(file), String::new(), &path, "history.jsonl")?;
     check_belongs(&plan, &history).map_err(|difference| {
         let run = run.path().display();
         let difference = difference.message;
@@ -119,29 +120,57 @@ pub(super) fn check_belongs(plan: &Plan, history: &History) -> Result<()> {
     Err(Error::usage(difference))
 }
 
-/// The number of bytes of a history that are read at a time, plus the rest of their last line.
-const CHUNK_BYTES: u64 = 8 << 20;
+/// The number of bytes of a history that are read at a time.
+const CHUNK_BYTES: usize = 8 << 20;
 
-/// Reads a history in the format of the harness. It is read in chunks, because its text may be larger than
-/// the memory.
+/// Reads a history in the format of the harness, whose `start` has been read already. Returns it with its
+/// first line. It is read in chunks, because its text may be larger than the memory.
 pub(super) fn read_history(
-    input: &mut dyn BufRead,
+    mut input: TextReader<'_>,
+    start: String,
     path: &Path,
     name: &str,
-) -> Result<(History, Vec<Warning>)> {
+) -> Result<(History, String, Vec<Warning>)> {
     let mut reader = HistoryReader::new(name);
-    let mut lines = 0;
+    let mut text = start;
+    let mut header = None;
+    let mut is_indented = None;
     loop {
-        let mut bytes = Vec::new();
-        let read = input.take(CHUNK_BYTES).read_to_end(&mut bytes);
-        read.and_then(|_| input.read_until(b'\n', &mut bytes)).map_err(|error| unreadable(path, &error))?;
-        if bytes.is_empty() {
-            return reader.finish().map_err(|malformed| damaged(path, &malformed));
+        let is_last = input.append_to(&mut text, CHUNK_BYTES).map_err(|error| unreadable(path, &error))?;
+        input.require_valid().map_err(|error| Error::usage(format!("{} {error}", path.display())))?;
+        let is_indented = *is_indented.get_or_insert_with(|| text.lines().next() == Some("{"));
+
+        let end_of_event = if is_indented { "\n}" } else { "\n" };
+        let end = if is_last {
+            text.len()
+        } else {
+            text.rfind(end_of_event).map_or(0, |at| at + end_of_event.len())
+        };
+        let events = if is_indented { &one_per_line(&text[..end]) } else { &text[..end] };
+        header = header.or_else(|| events.lines().next().map(str::to_owned));
+        reader.read(events).map_err(|malformed| damaged(path, &malformed))?;
+
+        text.drain(..end);
+        if text.len() > EVENT_BYTES_MAX {
+            return Err(damaged(path, &reader.at_next_line(&too_long())));
         }
-        let chunk = text(bytes, path, lines)?;
-        lines += chunk.bytes().filter(|byte| *byte == b'\n').count();
-        reader.read(&chunk).map_err(|malformed| damaged(path, &malformed))?;
+        if is_last {
+            let (history, warnings) = reader.finish().map_err(|malformed| damaged(path, &malformed))?;
+            return Ok((history, header.unwrap_or_default(), warnings));
+        }
     }
+}
+
+/// Undoes the layout of `jq .`, in which only the braces of the events are not indented.
+fn one_per_line(indented: &str) -> String {
+    let mut events = String::new();
+    for line in indented.lines() {
+        events.push_str(line.trim_start());
+        if line == "}" {
+            events.push('\n');
+        }
+    }
+    events
 }
 
 /// Reads the trace of a node. Returns `None` if the node was never started and therefore has no trace file.
@@ -150,21 +179,9 @@ fn read_trace(run: &RunDir, node: NodeId) -> Result<Option<(Trace, Vec<Warning>)
     if !path.exists() {
         return Ok(None);
     }
-    let text =
-        text(untrusted::read(run.path(), &path).map_err(|error| unreadable(&path, &error))?, &path, 0)?;
+    let text = untrusted::read_text(run.path(), &path)?;
     let name = format!("nodes/{node}/trace.jsonl");
     Trace::parse(&text, &name, node).map(Some).map_err(|malformed| damaged(&path, &malformed))
-}
-
-/// Converts the bytes to text. `lines_before` is the number of lines in the file before these bytes.
-fn text(bytes: Vec<u8>, path: &Path, lines_before: usize) -> Result<String> {
-    String::from_utf8(bytes).map_err(|error| {
-        let line = error.as_bytes()[..error.utf8_error().valid_up_to()]
-            .iter()
-            .filter(|&&byte| byte == b'\n')
-            .count();
-        Error::usage(format!("{} line {}: not UTF-8 text", path.display(), lines_before + line + 1))
-    })
 }
 
 pub(crate) fn damaged(path: &Path, malformed: &Malformed) -> Error {

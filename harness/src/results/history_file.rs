@@ -1,11 +1,11 @@
 //! Reads a history without a run directory, whether the harness or another tool recorded it.
 
-use std::io::{self, BufRead, BufReader, Read};
 use std::path::Path;
 
 use evidence::Evidence;
 use evidence::history::History;
 use evidence::history::json::Warning;
+use evidence::text::input::TextReader;
 use import::{CheckOptions, CheckOutcome, Format, Recording};
 use systems::error::{Error, ErrorOrigin, Result};
 
@@ -14,6 +14,9 @@ use super::evidence::{check_belongs, damaged, read_history};
 use super::history_source::{HistoryInput, HistorySource, STDIN};
 use crate::os::untrusted::unreadable;
 use crate::plan::Plan;
+
+/// The number of bytes that show whether a history is in the format of the harness.
+const START_BYTES: usize = 512;
 
 /// The content of a file.
 enum HistoryContent {
@@ -42,7 +45,7 @@ pub(super) fn read(source: &HistorySource, options: &CheckOptions) -> Result<Rec
             let results = source
                 .results
                 .as_deref()
-                .and_then(|path| io::read_to_string(HistoryInput::open(path).ok()?).ok());
+                .and_then(|path| TextReader::new(HistoryInput::open(path).ok()?).read_all().ok());
             results.inspect(|text| recording.add_results(text));
 
             let CheckOutcome { evidence, findings, judged_as, open_options, reported, warnings, .. } =
@@ -81,29 +84,39 @@ fn read_first(files: &[impl AsRef<Path>]) -> Result<(HistoryContent, Vec<Warning
 fn read_file(path: &Path) -> Result<(HistoryContent, Vec<Warning>)> {
     let name =
         if path == Path::new(STDIN) { "standard input".to_owned() } else { path.display().to_string() };
-    let mut input = BufReader::new(HistoryInput::open(path)?);
-    let (content, mut warnings) = if Format::from_text(&String::from_utf8_lossy(&input.get_ref().start))
-        == Format::JsonLines
-    {
-        read_own(&mut input, path, &name)?
+    let mut input = HistoryInput::open(path)?;
+    let mut reader = TextReader::new(&mut input);
+    let mut start = String::new();
+    reader.append_to(&mut start, START_BYTES).map_err(|error| unreadable(path, &error))?;
+
+    let (mut content, mut warnings) = if Format::from_text(&start) == Format::JsonLines {
+        read_own(reader, start, path, &name)?
     } else {
-        let recording = Recording::read(&mut input, &name).map_err(|malformed| damaged(path, &malformed))?;
+        let recording =
+            Recording::read(reader, start, &name).map_err(|malformed| damaged(path, &malformed))?;
         (HistoryContent::Other(Box::new(recording)), Vec::new())
     };
-    if let Some(error) = input.into_inner().error {
-        let text = format!("the compressed file is incomplete ({error}); the end of the history is missing");
-        warnings.push(Warning { file: name, line: 1, text, lacks_end: true });
+    if input.is_cut_short {
+        let text = "the compressed file is incomplete; the end of the history is missing".to_owned();
+        let warning = Warning { file: name, line: 1, text, lacks_end: true };
+        match &mut content {
+            HistoryContent::Own(..) => warnings.push(warning),
+            HistoryContent::Other(recording) => recording.warnings.push(warning),
+        }
     }
     Ok((content, warnings))
 }
 
 /// Reads a history of the harness. A damaged plan only causes a warning, because the operations can still be
 /// judged.
-fn read_own(input: &mut dyn BufRead, path: &Path, name: &str) -> Result<(HistoryContent, Vec<Warning>)> {
-    let mut header = Vec::new();
-    input.read_until(b'\n', &mut header).map_err(|error| unreadable(path, &error))?;
-    let (history, mut warnings) = read_history(&mut header.as_slice().chain(input), path, name)?;
-    let fields: serde_json::Value = serde_json::from_slice(&header).unwrap_or_default();
+fn read_own(
+    input: TextReader<'_>,
+    start: String,
+    path: &Path,
+    name: &str,
+) -> Result<(HistoryContent, Vec<Warning>)> {
+    let (history, header, mut warnings) = read_history(input, start, path, name)?;
+    let fields: serde_json::Value = serde_json::from_str(&header).unwrap_or_default();
     let mut plan = None;
     if let Some(text) = fields.get("plan").map(ToString::to_string) {
         let parsed = Plan::parse_recorded(&text, Path::new("its plan"));

@@ -2,10 +2,11 @@
 //! store directories of Jepsen and Maelstrom.
 
 use std::fs::File;
-use std::io::{self, Cursor, Read};
+use std::io::{self, ErrorKind, Read};
 use std::os::unix::fs::FileTypeExt;
 use std::path::{Path, PathBuf};
 
+use systems::compression::decompressed;
 use systems::error::{Error, Result};
 
 use super::locate::is_run;
@@ -53,13 +54,12 @@ impl HistorySource {
 }
 
 /// The decompressed content of a file or of standard input. A file of a tool that was interrupted ends early,
-/// and the part before the end is still useful. So an error after the first bytes counts as the end.
+/// and the part before the end is still useful. Damaged data is an error, because it may have changed a
+/// value.
 pub(super) struct HistoryInput {
-    /// The first bytes, which show the format.
-    pub(super) start: Vec<u8>,
     content: Box<dyn Read>,
-    /// The error that ended the content early.
-    pub(super) error: Option<io::Error>,
+    /// Whether the compressed data has ended early.
+    pub(super) is_cut_short: bool,
 }
 
 impl HistoryInput {
@@ -73,49 +73,19 @@ impl HistoryInput {
         } else {
             Box::new(File::open(path).map_err(fail)?)
         };
-
-        // The first bytes identify a compressed format.
-        let input = HistoryInput::from_content(file).map_err(fail)?;
-        let content: Box<dyn Read> = match input.start[..] {
-            [0x1f, 0x8b, ..] => Box::new(flate2::read::MultiGzDecoder::new(input.content)),
-            [0x28, 0xb5, 0x2f, 0xfd, ..] => Box::new(
-                ruzstd::decoding::StreamingDecoder::new(input.content)
-                    .map_err(io::Error::other)
-                    .map_err(fail)?,
-            ),
-            [0xfd, b'7', b'z', b'X', b'Z', ..] | [b'B', b'Z', b'h', ..] => {
-                let error = fail(io::Error::other(
-                    "of the compressed formats, only gzip and Zstandard are supported",
-                ));
-                return Err(error.help("decompress it into `harness check -`"));
-            }
-            _ => return Ok(input),
-        };
-        HistoryInput::from_content(content).map_err(fail)
-    }
-
-    fn from_content(mut content: Box<dyn Read>) -> io::Result<HistoryInput> {
-        let mut start = Vec::new();
-        match content.by_ref().take(512).read_to_end(&mut start) {
-            Err(error) if start.is_empty() => Err(error),
-            read => Ok(HistoryInput {
-                content: Box::new(Cursor::new(start.clone()).chain(content)),
-                start,
-                error: read.err(),
-            }),
-        }
+        Ok(HistoryInput { content: decompressed(file).map_err(fail)?, is_cut_short: false })
     }
 }
 
 impl Read for HistoryInput {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        self.content.read(buffer).or_else(|error| {
-            if error.kind() == io::ErrorKind::Interrupted {
-                return Err(error);
+        match self.content.read(buffer) {
+            Err(error) if error.kind() == ErrorKind::UnexpectedEof => {
+                self.is_cut_short = true;
+                self.content = Box::new(io::empty());
+                Ok(0)
             }
-            self.error = Some(error);
-            self.content = Box::new(io::empty());
-            Ok(0)
-        })
+            read => read,
+        }
     }
 }

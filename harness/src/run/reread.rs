@@ -4,13 +4,15 @@
 use std::path::Path;
 
 use checkers::{Budget, CHECKERS};
-use evidence::history::{NodeId, write_line};
+use evidence::history::{MILLISECOND, NodeId, write_line};
 use evidence::text::log_lines::printable;
 use evidence::trace::{LogSource, TraceEvent, TraceLine};
 use systems::error::{Error, Result};
-use systems::{LogLine, NodeSpec, Observe, System, Translator};
+use systems::{LogLine, NodeSpec, Observe, System};
 
-use super::observer::{Incarnation, IncarnationLine, QUOTED_CHARS, READ_PERIOD};
+use super::observer::{
+    Incarnation, IncarnationLine, Interpreter, NewLines, QUOTED_CHARS, READ_PERIOD, ReadTimes, Translated,
+};
 use crate::os::{logs, untrusted};
 use crate::plan::Plan;
 use crate::results::appendix;
@@ -21,7 +23,8 @@ use crate::run::event;
 /// What the observer saw of a node.
 enum Seen {
     Incarnation(Incarnation),
-    Line(String),
+    /// The position of a log, and one of its lines.
+    Line(usize, String),
     /// An event that does not come from a log, such as a status.
     Event(TraceEvent),
 }
@@ -77,30 +80,36 @@ pub(crate) fn reread(run: &RunDir, system: &System) -> Result<RunDir> {
             }
         };
 
-        for log in logs {
-            if !logs::is_complete(&log) {
-                return Err(incomplete(&log));
+        for (position, log) in logs.iter().enumerate() {
+            if !logs::is_complete(log) {
+                return Err(incomplete(log));
             }
             seen.extend(
-                logs::timed_lines(run.path(), &log)
+                logs::timed_lines(run.path(), log)
                     .into_iter()
-                    .map(|(at, line)| (at, node, Seen::Line(line))),
+                    .map(|(at, line)| (at, node, Seen::Line(position, line))),
             );
         }
-        traces.push((translator, String::new()));
+        traces.push((translator.map(Interpreter::new), logs.len(), String::new()));
     }
 
     // Translate the lines of all nodes in their original order: a node's log reveals its ID, by which the
     // logs of the others refer to it.
     seen.sort_by_key(|(at, ..)| *at);
-    for (at, node, seen) in seen {
-        let (translator, trace) = &mut traces[usize::from(node.0) - 1];
-        if let Some(translator) = translator {
-            *trace += &translate(&mut **translator, at, node, seen);
+    // The observer measures the logs of a node one after the other, so the times of one read differ slightly.
+    let is_one_read = |(at, node, one): &_, (next_at, next_node, other): &(u64, NodeId, Seen)| {
+        matches!((one, other), (&Seen::Line(..), Seen::Line(..)))
+            && node == next_node
+            && next_at - at < MILLISECOND
+    };
+    for read in seen.chunk_by(is_one_read) {
+        let (interpreter, logs, trace) = &mut traces[usize::from(read[0].1.0) - 1];
+        if let Some(interpreter) = interpreter {
+            *trace += &translate(interpreter, *logs, read);
         }
     }
 
-    write(run, &plan, traces.into_iter().map(|(_, trace)| trace))
+    write(run, &plan, traces.into_iter().map(|(.., trace)| trace))
 }
 
 /// Replaces the log patterns in the description of a plan. Its other fields have influenced the run, and
@@ -138,21 +147,36 @@ fn incomplete(path: &Path) -> Error {
         .help("repeat the run with the new description; --keep-files keeps the long logs of a valid run")
 }
 
-/// Returns lines of a trace.
-fn translate(translator: &mut dyn Translator, at_ns: u64, node: NodeId, seen: Seen) -> String {
-    let mut source = None;
-    let events = match seen {
-        Seen::Incarnation(Incarnation::Exit) => vec![TraceEvent::Exit],
-        Seen::Incarnation(start) => translator.start(start == Incarnation::StartEmpty),
-        Seen::Event(event) => vec![event],
-        Seen::Line(line) => {
-            let LogLine { events, patterns, .. } = translator.read(&line);
-            let absent_at = at_ns.saturating_sub(READ_PERIOD.as_nanos() as u64);
-            source = Some(LogSource { line: printable(&line, QUOTED_CHARS), patterns, absent_at });
-            events
+/// Returns the lines of a trace for what the observer saw at one time, of a node with this number of logs.
+fn translate(interpreter: &mut Interpreter, logs: usize, read: &[(u64, NodeId, Seen)]) -> String {
+    let (at_ns, node, _) = read[0];
+    let absent_at = at_ns.saturating_sub(READ_PERIOD.as_nanos() as u64);
+    let mut added: Vec<NewLines> = std::iter::repeat_with(NewLines::default).take(logs).collect();
+    let mut events = Vec::new();
+    for (.., seen) in read {
+        match seen {
+            Seen::Incarnation(Incarnation::Exit) => {
+                // All recorded lines count as finished, so this returns no mark.
+                interpreter.exit(at_ns);
+                events.push(TraceEvent::Exit);
+            }
+            Seen::Incarnation(start) => {
+                events.extend(interpreter.translator.start(*start == Incarnation::StartEmpty));
+            }
+            Seen::Event(event) => events.push(event.clone()),
+            Seen::Line(log, line) => {
+                added[*log].ended += &NewLines::from_bytes(format!("{line}\n").as_bytes()).ended;
+            }
         }
+    }
+
+    let of_line = |(line, LogLine { events, patterns, .. }): Translated| {
+        let source = LogSource { line: printable(&line, QUOTED_CHARS), patterns, absent_at };
+        events.into_iter().map(move |event| TraceLine { at_ns, event }.to_json_from(node, Some(&source)))
     };
-    events.into_iter().map(|event| TraceLine { at_ns, event }.to_json_from(node, source.as_ref())).collect()
+    let lines = interpreter.read(&added, ReadTimes { absent_ns: absent_at, now_ns: at_ns });
+    let own = events.into_iter().map(|event| TraceLine { at_ns, event }.to_json(node));
+    own.chain(lines.into_iter().flat_map(of_line)).collect()
 }
 
 fn write(run: &RunDir, plan: &Plan, traces: impl Iterator<Item = String>) -> Result<RunDir> {

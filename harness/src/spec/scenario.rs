@@ -283,8 +283,8 @@ impl Scenario {
             let found = source.text[end..].find(text).map(|distance| end + distance);
             let start = found.unwrap_or(end);
             end = found.map_or(end, |start| start + text.len());
-            let text = text.split(" # ").next().unwrap_or_default();
-            if text.is_empty() || text.starts_with('#') {
+            let text = text.split('#').next().unwrap_or_default().trim_end();
+            if text.is_empty() {
                 continue;
             }
             let (label, text) = without_labels(text, &labels).map_err(|(offset, label)| {

@@ -12,6 +12,7 @@ mod check;
 mod cli;
 mod consent;
 mod docs;
+mod history_files;
 mod hostile;
 mod own_files;
 mod reports;

@@ -36,6 +36,7 @@ mod crashes;
 mod endings;
 mod evidence;
 mod liveness;
+mod log_streams;
 mod logged_terms;
 mod unearned;
 
@@ -43,6 +44,7 @@ mod unearned;
 mod calibration;
 mod descriptions;
 mod ordinary;
+mod replies;
 
 // The record of a run.
 mod elsewhere;

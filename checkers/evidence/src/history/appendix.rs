@@ -87,6 +87,7 @@ impl Appendix {
             || event.ends_process()
             || matches!(event, Vote { .. } | GroupRole { .. } | Members { .. })
             || matches!(event, Reset | LeaderWithoutTerm | StillLeads | SharedTerms)
+            || matches!(event, TraceEvent::UnreliableLog(_))
     }
 }
 

@@ -127,7 +127,10 @@ impl TryFrom<Json> for Edn {
     fn try_from(json: Json) -> serde_json::Result<Edn> {
         Ok(match json {
             Json::Null => Edn::Nil,
-            Json::Number(number) => match (number.as_i128(), number.as_f64()) {
+            Json::Number(number) => match (
+                number.as_i128().or(super::json::whole_number(&number).map(i128::from)),
+                number.as_f64(),
+            ) {
                 (Some(integer), _) => Edn::Integer(integer),
                 (_, Some(float)) if float.abs() < i64::MAX as f64 => Edn::Symbol(number.to_string()),
                 _ => return Err(serde::de::Error::custom("write a number beyond 64 bits as a string")),

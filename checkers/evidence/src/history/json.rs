@@ -202,6 +202,24 @@ fn plain_string(text: &str) -> Option<(&str, &str)> {
     Some((&text[..end], after))
 }
 
+/// Replaces `34.0` by `34`. They are the same number in JSON, and some tools write all numbers so.
+fn with_integers(value: Value) -> Value {
+    match value {
+        Value::Number(ref number) => whole_number(number).map_or(value, Value::from),
+        Value::Array(items) => items.into_iter().map(with_integers).collect(),
+        Value::Object(fields) => {
+            fields.into_iter().map(|(name, value)| (name, with_integers(value))).collect()
+        }
+        other => other,
+    }
+}
+
+/// Returns the integer that a number with a fraction or an exponent stands for, unless it may be rounded.
+pub(super) fn whole_number(number: &serde_json::Number) -> Option<i64> {
+    let float = number.as_f64().filter(|float| float.fract() == 0.0 && float.abs() < 2_f64.powi(53))?;
+    Some(float as i64)
+}
+
 impl Line<'_> {
     /// Creates an error about one field of this line.
     pub(crate) fn malformed(&self, field: &str, problem: impl Into<String>) -> Malformed {
@@ -222,7 +240,9 @@ impl Line<'_> {
         let value = match self.find(name).ok_or_else(|| self.malformed(name, "missing"))? {
             Field::Number(number) => T::deserialize(Value::from(*number)),
             Field::Text(text) => T::deserialize(Value::from(*text)),
-            Field::Other(value) => T::deserialize(value),
+            Field::Other(value) => {
+                T::deserialize(value).or_else(|_| T::deserialize(with_integers(value.clone())))
+            }
         };
         value.map_err(|error| self.malformed(name, error.to_string()))
     }

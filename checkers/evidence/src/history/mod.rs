@@ -545,6 +545,8 @@ impl FailureReason {
 
     /// Returns the reason for a response without a valid result.
     pub fn invalid_response(details: &str) -> Self {
+        // The details may quote a response of many megabytes.
+        let details = crate::text::log_lines::printable(details, 1000);
         Self { text: format!("invalid response: {details}"), invalid_response: true, undeclared: false }
     }
 

@@ -243,7 +243,8 @@ impl HistoryReader {
         usize::from(self.header.is_some()) + self.events.count() + self.appendix.lines
     }
 
-    fn at_next_line(&self, problem: &str) -> Malformed {
+    /// Creates an error about the line that comes next.
+    pub fn at_next_line(&self, problem: &str) -> Malformed {
         Malformed {
             file: self.events.name.clone(),
             line: self.lines() + 1,

@@ -22,7 +22,7 @@ pub type Term = u64;
 pub type LogIndex = u64;
 
 /// The limit for terms and indexes. Many JSON readers do not represent larger numbers exactly.
-const NUMBER_LIMIT: u64 = 1 << 53;
+pub const NUMBER_LIMIT: u64 = 1 << 53;
 
 /// A 64-bit hash. JSON texts contain a digest as 16 hexadecimal digits, because many JSON readers do not
 /// represent 64-bit numbers exactly.
@@ -428,6 +428,8 @@ pub enum TraceEvent {
         /// The last error.
         reason: String,
     },
+    /// The harness cannot rely on its reading of the node's log from here on.
+    UnreliableLog(Box<UnreliableLog>),
     /// The processes of the node have ended, for any reason. The harness records this event, because a node
     /// cannot record its own end.
     Exit,
@@ -460,6 +462,47 @@ impl TraceEvent {
     /// two events.
     pub fn ends_process(&self) -> bool {
         matches!(self, Self::Boot { .. } | Self::Exit | Self::Failpoint { .. })
+    }
+}
+
+/// A log line whose events may be wrong, misplaced or missing.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+pub struct UnreliableLog {
+    /// What is wrong.
+    pub flaw: LogFlaw,
+    /// The field of a pattern that matches the line, such as `leader.term`. Empty if a limit was exceeded.
+    pub field: String,
+    /// The beginning of the line.
+    pub line: String,
+    /// How long before this event the harness has read the line, in nanoseconds.
+    pub age_ns: u64,
+}
+
+/// Why the reading of a log is not reliable.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum LogFlaw {
+    /// The order of a line and one on another stream is not known.
+    UnknownOrder,
+    /// A line was read before its end, which has changed its meaning or has never come.
+    Unfinished,
+    /// One line has several events, because a line break is missing.
+    Joined,
+    /// A pattern has captured a part of a number, such as `1` of `1,000`.
+    PartOfNumber,
+    /// A term or an index is not a whole number below [`NUMBER_LIMIT`].
+    NotANumber,
+    /// A line exceeds the limit on its length.
+    LongLine,
+    /// The log exceeds the limit on its rate.
+    Flood,
+}
+
+impl LogFlaw {
+    /// Whether events are missing or wrong. Otherwise the trace has one possible reading of the log, which is
+    /// enough to pass, but proves no violation.
+    pub fn loses_events(self) -> bool {
+        !matches!(self, Self::UnknownOrder | Self::Unfinished)
     }
 }
 
@@ -800,6 +843,12 @@ pub(super) fn read_event(line: &Line<'_>) -> Result<TraceEvent, Malformed> {
             reason: line.field("reason")?,
         },
         "incomparable_states" => TraceEvent::IncomparableStates { positions: line.field("positions")? },
+        "unreliable_log" => TraceEvent::UnreliableLog(Box::new(UnreliableLog {
+            flaw: line.field("flaw")?,
+            field: line.field("field")?,
+            line: line.field("line")?,
+            age_ns: line.field("age_ns")?,
+        })),
         "exit" => TraceEvent::Exit,
         event => return Err(line.malformed("event", format!("`{event}` is not an event of format {FORMAT}"))),
     })

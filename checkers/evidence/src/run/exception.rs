@@ -92,7 +92,7 @@ impl Exception {
                 "the verdict is unknown instead of invalid: a busy node or missing writes when the run ended before their time limit; an asserted minimum when a fault of the scenario did not take effect"
             }
             Self::AmbiguousEvidence => {
-                "the verdict is unknown instead of invalid: a lower term after a restart, if nothing shows that the higher one had to be stored; a term in a log line without a role, if it may be that of another node's request; digests that never become comparable; a takeover that may have been a transfer; a write that needed an election while `until rejoined` paused other nodes; a long outage without PreVote, if no terms are visible"
+                "the verdict is unknown instead of invalid: a lower term after a restart, if nothing shows that the higher one had to be stored; a term in a log line without a role, if it may be that of another node's request; a violation that may rest on a log that cannot be read reliably; an outage during which the nodes gave responses that the client cannot read; digests that never become comparable; a takeover that may have been a transfer; a write that needed an election while `until rejoined` paused other nodes; a long outage without PreVote, if no terms are visible"
             }
         }
     }

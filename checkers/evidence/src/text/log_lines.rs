@@ -4,19 +4,23 @@ use serde::Deserializer;
 use serde::de::{MapAccess, Visitor};
 use serde_json::Value;
 
-/// Removes the escape sequences with which loggers colour their lines, so that patterns match what a reader
-/// sees.
+/// The maximum length of a line of a log.
+pub const LINE_BYTES_MAX: usize = 8 << 20;
+/// The maximum number of bytes that a log may grow by in a second, including those that the harness has not
+/// read yet at its start.
+pub const BYTES_PER_SECOND_MAX: u64 = 32 << 20;
+/// The maximum number of lines with Raft events that a node may log in a second.
+pub const EVENTS_PER_SECOND_MAX: usize = 10_000;
+
+/// Removes the escape sequences with which loggers colour and link their lines, so that patterns match what a
+/// reader sees.
 pub fn without_colours(text: &str) -> String {
-    let mut parts = text.split('\x1b');
-    let mut plain = parts.next().unwrap_or_default().to_owned();
-    for part in parts {
-        // ECMA-48, §5.4: parameters, and one final character. `tput sgr0` also selects a character set with
-        // `ESC ( B`.
-        let parameters = part.strip_prefix(['[', '(']).unwrap_or(part);
-        let last = parameters.trim_start_matches(|c| (' '..='?').contains(&c));
-        plain.push_str(last.strip_prefix(|c| ('@'..='~').contains(&c)).unwrap_or(last));
+    if !text.contains('\x1b') {
+        return text.to_owned();
     }
-    plain
+    // A sequence that is not terminated must not swallow the following lines.
+    let lines = text.split('\n').map(|line| anstream::adapter::strip_str(line).to_string());
+    lines.collect::<Vec<_>>().join("\n")
 }
 
 /// Whether the line contains a word that usually reports an error.

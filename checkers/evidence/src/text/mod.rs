@@ -1,6 +1,8 @@
-//! Formats numbers, times and untrusted text for display. No verdict depends on these texts.
+//! Reads text, and formats numbers, times and untrusted text for display. No verdict depends on a formatted
+//! text.
 
 mod identity;
+pub mod input;
 pub mod log_lines;
 pub mod plain;
 pub mod wording;

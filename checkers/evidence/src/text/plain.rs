@@ -17,6 +17,22 @@ pub fn lines(text: &str) -> Cow<'_, str> {
     escape(text, is_unsafe)
 }
 
+/// Keeps a CI server from taking a part of the output for a command. GitHub obeys `::name::` at the start of
+/// a line and `##[name]` anywhere, Azure `##vso[name]`, and TeamCity `##teamcity[name]`. Call this last,
+/// because wrapping moves words to the start of a line.
+pub fn without_ci_commands(text: &str) -> String {
+    let mut plain = String::with_capacity(text.len());
+    for line in text.split_inclusive('\n') {
+        match line.trim_start().strip_prefix("::") {
+            Some(rest) => plain.extend([&line[..line.len() - rest.len() - 1], "\\u003a", rest]),
+            None => plain.push_str(line),
+        }
+    }
+    ["##", "##vso", "##teamcity"]
+        .iter()
+        .fold(plain, |text, prefix| text.replace(&format!("{prefix}["), &format!("{prefix}\\u005b")))
+}
+
 /// Maximum length of a word in a message, in characters.
 const WORD_MAX: usize = 120;
 
@@ -75,6 +91,13 @@ mod tests {
         assert_eq!(lines("a\n\tb\u{202e}c"), "a\n\tb\\u202ec");
         assert_eq!(one_line("\u{fffe}\u{ffff}"), "\\ufffe\\uffff");
         assert!(matches!(one_line("n1 führt · ✓ 日本"), Cow::Borrowed(_)));
+    }
+
+    #[test]
+    fn no_line_is_a_command_of_a_ci_server() {
+        let text = "  ::error::a\nb ##[warning]c ##vso[task.complete]\nstd::io ## [d]";
+        let expected = "  :\\u003aerror::a\nb ##\\u005bwarning]c ##vso\\u005btask.complete]\nstd::io ## [d]";
+        assert_eq!(without_ci_commands(text), expected);
     }
 
     #[test]

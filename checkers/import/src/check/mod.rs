@@ -140,6 +140,11 @@ pub fn judge(mut recording: Recording, options: &CheckOptions) -> Result<CheckOu
         (finding, assumed) = initial::reconsidered(model, &evidence.history, finding, other, &with_other);
         evidence.history.begin_with(&assumed);
     }
+    if matches!(model, ModelName::SetFull | ModelName::TotalQueue)
+        && warnings.iter().any(|warning| warning.lacks_end)
+    {
+        finding = unchecked::without_unproven_losses(&evidence.history, finding);
+    }
     let findings = checkers::completed(&evidence, vec![finding]);
 
     let mut judged_as = model.to_string();

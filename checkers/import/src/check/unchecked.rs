@@ -1,8 +1,9 @@
 //! Names the parts of a valid recording that its model does not judge.
 
 use checkers::client::unless_unobserved;
+use checkers::finding::{UnknownReason, ViolationKind};
 use checkers::{Finding, Verdict};
-use evidence::history::{History, Operation, by_key};
+use evidence::history::{History, Op, Operation, by_key};
 use evidence::text::count;
 
 use crate::convert::model::ModelName;
@@ -28,6 +29,23 @@ pub(super) fn qualified(model: ModelName, history: &History, lacking: &[&str], f
         finding.summary = format!("{}; not checked: {}", finding.summary, parts.join("; "));
     }
     finding
+}
+
+/// For a model in which an element may appear late, and a file whose end is missing. Only final reads or a
+/// drain then prove that an element is lost.
+pub(super) fn without_unproven_losses(history: &History, finding: Finding) -> Finding {
+    let is_conclusive =
+        |operation: &Operation| operation.is_final || matches!(operation.op, Op::Drain { .. });
+    let has_only_losses =
+        finding.violations.iter().all(|violation| violation.kind == ViolationKind::LostElement);
+    if finding.verdict() != Verdict::Invalid
+        || !has_only_losses
+        || history.operations().iter().any(is_conclusive)
+    {
+        return finding;
+    }
+    let text = "an element is missing, but so is the end of the history, in which it may appear";
+    Finding::unknown(UnknownReason::Incomplete, text).by(&finding.checker)
 }
 
 /// Returns the number of additions to one set that were acknowledged after its last successful read began.

@@ -58,7 +58,7 @@ pub const MODELS: &[(ModelName, &str, &[&str], &str)] = &[
         "a queue without order; it returns each element once",
     ),
     (ModelName::TotalQueue, "total-queue", &[], "a queue that was emptied: each added element was returned"),
-    (ModelName::Lock, "lock", &["mutex"], "a lock that one process holds at a time"),
+    (ModelName::Lock, "lock", &["mutex"], "a lock that is acquired and released in turn, by any process"),
     (ModelName::Election, "election", &[], "elections with fencing tokens"),
     (
         ModelName::ListAppend,

@@ -50,8 +50,7 @@ pub(crate) struct EdnReader<'a> {
 
 impl<'a> EdnReader<'a> {
     pub(crate) fn new(text: &'a str, notation: Notation) -> EdnReader<'a> {
-        // Skip a byte order mark at the start of the text.
-        EdnReader { rest: text.strip_prefix('\u{feff}').unwrap_or(text), line: 1, notation }
+        EdnReader::at_line(text, notation, 1)
     }
 
     /// Creates a reader for a later part of a text, which begins on the given line.
@@ -305,10 +304,9 @@ impl<'a> EdnReader<'a> {
         if (0xd800..0xdc00).contains(&first) && self.rest.starts_with("\\u") {
             self.rest = &self.rest[2..];
             let second = self.code_unit()?;
-            return Ok(char::decode_utf16([first, second])
-                .next()
-                .and_then(Result::ok)
-                .unwrap_or(char::REPLACEMENT_CHARACTER));
+            if let Some(Ok(character)) = char::decode_utf16([first, second]).next() {
+                return Ok(character);
+            }
         }
         char::from_u32(u32::from(first))
             .ok_or_else(|| self.unreadable(format!("`\\u{first:04x}` is not a character")))
@@ -350,6 +348,9 @@ impl<'a> EdnReader<'a> {
         Ok(match number.parse::<i64>().map(i128::from).or_else(|_| number.parse()) {
             Ok(number) => Edn::Integer(number),
             Err(_) if token == (if self.notation == Notation::Json { "null" } else { "nil" }) => Edn::Nil,
+            Err(_) if self.notation == Notation::Json => {
+                json_number(token).unwrap_or_else(|| Edn::Symbol(token.to_owned()))
+            }
             Err(_) => Edn::Symbol(token.to_owned()),
         })
     }
@@ -424,6 +425,27 @@ impl<'a> EdnReader<'a> {
         let problem = "the text ends inside a form".to_owned();
         Unreadable { line: self.line, problem, unfinished_since: Some(self.line) }
     }
+}
+
+/// Reads a number with a fraction or an exponent. JSON has only one type of number, so `34.0` and `3.4e1` are
+/// `34`, and `1.50` is `1.5`. It works on the digits, because a float could round two numbers to one.
+fn json_number(token: &str) -> Option<Edn> {
+    let (mantissa, exponent) = token.split_once(['e', 'E']).unwrap_or((token, "0"));
+    let (whole, fraction) = mantissa.split_once('.').unwrap_or((mantissa, ""));
+    let mut digits: i128 = format!("{whole}{fraction}").parse().ok()?;
+    let mut exponent = i64::from(exponent.parse::<i16>().ok()?) - fraction.len() as i64;
+    while exponent < 0 && digits % 10 == 0 {
+        digits /= 10;
+        exponent += 1;
+    }
+
+    let places = exponent.unsigned_abs() as usize;
+    if exponent >= 0 {
+        return Some(Edn::Integer(digits.checked_mul(10_i128.checked_pow(places as u32)?)?));
+    }
+    let padded = format!("{:0>1$}", digits.unsigned_abs(), places + 1);
+    let (whole, fraction) = padded.split_at(padded.len() - places);
+    Some(Edn::Symbol(format!("{}{whole}.{fraction}", if digits < 0 { "-" } else { "" })))
 }
 
 #[cfg(test)]

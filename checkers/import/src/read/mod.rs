@@ -6,10 +6,9 @@ mod porcupine;
 mod recording;
 mod rows;
 
-use std::io::{BufRead, Read};
-
 use evidence::history::Edn;
 use evidence::history::json::Malformed;
+use evidence::text::input::{EVENT_BYTES_MAX, TextReader, count_lines, too_long};
 
 use edn::{EdnReader, Notation};
 pub use recording::Recording;
@@ -37,16 +36,18 @@ impl Format {
     /// Returns the format of a text. If no format fits, returns [`Format::Edn`], whose reader then reports
     /// what is wrong with the file.
     pub fn from_text(text: &str) -> Format {
-        let start = text.trim_start_matches('\u{feff}').trim_start();
+        let start = text.trim_start();
         // The plan at the end of a header may contain any word.
-        let first_line =
-            start.lines().next().and_then(|line| line.split("\"plan\"").next()).unwrap_or_default();
+        let first_object =
+            start.split('}').next().and_then(|text| text.split("\"plan\"").next()).unwrap_or_default();
 
         // The first key of an object is a string in JSON, and nearly always a keyword in EDN.
         let object = start.strip_prefix('[').unwrap_or(start).trim_start().strip_prefix('{');
         if object.is_some_and(|object| object.trim_start().starts_with('"')) {
-            let has_header =
-                start.starts_with('{') && first_line.contains("\"kind\"") && !first_line.contains("\"type\"");
+            let has_header = start.starts_with('{')
+                && first_object.contains("\"kind\"")
+                && first_object.contains("\"format\"")
+                && !first_object.contains("\"type\"");
             if has_header {
                 Format::JsonLines
             } else if porcupine::begins_with_operation(start) {
@@ -54,7 +55,7 @@ impl Format {
             } else {
                 Format::Json
             }
-        } else if begins_with_map(start) {
+        } else if begins_with_map(start) || is_binary(text) {
             Format::Edn
         } else if !start.starts_with(['{', '[', '(', '#', ';']) && text.lines().any(rows::is_log_line)
             || text
@@ -76,6 +77,14 @@ fn begins_with_map(text: &str) -> bool {
     reader.open().and_then(|_| reader.open()).and_then(|_| reader.accept('{')) == Ok(true)
 }
 
+/// An archive contains the lines of its files too, but in any order, and the first one behind a header.
+fn is_binary(text: &str) -> bool {
+    text.lines().next().is_some_and(|line| line.contains('\0'))
+}
+
+const UNKNOWN_FORMAT: &str = "not a history in a known format, whose events look like {:process 0, :type :invoke, …}; \
+    if this is an archive, or compressed with another program than gzip or zstd, unpack it first";
+
 /// The number of lines in which a log must contain an event if it starts like EDN. The lines of some logs
 /// start with a bracket.
 const LOG_LINES: usize = 1_000;
@@ -84,93 +93,125 @@ const LOG_LINES: usize = 1_000;
 /// promises. Other tools ignore this line, because it is a comment.
 pub(crate) const WORKLOAD: &str = "; exported by harness from a history of the workload ";
 
-/// The number of bytes that are read at a time, plus the rest of their last line. The first part shows the
-/// format.
-const PART_BYTES: u64 = 4 << 20;
+/// The number of bytes that are read at a time. The first part shows the format.
+const PART_BYTES: usize = 4 << 20;
+
+/// The events that have been read so far.
+enum Events {
+    Maps(RowList),
+    Log(RowList),
+    Porcupine(porcupine::OperationList),
+}
+
+impl Events {
+    fn new(format: Format, name: &str) -> Events {
+        match format {
+            Format::Json | Format::JsonLines => Events::Maps(RowList::new(name, Notation::Json)),
+            Format::Edn => Events::Maps(RowList::new(name, Notation::Edn)),
+            Format::Log => Events::Log(RowList::new(name, Notation::Edn)),
+            Format::Porcupine => Events::Porcupine(porcupine::OperationList::new(name)),
+        }
+    }
+
+    /// Reads the complete events of a text that begins on this line. Returns the number of bytes that were
+    /// used, and the position at which the last event begins that is not complete.
+    fn read(&mut self, text: &str, line: usize, is_last: bool) -> Result<(usize, usize), Malformed> {
+        // A part must not end within a word. A whole array of JSON may be on one line.
+        let brace = || text.rfind('}').filter(|_| !matches!(self, Events::Log(_)));
+        let end = if is_last { text.len() } else { text.rfind('\n').or_else(brace).map_or(0, |at| at + 1) };
+        let text = &text[..end];
+        match self {
+            Events::Maps(rows) => {
+                let used = rows.read_maps(text, line, is_last)?;
+                // A whole test is one map, but its events count one by one.
+                Ok((used, used.max(end.saturating_sub(rows.rest_at_last_map))))
+            }
+            Events::Log(rows) => rows.read_log(text, line).map(|()| (end, end)),
+            Events::Porcupine(operations) => operations.read(text, line, is_last).map(|used| (used, used)),
+        }
+    }
+
+    fn into_rows(self) -> Result<RowList, Malformed> {
+        match self {
+            Events::Maps(rows) | Events::Log(rows) => Ok(rows),
+            Events::Porcupine(operations) => operations.into_rows(),
+        }
+    }
+}
 
 impl Recording {
-    /// Reads a history that another tool recorded, in any [`Format`] except the one of harness. The input is
-    /// read in parts, and only the texts of the values are kept. `name` is the name of the file, which errors
-    /// and findings contain.
+    /// Reads a history that another tool recorded, in any [`Format`] except the one of harness. Its `start`
+    /// has been read already. The input is read in parts, and only the texts of the values are kept. `name`
+    /// is the name of the file, which errors and findings contain.
     ///
     /// # Errors
     ///
     /// Fails at the first event that cannot be read. The error contains its line.
-    pub fn read(input: &mut dyn BufRead, name: &str) -> Result<Recording, Malformed> {
+    pub fn read(mut input: TextReader<'_>, start: String, name: &str) -> Result<Recording, Malformed> {
         let malformed = |line, problem: &str| Malformed {
             file: name.to_owned(),
             line,
             field: None,
             problem: problem.to_owned(),
         };
-
-        // Summing in a `u8` lets the compiler use vector instructions.
-        let in_chunk =
-            |chunk: &[u8]| chunk.iter().fold(0_u8, |sum, byte| sum.wrapping_add((*byte == b'\n').into()));
-        let lines = |bytes: &[u8]| bytes.chunks(128).map(|chunk| usize::from(in_chunk(chunk))).sum::<usize>();
-
-        let mut bytes = Vec::new();
-        let mut line = 1;
-        // The format and the rows so far, once the first event has been read.
-        let mut begun = None;
-        let mut workload = None;
-        loop {
+        let mut read_more = |text: &mut String, line| {
             // The part grows if one event is longer than it.
-            let wanted = PART_BYTES.max(bytes.len() as u64);
-            let read =
-                input.take(wanted).read_to_end(&mut bytes).and_then(|_| input.read_until(b'\n', &mut bytes));
-            let is_last = read.and_then(|_| Ok(input.fill_buf()?.is_empty()));
-            let is_last = is_last.map_err(|error| malformed(line, &error.to_string()))?;
+            let wanted = PART_BYTES.max(text.len());
+            input
+                .append_to(text, wanted)
+                .map_err(|error| malformed(line, &format!("cannot be read: {error}")))
+        };
 
-            let whole = std::str::from_utf8(&bytes).map_err(|error| {
-                let problem = "not UTF-8 text; of the files of a Jepsen test, use history.edn or history.txt";
-                malformed(line + lines(&bytes[..error.valid_up_to()]), problem)
-            })?;
-            let text = if begun.is_none() { whole.trim_start_matches('\u{feff}') } else { whole };
-            if begun.is_none() && is_last && text.trim().is_empty() {
-                return Err(malformed(
-                    1,
-                    "the file is empty; expected events such as {:process 0, :type :invoke, …}",
-                ));
-            }
-
-            // The first event of a log can come after a long setup.
-            if begun.is_none() && !is_last && Format::from_text(text) == Format::Edn && !begins_with_map(text)
-            {
-                continue;
-            }
-
-            // Porcupine's operations are in no order, so they are read at once.
-            if begun.is_none() && Format::from_text(text) == Format::Porcupine {
-                if is_last {
-                    return Ok(pairing::pair(porcupine::read(text, name)?));
-                }
-                continue;
-            }
-
-            let (format, mut rows) = begun.take().unwrap_or_else(|| {
-                workload =
-                    text.strip_prefix(WORKLOAD).and_then(|rest| rest.lines().next()).map(str::to_owned);
-                let format = Format::from_text(text);
-                let is_json = matches!(format, Format::Json | Format::JsonLines);
-                (format, RowList::new(name, if is_json { Notation::Json } else { Notation::Edn }))
-            });
-
-            let used = if format == Format::Log {
-                rows.read_log(text, line)?
-            } else {
-                rows.read_maps(text, line, is_last)?
-            };
-            if is_last {
-                return Ok(Recording { workload, ..pairing::pair(rows) });
-            }
-
-            // Drop the bytes that were used. An incomplete event stays for the next part.
-            let used = used + whole.len() - text.len();
-            line += lines(&bytes[..used]);
-            bytes.drain(..used);
-            begun = Some((format, rows));
+        // The first event of a log can come after a long setup.
+        let mut text = start;
+        let mut is_last = read_more(&mut text, 1)?;
+        let is_unknown = |text: &str| Format::from_text(text) == Format::Edn && !begins_with_map(text);
+        while !is_last && text.len() <= EVENT_BYTES_MAX && is_unknown(&text) {
+            is_last = read_more(&mut text, 1)?;
         }
+        if is_last && text.trim().is_empty() {
+            return Err(malformed(
+                1,
+                "the file is empty; expected events such as {:process 0, :type :invoke, …}",
+            ));
+        }
+
+        let workload = text.strip_prefix(WORKLOAD).and_then(|rest| rest.lines().next()).map(str::to_owned);
+        let mut events = Events::new(Format::from_text(&text), name);
+        if is_unknown(&text) {
+            // Only a history without events can still be read.
+            let is_empty = is_last && events.read(&text, 1, true).is_ok();
+            return if is_empty {
+                Ok(pairing::pair(events.into_rows()?))
+            } else {
+                Err(malformed(1, UNKNOWN_FORMAT))
+            };
+        }
+
+        let mut line = 1;
+        loop {
+            let (used, last_event) = events.read(&text, line, is_last)?;
+            if is_last {
+                break;
+            }
+            if text.len() - last_event > EVENT_BYTES_MAX {
+                return Err(malformed(line + count_lines(&text.as_bytes()[..last_event]), &too_long()));
+            }
+            line += count_lines(&text.as_bytes()[..used]);
+            text.drain(..used);
+            is_last = read_more(&mut text, line)?;
+        }
+
+        let rows = events.into_rows()?;
+        if input.require_valid().is_err()
+            && let Some(line) = rows.first_line_with_replacement()
+        {
+            return Err(malformed(
+                line,
+                "this event has bytes that are not UTF-8, so its value is not known; convert the file with `iconv`",
+            ));
+        }
+        Ok(Recording { workload, ..pairing::pair(rows) })
     }
 
     /// Reads a history from a text, like [`Recording::read`].
@@ -179,7 +220,7 @@ impl Recording {
     ///
     /// Fails at the first event that cannot be read.
     pub fn parse(text: &str, name: &str) -> Result<Recording, Malformed> {
-        Recording::read(&mut text.as_bytes(), name)
+        Recording::read(TextReader::new(text.as_bytes()), String::new(), name)
     }
 
     /// Adds the results of Jepsen's own checkers: the text of `results.edn`. A text that is not EDN is

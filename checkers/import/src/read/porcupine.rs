@@ -41,16 +41,68 @@ pub(super) fn begins_with_operation(text: &str) -> bool {
     !has("type") && (has("input") || has("output") || has("call"))
 }
 
-/// Reads a whole file, whose operations may be in any order.
-pub(super) fn read(text: &str, file: &str) -> Result<RowList, Malformed> {
-    let malformed = |line, problem| Malformed { file: file.to_owned(), line, field: None, problem };
-    let forms = forms(text).map_err(|error| malformed(error.line, format!("not JSON: {}", error.problem)))?;
-    let mut operations = Vec::new();
-    for (line, form) in forms {
-        operations.push(
-            operation(line, &form).map_err(|problem| malformed(line, format!("{problem}; {EXPECTED}")))?,
-        );
+/// The operations of a file so far, which may be in any order.
+pub(super) struct OperationList {
+    file: String,
+    operations: Vec<Operation>,
+    /// The bracket that closes the open array, if there is one. `None` before the first operation.
+    closing: Option<Option<char>>,
+}
+
+impl OperationList {
+    pub(super) fn new(file: &str) -> OperationList {
+        OperationList { file: file.to_owned(), operations: Vec::new(), closing: None }
     }
+
+    /// Reads a part of the file, like [`RowList::read_maps`]. Any operation may be missing from a file that
+    /// was cut short, so that is an error.
+    pub(super) fn read(&mut self, text: &str, line: usize, is_last: bool) -> Result<usize, Malformed> {
+        let mut reader = EdnReader::at_line(text, Notation::Json, line);
+        loop {
+            let used = text.len() - reader.rest().len();
+            let (line, problem) = match self.next_form(&mut reader) {
+                Ok(None) => return Ok(text.len()),
+                Ok(Some((line, form))) => match operation(line, &form) {
+                    Ok(operation) => {
+                        self.operations.push(operation);
+                        continue;
+                    }
+                    Err(problem) => (line, format!("{problem}; {EXPECTED}")),
+                },
+                Err(error) if error.unfinished_since.is_some() && !is_last => return Ok(used),
+                Err(error) => (error.line, format!("not JSON: {}", error.problem)),
+            };
+            return Err(Malformed { file: self.file.clone(), line, field: None, problem });
+        }
+    }
+
+    /// Returns the next element of the array, or the next of the objects that follow each other, with its
+    /// line.
+    fn next_form(&mut self, reader: &mut EdnReader<'_>) -> Result<Option<(usize, Edn)>, Unreadable> {
+        let mut closing = match self.closing {
+            Some(closing) => closing,
+            None => reader.open()?,
+        };
+        if let Some(bracket) = closing
+            && reader.accept(bracket)?
+        {
+            closing = None;
+        }
+
+        let has_ended = reader.at_end()? && closing.is_none();
+        let form = if has_ended { None } else { Some((reader.line(), reader.inner_form()?.0)) };
+        self.closing = Some(closing);
+        Ok(form)
+    }
+
+    /// Returns the events of all operations, in the order of their times.
+    pub(super) fn into_rows(self) -> Result<RowList, Malformed> {
+        rows(self.operations, &self.file)
+    }
+}
+
+fn rows(mut operations: Vec<Operation>, file: &str) -> Result<RowList, Malformed> {
+    let malformed = |line, problem| Malformed { file: file.to_owned(), line, field: None, problem };
     operations.sort_by_key(|operation| operation.call);
     let origin = operations.first().map_or(0, |first| first.call);
     let is_too_late =
@@ -99,23 +151,6 @@ pub(super) fn read(text: &str, file: &str) -> Result<RowList, Malformed> {
         rows.add(process, row);
     }
     Ok(rows)
-}
-
-/// Returns the elements of an array, or the objects that follow each other, each with its line.
-fn forms(text: &str) -> Result<Vec<(usize, Edn)>, Unreadable> {
-    let mut reader = EdnReader::new(text, Notation::Json);
-    let mut closing = reader.open()?;
-    let mut forms = Vec::new();
-    while closing.is_some() || !reader.at_end()? {
-        if let Some(bracket) = closing
-            && reader.accept(bracket)?
-        {
-            closing = None;
-        } else {
-            forms.push((reader.line(), reader.inner_form()?.0));
-        }
-    }
-    Ok(forms)
 }
 
 fn operation(line: usize, form: &Edn) -> Result<Operation, String> {

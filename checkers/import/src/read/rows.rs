@@ -44,6 +44,8 @@ pub(super) struct RowList {
     closing: Option<Option<char>>,
     /// Whether the vector of events has ended.
     is_closed: bool,
+    /// The length of the text from the start of the last map on.
+    pub(super) rest_at_last_map: usize,
 }
 
 /// The time that a tool recorded for an event.
@@ -123,14 +125,15 @@ impl RowList {
             warnings: Vec::new(),
             closing: None,
             is_closed: false,
+            rest_at_last_map: 0,
         }
     }
 
-    /// Reads the maps in a part of a file, which begins on the given line and ends with a line or with the
-    /// file. The maps follow each other directly, or they are the elements of one vector or list. Returns the
+    /// Reads the maps in a part of a file, which begins on the given line and does not end within a
+    /// word. The maps follow each other directly, or they are the elements of one vector or list. Returns the
     /// number of bytes that were used. The rest is an incomplete event. At the end of the file, it is left
-    /// out with a warning if it is on the last line, because a program that is killed writes an incomplete
-    /// line.
+    /// out with a warning unless another event follows, because a program that is killed writes an incomplete
+    /// event.
     pub(super) fn read_maps(&mut self, text: &str, line: usize, is_last: bool) -> Result<usize, Malformed> {
         let mut reader = EdnReader::at_line(text, self.store.notation, line);
         let last_line = || line + text.lines().count().saturating_sub(1);
@@ -158,7 +161,7 @@ impl RowList {
                     return Ok(used);
                 }
                 RowError::Syntax(Unreadable { unfinished_since: Some(_), .. })
-                    if self.events > 0 && start == last_line() =>
+                    if self.events > 0 && !text.lines().skip(start + 1 - line).any(begins_map) =>
                 {
                     self.warnings.push(Warning::cut_short(&self.file, start));
                     return Ok(text.len());
@@ -200,6 +203,7 @@ impl RowList {
     /// Reads one event field by field. Some files contain a whole test, with the events in its field
     /// `:history`.
     fn read_map(&mut self, reader: &mut EdnReader<'_>, can_be_test: bool) -> Result<(), RowError> {
+        self.rest_at_last_map = reader.rest().len();
         reader.skip_tag()?;
         let line = reader.line();
         if !reader.accept('{')? {
@@ -294,10 +298,30 @@ impl RowList {
         self.rows.push(Row { client, ..row });
     }
 
+    /// Returns the line of the first event in which U+FFFD may stand for invalid bytes. The text of an error
+    /// does not count.
+    pub(super) fn first_line_with_replacement(&self) -> Option<usize> {
+        let has_replacement = |row: &&Row| {
+            let (value, _, key) = self.store.get(row.values);
+            let process = row.client.map(|client| self.clients[client as usize].clone());
+            let mut forms = [Some(value), key, process].into_iter().flatten();
+            forms.any(|form| form.to_string().contains(char::REPLACEMENT_CHARACTER))
+        };
+        self.rows.iter().find(has_replacement).map(|row| row.line)
+    }
+
     /// Reads the events in a part of Jepsen's `history.txt` or log, like [`RowList::read_maps`]. The order of
     /// the lines determines the order of the events, because they have no timestamps.
-    pub(super) fn read_log(&mut self, text: &str, first_line: usize) -> Result<usize, Malformed> {
+    pub(super) fn read_log(&mut self, text: &str, first_line: usize) -> Result<(), Malformed> {
         for (line, content) in (first_line..).zip(text.split_inclusive('\n')) {
+            // Even a line that can be read may lack the end of its value.
+            if !content.ends_with('\n') {
+                if is_log_line(content) || begins_like_event(content) {
+                    self.warnings.push(Warning::cut_short(&self.file, line));
+                }
+                break;
+            }
+
             let (field, problem) = match event_of_log(content).map(|event| self.add_from_log(line, &event)) {
                 Some(Err(error)) => (":value", format!("not EDN: {}", error.problem)),
                 None if begins_like_event(content) => (
@@ -306,17 +330,9 @@ impl RowList {
                 ),
                 Some(Ok(())) | None => continue,
             };
-            if content.ends_with('\n') {
-                return Err(Malformed {
-                    file: self.file.clone(),
-                    line,
-                    field: Some(field.to_owned()),
-                    problem,
-                });
-            }
-            self.warnings.push(Warning::cut_short(&self.file, line));
+            return Err(Malformed { file: self.file.clone(), line, field: Some(field.to_owned()), problem });
         }
-        Ok(text.len())
+        Ok(())
     }
 
     fn add_from_log(&mut self, line: usize, event: &LogEvent<'_>) -> Result<(), Unreadable> {
@@ -336,6 +352,10 @@ impl RowList {
         self.add(event.process.parse().map_or_else(|_| name(), Edn::Integer), row);
         Ok(())
     }
+}
+
+fn begins_map(line: &str) -> bool {
+    line.trim_start().starts_with(['{', '#'])
 }
 
 /// Returns whether this line of `history.txt` or of Jepsen's log contains an event.

@@ -24,6 +24,8 @@ use winnow::token::{one_of, take_till, take_while};
 
 use crate::node::package::numbers;
 
+const NESTING_MAX: usize = 64;
+
 type Lookup<'a> = &'a dyn Fn(&str) -> Option<String>;
 
 /// Returns the placeholders in a calculation or a condition.
@@ -39,7 +41,20 @@ fn is_name(word: &str) -> bool {
 
 /// Returns the result; `None` if the calculation is invalid, or if an operand of an operator is not a number.
 pub(super) fn calculate(text: &str, value: Lookup<'_>) -> Option<String> {
+    if is_too_long(text) {
+        return None;
+    }
     (|input: &mut &str| sum(input, value)).parse(text).ok()?
+}
+
+/// Each parenthesis and each minus sign may cost a level of the parser's stack.
+pub(super) fn is_too_long(text: &str) -> bool {
+    text.matches(['(', '-']).count() > NESTING_MAX
+}
+
+/// Describes a text that [`is_too_long`].
+pub(super) fn too_long() -> String {
+    format!("it exceeds the limit of {NESTING_MAX} parentheses and minus signs")
 }
 
 pub(super) fn is_valid(text: &str) -> bool {
@@ -85,6 +100,9 @@ impl TryFrom<String> for Condition {
     type Error = ParseError;
 
     fn try_from(text: String) -> Result<Self, ParseError> {
+        if is_too_long(&text) {
+            return Err(ParseError(format!("this is not a condition: {}", too_long())));
+        }
         match evaluate(&text, &|_| None) {
             Some(_) => Ok(Self(text)),
             None => Err(ParseError(format!(

@@ -28,6 +28,7 @@ use super::request::{FilledRequest, RequestLine, Session};
 use super::values::Placeholders;
 use super::{CommandArgument, DescriptionFile, words};
 use crate::node::NodeSpec;
+use crate::protocol::{RESPONSE_BYTES_MAX, RequestError};
 
 /// The time between two attempts of a startup command.
 const RETRY_PERIOD: Duration = Duration::from_millis(200);
@@ -190,12 +191,19 @@ fn run(values: Placeholders<'_>, field: &str, command: &[CommandArgument], limit
         || NamedTempFile::new_in(values.node.trace.with_file_name("")).map_err(|error| error.to_string());
     let files = [create()?, create()?];
 
+    // The committed log of a long run is larger than any response.
+    let is_too_large = || {
+        let exceeds = |file: &NamedTempFile| {
+            file.as_file().metadata().is_ok_and(|found| found.len() > RESPONSE_BYTES_MAX as u64)
+        };
+        field != "log.command" && files.iter().any(exceeds)
+    };
     let wait = |mut command: Command| {
         command.stdin(Stdio::null()).stdout(files[0].reopen()?).stderr(files[1].reopen()?);
         let mut child = command.process_group(0).spawn()?;
         let deadline = Instant::now() + limit;
         while child.try_wait()?.is_none() {
-            if Instant::now() > deadline {
+            if Instant::now() > deadline || is_too_large() {
                 killpg(Pid::from_raw(child.id().cast_signed()), Signal::SIGKILL)?;
                 child.wait()?;
                 return Err(io::Error::other(format!("did not end within {} s", limit.as_secs())));
@@ -205,6 +213,10 @@ fn run(values: Placeholders<'_>, field: &str, command: &[CommandArgument], limit
         child.wait()
     };
     let status = values.command(field, command).and_then(wait);
+
+    if is_too_large() {
+        return Err(RequestError::too_large(RESPONSE_BYTES_MAX).reason.text);
+    }
 
     let [output, errors] =
         files.map(|file| String::from_utf8_lossy(&fs::read(file).unwrap_or_default()).into_owned());

@@ -5,17 +5,20 @@
 //! | operation | response | completion |
 //! |---|---|---|
 //! | any | matches `not_leader` at every node | `fail` |
+//! | read | a success that matches `refused` or `expected_errors` | `fail` |
 //! | read | a success with both `absent` and a `value` above 0 | `fail`: ambiguous, so the run is unknown |
 //! | read | matches `absent` | `ok`: the key does not exist |
 //! | read | matches `value` | `ok`: the first group is the value |
 //! | read | anything else, or none | `fail`: a read has no effect |
+//! | compare-and-set | matches `conflict`, but is an error | as in the last three rows |
 //! | compare-and-set | matches `conflict` | by value, `ok`: it differed; by revision, `fail` |
 //! | update | matches `written` | `ok` |
-//! | update | matches `refused`, or the request was not sent | `fail` |
-//! | delete | matches `absent` | `fail`: there was nothing to delete |
+//! | update | matches `expected_errors` | `info` |
+//! | update | matches `refused`, or the request was not sent; a delete: matches `absent` | `fail` |
 //! | update | anything else, or none | `info` |
 //!
-//! A response that no pattern matches is recorded as undeclared.
+//! A response that no pattern matches is recorded as undeclared. So is one that [reports an
+//! error](super::reported_error) which `absent`, `value` or `conflict` matches without naming it.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -23,12 +26,12 @@ use std::net::SocketAddr;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use evidence::history::{Completion, FailureReason, NodeId, Op, OpKind, Reply, Value};
-use evidence::text::log_lines::is_error;
 use serde::{Deserialize, Serialize};
 use serde_json::Value as Json;
 use tokio::time::Instant;
 
-use super::pattern::{Pattern, Subject};
+use super::pattern::{Groups, Pattern, Subject};
+use super::reported_error::{overlooks_error, reports_error};
 use super::request::{FilledRequest, RequestLine, Response, Session};
 use super::text::Texts;
 use super::values::Placeholders;
@@ -160,35 +163,86 @@ impl HttpKvOptions {
 
     fn value(
         &self,
-        Response { text, is_success, .. }: &Response,
-        expected_errors: Option<&Pattern>,
+        Response { text, is_success, is_expected_error, .. }: &Response,
     ) -> OpResult<Option<Value>> {
         let response = &Subject::new(text);
-        let decoded = |text: &str| String::from_utf8(STANDARD.decode(text).ok()?).ok()?.parse().ok();
-        let is_absent = self.absent.is_match(response);
+        let is_declared = *is_expected_error || self.refused.is_match(response);
+        if is_declared && *is_success {
+            return fail(shortened(text));
+        }
 
-        match self.value.extract(response).and_then(|text| text.parse().ok().or_else(|| decoded(&text))) {
+        let is_absent = self.absent.is_match(response);
+        let groups = self.value.find(response).filter(|groups| !groups.has_part_of_number());
+        let captured = groups.as_ref().and_then(Groups::first);
+        let decoded = |text: &str| String::from_utf8(STANDARD.decode(text).ok()?).ok()?.parse().ok();
+        let value = captured
+            .filter(|captured| !overlooks_error(&self.value, text, captured))
+            .and_then(|captured| captured.parse().ok().or_else(|| decoded(captured)));
+
+        match value {
             // A loose pattern, such as `404` for `200 1404`, would make a correct read look like a lost
             // write. The value 0 is no contradiction, because many encodings send it for a field that is not
             // set.
             Some(1..) if is_absent && *is_success => {
                 let help = "narrow the pattern `absent` or `value`, because both match";
-                fail(FailureReason::invalid_response(&format!("{help} `{}`", shortened(response.text))))
+                fail(FailureReason::invalid_response(&format!("{help} `{}`", shortened(text))))
             }
-            _ if is_absent => Ok(None),
+            _ if is_absent && !overlooks_error(&self.absent, text, "") => Ok(None),
+            _ if is_declared => fail(shortened(text)),
+            _ if is_absent => fail(unnamed_error(text, "absent")),
             Some(value) => Ok(Some(value)),
-            None if self.refused.is_match(response) => fail(shortened(response.text)),
-            None if expected_errors.is_some_and(|errors| errors.is_match(response)) => {
-                fail(shortened(response.text))
-            }
-            // Some servers report errors with the status 200.
-            None if *is_success && !reports_error(response) => {
+            None if *is_success && !reports_error(text) => {
                 let help = "none of the patterns `value`, `absent` and `refused` matches";
-                fail(FailureReason::invalid_response(&format!("{help} `{}`", shortened(response.text))))
+                fail(FailureReason::invalid_response(&format!("{help} `{}`", shortened(text))))
             }
-            None => fail(FailureReason::undeclared(shortened(response.text))),
+            None => fail(FailureReason::undeclared(shortened(text))),
         }
     }
+
+    /// Returns the result of an update. `success` is its reply if it has taken effect.
+    fn outcome(&self, response: &Response, success: Reply) -> OpResult<Reply> {
+        let Response { text, is_redirect, is_success, is_expected_error, .. } = response;
+        let response = &Subject::new(text);
+        let is_refused = self.refused.is_match(response);
+        let is_absent = success == Reply::Delete && self.absent.is_match(response);
+        let is_conflict = success == Reply::Swapped && self.conflict.is_match(response);
+
+        // `written` may match a conflict too, because it is tried later.
+        if !is_conflict && !is_redirect && self.is_written(response) {
+            return Ok(success);
+        }
+        if *is_expected_error {
+            return info(shortened(text));
+        }
+        if is_conflict && !(is_refused && *is_success) && !overlooks_error(&self.conflict, text, "") {
+            // Another write may have stored the same value, so a new revision says nothing about the value.
+            return match self.revision {
+                Some(_) => fail(format!("conflict: {}", shortened(text))),
+                None => Ok(Reply::Mismatch),
+            };
+        }
+        if is_refused || (is_absent && !overlooks_error(&self.absent, text, "")) {
+            return fail(shortened(text));
+        }
+
+        info(if *is_redirect {
+            shortened(text).into()
+        } else if is_conflict {
+            unnamed_error(text, "conflict")
+        } else if *is_success {
+            FailureReason::undeclared(format!("{} (a success must match `written`)", shortened(text)))
+        } else {
+            FailureReason::undeclared(shortened(text))
+        })
+    }
+}
+
+/// The reason for a response that matches the pattern in this field only by its defaults.
+fn unnamed_error(response: &str, field: &str) -> FailureReason {
+    FailureReason::undeclared(format!(
+        "{} (`{field}` counts only if it names this error)",
+        shortened(response)
+    ))
 }
 
 /// Whether a response reports a success and nothing else. Many stores report a timeout or a wrong leader with
@@ -210,21 +264,10 @@ fn is_plain_success(response: &str) -> bool {
     }
 }
 
-/// In JSON, a field such as `"error":""` reports none, and `"success":false` does.
-fn reports_error(response: &Subject<'_>) -> bool {
-    let Some(Json::Object(fields)) = response.json() else { return is_error(response.text) };
-    let is_set =
-        |value: &Json| !["null", "", "false", "0", "[]", "{}"].contains(&value.to_string().trim_matches('"'));
-    fields.iter().any(|(name, value)| match &*name.to_lowercase() {
-        "ok" | "success" => value == false,
-        name => is_set(value) && is_error(&format!("{name} {value}")),
-    })
-}
-
 /// Shortens a response to one line of at most 200 characters, because a response may be a whole page of HTML.
 fn shortened(response: &str) -> String {
     const MAX: usize = 200;
-    response.split_whitespace().collect::<Vec<_>>().join(" ").chars().take(MAX).collect()
+    response.split_whitespace().take(MAX).collect::<Vec<_>>().join(" ").chars().take(MAX).collect()
 }
 
 /// A client that begins each operation at the same node.
@@ -234,8 +277,8 @@ pub(crate) struct HttpKv {
     store: &'static HttpKvOptions,
     options: ClientOptions,
     session: Session,
-    /// Whether the node has redirected an update that it may have executed. Each later update begins with a
-    /// read, which can follow the redirect, and goes to the node that has answered it.
+    /// Whether the node has redirected or refused an update that it may have executed. Each later update
+    /// begins with a read, which can find the leader, and goes to the node that has answered it.
     reads_first: bool,
     /// The answers that the next operation shares, if it is a read.
     shared_answers: Option<SharedAnswers>,
@@ -250,15 +293,9 @@ impl HttpKv {
         store: &'static HttpKvOptions,
         options: ClientOptions,
     ) -> Self {
-        Self {
-            file,
-            node: node.clone(),
-            store,
-            options,
-            session: Session::new(options.timeout),
-            reads_first: false,
-            shared_answers: None,
-        }
+        let mut session = Session::new(options.timeout);
+        session.response_bytes_max = options.padding.response_bytes_max();
+        Self { file, node: node.clone(), store, options, session, reads_first: false, shared_answers: None }
     }
 
     async fn send(
@@ -274,7 +311,7 @@ impl HttpKv {
         let request =
             FilledRequest::new(values, line, body, &BTreeMap::new()).map_err(RequestError::unsent)?;
         let response = self.session.send(values, request, to, is_read).await?;
-        if response.is_not_leader {
+        if response.is_not_leader && (is_read || !response.is_expected_error) {
             Err(RequestError::unsent(shortened(&response.text)))
         } else {
             Ok(response)
@@ -289,7 +326,7 @@ impl HttpKv {
         };
         let request = (line, &*store.read_body);
         let response = self.send(request, own, None, true).await.or_else(|error| fail(error.reason))?;
-        Ok((store.value(&response, self.file.description.expected_errors.as_ref())?, response))
+        Ok((store.value(&response)?, response))
     }
 
     async fn perform(&mut self, op: &Op) -> OpResult<Reply> {
@@ -335,32 +372,19 @@ impl HttpKv {
             }
         }
 
-        let Response { text, is_redirect, is_success, .. } = match self.send(request, &own, to, false).await {
+        let response = match self.send(request, &own, to, false).await {
             Ok(response) => response,
             Err(error) if error.may_have_effect => return info(error.reason),
             Err(error) => return fail(error.reason),
         };
-
-        let response = Subject::new(&text);
-        match from {
-            // Another write may have stored the same value, so a new revision says nothing about the value.
-            Some(_) if store.conflict.is_match(&response) && revision.is_some() => {
-                fail(format!("conflict: {}", shortened(&text)))
-            }
-            Some(_) if store.conflict.is_match(&response) => Ok(Reply::Mismatch),
-            _ if store.is_written(&response) && !is_redirect => Ok(success),
-            _ if success == Reply::Delete && store.absent.is_match(&response) => fail(shortened(&text)),
-            _ if store.refused.is_match(&response) => fail(shortened(&text)),
-            _ if is_redirect => {
-                self.reads_first = true;
-                info(shortened(&text))
-            }
-            _ if is_success => info(FailureReason::undeclared(format!(
-                "{} (a success must match `written`)",
-                shortened(&text)
-            ))),
-            _ => info(FailureReason::undeclared(shortened(&text))),
+        if response.is_not_leader {
+            self.reads_first = true;
+            return info(shortened(&response.text));
         }
+
+        let outcome = store.outcome(&response, success);
+        self.reads_first |= response.is_redirect && matches!(outcome, Err(Completion::Info { .. }));
+        outcome
     }
 }
 

@@ -23,20 +23,21 @@ use std::os::unix::process::CommandExt;
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
-use evidence::history::{Completion, Edn, FailureReason, MicroOp, Object, Op, OpKind, Reply};
+use evidence::history::{Completion, Edn, FailureReason, Object, Op, OpKind, Reply};
+use evidence::text::log_lines::printable;
 use evidence::trace::SecondResponse;
 use nix::sys::signal::{Signal, killpg};
 use nix::unistd::Pid;
 use sandbox::net::current_address;
 use serde::{Deserialize, Serialize};
 use serde_json::Value as Json;
-use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader, Lines};
+use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::unix::pipe::{Receiver, Sender};
 use tokio::time::timeout;
 
 use super::CommandArgument;
 use crate::error::Result;
-use crate::protocol::{BoxFuture, Client, ClientOptions};
+use crate::protocol::{BoxFuture, Client, ClientOptions, RESPONSE_BYTES_MAX, RequestError, may_change_state};
 
 /// The time within which a client program must report that it is ready.
 const START_LIMIT: Duration = Duration::from_secs(30);
@@ -70,6 +71,9 @@ pub struct LinesOptions {
 /// Creates the command of a client program, with its standard error. An error is a message for the user.
 pub(crate) type Start = Box<dyn Fn() -> crate::error::Result<Command> + Send + Sync>;
 
+/// The length up to which an error quotes a line of a client program.
+const QUOTED_CHARS: usize = 400;
+
 /// The maximum number of instances that still owe a response. Each needs memory, and may never answer.
 const LATE_MAX: usize = 2;
 
@@ -91,7 +95,9 @@ struct Running {
     /// The address that the node had when the program was started.
     address: Ipv4Addr,
     input: Sender,
-    output: Lines<BufReader<Receiver>>,
+    output: BufReader<Receiver>,
+    /// The beginning of the next line of `output`.
+    line: Vec<u8>,
 }
 
 impl Drop for Running {
@@ -149,15 +155,16 @@ impl LinesClient {
         let mut running = self
             .spawn(command, address)
             .map_err(|error| format!("cannot start the client program {program}: {error}"))?;
-        let first_line = timeout(START_LIMIT, running.output.next_line()).await.map_err(|_| {
+        let first_line = timeout(START_LIMIT, running.next_line()).await.map_err(|_| {
             format!("the client program {program} did not write {READY} within {} s", START_LIMIT.as_secs())
         })?;
-        match first_line.ok().flatten() {
+        match first_line.map_err(|reason| format!("the client program {program}: {}", reason.text))? {
             Some(line) if serde_json::from_str::<Json>(&line).is_ok_and(|json| json["type"] == "ready") => {
                 Ok(running)
             }
             Some(line) => Err(format!(
-                "the client program {program} wrote `{line}`, but its first line must be {READY}"
+                "the client program {program} wrote `{}`, but its first line must be {READY}",
+                printable(&line, QUOTED_CHARS)
             )),
             None => Err(format!(
                 "the client program {program} exited before it wrote {READY}; see its standard error in client.log"
@@ -170,8 +177,8 @@ impl LinesClient {
         let mut child = sandbox::net::foreign::spawn_client(command, self.node)?;
         let input = OwnedFd::from(child.stdin.take().expect("the stream is a pipe"));
         let output = OwnedFd::from(child.stdout.take().expect("the stream is a pipe"));
-        let output = BufReader::new(Receiver::from_owned_fd(output)?).lines();
-        Ok(Running { child, address, input: Sender::from_owned_fd(input)?, output })
+        let output = BufReader::new(Receiver::from_owned_fd(output)?);
+        Ok(Running { child, address, input: Sender::from_owned_fd(input)?, output, line: Vec::new() })
     }
 
     /// Returns an instance that has meanwhile answered its last operation. The history already has that
@@ -265,7 +272,9 @@ impl Running {
 
         self.input.write_all(line.as_bytes()).await.map_err(|error| failed(&error))?;
         let response = self.response(second_responses).await?;
-        let completion = parse_completion(&response, object).map_err(|error| {
+        let completion = parse_completion(&response, object);
+        let response = printable(&response, QUOTED_CHARS);
+        let completion = completion.map_err(|error| {
             FailureReason::invalid_response(&format!(
                 "cannot parse the response `{response}` of the client program: {error}"
             ))
@@ -287,7 +296,7 @@ impl Running {
         &mut self,
         second_responses: &mut Vec<SecondResponse>,
     ) -> Result<String, FailureReason> {
-        while let Some(line) = self.output.next_line().await.map_err(|error| failed(&error))? {
+        while let Some(line) = self.next_line().await? {
             match serde_json::from_str(&line) {
                 Ok(Notice::SecondResponse(responses)) => second_responses.push(responses),
                 Err(_) => return Ok(line),
@@ -296,6 +305,23 @@ impl Running {
         Err(FailureReason::undeclared(
             "the client program exited without a response; see its standard error in client.log",
         ))
+    }
+
+    /// Returns `None` at the end of the output. If the future is dropped, no input is lost.
+    async fn next_line(&mut self) -> Result<Option<String>, FailureReason> {
+        let room = (RESPONSE_BYTES_MAX + 1).saturating_sub(self.line.len());
+        let mut output = (&mut self.output).take(room as u64);
+        output.read_until(b'\n', &mut self.line).await.map_err(|error| failed(&error))?;
+
+        let line = std::mem::take(&mut self.line);
+        if line.len() > RESPONSE_BYTES_MAX {
+            return Err(RequestError::too_large(RESPONSE_BYTES_MAX).reason);
+        }
+        if line.is_empty() {
+            return Ok(None);
+        }
+        let line = String::from_utf8(line).map_err(|error| RequestError::undecodable(error).reason)?;
+        Ok(Some(line.trim_end().to_owned()))
     }
 }
 
@@ -314,20 +340,13 @@ fn parse_completion(line: &str, object: Object) -> serde_json::Result<Completion
 }
 
 fn failed(error: &io::Error) -> FailureReason {
-    let text = format!("cannot exchange data with the client program: {error}");
-    // A line that is not UTF-8 has this kind.
-    FailureReason { invalid_response: error.kind() == io::ErrorKind::InvalidData, ..text.into() }
+    format!("cannot exchange data with the client program: {error}").into()
 }
 
 /// Returns the completion of an operation without a valid response. The completion is `fail` for a read,
 /// because a read never has an effect, and `info` for any other operation.
 fn uncertain(op: &Op, reason: FailureReason) -> Completion {
-    let only_reads = match op {
-        Op::Watch { .. } => true,
-        Op::Txn { ops } => ops.iter().all(|op| matches!(op, MicroOp::Read { .. })),
-        _ => op.is_read(),
-    };
-    if only_reads { Completion::Fail { reason } } else { Completion::Info { reason } }
+    if may_change_state(op) { Completion::Info { reason } } else { Completion::Fail { reason } }
 }
 
 impl Client for LinesClient {

@@ -16,6 +16,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value as Json;
 
 use super::calculation::{self, Condition};
+use super::numbers;
 use super::text::Texts;
 
 /// A compiled pattern.
@@ -59,9 +60,18 @@ pub(crate) struct Subject<'a> {
     json: OnceCell<Option<Json>>,
 }
 
-/// The groups that have matched, in order, each with its name or an empty one.
-#[derive(Debug, Default)]
-pub(crate) struct Groups(Vec<(String, String)>);
+/// The groups that have matched, in order.
+#[derive(Debug, Default, Hash)]
+pub(crate) struct Groups(pub(super) Vec<Group>);
+
+#[derive(Debug, Hash)]
+pub(super) struct Group {
+    /// Empty if the group has no name.
+    pub(super) name: String,
+    pub(super) text: String,
+    /// Whether the text is only a part of a number.
+    pub(super) is_part_of_number: bool,
+}
 
 impl<'a> Subject<'a> {
     pub(crate) fn new(text: &'a str) -> Self {
@@ -107,7 +117,7 @@ fn first_json(text: &str) -> Option<Json> {
 
 impl Groups {
     pub(crate) fn named(&self, name: &str) -> Option<&str> {
-        self.0.iter().find(|(known, _)| known == name).map(|(_, text)| text.as_str())
+        self.0.iter().find(|group| group.name == name).map(|group| group.text.as_str())
     }
 
     /// The group with this name, or else the first one without a name.
@@ -115,9 +125,15 @@ impl Groups {
         self.named(name).or(self.named(""))
     }
 
+    /// Whether the [first](Self::first) group has only a part of a number.
+    pub(crate) fn has_part_of_number(&self) -> bool {
+        let first = self.0.iter().find(|group| group.name == "value").or(self.0.first());
+        first.is_some_and(|group| group.is_part_of_number)
+    }
+
     /// The group with the name `value`, or else the first one.
     pub(crate) fn first(&self) -> Option<&str> {
-        self.named("value").or(self.0.first().map(|(_, text)| text.as_str()))
+        self.named("value").or(self.0.first().map(|group| group.text.as_str()))
     }
 }
 
@@ -172,6 +188,16 @@ impl Pattern {
         self.alternatives.first().map_or(0, |first| first.parts[0].1.find_iter(text).count())
     }
 
+    /// Whether an expression for the whole text captures different things at two places in it.
+    pub(crate) fn is_ambiguous(&self, text: &str) -> bool {
+        let parts = self.alternatives.iter().flat_map(|alternative| &alternative.parts);
+        parts.filter(|(pointer, _)| pointer.is_none()).any(|(_, regex)| {
+            let mut captured = regex.captures_iter(text).filter_map(|found| Some(found.get(1)?.as_str()));
+            let first = captured.next();
+            captured.any(|other| Some(other) != first)
+        })
+    }
+
     /// Whether each alternative has a group.
     pub(crate) fn captures(&self) -> bool {
         let has_group = |(_, regex): &(_, Regex)| regex.captures_len() > 1;
@@ -209,7 +235,7 @@ impl Alternative {
             && subject.json().is_some()
         {
             let value = subject.field(pointer).filter(|value| !["null", "false", ""].contains(&&**value))?;
-            return Some(Groups(vec![(String::new(), value)]));
+            return Some(Groups(vec![Group { name: String::new(), text: value, is_part_of_number: false }]));
         }
 
         // All parts must match, and each part contributes its groups.
@@ -223,9 +249,14 @@ impl Alternative {
             // Most lines do not match, and a search without groups is much faster.
             let found = regex.is_match(text).then(|| regex.captures(text))??;
             let all = regex.capture_names().zip(found.iter()).skip(1);
-            groups.0.extend(all.filter_map(|(name, text)| {
-                Some((name.unwrap_or_default().to_owned(), text?.as_str().to_owned()))
-            }));
+            for (name, group) in all {
+                let Some(group) = group else { continue };
+                groups.0.push(Group {
+                    name: name.unwrap_or_default().to_owned(),
+                    text: group.as_str().to_owned(),
+                    is_part_of_number: numbers::is_part(text, group.range(), found.get_match().range()),
+                });
+            }
         }
 
         let value = |name: &str| match groups.named(name) {

@@ -1,7 +1,8 @@
 //! Finds the programs that a description names, and creates the commands that run them.
 
 use std::ffi::OsString;
-use std::io;
+use std::fs::File;
+use std::io::{self, Read};
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -13,7 +14,7 @@ use super::pattern::{Pattern, Subject};
 use super::text::names;
 use super::validate::Template;
 use super::values::{Placeholders, absolute};
-use super::{CommandArgument, DescriptionFile, words};
+use super::{CommandArgument, DescriptionFile, Protocol, words};
 use crate::error::{Error, Result};
 use crate::image::enter::{self, Entry};
 use crate::image::{self, Image};
@@ -48,6 +49,7 @@ impl DescriptionFile {
         }
 
         let executed = self.executed_by_shell();
+        self.check_scripts(&program.path)?;
         for path in self.further_files(&program).into_iter().chain(executed.clone()) {
             if path != program.path
                 && let Ok(hash) = sha256(&path)
@@ -66,6 +68,54 @@ impl DescriptionFile {
         let digits = if is_identified { hash[..8].to_owned() } else { String::new() };
         program.version = self.version_of(&program)?.or(description.version.clone()).unwrap_or(digits);
         Ok(program)
+    }
+
+    /// Refuses the scripts that cannot run as an editor or Git on Windows has saved them. The kernel and the
+    /// shell would only report a missing file, or pass `\r` on as a part of an argument.
+    fn check_scripts(&self, program: &Path) -> Result<()> {
+        let own = if self.path.is_absolute() { self.own_files() } else { Vec::new() };
+        for path in own.iter().map(PathBuf::as_path).chain([program]) {
+            let mut start = Vec::new();
+            // A file that cannot be read is reported when it is used.
+            let _ = File::open(path).and_then(|file| file.take(256).read_to_end(&mut start));
+            let first_line = start.split(|&byte| byte == b'\n').next().unwrap_or_default();
+            let is_for_shell =
+                path.extension().is_some_and(|extension| extension == "sh" || extension == "bash")
+                    || (first_line.starts_with(b"#!") && first_line.trim_ascii_end().ends_with(b"sh"));
+            // Other interpreters accept both, if the description starts them itself.
+            if !is_for_shell && path != program && !self.starts_directly(path) {
+                continue;
+            }
+
+            let (problem, help) = if first_line.starts_with(b"\xef\xbb\xbf#!") {
+                ("begins with a byte order mark", "save it as UTF-8 without that mark")
+            } else if first_line.ends_with(b"\r") && (is_for_shell || first_line.starts_with(b"#!")) {
+                (
+                    "has CRLF line ends",
+                    "convert them to LF; in a Git checkout, add `* text=auto eol=lf` to .gitattributes",
+                )
+            } else {
+                continue;
+            };
+            return Err(
+                Error::usage(format!("the script {} {problem}, so it cannot run", path.display())).help(help)
+            );
+        }
+        Ok(())
+    }
+
+    /// Whether this file is the program of any command in the description.
+    fn starts_directly(&self, path: &Path) -> bool {
+        let description = &self.description;
+        let mut commands: Vec<&[CommandArgument]> = vec![&description.node.command];
+        commands.extend(description.processes.values().map(|process| &process.command[..]));
+        commands
+            .extend(description.tools().chain(description.workload_commands()).map(|(_, command)| command));
+        if let Protocol::Lines(lines) = &description.client {
+            commands.push(&lines.command);
+        }
+        commands.retain(|command| matches!(command.first(), Some(CommandArgument::One(_))));
+        commands.into_iter().any(|command| self.find("", command, None).is_ok_and(|found| found == path))
     }
 
     /// Returns the program of this machine that follows the last `exec` in `node.command`.

@@ -21,10 +21,12 @@ use regex::Regex;
 use super::DescriptionFile;
 use super::actions::Action;
 use super::leader::{LeaderTable, OutputStream, PRESETS, Terms};
+use super::meaning::{meaning, table_name, term_in};
+use super::numbers;
 use super::pattern::{Groups, Pattern, Subject};
 use super::values::Placeholders;
 use crate::node::NodeSpec;
-use crate::node::observe::{LogLine, Observe, Translator};
+use crate::node::observe::{LogLine, Meaning, Observe, Translator};
 
 type Poll = fn(&DescriptionFile, &NodeSpec) -> Option<Progress>;
 
@@ -127,11 +129,13 @@ impl DescriptionFile {
     pub fn near_misses(&self, log: &str) -> Vec<(String, String, String)> {
         let log = &without_colours(log);
         let table = self.description.leader_table().unwrap_or_default();
+        let matched: Vec<_> =
+            table.matches(log).filter(|(_, lines)| !lines.is_empty()).map(|(field, _)| field).collect();
         let mut all = Vec::new();
         for (field, pattern) in table.patterns() {
             let is_required = ["term", "leader", "follower"].contains(&field);
             if is_required
-                && !log.lines().any(|line| pattern.is_match(&Subject::new(line)))
+                && !matched.contains(&field)
                 && let Some((line, lacks)) = pattern.nearest(log)
             {
                 all.push((format!("leader.{field}"), line.to_owned(), lacks));
@@ -212,10 +216,6 @@ pub fn recognize_library(logs: &[String]) -> Option<&'static str> {
         },
     );
     scores.max().map(|(_, name)| name)
-}
-
-fn table_name(election: Option<&str>) -> String {
-    election.map_or("leader".to_owned(), |name| format!("elections.{name}"))
 }
 
 fn status_log(node: &NodeSpec) -> PathBuf {
@@ -303,30 +303,27 @@ impl GroupState {
 }
 
 fn number(groups: &Groups, name: &str) -> Option<u64> {
-    groups.get(name)?.parse().ok()
-}
-
-/// The term in a line: the group `hex`, or else the group `term`, or else the first group if `is_first`.
-fn term_in(groups: &Groups, is_first: bool) -> Option<Term> {
-    if let Some(digits) = groups.named("hex")
-        && let Ok(term) = Term::from_str_radix(digits, 16)
-    {
-        return Some(term);
-    }
-    match groups.named("term") {
-        Some(digits) => digits.parse().ok(),
-        None if is_first => groups.first()?.parse().ok(),
-        None => None,
-    }
+    numbers::parse(groups.get(name)?)
 }
 
 /// The term and the index of the last entry of the voter, and those of the candidate.
 fn log_ends_in(groups: &Groups) -> Option<[(Term, u64); 2]> {
-    let number = |name: &str| groups.named(name)?.parse::<u64>().ok();
+    let number = |name: &str| numbers::parse(groups.named(name)?);
     Some([(number("own_term")?, number("own_index")?), (number("log_term")?, number("log_index")?)])
 }
 
 impl LogReader {
+    /// Prepares a line for the patterns. It may be the one that shows the ID of the node.
+    fn subject<'a>(&mut self, line: &'a str) -> Subject<'a> {
+        let mut subject = Subject::new(line);
+        if let Some(id) = self.tables[0].1.own_id.as_ref().and_then(|pattern| pattern.extract(&subject)) {
+            self.node.run.lock().ids.insert(id.clone(), self.node.id);
+            self.own_id = Some(id);
+        }
+        subject.own_id.clone_from(&self.own_id);
+        subject
+    }
+
     /// Returns the events about terms and roles in a line, and the Raft group if it is not the main one.
     fn roles(&mut self, table: usize, line: &Subject<'_>) -> Option<(Vec<TraceEvent>, Option<String>)> {
         let (name, table) = &self.tables[table];
@@ -509,7 +506,7 @@ impl LogReader {
         add(&table.snapshot_taken, &|groups| snapshot(groups, SnapshotOrigin::Taken));
         add(&table.snapshot_installed, &|groups| snapshot(groups, SnapshotOrigin::Installed));
         add(&table.snapshot_sent, &|groups| {
-            let index = groups.named("index").and_then(|index| index.parse().ok()).unwrap_or(0);
+            let index = groups.named("index").and_then(numbers::parse).unwrap_or(0);
             Some(TraceEvent::SnapshotSent { index, to: node(groups)? })
         });
         add(&table.transfer, &|groups| {
@@ -569,14 +566,13 @@ impl Translator for LogReader {
         !self.has_terms_beside_roles || self.tables.iter().any(|(_, table)| has_term(table))
     }
 
-    fn read(&mut self, line: &str) -> LogLine {
-        let mut subject = Subject::new(line);
-        if let Some(id) = self.tables[0].1.own_id.as_ref().and_then(|pattern| pattern.extract(&subject)) {
-            self.node.run.lock().ids.insert(id.clone(), self.node.id);
-            self.own_id = Some(id);
-        }
-        subject.own_id.clone_from(&self.own_id);
+    fn inspect(&mut self, line: &str) -> Option<Meaning> {
+        let subject = self.subject(line);
+        meaning(&self.tables, &subject)
+    }
 
+    fn read(&mut self, line: &str) -> LogLine {
+        let subject = self.subject(line);
         let is_reset = self.tables[0].1.reset.as_ref().is_some_and(|reset| reset.is_match(&subject));
         let mut events = if is_reset { self.start(true) } else { Vec::new() };
 

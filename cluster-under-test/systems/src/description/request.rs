@@ -8,16 +8,18 @@ use evidence::text::ParseError;
 use http_body_util::Full;
 use hyper::body::Bytes;
 use hyper::{Method, Request, Uri, Version};
+use iri_string::types::{UriAbsoluteStr, UriReferenceStr};
+use percent_encoding::{AsciiSet, CONTROLS, percent_encode};
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
 use super::pattern::Subject;
 use super::text::fill;
 use super::values::Placeholders;
-use crate::protocol::RequestError;
 use crate::protocol::grpc::{self, Call};
 use crate::protocol::http::Connection;
 use crate::protocol::shared_answers::{Question, Share};
+use crate::protocol::{RESPONSE_BYTES_MAX, RequestError};
 
 /// The maximum number of redirects of one request. Two nodes may name each other as the leader.
 const REDIRECTS_MAX: usize = 3;
@@ -81,6 +83,8 @@ pub(super) struct Response {
     pub(super) is_redirect: bool,
     /// Whether it matches `not_leader`.
     pub(super) is_not_leader: bool,
+    /// Whether it matches `expected_errors`. The request may then have taken effect, whatever else matches.
+    pub(super) is_expected_error: bool,
 }
 
 /// A request whose placeholders are filled.
@@ -152,6 +156,7 @@ impl FilledRequest {
 pub(super) struct Session {
     connections: HashMap<SocketAddr, Connection>,
     pub(super) deadline: Instant,
+    pub(super) response_bytes_max: usize,
     /// Whether another node may answer instead of the one that is asked.
     pub(super) follows_redirects: bool,
     /// The position of the member at which the search for the leader begins.
@@ -167,6 +172,7 @@ impl Session {
         Self {
             connections: HashMap::new(),
             deadline: Instant::now() + limit,
+            response_bytes_max: RESPONSE_BYTES_MAX,
             follows_redirects: true,
             guess: 0,
             last_address: None,
@@ -186,7 +192,9 @@ impl Session {
     ) -> Result<Response, RequestError> {
         let first = first.unwrap_or((values.node.address, request.port).into());
         let own = self.follow(values, &mut request, first, may_repeat).await?;
-        if !own.is_not_leader || !self.follows_redirects {
+        let may_go_on =
+            |response: &Response| response.is_not_leader && (may_repeat || !response.is_expected_error);
+        if !may_go_on(&own) || !self.follows_redirects {
             return Ok(own);
         }
 
@@ -200,7 +208,7 @@ impl Session {
                 continue;
             }
             match self.follow(values, &mut request, to, may_repeat).await {
-                Ok(response) if !response.is_not_leader => {
+                Ok(response) if !may_go_on(&response) => {
                     self.guess -= usize::from(response.is_success);
                     return Ok(response);
                 }
@@ -216,7 +224,8 @@ impl Session {
     /// Sends a request, and follows redirects to other nodes.
     ///
     /// A node may redirect a request that it has already forwarded. So a request that must not take effect
-    /// twice follows only a redirect that the description calls `refused` or `not_leader`.
+    /// twice follows only a redirect that the description calls `refused` or `not_leader`, and not an
+    /// expected error.
     async fn follow(
         &mut self,
         values: Placeholders<'_>,
@@ -227,7 +236,8 @@ impl Session {
         let store = values.file.description.client.store();
         for redirects in 0.. {
             self.last_address = Some(to);
-            let connection = self.connections.entry(to).or_insert_with(|| Connection::new(to));
+            let connection =
+                self.connections.entry(to).or_insert_with(|| Connection::new(to, self.response_bytes_max));
             let ask = connection.ask(request.to(to).map_err(RequestError::unsent)?, self.deadline);
             let (head, bytes) = match &self.share {
                 Some(share) => share.answer(request.question_to(to), ask).await?,
@@ -244,8 +254,11 @@ impl Session {
             // Find out whether the node has refused the request, and which host the response names instead.
             let subject = Subject::new(&text);
             let location = if head.status.is_redirection() { head.headers.get("location") } else { None };
-            let location = location.and_then(|location| location.to_str().ok()?.parse::<Uri>().ok());
+            let location = location.and_then(|location| resolve(location.as_bytes(), to, &request.path));
+            let is_to_itself = location.as_ref().and_then(Uri::host) == Some(&to.ip().to_string());
             let mut host = location.as_ref().and_then(Uri::host).map(str::to_owned);
+            let expected_errors = values.file.description.expected_errors.as_ref();
+            let is_expected_error = expected_errors.is_some_and(|errors| errors.is_match(&subject));
             let mut is_not_leader = false;
             let mut is_refused = false;
             if let Some(store) = store {
@@ -257,25 +270,34 @@ impl Session {
                 }
                 is_refused = is_not_leader || store.refused.is_match(&subject);
                 // A success may name the leader too.
-                if host.is_none()
+                if (host.is_none() || is_to_itself)
                     && (is_refused || !is_success)
                     && let Some(pattern) = &store.redirect
                 {
-                    host = pattern.extract(&subject);
+                    host = pattern.extract(&subject).or(host);
                 }
             }
 
             let node = match host {
-                Some(host) if self.follows_redirects => values.node.member_in(&host),
+                Some(host) if self.follows_redirects || host == to.ip().to_string() => {
+                    values.node.member_in(&host)
+                }
                 _ => None,
             };
-            let may_follow = (may_repeat || is_refused) && redirects < REDIRECTS_MAX;
+            let may_follow = (may_repeat || (is_refused && !is_expected_error)) && redirects < REDIRECTS_MAX;
             let address = match node {
                 Some((_, address)) if may_follow => address,
                 _ => {
                     let is_redirect = node.is_some();
                     let is_success = is_success && !is_not_leader;
-                    return Ok(Response { is_redirect, from: to, text, is_success, is_not_leader });
+                    return Ok(Response {
+                        is_redirect,
+                        from: to,
+                        text,
+                        is_success,
+                        is_not_leader,
+                        is_expected_error,
+                    });
                 }
             };
 
@@ -286,4 +308,25 @@ impl Session {
         }
         unreachable!("the number of redirects is limited")
     }
+}
+
+/// Returns the target of a redirect, whose `location` may be relative to the request (RFC 9110, 10.2.2).
+fn resolve(location: &[u8], node: SocketAddr, path: &str) -> Option<Uri> {
+    // Servers accept and repeat these characters, although a URI must not contain them.
+    const FORBIDDEN: &AsciiSet = &CONTROLS
+        .add(b' ')
+        .add(b'"')
+        .add(b'<')
+        .add(b'>')
+        .add(b'[')
+        .add(b']')
+        .add(b'^')
+        .add(b'{')
+        .add(b'|')
+        .add(b'}');
+
+    let base = format!("http://{node}{}", percent_encode(path.as_bytes(), FORBIDDEN));
+    let location = percent_encode(location, FORBIDDEN).to_string();
+    let target = UriReferenceStr::new(&location).ok()?.resolve_against(UriAbsoluteStr::new(&base).ok()?);
+    target.to_string().parse().ok()
 }

@@ -407,8 +407,8 @@ async fn perform(client: &str, answers: Answers, ops: &[Op]) -> (String, String)
     for listener in listeners {
         tokio::spawn(crate::protocol::http_stub::serve(listener, respond.clone()));
     }
-    let file =
-        read(&GOOD.replace("port = 8080", &format!("port = {port}\n{client}"))).expect("the client is valid");
+    let text = GOOD.replace("port = 8080", &format!("port = {port}\n{client}"));
+    let file = read(&format!("expected_errors = 'leadership lost'\n{text}")).expect("the client is valid");
     let completions = complete(&file, ops).await;
     let requests = requests.lock().join(", ");
     (completions, requests)
@@ -450,9 +450,10 @@ fn cas(from: u64) -> Op {
 #[tokio::test]
 async fn patterns_decide_the_completion() {
     let own = "written = '^200 done'\nabsent = 'no rows'\nrefused = 'not leader'";
-    let cases: [(&str, Answers, &str); 14] = [
+    let cases: [(&str, Answers, &str); 15] = [
         ("", |_| (202, "", ""), "info, invalid"),
-        ("", |_| (200, "", r#"{"status": "TIMEOUT"}"#), "info, invalid"),
+        ("", |_| (200, "", r#"{"status": "TIMEOUT"}"#), "info, fail"),
+        (r"value = '^200 (\d+)'", |_| (200, "", "0x1f"), "info, invalid"),
         ("", |_| (200, "", r#"{"ok": true, "error": ""}"#), "Write, invalid"),
         ("written = '^200'", |_| (200, "", "7\n"), "Write, Some(7)"),
         ("", |_| (404, "", ""), "fail, None"),
@@ -472,6 +473,100 @@ async fn patterns_decide_the_completion() {
             expected,
             "{client}"
         );
+    }
+}
+
+/// The completions are those of a read and of a compare-and-set.
+#[tokio::test]
+async fn an_error_proves_nothing_unless_its_pattern_names_it() {
+    let loose =
+        "value = '/value'\nabsent.'/found' = 'false'\nconflict = '\"swapped\": false'\nwritten = '^200'";
+    let exact = "absent.'/code' = '^5$'\nconflict.'/error' = 'differs'\nrefused = 'busy'";
+    let cases: [(&str, Answers, &str); 15] = [
+        (
+            loose,
+            |_| (200, "", r#"{"found": false, "swapped": false, "value": 0, "error": ""}"#),
+            "None, Mismatch",
+        ),
+        (loose, |_| (200, "", r#"{"found": false, "swapped": false, "error": "slow"}"#), "fail, info"),
+        (loose, |_| (200, "", r#"{"found": false, "swapped": false, "status": "TIMEOUT"}"#), "fail, info"),
+        (
+            loose,
+            |_| (200, "", r#"{"value": 0, "swapped": false, "head": {"error": {"id": 3}}}"#),
+            "fail, info",
+        ),
+        (loose, |_| (200, "", r#"{"value": 0, "swapped": false, "note": "leadership lost"}"#), "fail, info"),
+        (loose, |_| (200, "", r#"{"value": 0, "swapped": false, "Err": "ErrWrongLeader"}"#), "fail, info"),
+        (
+            loose,
+            |_| (200, "", r#"{"value": 7, "swapped": false, "Err": "OK", "error": "NO_ERROR"}"#),
+            "Some(7), Mismatch",
+        ),
+        (loose, |_| (503, "", r#"{"found": false, "swapped": false}"#), "fail, info"),
+        (loose, |_| (200, "", r#"{"note": "leadership lost"}"#), "fail, Swapped"),
+        (exact, |_| (200, "", r#"{"code": 5, "error": "the value differs"}"#), "None, Mismatch"),
+        (exact, |_| (200, "", r#"{"code": 5, "error": "differs, or busy"}"#), "fail, fail"),
+        ("conflict.'/ok' = 'false'", |_| (200, "", r#"{"ok": false}"#), "fail, Mismatch"),
+        ("conflict.'/ok' = 'false'", |_| (200, "", r#"{"ok": false, "error": "slow"}"#), "fail, info"),
+        ("", |_| (404, "", r#"{"error": "leadership lost"}"#), "None, info"),
+        ("", |_| (409, "", r#"{"error": "failed"}"#), "fail, Mismatch"),
+    ];
+    for (nth, (client, answers, expected)) in cases.into_iter().enumerate() {
+        let client = format!("{client}\ncas = 'PUT /{{key}}?old={{from}}'");
+        assert_eq!(
+            perform(&client, answers, &[Op::Read { key: "k".to_owned() }, cas(7)]).await.0,
+            expected,
+            "case {nth}"
+        );
+    }
+}
+
+#[tokio::test]
+async fn an_update_is_not_sent_again_after_an_expected_error() {
+    let (completions, requests) =
+        perform("not_leader = '^503'", |_| (503, "", "leadership lost"), &[write()]).await;
+    assert_eq!((&*completions, &*requests), ("info", "n1 PUT /k 7"));
+}
+
+#[tokio::test]
+async fn a_location_may_be_relative() {
+    let answers: Answers = |request| match request {
+        "n1 GET /k" => (307, "/a/b/k", ""),
+        "n1 GET /a/b/k" => (307, "../k?again", ""),
+        "n1 GET /a/k?again" => (307, "//127.0.0.2/k", ""),
+        _ => (200, "", "7"),
+    };
+    let (completions, requests) = perform("", answers, &[Op::Read { key: "k".to_owned() }]).await;
+    assert_eq!((&*completions, requests.ends_with("n2 GET /k")), ("Some(7)", true));
+}
+
+#[test]
+fn a_part_of_a_number_is_no_term() {
+    use evidence::trace::LogFlaw::{Joined, NotANumber, PartOfNumber};
+
+    for (pattern, line, expected) in [
+        (r"T(\d+)", "I lead T7, with 1,000 entries", Ok(7)),
+        (r"T(\d+)", "I lead T7.0", Ok(7)),
+        (r"T(\d+),", "I lead T7,120", Ok(7)),
+        (r"T([\d,]+)", "I lead T1,000, at last", Ok(1000)),
+        (r"T(\d+)", "I lead T1,000", Err(PartOfNumber)),
+        (r"T(\d+)", "I lead T1.000", Err(PartOfNumber)),
+        (r"T(\d+)", "I lead T0x1f", Err(PartOfNumber)),
+        (r"T(\d+)", "I lead T1a", Err(PartOfNumber)),
+        (r"T(\d+)", "I lead T1.2e+06", Err(PartOfNumber)),
+        (r"lead.*(\d+)", "I lead T12", Err(PartOfNumber)),
+        (r"(\d+)T", "I lead 1,000T", Err(PartOfNumber)),
+        (r"T(\d+)", "I lead T9007199254740992", Err(NotANumber)),
+        (r"T(\S+)", "I lead T1.5k", Err(NotANumber)),
+        (r"T(\d+)", "I follow T1I lead T2", Err(Joined)),
+    ] {
+        let table = PATTERNS.replace(r"T(\d+)", pattern);
+        let file = read(&GOOD.replace("[node]", &format!("{table}\n[node]"))).expect(pattern);
+        let Observe::Log { mut translator, .. } = file.observe(&nodes([127, 0, 31])[0]) else {
+            panic!("no patterns")
+        };
+        let meaning = translator.inspect(line).expect(line);
+        assert_eq!(meaning.flaw.map_or(Ok(meaning.term), Err), expected.map(Some), "{line}");
     }
 }
 
@@ -627,7 +722,7 @@ async fn the_status_and_the_message_of_a_call_decide_the_completion() {
         (&b"\x08\x01\x12\x02\x10\x07"[..], "0", "", "info, Some(7)"),
         (b"\x08\x01", "0", "", "Write, None"),
         // Without `success`, the status `OK` proves nothing.
-        (b"", "0", "", "info, None"),
+        (b"", "0", "", "info, fail"),
         (b"\x1a\x02n9", "0", "", "fail, fail"),
         (b"", "14", "not%20the%20leader", "fail, fail"),
         (b"", "14", "leadership%20lost", "info, fail"),

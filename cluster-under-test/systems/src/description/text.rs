@@ -61,6 +61,9 @@ pub(crate) fn unknown(text: &str, known: &[&str]) -> Option<String> {
     let Some(unknown) = names(text).find(|name| !known.contains(name)) else {
         let mut calculations = PLACEHOLDER.captures_iter(text).filter_map(|found| found.get(3));
         let invalid = calculations.find(|text| !calculation::is_valid(text.as_str()))?.as_str();
+        if calculation::is_too_long(invalid) {
+            return Some(format!("this is not a calculation: {}", calculation::too_long()));
+        }
         return Some(format!(
             "`{invalid}` is not a calculation; use numbers, placeholders, + - * / % and parentheses"
         ));

@@ -45,7 +45,7 @@ fn pins(system: &System, package: &Package) -> Result<Checksums> {
     let text = system.file.beside(PINS)?;
     let prefix = format!("{}-{}/", system.name, package.version);
     let mut pins = Checksums::new();
-    for line in text.lines().filter(|line| !line.trim().is_empty()) {
+    for line in text.lines().filter(|line| !line.trim().is_empty() && !line.starts_with('#')) {
         let wrong = || Error::usage(format!("{PINS}: write `{line}` as HASH  {prefix}FILE"));
         let (hash, path) = line.split_once(' ').filter(|(_, path)| path.contains('/')).ok_or_else(wrong)?;
         let name = path.trim().trim_start_matches(['*', '.', '/']).strip_prefix(&prefix);

@@ -167,7 +167,11 @@ fn mirrors() -> Result<Vec<String>> {
 /// Returns the version of a Debian package without its epoch, its revision and suffixes such as `+dfsg`.
 fn upstream(full: &str) -> &str {
     let version = full.split_once(':').map_or(full, |(_, rest)| rest);
-    version.split(['-', '+']).next().unwrap_or(version)
+    // Only the last hyphen begins the revision: see deb-version(7).
+    let version = version.rsplit_once('-').map_or(version, |(rest, _)| rest);
+    ["+", "~dfsg", ".dfsg", "~ds"]
+        .iter()
+        .fold(version, |version, suffix| version.split(suffix).next().unwrap_or(version))
 }
 
 #[cfg(test)]
@@ -176,7 +180,8 @@ mod tests {
 
     #[test]
     fn the_upstream_version_omits_what_debian_adds() {
-        let full = ["3.5.30-2", "5:8.0.2-3+deb13u3", "8.1.1+dfsg1-3", "4.0.0~rc1-1"];
-        assert_eq!(full.map(upstream), ["3.5.30", "8.0.2", "8.1.1", "4.0.0~rc1"]);
+        let full =
+            ["3.5.30-2", "5:8.0.2-3+deb13u3", "8.1.1+dfsg1-3", "4.0.0~rc1-1", "2.1-beta-3", "1.9~ds1-2"];
+        assert_eq!(full.map(upstream), ["3.5.30", "8.0.2", "8.1.1", "4.0.0~rc1", "2.1-beta", "1.9"]);
     }
 }

@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
-use std::io::Write;
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
@@ -73,7 +72,7 @@ impl<'a> Download<'a> {
                 None => {
                     let line = printable(output().trim().lines().last().unwrap_or(""), 100);
                     let tool = command.get_program().display();
-                    let _ = writeln!(std::io::stderr(), "           {tool}, {} s: {line}", next.as_secs());
+                    crate::terminal::eprint(&format!("           {tool}, {} s: {line}\n", next.as_secs()));
                     next += PROGRESS;
                 }
             }

@@ -141,12 +141,15 @@ impl Download<'_> {
         self.run(Command::new("curl").args(["--fail", "--globoff", "-Lo"]).arg(&file).arg(&archive.url))?;
         let found = Checksums::from([(name.to_owned(), self.verify()?[name].clone())]);
         compare(&found, &[(name.to_owned(), archive.sha256.clone())].into())?;
-        let (tool, before, between): (_, &[_], _) =
-            match name.rsplit('.').take(2).find(|end| ["zip", "tar", "tgz", "txz"].contains(end)) {
-                Some("zip") => ("unzip", &["-o"], "-d"),
-                Some(_) => ("tar", &["--no-same-owner", "-xf"], "-C"),
-                None => ("cp", &[], "-t"),
-            };
+        let (tool, before, between): (_, &[_], _) = match name
+            .rsplit('.')
+            .take(2)
+            .find(|end| ["zip", "tar", "tgz", "txz", "tbz", "tbz2", "tzst"].contains(end))
+        {
+            Some("zip") => ("unzip", &["-o"], "-d"),
+            Some(_) => ("tar", &["--no-same-owner", "-xf"], "-C"),
+            None => ("cp", &[], "-t"),
+        };
         self.run(Command::new(tool).args(before).arg(file).arg(between).arg(&self.root))
     }
 }

@@ -7,7 +7,7 @@
 use std::ffi::OsString;
 use std::fs;
 use std::io;
-use std::os::unix::fs::MetadataExt;
+use std::os::unix::fs::{MetadataExt, lchown};
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode};
@@ -70,13 +70,19 @@ impl Entry {
                 return Err(io::Error::other(format!("choose one of {several:?} as node.volume")));
             }
         };
+        let user = self.user(&image, volume)?;
+        if user.id == 0 && has_other_users() {
+            self.restore_owners(&image)?;
+        }
         self.change_root(volume)?;
-        let home = self.change_user(&image, volume)?;
+        user.become_current()?;
 
         // As with `docker run`, arguments replace those of the image, and so does another entry point.
         let config = &image.config;
         let has_own = !arguments.is_empty() || self.entrypoint.is_some();
-        let first = self.entrypoint.iter().chain(&config.entrypoint).take(1).flatten();
+        let entrypoint = self.entrypoint.as_ref().or(config.entrypoint.as_ref());
+        // `ENTRYPOINT [""]` removes that of the base image.
+        let first = entrypoint.filter(|words| **words != [""]).into_iter().flatten();
         let usual = if has_own { &[] } else { config.cmd.as_deref().unwrap_or_default() };
         let mut words = first.chain(usual).map(OsString::from).chain(arguments);
         let program = words.next().ok_or_else(|| io::Error::other("it has no command; add node.command"))?;
@@ -84,7 +90,7 @@ impl Entry {
 
         // Later variables replace earlier ones. The inherited ones are those of the description, and the
         // `PATH` of the machine.
-        command.env("PATH", PATH).env("HOME", home).env("HOSTNAME", nix::unistd::gethostname()?);
+        command.env("PATH", PATH).env("HOME", &user.home).env("HOSTNAME", nix::unistd::gethostname()?);
         command.envs(config.env.iter().flatten().filter_map(|variable| variable.split_once('=')));
         command.envs(std::env::vars_os().filter(|(name, _)| name != "PATH"));
         command.envs(self.path.iter().map(|path| ("PATH", path)));
@@ -127,6 +133,11 @@ impl Entry {
             }
         }
 
+        if let Some(volume) = volume {
+            super::volume::prepare(&resolve(&root, volume)?, &self.data)
+                .map_err(|error| failed(volume, error))?;
+        }
+
         // The mounts happen in a private namespace, so the machine does not see them.
         let none = None::<&str>;
         unshare(CloneFlags::CLONE_NEWNS)?;
@@ -143,44 +154,43 @@ impl Entry {
         std::env::set_current_dir("/")
     }
 
-    /// Becomes the user of the image, and returns their home directory.
-    ///
-    /// That user is the caller under another number, in a new user namespace, and so owns all files. This
-    /// needs no privileges.
-    fn change_user(&self, image: &Image, volume: Option<&PathBuf>) -> io::Result<String> {
+    /// Returns the user as whom the command starts.
+    fn user(&self, image: &Image, volume: Option<&PathBuf>) -> io::Result<User> {
+        let root = root_of(&self.container);
         let named = self.user.as_deref().or(image.config.user.as_deref()).filter(|name| !name.is_empty());
-        let mut user = User::find(named.unwrap_or("0"))?;
+        let user = User::find(&root, named.unwrap_or("0"))?;
 
         // Many entry points begin as root, and switch to the owner of the volume unless they already are
         // another user. If no process can switch, they begin as that owner.
-        if let Some((id, group)) =
-            volume.and_then(|volume| image.owners.get(&volume.iter().collect::<PathBuf>()))
+        if let Some(volume) = volume
+            && let Ok(path) = resolve(&root, volume)?.strip_prefix(&root)
+            && let Some((id, group)) = image.owners.get(&Path::new("/").join(path))
             && user.id == 0
             && self.user.is_none()
             && !has_other_users()
         {
-            user = User::find(&format!("{id}:{group}"))?;
+            return User::find(&root, &format!("{id}:{group}"));
+        }
+        Ok(user)
+    }
+
+    /// Gives the files their owners, because root can become any user. Only the first command of a container
+    /// does this, so that the node's own changes stay.
+    fn restore_owners(&self, image: &Image) -> io::Result<()> {
+        let done = fs::File::options().append(true).create(true).open(self.container.join("owners"))?;
+        done.lock()?;
+        if done.metadata()?.len() > 0 {
+            return Ok(());
         }
 
-        if user.id != 0 {
-            let maps =
-                [("uid_map", user.id, geteuid().as_raw()), ("gid_map", user.group, getegid().as_raw())];
-            unshare(CloneFlags::CLONE_NEWUSER)?;
-            fs::write("/proc/self/setgroups", "deny")?;
-            for (file, inside, outside) in maps {
-                fs::write(format!("/proc/self/{file}"), format!("{inside} {outside} 1"))?;
-            }
-        } else if has_other_users() {
-            // Root can become any user, who then needs their own directories. A later layer may have deleted
-            // some of them.
-            for (path, &(id, group)) in &image.owners {
-                if is_in_image(path) {
-                    let _ = std::os::unix::fs::lchown(path, Some(id), Some(group));
-                }
-            }
+        let root = root_of(&self.container);
+        for (path, &(id, group)) in &image.owners {
+            let (Some(parent), Some(name)) = (path.parent(), path.file_name()) else { continue };
+            // A later layer may have deleted the file.
+            let _ =
+                resolve(&root, parent).and_then(|parent| lchown(parent.join(name), Some(id), Some(group)));
         }
-
-        Ok(user.home)
+        done.set_len(1)
     }
 }
 
@@ -215,11 +225,11 @@ struct User {
 impl User {
     /// Resolves `USER[:GROUP]`, with names or numbers. The C library must not do this, because it would load
     /// modules of the image.
-    fn find(text: &str) -> io::Result<Self> {
+    fn find(root: &Path, text: &str) -> io::Result<Self> {
         let (user, group) = text.split_once(':').map_or((text, None), |(user, group)| (user, Some(group)));
         // Both files begin a line with the name, the password and the number: see passwd(5) and group(5).
         let look_up = |file: &str, name: &str| {
-            let lines = fs::read_to_string(file).unwrap_or_default();
+            let lines = fs::read_to_string(resolve(root, Path::new(file))?).unwrap_or_default();
             let mut entries =
                 lines.lines().map(|line| line.split(':').map(str::to_owned).collect::<Vec<_>>());
             let fields = entries.find(|fields| fields.len() > 2 && (fields[0] == name || fields[2] == name));
@@ -234,5 +244,20 @@ impl User {
             group: look_up("/etc/group", group)?.0,
             home: fields.get(5).map_or("/", String::as_str).to_owned(),
         })
+    }
+
+    /// Becomes this user: the caller under another number, in a new user namespace, who so owns all files.
+    /// This needs no privileges.
+    fn become_current(&self) -> io::Result<()> {
+        if self.id == 0 {
+            return Ok(());
+        }
+        let maps = [("uid_map", self.id, geteuid().as_raw()), ("gid_map", self.group, getegid().as_raw())];
+        unshare(CloneFlags::CLONE_NEWUSER)?;
+        fs::write("/proc/self/setgroups", "deny")?;
+        for (file, inside, outside) in maps {
+            fs::write(format!("/proc/self/{file}"), format!("{inside} {outside} 1"))?;
+        }
+        Ok(())
     }
 }

@@ -6,15 +6,14 @@
 
 use std::collections::BTreeMap;
 use std::fs::{self, File, Permissions};
-use std::io::{self, BufRead, BufReader, Read, Write};
+use std::io::{self, Read, Write};
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Component, Path, PathBuf};
 
-use ruzstd::decoding::errors::{FrameDecoderError, ReadFrameHeaderError};
-use ruzstd::decoding::{BlockDecodingStrategy, FrameDecoder};
 use tar::{Archive, Entry, EntryType};
 
 use super::manifest::{Layer, Result};
+use crate::compression::decompressed;
 use crate::node::program::Sha256Writer;
 
 const WHITEOUT: &str = ".wh.";
@@ -66,7 +65,7 @@ pub(super) fn extract(archive: &Path, directory: &Path) -> Result<()> {
         .map_err(|error| format!("it is damaged, or is not an image archive: {error}"))
 }
 
-/// Applies a layer to `root`, and notes the directories that do not belong to root in `owners`.
+/// Applies a layer to `root`, and notes the files that do not belong to root in `owners`.
 pub(super) fn apply(
     layer: &Layer,
     root: &Path,
@@ -81,7 +80,21 @@ pub(super) fn apply(
         }
 
         // A whiteout concerns only lower layers, wherever it stands in its own. So all of them come first.
-        for_each_entry(&layer.path, &mut |_, name| white_out(name, root))?;
+        // It must not reach through a link that this layer replaces by a directory.
+        let mut whiteouts = Vec::new();
+        for_each_entry(&layer.path, &mut |entry, name| {
+            if whiteout_of(name).is_some() {
+                whiteouts.push(name.to_owned());
+            } else if entry.header().entry_type().is_dir() && inside(root, name)?.is_symlink() {
+                remove(&inside(root, name)?)?;
+            }
+            Ok(())
+        })?;
+        for name in whiteouts {
+            white_out(&name, root)
+                .map_err(|error| io::Error::other(format!("{}: {error}", name.display())))?;
+        }
+
         for_each_entry(&layer.path, &mut |entry, name| {
             if whiteout_of(name).is_some() {
                 return Ok(());
@@ -90,9 +103,9 @@ pub(super) fn apply(
             let header = entry.header();
             let id = |id: io::Result<u64>| id.ok().and_then(|id| id.try_into().ok()).unwrap_or(0);
             let owner = (id(header.uid()), id(header.gid()));
-            let path = Path::new("/").join(name);
+            let path = Path::new("/").join(inside(root, name)?.strip_prefix(root).map_err(|_| outside())?);
             owners.remove(&path);
-            if header.entry_type().is_dir() && owner != (0, 0) {
+            if owner != (0, 0) {
                 owners.insert(path, owner);
             }
 
@@ -106,43 +119,7 @@ pub(super) fn apply(
 type Stream = Box<dyn Read>;
 
 fn decompress(path: &Path) -> io::Result<Stream> {
-    let mut file = BufReader::with_capacity(1 << 16, File::open(path)?);
-    Ok(match file.fill_buf()? {
-        [0x1f, 0x8b, ..] => Box::new(flate2::bufread::MultiGzDecoder::new(file)),
-        [0x28, 0xb5, 0x2f, 0xfd, ..] | [0x50..=0x5f, 0x2a, 0x4d, 0x18, ..] => {
-            Box::new(ZstdFrames { file, frame: FrameDecoder::new() })
-        }
-        _ => Box::new(file),
-    })
-}
-
-/// Decodes all frames of a Zstandard file (RFC 8878, 3.1); the library stops after the first. The format
-/// `zstd:chunked` of Podman has frames for each file, and its index in skippable frames.
-struct ZstdFrames {
-    file: BufReader<File>,
-    frame: FrameDecoder,
-}
-
-impl Read for ZstdFrames {
-    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        while self.frame.can_collect() == 0 {
-            if !self.frame.is_finished() {
-                let one_block = BlockDecodingStrategy::UptoBlocks(1);
-                self.frame.decode_blocks(&mut self.file, one_block).map_err(io::Error::other)?;
-            } else if self.file.fill_buf()?.is_empty() {
-                return Ok(0);
-            } else {
-                match self.frame.init(&mut self.file) {
-                    Err(FrameDecoderError::ReadFrameHeaderError(ReadFrameHeaderError::SkipFrame {
-                        length,
-                        ..
-                    })) => self.file.seek_relative(length.into())?,
-                    begun => begun.map_err(io::Error::other)?,
-                }
-            }
-        }
-        self.frame.read(buffer)
-    }
+    decompressed(File::open(path)?)
 }
 
 /// Calls `visit` with each entry and its relative path.
@@ -218,7 +195,7 @@ fn inside(root: &Path, name: &Path) -> io::Result<PathBuf> {
 }
 
 /// Returns the place of a path of the image, without any link. Links are followed as a process in the image
-/// would follow them, so an absolute one begins at `root`. Fails if `..` leads above `root`.
+/// would follow them, so an absolute one begins at `root`, and `..` does not lead above it.
 pub(super) fn resolve(root: &Path, path: &Path) -> io::Result<PathBuf> {
     let mut resolved = PathBuf::new();
     let mut links = 0;
@@ -228,7 +205,7 @@ pub(super) fn resolve(root: &Path, path: &Path) -> io::Result<PathBuf> {
     while let Some(part) = pending.pop() {
         match part.components().next() {
             Some(Component::RootDir) => resolved.clear(),
-            Some(Component::ParentDir) => resolved = resolved.parent().ok_or_else(outside)?.to_owned(),
+            Some(Component::ParentDir) => _ = resolved.pop(),
             Some(Component::Normal(_)) => match fs::read_link(root.join(&resolved).join(&part)) {
                 Ok(_) if links == LINKS_MAX => return Err(nix::Error::ELOOP.into()),
                 Ok(target) => {
@@ -311,6 +288,18 @@ mod tests {
     }
 
     #[test]
+    fn a_directory_that_replaces_a_link_hides_nothing_of_its_target() {
+        for upper in [["conf/", "conf/.wh..wh..opq"], ["conf/.wh.kept", "conf/"]] {
+            let (scratch, result) = apply_all(&[&["etc/", "etc/kept", "conf->etc"], &upper]);
+            assert_eq!(result, Ok(()));
+            assert_eq!(
+                ["root/etc/kept", "root/conf/kept"].map(|name| scratch.path().join(name).exists()),
+                [true, false]
+            );
+        }
+    }
+
+    #[test]
     fn an_absolute_link_leads_into_the_image() {
         let lower = ["run/", "run/gone", "var/run->/run", "loop->/loop"];
         let (scratch, result) =
@@ -334,7 +323,8 @@ mod tests {
         ];
         for attack in attacks {
             let (scratch, result) = apply_all(&[&["up->.."], attack]);
-            assert!(result.is_err(), "{attack:?}");
+            // A link above the root leads to the root, which has no such file to link to.
+            assert_eq!(result.is_ok(), attack[0].starts_with("up/"), "{attack:?}");
             assert_eq!(fs::read_to_string(scratch.path().join("secret")).expect("it exists"), "kept");
             assert_eq!(fs::read_dir(scratch.path()).expect("it exists").count(), 3, "{attack:?}");
         }

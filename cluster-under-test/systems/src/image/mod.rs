@@ -16,6 +16,7 @@
 pub mod enter;
 mod layers;
 mod manifest;
+mod volume;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
@@ -34,7 +35,7 @@ use crate::node::program::{Program, sha256};
 /// plan.
 const INDEX: &str = "index.json";
 /// The [`Image`], beside the directory [`ROOT`] with its files. A container has both too.
-const RECORD: &str = "image.json";
+const RECORD: &str = "unpacked.json";
 const ROOT: &str = "root";
 
 pub(crate) const HELP: &str = "save the image with `podman save -o FILE NAME`, `docker save -o FILE NAME`, or `skopeo copy docker://NAME oci:DIRECTORY`";
@@ -45,7 +46,7 @@ pub(crate) struct Image {
     /// The digest of its configuration, which `docker images` shows as its ID: `sha256:…`.
     pub(crate) id: String,
     config: Config,
-    /// The user and the group of each directory that does not belong to root, by absolute path.
+    /// The user and the group of each file that does not belong to root, by absolute path.
     owners: BTreeMap<PathBuf, (u32, u32)>,
 }
 
@@ -183,11 +184,22 @@ impl Container {
         let open = [cached.join(ROOT), at.join("upper"), at.join("work")].map(File::open);
         let open = open.into_iter().collect::<std::io::Result<Vec<_>>>()?;
         let name = |nth: usize| format!("/proc/self/fd/{}", open[nth].as_raw_fd());
-        let mut options = format!("lowerdir={},upperdir={},workdir={}", name(0), name(1), name(2));
+        let options = format!("lowerdir={},upperdir={},workdir={}", name(0), name(1), name(2));
+        let mount = |more: &str| {
+            mount(
+                Some("overlay"),
+                &at.join(ROOT),
+                Some("overlay"),
+                MsFlags::empty(),
+                Some(&*format!("{options}{more}")),
+            )
+        };
         if !enter::has_other_users() {
-            options += ",userxattr";
+            return Ok(mount(",userxattr")?);
         }
-        Ok(mount(Some("overlay"), &at.join(ROOT), Some("overlay"), MsFlags::empty(), Some(&*options))?)
+        // Without `metacopy`, which only the machine's root may use, a file that gets its owner is copied
+        // into memory.
+        Ok(mount(",metacopy=on").or_else(|_| mount(""))?)
     }
 }
 

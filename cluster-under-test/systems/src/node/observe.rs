@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use evidence::history::NodeId;
-use evidence::trace::{Digest, LogIndex, TraceEvent};
+use evidence::trace::{Digest, LogFlaw, LogIndex, Role, Term, TraceEvent};
 
 /// The digest of a node's state, as the node reports it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -39,9 +39,27 @@ pub trait Translator: Send {
     /// middle of it.
     fn is_whole(&self, line: &str) -> bool;
 
+    /// Returns what a line shows by itself, before its place in the log is known; `None` if it has no events.
+    fn inspect(&mut self, line: &str) -> Option<Meaning>;
+
     /// Translates the next line of the log. The result contains no events if the line reports no event or
     /// cannot be parsed.
     fn read(&mut self, line: &str) -> LogLine;
+}
+
+/// What the patterns find in one line of a log.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Meaning {
+    /// The hash of all matches. Copies of a line have the same, even if a logger formats them differently.
+    pub digest: u64,
+    /// The field of the pattern that has the flaw, or else of the first one that matches.
+    pub field: String,
+    /// The node's term, if the line itself has it.
+    pub term: Option<Term>,
+    /// The role that the node takes.
+    pub role: Option<Role>,
+    /// Why the line must not be translated.
+    pub flaw: Option<LogFlaw>,
 }
 
 /// The data in one line of a log.

@@ -4,7 +4,7 @@
 use std::net::SocketAddr;
 
 use evidence::history::FailureReason;
-use http_body_util::{BodyExt, Full};
+use http_body_util::{BodyExt, Full, LengthLimitError, Limited};
 use hyper::body::{Bytes, Incoming};
 use hyper::client::conn::{http1, http2};
 use hyper::http::response::Parts;
@@ -22,6 +22,7 @@ pub(crate) const REFUSED: [u16; 4] = [400, 404, 405, 413];
 pub(crate) struct Connection {
     address: SocketAddr,
     open: Option<Sender>,
+    response_bytes_max: usize,
 }
 
 /// An open connection. It has the version of its first request.
@@ -60,8 +61,8 @@ impl Sender {
 }
 
 impl Connection {
-    pub(crate) fn new(address: SocketAddr) -> Self {
-        Self { address, open: None }
+    pub(crate) fn new(address: SocketAddr, response_bytes_max: usize) -> Self {
+        Self { address, open: None, response_bytes_max }
     }
 
     /// Returns the value of the `host` header.
@@ -99,9 +100,16 @@ impl Connection {
                 .map_err(|_| RequestError::unsent("timeout while connecting"))?
                 .map_err(RequestError::unsent)?,
         };
+        let bytes_max = self.response_bytes_max;
         let exchange = async {
             let (mut head, body) = connection.send(request).await?.into_parts();
-            let body = body.collect().await.map_err(RequestError::sent)?;
+            let body = Limited::new(body, bytes_max).collect().await.map_err(|error| {
+                if error.is::<LengthLimitError>() {
+                    RequestError::too_large(bytes_max)
+                } else {
+                    RequestError::sent(error)
+                }
+            })?;
             head.headers.extend(body.trailers().cloned().unwrap_or_default());
             Ok((head, body.to_bytes()))
         };
@@ -140,7 +148,7 @@ mod tests {
     #[tokio::test]
     async fn a_request_may_have_an_effect_wherever_its_response_breaks_off() {
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("a free port");
-        let mut connection = Connection::new(listener.local_addr().expect("its address"));
+        let mut connection = Connection::new(listener.local_addr().expect("its address"), 1 << 20);
         let deadline = Instant::now() + std::time::Duration::from_secs(60);
         for answer in
             ["", "nonsense\r\n\r\n", "HTTP/1.1 200", "HTTP/1.1 200 OK\r\ncontent-length: 2\r\n\r\n{"]

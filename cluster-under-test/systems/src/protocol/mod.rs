@@ -23,6 +23,9 @@ pub(crate) mod http_stub;
 pub(crate) mod redis;
 pub(crate) mod shared_answers;
 
+/// The maximum size of a response without large values. All clients of a run can hold one at the same time.
+pub(crate) const RESPONSE_BYTES_MAX: usize = 16 << 20;
+
 /// A logical client that performs one operation at a time. The client reports a failed operation as a
 /// completion, never as a Rust error.
 ///
@@ -97,6 +100,11 @@ pub struct Padding {
 }
 
 impl Padding {
+    /// The maximum size of a response, which may contain a large value in Base64.
+    pub(crate) fn response_bytes_max(self) -> usize {
+        RESPONSE_BYTES_MAX + 2 * self.bytes
+    }
+
     /// The decimal digits of a value, after as many zeros as its size requires.
     pub(crate) fn text(self, key: &str, value: Value) -> String {
         let hash = BuildHasherDefault::<DefaultHasher>::new().hash_one((key, value));
@@ -143,6 +151,11 @@ pub(crate) fn info<T>(reason: impl Into<FailureReason>) -> OpResult<T> {
     Err(Completion::Info { reason: reason.into() })
 }
 
+/// Whether an operation without a response has an unknown outcome. A read or a watch has simply failed.
+pub(crate) fn may_change_state(op: &Op) -> bool {
+    !op.is_read_only() && !matches!(op, Op::Watch { .. })
+}
+
 /// Applies one operation of a transaction to the lists that the transaction has read.
 fn apply(op: &MicroOp, lists: &mut HashMap<&str, Vec<Value>>) -> MicroOp {
     let list = lists.get_mut(op.key()).expect("every key of the transaction was read");
@@ -174,6 +187,11 @@ impl RequestError {
     /// The node has answered, but the answer cannot be decoded.
     pub(crate) fn undecodable(reason: impl Display) -> Self {
         Self { may_have_effect: true, reason: FailureReason::invalid_response(&reason.to_string()) }
+    }
+
+    /// The answer is longer than this limit.
+    pub(crate) fn too_large(bytes_max: usize) -> Self {
+        Self::undecodable(format_args!("it is larger than the limit of {} MiB", bytes_max >> 20))
     }
 
     pub(crate) fn sent(reason: impl Display) -> Self {

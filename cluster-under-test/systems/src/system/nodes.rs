@@ -1,6 +1,6 @@
 //! Starts the nodes and the clients of a system.
 
-use crate::description::expected_errors::ExpectingErrors;
+use crate::description::expected_errors::{ExpectingErrors, is_expected};
 use crate::description::http_kv::HttpKv;
 use crate::description::lines::{LinesClient, LinesOptions};
 use crate::description::values::Placeholders;
@@ -102,7 +102,11 @@ impl System {
                     .wait_replicas
                     .as_ref()
                     .and_then(|text| Placeholders::new(&self.file, node).fill(text).parse().ok());
-                Box::new(RedisClient::new(node.clone(), server, replicas.unwrap_or(0), options))
+                let mut client = RedisClient::new(node.clone(), server, replicas.unwrap_or(0), options);
+                if let Some(pattern) = &self.expected_errors {
+                    client.is_expected_error = Box::new(|error| is_expected(pattern, error));
+                }
+                Box::new(client)
             }
             Protocol::Lines(lines) => {
                 let node = node.clone();

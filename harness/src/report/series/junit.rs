@@ -17,8 +17,12 @@ impl SeriesReport<'_> {
         let with = |verdict| tests.iter().filter(|test| test.verdict == verdict).count();
         let xml = html! {
             testsuites name="harness" {
-                testsuite name=(self.suite) tests=(tests.len()) failures=(with(Invalid)) errors=(with(Unknown)) skipped=(with(Known)) {
+                testsuite name=(self.suite) tests=(tests.len().max(1)) failures=(with(Invalid)) errors=(with(Unknown)) skipped=(with(Known) + usize::from(tests.is_empty())) {
                     @for test in &tests { "\n" (self.test_case(test)) }
+                    // Jenkins fails a build whose report has no test.
+                    @if tests.is_empty() {
+                        testcase name="no test" classname=(self.suite) { skipped message=(one_line(&self.headline)) {} }
+                    }
                 }
             }
         };

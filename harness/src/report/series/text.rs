@@ -183,6 +183,51 @@ fn unwrapped(label: &str, rest: &str) -> String {
     format!("  {label:<8} {}\n", one_line(rest))
 }
 
+/// Keeps GitHub's Markdown from interpreting any part of a text. A backslash may precede any punctuation
+/// (CommonMark, 2.4), but is left out where it is not needed, so that the file stays readable.
 fn escaped(text: &str) -> String {
-    one_line(text).replace('|', "\\|").replace('<', "&lt;").replace('[', "\\[")
+    // Four spaces would begin a block of code.
+    let text = one_line(text.trim());
+    let mut escaped = String::with_capacity(text.len());
+    for (at, character) in text.char_indices() {
+        let before = &text[..at];
+        let after = &text[at + character.len_utf8()..];
+        let is_special = match character {
+            '\\' | '`' | '*' | '[' | '<' | '&' | '|' | '~' | '$' => true,
+            '_' => !before.ends_with(char::is_alphanumeric) || !after.starts_with(char::is_alphanumeric),
+            // Headings, quotations and lists.
+            '#' => before.is_empty() || after.is_empty(),
+            '>' => before.is_empty(),
+            '+' | '-' => before.is_empty() && after.starts_with([' ', '-']),
+            '.' | ')' if before.bytes().all(|byte| byte.is_ascii_digit()) => {
+                after.is_empty() || after.starts_with(' ')
+            }
+            // Links without brackets.
+            '.' => before.ends_with("www"),
+            ':' => after.starts_with("//"),
+            _ => false,
+        };
+        if is_special {
+            escaped.push('\\');
+        }
+        escaped.push(character);
+    }
+    escaped
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn markup_in_a_message_stays_text() {
+        for (text, expected) in [
+            ("`Vec<u8>` in __init__ of a_b", r"\`Vec\<u8>\` in \_\_init\_\_ of a_b"),
+            (r"\[a](http://b) &lt; *c* ~d~", r"\\\[a](http\://b) \&lt; \*c\* \~d\~"),
+            ("     1. a", r"1\. a"),
+            ("# 2.8 s", r"\# 2.8 s"),
+        ] {
+            assert_eq!(escaped(text), expected);
+        }
+    }
 }

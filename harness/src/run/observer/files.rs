@@ -3,11 +3,13 @@
 //! times, the logs can be [translated again](crate::run::reread) after the run.
 
 use std::fs::{self, File};
-use std::io::{self, Write};
+use std::io::{self, Seek, Write};
 use std::net::Ipv4Addr;
+use std::ops::Range;
 use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::PathBuf;
 
+use evidence::text::log_lines::{BYTES_PER_SECOND_MAX, LINE_BYTES_MAX};
 use sandbox::disk::Pattern;
 use serde::{Deserialize, Serialize};
 use systems::{NodeSpec, System};
@@ -20,6 +22,9 @@ use crate::run::event;
 
 /// The number of bytes before the read position that are compared to detect a rewritten file.
 const KNOWN_BYTES: usize = 256;
+
+/// Complete lines, as the bytes that the node wrote.
+type Lines = Vec<u8>;
 
 /// A line of `lives.jsonl`, which records each start and exit of a node.
 #[derive(Serialize, Deserialize)]
@@ -86,7 +91,7 @@ impl NodeLogs {
 #[derive(Default)]
 pub(crate) struct LogFiles {
     paths: Vec<PathBuf>,
-    copy: PathBuf,
+    pub(super) copy: PathBuf,
     /// The oldest file comes first.
     open: Vec<OpenLog>,
     has_found: bool,
@@ -94,6 +99,8 @@ pub(crate) struct LogFiles {
 
 struct OpenLog {
     file: File,
+    /// The position in [`LogFiles::paths`] of the path that matches it.
+    path: usize,
     inode: u64,
     position: u64,
     /// The last bytes before `position`. If they differ at the next read, the file was truncated, even if it
@@ -107,23 +114,34 @@ impl LogFiles {
         Self { paths, copy, ..Self::default() }
     }
 
-    /// Appends the complete lines that are new to the copy.
-    pub(super) fn collect(&mut self) -> io::Result<()> {
+    /// Appends the complete lines that are new to the copy. Returns those of each path, and their place in
+    /// the copy.
+    pub(super) fn collect(&mut self) -> io::Result<(Vec<Lines>, Option<Range<u64>>)> {
         self.open_new_files()?;
-        let mut lines = Vec::new();
+        let mut of_paths = vec![Vec::new(); self.paths.len()];
         for mut log in std::mem::take(&mut self.open) {
             let metadata = log.file.metadata()?;
-            lines.extend(log.read(metadata.len())?);
+            of_paths[log.path].extend(log.read(metadata.len())?);
             if metadata.nlink() > 0 {
                 self.open.push(log);
             }
         }
-        if lines.is_empty() { Ok(()) } else { append_to(&self.copy)?.write_all(&lines) }
+
+        let lines = of_paths.concat();
+        if lines.is_empty() {
+            return Ok((of_paths, None));
+        }
+
+        let mut copy = append_to(&self.copy)?;
+        copy.write_all(&lines)?;
+        let end = copy.stream_position()?;
+        let start = end - lines.len() as u64;
+        Ok((of_paths, Some(start..end)))
     }
 
     fn open_new_files(&mut self) -> io::Result<()> {
         let mut found = Vec::new();
-        for path in &self.paths {
+        for (nth, path) in self.paths.iter().enumerate() {
             let name = Pattern::new(&path.file_name().unwrap_or_default().to_string_lossy());
             for entry in path
                 .parent()
@@ -136,16 +154,16 @@ impl LogFiles {
                     && entry.path().is_file()
                     && let Ok(file) = File::open(entry.path())
                 {
-                    found.push((file.metadata()?, file));
+                    found.push((file.metadata()?, file, nth));
                 }
             }
         }
         self.has_found |= !found.is_empty();
 
-        found.sort_by_key(|(metadata, _)| metadata.modified().ok());
-        for (metadata, file) in found {
+        found.sort_by_key(|(metadata, ..)| metadata.modified().ok());
+        for (metadata, file, path) in found {
             if self.open.iter().all(|log| log.inode != metadata.ino()) {
-                self.open.push(OpenLog { file, inode: metadata.ino(), position: 0, known: Vec::new() });
+                self.open.push(OpenLog { file, path, inode: metadata.ino(), position: 0, known: Vec::new() });
             }
         }
         Ok(())
@@ -155,16 +173,18 @@ impl LogFiles {
 impl OpenLog {
     fn read(&mut self, length: u64) -> io::Result<Vec<u8>> {
         let start = self.position - self.known.len() as u64;
-        let mut bytes = vec![0; length.saturating_sub(start) as usize];
+        // This is enough for the readers of the copy to notice a flood.
+        let mut bytes = vec![0; length.saturating_sub(start).min(2 * BYTES_PER_SECOND_MAX) as usize];
         let read = self.file.read_at(&mut bytes, start)?;
         let Some(added) = bytes[..read].strip_prefix(&*self.known) else {
             self.position = 0;
             self.known.clear();
             return self.read(length);
         };
-        let lines = &added[..added.iter().rposition(|&byte| byte == b'\n').map_or(0, |last| last + 1)];
+        let end = added.iter().rposition(|byte| matches!(byte, b'\n' | b'\r')).map_or(0, |last| last + 1);
+        let lines = if added.len() - end > LINE_BYTES_MAX { added } else { &added[..end] };
         self.position += lines.len() as u64;
-        self.known.extend(lines);
+        self.known.extend(&lines[lines.len().saturating_sub(KNOWN_BYTES)..]);
         self.known.drain(..self.known.len().saturating_sub(KNOWN_BYTES));
         Ok(lines.to_vec())
     }

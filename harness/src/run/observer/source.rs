@@ -25,11 +25,12 @@ use sandbox::time::stepper;
 use systems::{LogLine, Observe, Translator};
 
 use super::files::{Incarnation, NodeLogs};
-use super::tail::{GrowingFile, Tail};
+use super::interpreter::{Interpreter, QUOTED_CHARS, ReadTimes, Translated, unreliable};
+use super::tail::{Excess, GrowingFile, NewLines, Tail};
 use crate::os::clock::monotonic_ns;
 
-/// The length up to which a trace quotes a line of a log.
-pub(crate) const QUOTED_CHARS: usize = 400;
+/// How often the lengths of the logs are taken again if they keep changing.
+const ATTEMPTS_MAX: usize = 4;
 
 /// The source of the trace events of one node.
 pub(super) struct TraceSource {
@@ -37,25 +38,37 @@ pub(super) struct TraceSource {
     /// The trace, which is read only if the node writes it.
     trace: GrowingFile,
     logs: Vec<Tail>,
+    /// Their lengths at the last read.
+    lengths: Vec<u64>,
     pub(super) files: NodeLogs,
     translation: Option<Translation>,
+    /// Whether a log has exceeded a limit, so that none is read any more.
+    has_excess: bool,
 }
 
 impl TraceSource {
     /// `trace` is the file to which the translation of a log is written.
     pub(super) fn new(node: NodeId, observe: Observe, trace: PathBuf, files: NodeLogs) -> io::Result<Self> {
         Ok(match observe {
-            Observe::Trace(path) => {
-                Self { node, trace: GrowingFile::new(path), logs: Vec::new(), files, translation: None }
-            }
+            Observe::Trace(path) => Self {
+                node,
+                trace: GrowingFile::new(path),
+                logs: Vec::new(),
+                lengths: Vec::new(),
+                files,
+                translation: None,
+                has_excess: false,
+            },
             Observe::Log { logs, translator } => {
                 let translation = Translation::new(node, translator, trace.clone())?;
                 Self {
                     node,
                     trace: GrowingFile::new(trace),
                     logs: logs.into_iter().map(Tail::new).collect(),
+                    lengths: Vec::new(),
                     files,
                     translation: Some(translation),
+                    has_excess: false,
                 }
             }
         })
@@ -73,23 +86,68 @@ impl TraceSource {
 
     fn read_lines(&mut self, has_ended: bool) -> io::Result<Vec<u8>> {
         let read_ns = monotonic_ns();
-        self.files.further.collect()?;
-        let Some(translation) = &mut self.translation else {
-            self.files.note_growth();
-            return Ok(self.trace.read().unwrap_or_default());
-        };
-        let mut lines = Vec::new();
-        for log in &mut self.logs {
-            lines.extend(log.read_with(has_ended, |line| translation.translator.is_whole(line))?);
-        }
+        let added = if self.has_excess { Vec::new() } else { self.read_logs(has_ended)? };
         self.files.note_growth();
-        translation.translate(&lines, read_ns)
+
+        let mut lines = match &mut self.translation {
+            Some(translation) => translation.translate(&added, read_ns)?,
+            None => self.trace.read().unwrap_or_default(),
+        };
+        if let Some(excess) = self.logs.iter().find_map(|log| log.excess.clone()) {
+            lines.extend(self.add_excess(&excess)?);
+        }
+        Ok(lines)
+    }
+
+    /// Returns the new lines of each log, and those of the files in `node.logs` if they count.
+    fn read_logs(&mut self, has_ended: bool) -> io::Result<Vec<NewLines>> {
+        // A logger often prints a line to several files and to the console, so each is a stream of its own.
+        let mut added = Vec::new();
+        let (of_paths, place) = self.files.further.collect()?;
+        if let Some(copy) = self.logs.iter_mut().find(|log| log.path == self.files.further.copy) {
+            copy.skipped.extend(place);
+            added.extend(of_paths.iter().map(|lines| NewLines::from_bytes(lines)));
+        }
+
+        // All logs are read up to the same moment. Otherwise a line could overtake one on another stream.
+        let mut measure = || self.logs.iter_mut().map(Tail::length).collect::<io::Result<Vec<_>>>();
+        let mut lengths = measure()?;
+        let has_grown = lengths.len() > 1 && lengths != self.lengths;
+        for _ in 0..if has_grown { ATTEMPTS_MAX } else { 0 } {
+            let earlier = std::mem::replace(&mut lengths, measure()?);
+            if earlier == lengths {
+                break;
+            }
+        }
+
+        for (log, &length) in self.logs.iter_mut().zip(&lengths) {
+            added.push(log.read_until(length, has_ended)?);
+        }
+        self.lengths = lengths;
+        Ok(added)
+    }
+
+    /// Records that a log has exceeded a limit, and returns the new trace lines.
+    pub(super) fn add_excess(&mut self, Excess { flaw, line }: &Excess) -> io::Result<Vec<u8>> {
+        if std::mem::replace(&mut self.has_excess, true) {
+            return Ok(Vec::new());
+        }
+        self.add(vec![unreliable(*flaw, "", line, 0)])
+    }
+
+    /// Records the last line of a process if that has no end, and returns the new trace lines.
+    pub(super) fn end_process(&mut self) -> io::Result<Vec<u8>> {
+        let Some(translation) = &mut self.translation else { return Ok(Vec::new()) };
+        let now_ns = monotonic_ns();
+        let marks = translation.interpreter.exit(now_ns);
+        translation.write(marks, now_ns)
     }
 
     /// Records a start of a node that writes no trace, and returns the new trace lines.
     pub(super) fn start(&mut self, is_empty: bool) -> io::Result<Vec<u8>> {
         self.files.note(if is_empty { Incarnation::StartEmpty } else { Incarnation::Start })?;
-        let events = self.translation.as_mut().map(|translation| translation.translator.start(is_empty));
+        let events =
+            self.translation.as_mut().map(|translation| translation.interpreter.translator.start(is_empty));
         events.map_or(Ok(Vec::new()), |events| self.add(events))
     }
 
@@ -113,6 +171,7 @@ impl TraceSource {
     /// added since the last read. If the node never reported an event, its end is not recorded.
     pub(super) fn exit(&mut self) -> io::Result<Vec<u8>> {
         let mut lines = self.read_lines(true)?;
+        lines.extend(self.end_process()?);
         self.files.note(Incarnation::Exit)?;
         let exit = |at_ns| TraceLine { at_ns, event: TraceEvent::Exit }.to_json(self.node).into_bytes();
         match &mut self.translation {
@@ -130,7 +189,7 @@ impl TraceSource {
 
 struct Translation {
     node: NodeId,
-    translator: Box<dyn Translator>,
+    interpreter: Interpreter,
     trace: File,
     /// The time at which the last read of the log began.
     last_read_ns: u64,
@@ -141,19 +200,28 @@ struct Translation {
 impl Translation {
     fn new(node: NodeId, translator: Box<dyn Translator>, trace: PathBuf) -> io::Result<Self> {
         let trace = File::options().create(true).append(true).open(trace)?;
-        Ok(Self { node, translator, trace, last_read_ns: monotonic_ns(), last_ns: 0 })
+        Ok(Self {
+            node,
+            interpreter: Interpreter::new(translator),
+            trace,
+            last_read_ns: monotonic_ns(),
+            last_ns: 0,
+        })
     }
 
-    fn translate(&mut self, lines: &[u8], read_ns: u64) -> io::Result<Vec<u8>> {
+    fn translate(&mut self, added: &[NewLines], read_ns: u64) -> io::Result<Vec<u8>> {
         let now_ns = monotonic_ns();
+        let lines = self.interpreter.read(added, ReadTimes { absent_ns: self.last_read_ns, now_ns });
+        let translated = self.write(lines, now_ns);
+        self.last_read_ns = read_ns;
+        translated
+    }
+
+    fn write(&mut self, lines: Vec<Translated>, now_ns: u64) -> io::Result<Vec<u8>> {
         let mut translated = Vec::new();
-        for line in String::from_utf8_lossy(lines).lines() {
-            let LogLine { stamp_ns, events, patterns } = self.translator.read(line);
-            if events.is_empty() {
-                continue;
-            }
+        for (line, LogLine { stamp_ns, events, patterns }) in lines {
             let source =
-                LogSource { line: printable(line, QUOTED_CHARS), patterns, absent_at: self.last_read_ns };
+                LogSource { line: printable(&line, QUOTED_CHARS), patterns, absent_at: self.last_read_ns };
             for event in events {
                 let at_ns = self.stamp(stamp_ns, now_ns);
                 translated.extend_from_slice(
@@ -161,7 +229,6 @@ impl Translation {
                 );
             }
         }
-        self.last_read_ns = read_ns;
         self.trace.write_all(&translated)?;
         Ok(translated)
     }
@@ -205,6 +272,12 @@ mod tests {
             let Some((stamp, term)) = line.split_once(' ') else { return LogLine::default() };
             let role = TraceEvent::Role { role: Role::Leader, term: term.parse().expect("a term") };
             LogLine { stamp_ns: stamp.parse().ok(), events: vec![role], patterns: Vec::new() }
+        }
+
+        fn inspect(&mut self, line: &str) -> Option<systems::Meaning> {
+            let term = line.split_once(' ')?.1.parse().ok()?;
+            let role = Some(Role::Leader);
+            Some(systems::Meaning { digest: term, field: String::new(), term: Some(term), role, flaw: None })
         }
     }
 

@@ -116,3 +116,13 @@ fn the_start_of_a_node_changes_nothing_outside_its_image() {
         assert_ne!(checkout.path("layout").metadata().expect("it exists").uid(), 77);
     }
 }
+
+#[apply(case)]
+fn a_new_volume_has_the_files_of_the_image_behind_a_link_above_the_root() {
+    let change = "upper |= {'volume': '../../data', 'data': 77, 'data/seed': b'planted'}; \
+        settings |= {'Entrypoint': [''], 'Cmd': ['sh', '/start']}; \
+        upper['start'] = b'read -r seed < /volume/seed; echo $seed; ' + start";
+    let (checkout, ..) = with_image(change);
+    checkout.run(0, IMAGE);
+    assert_eq!(checkout.read("results/latest/nodes/n1/stdout.log").matches("planted").count(), 2);
+}

@@ -60,18 +60,21 @@ fn a_node_that_restarts_with_term_0_is_not_valid() {
 }
 
 #[apply(case)]
-fn a_finding_quotes_its_line_and_pattern_even_without_a_newline() {
+fn a_finding_quotes_its_line_and_pattern_and_needs_the_end_of_that_line() {
     require(Needs::Steps);
     let checkout = Checkout::with_python();
     let unfinished =
         checkout.edited("old-term-line.toml", r"%s\\n", r"\\n%s").replace("'became leader term=11'", "");
     checkout.write("unfinished.toml", &unfinished);
-    for system in ["old-term-line.toml", "unfinished.toml"] {
-        let text = checkout.run(1, &format!("test --system {system} {ONE_NODE}"));
-        assert!(text.contains("n1 logged: replication ends term=9"), "{text}");
-        let pattern = "stepping down|replication ends";
-        assert!(!text.contains(pattern) && checkout.run(1, "explain").contains(pattern), "{text}");
-    }
+    assert_contains(
+        &checkout.run(2, &format!("test --system unfinished.toml {ONE_NODE}")),
+        &["which had no end"],
+    );
+
+    let text = checkout.run(1, &format!("test --system old-term-line.toml {ONE_NODE}"));
+    assert!(text.contains("n1 logged: replication ends term=9"), "{text}");
+    let pattern = "stepping down|replication ends";
+    assert!(!text.contains(pattern) && checkout.run(1, "explain").contains(pattern), "{text}");
 }
 
 #[apply(case)]

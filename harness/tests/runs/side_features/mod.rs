@@ -13,6 +13,7 @@ mod exact;
 mod frozen;
 mod groups;
 mod images;
+mod inputs;
 mod languages;
 mod like_linux;
 mod logs;

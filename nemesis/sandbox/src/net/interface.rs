@@ -45,6 +45,7 @@ pub(super) fn open_tun(path: &Path) -> Result<File, SetupError> {
 /// Returns the descriptor of `tun0`.
 pub(super) fn create(tun: &Path, address: Ipv4Addr, mtu: u16) -> Result<OwnedFd, SetupError> {
     disable_ipv6();
+    allow_low_ports();
     let tun = open_tun(tun)?;
     let flags = (libc::IFF_TUN | libc::IFF_NO_PI) as libc::c_short;
     // SAFETY: TUNSETIFF reads and writes an ifreq. The argument is an ifreq and outlives the call.
@@ -76,6 +77,14 @@ fn disable_ipv6() {
             tracing::debug!(%error, "IPv6 stays enabled; the switch drops its packets");
         }
         _ => {}
+    }
+}
+
+/// Lets every user of this network namespace listen on any port, as Docker does. An error is ignored, because
+/// `/proc/sys` is often read-only, and few nodes need this.
+fn allow_low_ports() {
+    if let Err(error) = fs::write("/proc/sys/net/ipv4/ip_unprivileged_port_start", "0") {
+        tracing::debug!(%error, "only root can listen on ports below 1024");
     }
 }
 

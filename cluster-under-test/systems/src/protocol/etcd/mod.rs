@@ -107,7 +107,10 @@ pub fn simulated_client(
 
 impl EtcdGateway {
     pub(crate) fn new(address: SocketAddr, options: ClientOptions) -> Self {
-        Self::over(GatewayConnection::Http(http::Connection::new(address)), options)
+        Self::over(
+            GatewayConnection::Http(http::Connection::new(address, options.padding.response_bytes_max())),
+            options,
+        )
     }
 
     fn over(connection: GatewayConnection, options: ClientOptions) -> Self {

@@ -16,6 +16,7 @@ use tokio::time::{Instant, timeout_at};
 
 use super::connection::{GatewayConnection, request};
 use super::{EtcdGateway, OpResult, fail, wire};
+use crate::protocol::RequestError;
 
 /// The time for which an operation collects further events after its first one.
 const LINGER: Duration = Duration::from_millis(5);
@@ -25,6 +26,8 @@ pub(super) struct Stream {
     body: Incoming,
     /// Bytes that were received but not yet parsed.
     buffer: Vec<u8>,
+    /// The maximum size of a message.
+    bytes_max: usize,
     /// The revision after the last event that an operation has returned.
     next: Revision,
 }
@@ -66,7 +69,12 @@ impl EtcdGateway {
             .stream(request(connection, "/v3/watch", &create), self.deadline)
             .await
             .or_else(fail)?;
-        Ok(Stream { body, buffer: Vec::new(), next: from })
+        Ok(Stream {
+            body,
+            buffer: Vec::new(),
+            next: from,
+            bytes_max: self.options.padding.response_bytes_max(),
+        })
     }
 }
 
@@ -77,6 +85,9 @@ impl Stream {
             if let Some(end) = self.buffer.iter().position(|&byte| byte == b'\n') {
                 let line = self.buffer.drain(..=end).collect::<Vec<_>>();
                 return parse(&line).ok_or_else(|| failure(String::from_utf8_lossy(&line).trim()));
+            }
+            if self.buffer.len() > self.bytes_max {
+                return Err(RequestError::too_large(self.bytes_max).reason);
             }
             let frame = self.body.frame().await.ok_or("the node closed the watch")?;
             self.buffer.extend(frame.map_err(|error| error.to_string())?.into_data().unwrap_or_default());

@@ -94,13 +94,16 @@ impl FileResolver for Imports {
             return Ok(well_known);
         }
         let Some(path) = self.find(name) else { return File::from_source(name, "") };
-        if std::fs::read_to_string(&path).is_ok_and(|text| text.lines().any(declares_edition)) {
+        // Like `protoc`, this accepts any bytes in a comment.
+        let (text, _) =
+            crate::file::read_with_invalid_bytes(&path).map_err(|error| protox::Error::new(error.message))?;
+        if text.lines().any(declares_edition) {
             return Err(protox::Error::new(format!(
                 "{name}: Protobuf editions are not supported; use a copy with `syntax` proto3 in place of `edition`, and \
                  with `optional` before each field whose presence matters; or use a client program, as in examples/tls/tls.toml"
             )));
         }
-        let mut file = File::open(name, &path)?.file_descriptor_proto().clone();
+        let mut file = File::from_source(name, &text)?.file_descriptor_proto().clone();
         file.options = None;
         remove_options(&mut file.message_type, &mut file.enum_type);
         for service in &mut file.service {

@@ -10,7 +10,7 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::time::{Instant, timeout_at};
 
-use crate::protocol::RequestError;
+use crate::protocol::{RESPONSE_BYTES_MAX, RequestError};
 
 /// The minimum size of the buffer for one read from the socket.
 const READ_BYTES_MIN: usize = 16 << 10;
@@ -19,6 +19,7 @@ pub(super) struct RedisConnection {
     pub(super) address: SocketAddr,
     stream: TcpStream,
     parser: Parser,
+    pub(super) response_bytes_max: usize,
 }
 
 impl RedisConnection {
@@ -27,7 +28,7 @@ impl RedisConnection {
         let stream = connected.map_err(|_| format!("timeout while connecting to {address}"))?;
         let stream = stream.map_err(|error| format!("{address}: {error}"))?;
         stream.set_nodelay(true).map_err(|error| error.to_string())?;
-        Ok(Self { address, stream, parser: Parser::new() })
+        Ok(Self { address, stream, parser: Parser::new(), response_bytes_max: RESPONSE_BYTES_MAX })
     }
 
     /// Returns whether the connection is open and the server has sent nothing since its last reply.
@@ -46,18 +47,27 @@ impl RedisConnection {
         // effect.
         let written = timeout_at(deadline, self.stream.write_all(&command)).await;
         written.map_err(|_| RequestError::unsent("timeout while sending"))?.map_err(RequestError::unsent)?;
-        let reply = timeout_at(deadline, reply(&mut self.stream, &mut self.parser)).await;
+        let reply =
+            timeout_at(deadline, reply(&mut self.stream, &mut self.parser, self.response_bytes_max)).await;
         reply.map_err(|_| RequestError::sent("timeout"))?
     }
 }
 
 /// Reads until a reply is complete.
-async fn reply(mut stream: impl AsyncRead + Unpin, parser: &mut Parser) -> Result<Frame, RequestError> {
+async fn reply(
+    mut stream: impl AsyncRead + Unpin,
+    parser: &mut Parser,
+    bytes_max: usize,
+) -> Result<Frame, RequestError> {
     loop {
         let parsed = parser.next_frame().map_err(RequestError::undecodable)?;
         if let Some(frame) = parsed {
             return Ok(frame);
         }
+        if parser.buffered_bytes() > bytes_max {
+            return Err(RequestError::too_large(bytes_max));
+        }
+
         // The parser begins again after each read, so the reads grow with the reply.
         let mut bytes = Vec::with_capacity(parser.buffered_bytes().max(READ_BYTES_MIN));
         if stream.read_buf(&mut bytes).await.map_err(RequestError::sent)? == 0 {
@@ -74,14 +84,15 @@ mod tests {
     #[tokio::test]
     async fn a_reply_may_arrive_in_parts_and_later_bytes_remain() {
         let mut parser = Parser::new();
-        let frame = reply(b"$5\r\na\r\n".chain(&b"bc\r\n+O"[..]), &mut parser).await.expect("it is complete");
+        let frame =
+            reply(b"$5\r\na\r\n".chain(&b"bc\r\n+O"[..]), &mut parser, 99).await.expect("it is complete");
         assert_eq!((frame.as_str(), parser.buffered_bytes()), (Some("a\r\nbc"), 2));
     }
 
     #[tokio::test]
     async fn incomplete_and_invalid_replies_are_errors() {
         for text in ["", "+O", "$5\r\nab", "*2\r\n:1\r\n", ":x\r\n", "$99999999999\r\n", "?\r\n"] {
-            assert!(reply(text.as_bytes(), &mut Parser::new()).await.is_err(), "{text:?}");
+            assert!(reply(text.as_bytes(), &mut Parser::new(), 99).await.is_err(), "{text:?}");
         }
     }
 

@@ -79,7 +79,6 @@ const REJECTIONS: &[&str] = &[
     "READONLY",
     "LOADING",
     "MASTERDOWN",
-    "CLUSTERDOWN",
     "MOVED",
     "REDIRECT",
     "NOREPLICAS",
@@ -90,6 +89,10 @@ const REJECTIONS: &[&str] = &[
     "NOPERM",
     "WRONGTYPE",
 ];
+
+/// The errors that are normal under faults, but after which a command may still take effect. Redis sends
+/// `CLUSTERDOWN` before it executes a command, but uhaha also when its leader is deposed during a commit.
+const OUTAGES: &[&str] = &["CLUSTERDOWN"];
 
 /// A Lua script that sets the key to the second argument if the current value equals the first argument.
 /// Otherwise, the script returns the current value.
@@ -142,7 +145,11 @@ pub(crate) struct RedisClient {
     local: Option<RedisConnection>,
     /// The server that has got the command of the last operation.
     last_address: Option<SocketAddr>,
+    pub(crate) is_expected_error: ErrorFilter,
 }
+
+/// Says whether a command may take effect despite this error, so that it must not be sent again.
+type ErrorFilter = Box<dyn Fn(&str) -> bool + Send + Sync>;
 
 impl RedisClient {
     pub(crate) fn new(
@@ -162,6 +169,7 @@ impl RedisClient {
             master_changes: None,
             local: None,
             last_address: None,
+            is_expected_error: Box::new(|_| false),
         }
     }
 
@@ -239,7 +247,7 @@ impl RedisClient {
             },
             Reads::ReadIndex | Reads::Lease => self.master().await?,
         };
-        match self.ask_and_follow(&mut connection, &mut None, words).await {
+        match self.ask_and_follow(&mut connection, &mut None, words, true).await {
             Ok(Frame::Error(reason)) => fail(error_reply(&reason)),
             Ok(answer) => {
                 let kept = if self.options.reads == Reads::Serializable {
@@ -263,11 +271,9 @@ impl RedisClient {
     ) -> OpResult<Reply> {
         let mut connection = self.master().await?;
         let mut redirected = None;
-        let reply = match self.ask_and_follow(&mut connection, &mut redirected, words).await {
-            Ok(Frame::Error(reason)) => {
-                let reason = error_reply(&reason);
-                return if reason.undeclared { info(reason) } else { fail(reason) };
-            }
+        let reply = match self.ask_and_follow(&mut connection, &mut redirected, words, false).await {
+            Ok(Frame::Error(error)) if is_one_of(REJECTIONS, &error) => return fail(error_reply(&error)),
+            Ok(Frame::Error(error)) => return info(error_reply(&error)),
             Ok(answer) => match read(&answer) {
                 Some(reply) => reply,
                 None => return info(FailureReason::invalid_response(&format!("{answer:?}"))),
@@ -293,14 +299,17 @@ impl RedisClient {
         own: &mut RedisConnection,
         redirected: &mut Option<RedisConnection>,
         words: &[&str],
+        may_repeat: bool,
     ) -> Result<Frame, RequestError> {
         self.last_address = Some(own.address);
+        own.response_bytes_max = self.options.padding.response_bytes_max();
         let mut answer = own.ask(words, self.deadline).await?;
         for _ in 0..REDIRECTS_MAX {
-            let Some(address) = self.redirect_in(&answer) else { break };
+            let Some(address) = self.redirect_in(&answer, may_repeat) else { break };
             self.last_address = Some(address);
             let opened = RedisConnection::open(address, self.deadline).await;
             let connection = redirected.insert(opened.map_err(|reason| RequestError::unsent(reason.text))?);
+            connection.response_bytes_max = own.response_bytes_max;
             answer = connection.ask(words, self.deadline).await?;
         }
         Ok(answer)
@@ -308,11 +317,14 @@ impl RedisClient {
 
     /// Reads `MOVED SLOT HOST:PORT`, or Valkey's `REDIRECT HOST:PORT`. Only a node of the run can be the
     /// target.
-    fn redirect_in(&self, answer: &Frame) -> Option<SocketAddr> {
+    fn redirect_in(&self, answer: &Frame, may_repeat: bool) -> Option<SocketAddr> {
         let Frame::Error(text) = answer else { return None };
         let text = str::from_utf8(text)
             .ok()
             .filter(|text| text.starts_with("MOVED ") || text.starts_with("REDIRECT "))?;
+        if !may_repeat && (self.is_expected_error)(text) {
+            return None;
+        }
         let (host, port) = text.rsplit(' ').next()?.rsplit_once(':')?;
         Some((self.node.member_in(host)?.1, port.parse().ok()?).into())
     }
@@ -388,11 +400,15 @@ fn counted(reply: Reply) -> impl FnOnce(&Frame) -> Option<Reply> {
     |answer| matches!(answer, Frame::Integer(_)).then_some(reply)
 }
 
-/// Every error other than a [rejection](REJECTIONS) is undeclared.
+/// Every error other than a [rejection](REJECTIONS) or an [outage](OUTAGES) is undeclared.
 fn error_reply(error: &[u8]) -> FailureReason {
-    let text = String::from_utf8_lossy(error);
-    let undeclared = !REJECTIONS.contains(&text.split(' ').next().unwrap_or_default());
-    FailureReason { undeclared, ..text.into() }
+    let undeclared = !is_one_of(REJECTIONS, error) && !is_one_of(OUTAGES, error);
+    FailureReason { undeclared, ..String::from_utf8_lossy(error).into() }
+}
+
+/// Whether an error begins with one of these codes.
+fn is_one_of(codes: &[&str], error: &[u8]) -> bool {
+    codes.iter().any(|code| error.split(|&byte| byte == b' ').next() == Some(code.as_bytes()))
 }
 
 /// Waits until at least `replicas` replicas have acknowledged all writes that were sent on this connection.
@@ -524,8 +540,10 @@ mod tests {
         let (_, refused) =
             command_and_completion(register, write.clone(), "-MOVED 1 10.77.0.2:6379\r\n").await;
         assert!(matches!(refused, Completion::Fail { .. }), "{refused:?}");
-        let (_, unknown) = command_and_completion(register, write, "-ERR lost the leader\r\n").await;
-        assert!(matches!(unknown, Completion::Info { .. }), "{unknown:?}");
+        for error in ["-ERR lost the leader\r\n", "-CLUSTERDOWN leadership lost while committing log\r\n"] {
+            let (_, unknown) = command_and_completion(register, write.clone(), error).await;
+            assert!(matches!(unknown, Completion::Info { .. }), "{unknown:?}");
+        }
     }
 
     #[tokio::test]

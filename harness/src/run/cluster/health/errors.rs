@@ -15,7 +15,7 @@ use systems::{NodeSpec, System};
 
 use super::crash_report::{CrashReport, Severity, last_message};
 use super::shortages::refusals_in;
-use crate::run::observer::Tail;
+use crate::run::observer::{Excess, Tail};
 use crate::run::overload::elapsed;
 
 const STOP_LIMIT: Duration = Duration::from_nanos(checkers::STOP_LIMIT);
@@ -30,6 +30,7 @@ const REPORT_LIMIT: Duration = Duration::from_secs(3);
 /// The position of the standard error in [`Errors::streams`].
 const STANDARD_ERROR: usize = 1;
 const LINE_CHARS: usize = 400;
+const LINE_BYTES: usize = 64 << 10;
 /// The number of lines that are searched for the place of a crash, or for the last message of a node.
 const LINES_MAX: usize = 100;
 /// The number of log lines that are recorded with an unexpected exit. The reason often precedes a stack
@@ -128,10 +129,7 @@ impl Errors {
             self.streams.each_ref().map(|stream| stream.opened_at().filter(|at| elapsed(*at) > REPORT_LIMIT));
 
         // The observer reports a log that cannot be read.
-        let added = self
-            .streams
-            .each_mut()
-            .map(|stream| stream.tail.read_with(has_ended, |_| true).unwrap_or_default());
+        let added = self.streams.each_mut().map(|stream| stream.tail.read(has_ended).unwrap_or_default());
 
         // A disk error precedes the panic that it causes, so the counter must be read after the logs.
         let disk_errors = disk_errors();
@@ -140,9 +138,10 @@ impl Errors {
         }
 
         for (stream, added) in added.iter().enumerate() {
-            let added = systems::checkout::with_real_paths(&String::from_utf8_lossy(added));
+            let added = systems::checkout::with_real_paths(added);
             self.refusals.extend(refusals_in(&added).map(|resource| (resource, Instant::now())));
-            for line in added.lines() {
+            // A hundred long lines would fill the memory, and no report needs their ends.
+            for line in added.lines().map(|line| &line[..line.floor_char_boundary(LINE_BYTES)]) {
                 self.read_line(stream, line);
             }
             if let Some(error) = added.lines().rfind(|line| is_logged_error(line)) {
@@ -152,6 +151,11 @@ impl Errors {
                 self.close_report(stream);
             }
         }
+    }
+
+    /// The limit beyond which a log was not read, so that a panic may be missing.
+    pub(crate) fn excess(&self) -> Option<Excess> {
+        self.streams.iter().find_map(|stream| stream.tail.excess.clone())
     }
 
     fn read_line(&mut self, stream: usize, line: &str) {

@@ -18,6 +18,7 @@ use crate::os::periodic::Periodic;
 use crate::run::cluster::faults::clocks::NodeClocks;
 use crate::run::cluster::nodes::processes::Nodes;
 use crate::run::history_writer::Recorder;
+use crate::run::observer::Observer;
 
 /// Time between two checks for nodes that ended by themselves.
 pub(crate) const SUPERVISION_PERIOD: Duration = Duration::from_millis(50);
@@ -30,6 +31,7 @@ pub(crate) struct Supervisor {
     errors: Arc<ErrorLogs>,
     shortages: Arc<Shortages>,
     clocks: Arc<NodeClocks>,
+    observer: Arc<Observer>,
     /// Unexpected exits during the boot, which the history does not contain yet.
     boot_exits: Mutex<Vec<UnexpectedExit>>,
 }
@@ -42,6 +44,7 @@ impl Supervisor {
         errors: &Arc<ErrorLogs>,
         shortages: &Arc<Shortages>,
         clocks: &Arc<NodeClocks>,
+        observer: &Arc<Observer>,
     ) -> Self {
         Self {
             ids,
@@ -50,6 +53,7 @@ impl Supervisor {
             errors: Arc::clone(errors),
             shortages: Arc::clone(shortages),
             clocks: Arc::clone(clocks),
+            observer: Arc::clone(observer),
             boot_exits: Mutex::default(),
         }
     }
@@ -109,7 +113,12 @@ impl Supervisor {
         let mut errors = self.errors.read(node, is_last);
         let children = errors.take_crashed_children(is_last);
         let lines = errors.take(is_last);
+        let excess = errors.excess();
         drop(errors);
+
+        if let Some(excess) = excess {
+            self.observer.add_excess(node, &excess);
+        }
 
         if !children.is_empty() || lines.iter().any(|&(panic, _)| panic) {
             self.shortages.record(recorder, &[node]);
@@ -159,6 +168,9 @@ impl Supervisor {
     /// exits are kept, so that the first check records them.
     pub(crate) fn exits_while_booting(&self) -> Vec<UnexpectedExit> {
         let exits = self.unexpected_exits();
+        // Otherwise the logs of a long boot would arrive at once, like a flood.
+        self.ids.iter().for_each(|&node| self.errors.refresh(node));
+
         let kept =
             exits.iter().map(|exit| UnexpectedExit { intent: Some(ExitIntent::Booting), ..exit.clone() });
         self.boot_exits.lock().extend(kept);

@@ -1,0 +1,150 @@
+//! Finds the error that a response reports, and tells whether a pattern names it.
+//!
+//! Many stores report an error with the status of a success, and proto3 and Go then fill the other fields
+//! with defaults:
+//!
+//! ```text
+//! OK {"error":"timeout","found":false,"swapped":false,"value":0}
+//! ```
+//!
+//! These fields prove no missing key, no mismatch and no value. Some errors do prove one, such as
+//! `"error":"no such key"`, but only the description can say which. A pattern names an error if it no longer
+//! matches once the response is left with nothing but defaults.
+
+use std::sync::LazyLock;
+
+use evidence::text::log_lines::is_error;
+use regex::{Captures, Regex};
+use serde_json::Value as Json;
+
+use super::pattern::{Pattern, Subject};
+
+/// The statuses that mean a missing key or a conflict, whatever the body adds.
+const CONCLUSIVE: [&str; 4] = ["404", "NOT_FOUND", "409", "412"];
+
+/// An error in plain text shows within this many bytes. A large value need not be searched.
+const MESSAGE_BYTES: usize = 1024;
+
+/// How a response reports an error.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Report {
+    /// Only by a field such as `"success":false`.
+    NoSuccess,
+    /// By its status, a message or a code.
+    Error,
+}
+
+/// Whether the body or the status of a response reports an error.
+pub(super) fn reports_error(response: &str) -> bool {
+    report_in(response).is_some()
+}
+
+/// Whether the response reports an error that this pattern, which matches it, does not name. `value` is
+/// the text that the pattern has captured as the value of a key, if any.
+pub(super) fn overlooks_error(pattern: &Pattern, response: &str, value: &str) -> bool {
+    let Some(report) = report_in(response) else { return false };
+    let (status, body) = response.split_once(' ').unwrap_or_default();
+    if CONCLUSIVE.contains(&status) {
+        return false;
+    }
+
+    let body =
+        if Subject::new(response).json().is_some() { &with_defaults(body, value, report) } else { value };
+    let is_http = status.parse::<u16>().is_ok();
+    let success = match status {
+        _ if status.starts_with('2') => status,
+        _ if is_http => "200",
+        _ => "OK",
+    };
+    pattern.is_match(&Subject::new(&format!("{success} {body}")))
+}
+
+fn report_in(response: &str) -> Option<Report> {
+    static NO_ERROR: LazyLock<Regex> =
+        LazyLock::new(|| regex(r#"(?i)error[=:] ?(<?nil>?|null|none|ok|false|0|""|$)|error= |no error"#));
+
+    if response.starts_with('5') {
+        return Some(Report::Error);
+    }
+    match Subject::new(response).json() {
+        Some(json) => report_in_field("", json),
+        None => {
+            let start = &response[..response.floor_char_boundary(MESSAGE_BYTES)];
+            is_error(&NO_ERROR.replace_all(start, "")).then_some(Report::Error)
+        }
+    }
+}
+
+fn report_in_field(name: &str, value: &Json) -> Option<Report> {
+    static ERROR_FIELD: LazyLock<Regex> = LazyLock::new(|| {
+        regex("(err|errors?|exception|failure)(code|kind|message|msg|no|reason|str|string|text|type)?$")
+    });
+    static STATUS_FIELD: LazyLock<Regex> =
+        LazyLock::new(|| regex("(code|detail|message|msg|outcome|reason|result|status)$"));
+    static FAILURE: LazyLock<Regex> = LazyLock::new(|| {
+        regex(
+            "^err|error|exception|fail|timeout|timedout|deadline|unavailable|(no|not|notthe|wrong)leader|noquorum",
+        )
+    });
+    // An enum of Protobuf has a name for its default.
+    static UNSET: LazyLock<Regex> =
+        LazyLock::new(|| regex("^(0|false|nil|null)?$|(noerror|none|ok|success|unspecified)$"));
+
+    let name = letters_and_digits(name);
+    let is_reported = match value {
+        Json::Null => false,
+        Json::Bool(false) => return is_success_field(&name).then_some(Report::NoSuccess),
+        Json::Bool(true) => ERROR_FIELD.is_match(&name) || FAILURE.is_match(&name),
+        Json::Number(_) | Json::String(_) => {
+            let text = || letters_and_digits(&value.to_string());
+            let is_failure = STATUS_FIELD.is_match(&name) && FAILURE.is_match(&text());
+            (ERROR_FIELD.is_match(&name) || is_failure) && !UNSET.is_match(&text())
+        }
+        Json::Array(items) => return items.iter().map(|item| report_in_field(&name, item)).max()?,
+        // Each field of an error belongs to it, whatever its name.
+        Json::Object(fields) if ERROR_FIELD.is_match(&name) => {
+            return fields.values().map(|value| report_in_field(&name, value)).max()?;
+        }
+        Json::Object(fields) => {
+            return fields.iter().map(|(name, value)| report_in_field(name, value)).max()?;
+        }
+    };
+    is_reported.then_some(Report::Error)
+}
+
+/// Replaces the values in a JSON text by their defaults, except for `kept`. The layout stays, because a
+/// regular expression may depend on it.
+fn with_defaults(json: &str, kept: &str, report: Report) -> String {
+    static VALUE: LazyLock<Regex> = LazyLock::new(|| {
+        let text = r#""(?:[^"\\]|\\.)*""#;
+        regex(&format!(r"(?:(?<name>{text})\s*:\s*)?(?<value>{text}|-?\d[\d.]*|true|false|null|[\[{{])"))
+    });
+
+    let replace = |found: &Captures<'_>| {
+        let value = &found["value"];
+        let name = found.name("name").map_or("", |name| name.as_str());
+        let default = match value {
+            "false" if report == Report::NoSuccess && is_success_field(&letters_and_digits(name)) => "true",
+            "true" => "false",
+            "false" | "null" | "[" | "{" => value,
+            _ if value.trim_matches('"') == kept => value,
+            _ if value.starts_with('"') => "\"\"",
+            _ => "0",
+        };
+        format!("{}{default}", &found[0][..found[0].len() - value.len()])
+    };
+    VALUE.replace_all(json, replace).into_owned()
+}
+
+fn is_success_field(name: &str) -> bool {
+    matches!(name, "ok" | "success")
+}
+
+/// Makes `errorCode`, `error_code` and `ERROR-CODE` the same.
+fn letters_and_digits(text: &str) -> String {
+    text.chars().filter(|character| character.is_alphanumeric()).flat_map(char::to_lowercase).collect()
+}
+
+fn regex(expression: &str) -> Regex {
+    Regex::new(expression).expect("the expression is valid")
+}
