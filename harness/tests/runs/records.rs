@@ -147,13 +147,19 @@ fn links_pipes_and_endless_files_in_a_record_are_refused() {
         require_refusal("not a regular file");
         fs::remove_file(run.join(name)).expect(name);
     }
+    let make_endless = |name: &str| {
+        fs::File::create(run.join(name)).and_then(|file| file.set_len(1 << 32)).expect("a sparse file");
+    };
+    let plan = checkout.read("results/latest/plan.json");
+    make_endless("plan.json");
+    require_refusal("times its size");
+    checkout.write("results/latest/plan.json", &plan);
+
     fs::rename(run.join("nodes"), checkout.path("private")).expect("our own files");
     symlink(checkout.path("private"), run.join("nodes")).expect("a link");
     require_refusal("symbolic links");
-    fs::File::create(run.join("history.jsonl"))
-        .and_then(|file| file.set_len(1 << 32))
-        .expect("a sparse file");
-    require_refusal("times its size");
+    make_endless("history.jsonl");
+    require_refusal("longer than the limit of 32 MiB");
 }
 
 #[apply(case)]
