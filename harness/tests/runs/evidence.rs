@@ -58,8 +58,13 @@ impl Kind {
         expected.shown = plan.expectations.shown.clone();
         expected.tolerance = plan.expectations.tolerance;
         expected.raft = plan.expectations.raft;
-        if let MajorityService::NotJudged(_) = plan.expectations.majority_service {
-            expected.majority_service = plan.expectations.majority_service.clone();
+        match (&mut expected.majority_service, &plan.expectations.majority_service) {
+            (service, planned @ MajorityService::NotJudged(_)) => *service = planned.clone(),
+            // A plan allows for split votes only if its logs can show them.
+            (MajorityService::Required(times), MajorityService::Required(planned)) => {
+                times.failed_elections_ms = planned.failed_elections_ms;
+            }
+            _ => {}
         }
         evidence.traces = evidence.traces.iter().map(|trace| logged(plan, trace)).collect();
         evidence
