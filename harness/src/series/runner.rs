@@ -434,7 +434,8 @@ impl<'a> SeriesRunner<'a> {
         };
 
         // `order` is compared field by field, and the least case runs next.
-        let open = (0..self.cases.len()).filter(|&case| self.next_seed(state, case).is_some());
+        let open = (0..self.cases.len())
+            .filter(|&case| self.next_seed(state, case).is_some() && !self.awaits_first_run(state, case));
         let case = open.min_by_key(order)?;
         Some(RunJob {
             case,
@@ -442,6 +443,14 @@ impl<'a> SeriesRunner<'a> {
             seed: self.next_seed(state, case)?,
             replay: None,
         })
+    }
+
+    /// Whether the first run of a case with tests is in progress. It usually decides them, and to plan the
+    /// second one can cost a calibration.
+    fn awaits_first_run(&self, state: &RunnerState, case: usize) -> bool {
+        let entry = self.worker.entry(case);
+        let is_first = |job: &RunJob| job.case == case && job.number == Some(0);
+        entry.has_tests() && entry.compare.is_empty() && state.running.iter().any(|(job, _)| is_first(job))
     }
 
     /// The seed of the next run of a case, if it needs one.
