@@ -28,6 +28,17 @@ fn a_thread_is_paused_in_a_function_and_a_correct_node_survives_it() {
 }
 
 #[apply(case)]
+fn a_pause_can_end_while_a_thread_stays_paused() {
+    require(Needs::Threads);
+    let checkout = Checkout::new();
+    let steps =
+        "pause-thread:place=7:kill_after_ms=0 n1; until injected; pause n1; wait 1; heal 2; wait 1; heal";
+    checkout.write_steps(3, steps);
+    checkout.run(0, &format!("{QUICK} --system black-box"));
+    assert_contains(&checkout.read("results/latest/history.jsonl"), &["\"1 of ", "in state T after SIGCONT"]);
+}
+
+#[apply(case)]
 fn a_paused_thread_exposes_what_another_one_does_with_its_half_done_work() {
     require(Needs::Threads);
     // One thread stores a number and then its copy, without ever sleeping in between. Another one aborts if

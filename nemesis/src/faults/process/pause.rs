@@ -12,6 +12,7 @@ use evidence::history::Source::{File, Processes};
 use nix::sys::signal::Signal;
 use nix::unistd::Pid;
 use sandbox::os::proc::{self, Stat};
+use sandbox::time::stepper::{ThreadCommand, ThreadReport};
 
 use super::named::{self, NAMED_PROCESS};
 use super::{PROCESS, all_running, heal_each, in_stat, running, running_target};
@@ -127,9 +128,16 @@ pub(in crate::faults) fn resume(cx: &mut FaultContext<'_>, node: NodeId) -> Faul
         stopped.retain(|(id, before)| proc::switches_if_stopped(*id).as_ref() == Some(before));
         Ok(stopped.is_empty())
     })?;
+    let has_resumed = all || (stopped.len() == 1 && has_paused_thread(cx.cluster, node));
     let seen = format!("{} of {} threads in state T after SIGCONT", stopped.len(), after.len());
-    cx.proof.require(all, File.saw(seen).about(task_source(&pids)).on(node));
+    cx.proof.require(has_resumed, File.saw(seen).about(task_source(&pids)).on(node));
     Ok(())
+}
+
+/// Whether `pause-thread` holds a thread of the node. SIGCONT does not end that fault.
+fn has_paused_thread(cluster: &mut dyn Cluster, node: NodeId) -> bool {
+    let report = cluster.steps().map(|steps| steps.command_thread(node, &ThreadCommand::Look));
+    matches!(report, Some(ThreadReport::Paused(_)))
 }
 
 /// The total CPU time of all processes of the node, in clock ticks.
