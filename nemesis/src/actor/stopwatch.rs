@@ -32,6 +32,8 @@ use crate::script::Measurement;
 /// The time within which followers must time out or find a leader, in election timeouts. It is long, because
 /// the timeout is only a guess at first.
 const LIMIT_TIMEOUTS: u64 = 30;
+/// That time is at least this long, because the guess may be far too short.
+const LIMIT_MS_MIN: u64 = 30_000;
 /// A follower has accepted its leader when it has answered at this many different times. The first answer may
 /// be a handshake.
 const ANSWERS_MIN: u32 = 2;
@@ -118,7 +120,7 @@ impl<I: Injector> Stopwatch<'_, '_, I> {
             let step_ms = TimeoutSamples::resolution_ms(lowest_ms.unwrap_or(self.since(began)));
             self.nemesis.sleep(step_ms)?;
             let elapsed_ms = self.since(began);
-            if elapsed_ms > self.timers.limit_ms(LIMIT_TIMEOUTS) {
+            if elapsed_ms > self.limit_ms() {
                 return Ok(None);
             }
 
@@ -220,7 +222,7 @@ impl<I: Injector> Stopwatch<'_, '_, I> {
 
         let began = self.now();
         let mut time_ms = self.timers.shortest_ms;
-        while time_ms <= self.timers.limit_ms(LIMIT_TIMEOUTS) {
+        while time_ms <= self.limit_ms() {
             self.sleep_until(began, time_ms)?;
             // One request may find its connection dead, and one may only teach the rival a newer term.
             match (0..3).map(|_| self.wins(followers[0], &voters)).find(|won| *won != Some(false)) {
@@ -247,8 +249,9 @@ impl<I: Injector> Stopwatch<'_, '_, I> {
         let mut tenure = None;
         let mut answers = BTreeMap::<NodeId, u32>::new();
         let mut has_written = false;
+        let first_term = self.highest_term();
 
-        while self.since(began) <= self.timers.limit_ms(LIMIT_TIMEOUTS) {
+        while self.since(began) <= self.limit_ms() {
             let delivered = self.deliver(&links);
             let current = self.only_leader().map(|node| (node, self.steps().state(node).term));
             if std::mem::replace(&mut tenure, current) != current {
@@ -275,9 +278,20 @@ impl<I: Injector> Stopwatch<'_, '_, I> {
                     }
                 }
             }
-            self.nemesis.sleep(self.timers.shortest_ms.div_ceil(steps))?;
+
+            // If the terms keep rising, the guessed timeout is so long that each step outlasts the real one.
+            let halvings = (self.highest_term().saturating_sub(first_term) / 4).min(5);
+            self.nemesis.sleep(self.timers.shortest_ms.div_ceil(steps << halvings))?;
         }
         Ok(None)
+    }
+
+    fn limit_ms(&self) -> u64 {
+        self.timers.limit_ms(LIMIT_TIMEOUTS).max(LIMIT_MS_MIN)
+    }
+
+    fn highest_term(&mut self) -> u64 {
+        self.members.clone().into_iter().map(|node| self.steps().state(node).term).max().unwrap_or(0)
     }
 
     /// The leader, if all other members follow.
@@ -293,7 +307,7 @@ impl<I: Injector> Stopwatch<'_, '_, I> {
     fn wins(&mut self, rival: NodeId, voters: &[NodeId]) -> Option<bool> {
         let requests = links_from(rival, voters);
         let step_ms = self.timers.shortest_ms.div_ceil(10);
-        let mut left_ms = self.timers.limit_ms(LIMIT_TIMEOUTS);
+        let mut left_ms = self.limit_ms();
         while !self.is_any_waiting(&requests) && !self.steps().state(rival).leads() {
             left_ms = left_ms.checked_sub(step_ms)?;
             let has_advanced_all = self.steps().advance(rival, Duration::from_millis(step_ms));
