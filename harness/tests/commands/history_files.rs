@@ -165,7 +165,9 @@ fn a_file_that_cannot_be_read_whole_says_why() {
     let mut damaged = zstd.clone();
     damaged[zstd.len() - 7] ^= 1;
     let late_element = b"0 :invoke :add 1\n0 :ok :add 1\n0 :invoke :read nil\n0 :ok :read []\n0 :invoke :re";
-    let cases: [(&[u8], _, _); 9] = [
+    let cases: [(&[u8], _, _); 11] = [
+        (&[&log[..], &[0; 64]].concat(), 2, "binary data follows"),
+        (&[&log[..], &gzip].concat(), 2, "binary data follows"),
         (late_element, 2, "in which it may appear"),
         (&[b"INFO caf\xe9\n", &log[..]].concat(), 0, "VALID"),
         (&in_value, 254, "line 1: this event has bytes that are not UTF-8"),

@@ -398,7 +398,7 @@ impl<'a> EdnReader<'a> {
                     self.advance();
                 }
                 Some(';') => {
-                    let end = self.rest.find('\n').unwrap_or(self.rest.len());
+                    let end = self.rest.find(['\n', '\r']).unwrap_or(self.rest.len());
                     self.rest = &self.rest[end..];
                 }
                 Some('#') if self.rest.starts_with("#_") => {

@@ -314,6 +314,13 @@ impl RowList {
     /// the lines determines the order of the events, because they have no timestamps.
     pub(super) fn read_log(&mut self, text: &str, first_line: usize) -> Result<(), Malformed> {
         for (line, content) in (first_line..).zip(text.split_inclusive('\n')) {
+            // A crash can leave zeros, and a careless `cat` can append UTF-16 or compressed data.
+            if content.chars().take(4).any(|character| character == '\0') {
+                let text = "the text ends here, and binary data follows, which was ignored".to_owned();
+                self.warnings.push(Warning { text, ..Warning::cut_short(&self.file, line) });
+                break;
+            }
+
             // Even a line that can be read may lack the end of its value.
             if !content.ends_with('\n') {
                 if is_log_line(content) || begins_like_event(content) {

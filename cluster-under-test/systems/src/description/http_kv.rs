@@ -31,7 +31,7 @@ use serde_json::Value as Json;
 use tokio::time::Instant;
 
 use super::pattern::{Groups, Pattern, Subject};
-use super::reported_error::{overlooks_error, reports_error};
+use super::reported_error::{is_error_field, overlooks_error, reports_error};
 use super::request::{FilledRequest, RequestLine, Response, Session};
 use super::text::Texts;
 use super::values::Placeholders;
@@ -257,7 +257,7 @@ fn is_plain_success(response: &str) -> bool {
             Json::Bool(value) => *value && is_ok(name),
             Json::String(text) => is_ok(text),
             Json::Array(items) => items.is_empty(),
-            Json::Object(fields) => fields.is_empty(),
+            Json::Object(fields) => fields.is_empty() && !is_error_field(name),
             Json::Number(_) => false,
         }),
         _ => is_ok(body),

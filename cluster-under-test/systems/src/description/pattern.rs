@@ -152,6 +152,11 @@ impl Pattern {
         self.find(subject).is_some()
     }
 
+    /// Whether one of the alternatives matches `subject`, but not `other`.
+    pub(crate) fn tells_apart(&self, subject: &Subject<'_>, other: &Subject<'_>) -> bool {
+        self.alternatives.iter().any(|it| it.find(subject).is_some() && it.find(other).is_none())
+    }
+
     /// Returns the first group; an empty text if the pattern matches without one.
     pub(crate) fn extract(&self, subject: &Subject<'_>) -> Option<String> {
         Some(self.find(subject)?.first().unwrap_or_default().to_owned())

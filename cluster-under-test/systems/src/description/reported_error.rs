@@ -56,14 +56,14 @@ pub(super) fn overlooks_error(pattern: &Pattern, response: &str, value: &str) ->
         _ if is_http => "200",
         _ => "OK",
     };
-    pattern.is_match(&Subject::new(&format!("{success} {body}")))
+    !pattern.tells_apart(&Subject::new(response), &Subject::new(&format!("{success} {body}")))
 }
 
 fn report_in(response: &str) -> Option<Report> {
     static NO_ERROR: LazyLock<Regex> =
         LazyLock::new(|| regex(r#"(?i)error[=:] ?(<?nil>?|null|none|ok|false|0|""|$)|error= |no error"#));
 
-    if response.starts_with('5') {
+    if response.starts_with(['4', '5']) {
         return Some(Report::Error);
     }
     match Subject::new(response).json() {
@@ -76,9 +76,6 @@ fn report_in(response: &str) -> Option<Report> {
 }
 
 fn report_in_field(name: &str, value: &Json) -> Option<Report> {
-    static ERROR_FIELD: LazyLock<Regex> = LazyLock::new(|| {
-        regex("(err|errors?|exception|failure)(code|kind|message|msg|no|reason|str|string|text|type)?$")
-    });
     static STATUS_FIELD: LazyLock<Regex> =
         LazyLock::new(|| regex("(code|detail|message|msg|outcome|reason|result|status)$"));
     static FAILURE: LazyLock<Regex> = LazyLock::new(|| {
@@ -86,23 +83,24 @@ fn report_in_field(name: &str, value: &Json) -> Option<Report> {
             "^err|error|exception|fail|timeout|timedout|deadline|unavailable|(no|not|notthe|wrong)leader|noquorum",
         )
     });
-    // An enum of Protobuf has a name for its default.
-    static UNSET: LazyLock<Regex> =
-        LazyLock::new(|| regex("^(0|false|nil|null)?$|(noerror|none|ok|success|unspecified)$"));
 
     let name = letters_and_digits(name);
     let is_reported = match value {
         Json::Null => false,
         Json::Bool(false) => return is_success_field(&name).then_some(Report::NoSuccess),
-        Json::Bool(true) => ERROR_FIELD.is_match(&name) || FAILURE.is_match(&name),
+        Json::Bool(true) => is_error_field(&name) || FAILURE.is_match(&name),
         Json::Number(_) | Json::String(_) => {
             let text = || letters_and_digits(&value.to_string());
             let is_failure = STATUS_FIELD.is_match(&name) && FAILURE.is_match(&text());
-            (ERROR_FIELD.is_match(&name) || is_failure) && !UNSET.is_match(&text())
+            let is_http_error = (name.ends_with("code") || name.ends_with("status"))
+                && matches!(text().parse(), Ok(500..=599));
+            (is_error_field(&name) || is_failure || is_http_error) && !is_unset(&value.to_string())
         }
         Json::Array(items) => return items.iter().map(|item| report_in_field(&name, item)).max()?,
+        // Go writes an ordinary error as `{}`, because its fields are private.
+        Json::Object(fields) if fields.is_empty() => is_error_field(&name),
         // Each field of an error belongs to it, whatever its name.
-        Json::Object(fields) if ERROR_FIELD.is_match(&name) => {
+        Json::Object(fields) if is_error_field(&name) => {
             return fields.values().map(|value| report_in_field(&name, value)).max()?;
         }
         Json::Object(fields) => {
@@ -136,8 +134,27 @@ fn with_defaults(json: &str, kept: &str, report: Report) -> String {
     VALUE.replace_all(json, replace).into_owned()
 }
 
+pub(super) fn is_error_field(name: &str) -> bool {
+    static ERROR_FIELD: LazyLock<Regex> = LazyLock::new(|| {
+        let part = "code|description|detail|kind|message|msg|no|reason|str|string|text|type";
+        regex(&format!("(?i)(err|errors?|exception|failure)({part})?$"))
+    });
+    ERROR_FIELD.is_match(name)
+}
+
 fn is_success_field(name: &str) -> bool {
-    matches!(name, "ok" | "success")
+    matches!(name, "ok" | "success" | "succeeded")
+}
+
+/// Whether the value of an error field says that there is no error. An enum of Protobuf has a name for that,
+/// such as `ERROR_CODE_NONE`. A sentence that merely ends with such a word is an error.
+fn is_unset(value: &str) -> bool {
+    static UNSET: LazyLock<Regex> =
+        LazyLock::new(|| regex("^(0|false|nil|null)?$|(noerror|none|ok|success|unspecified)$"));
+
+    let text = letters_and_digits(value);
+    let is_sentence = value.contains(' ') && text != "noerror";
+    UNSET.is_match(&text) && !is_sentence && !text.ends_with("notok")
 }
 
 /// Makes `errorCode`, `error_code` and `ERROR-CODE` the same.

@@ -482,7 +482,23 @@ async fn an_error_proves_nothing_unless_its_pattern_names_it() {
     let loose =
         "value = '/value'\nabsent.'/found' = 'false'\nconflict = '\"swapped\": false'\nwritten = '^200'";
     let exact = "absent.'/code' = '^5$'\nconflict.'/error' = 'differs'\nrefused = 'busy'";
-    let cases: [(&str, Answers, &str); 15] = [
+    let either = "absent = [{ '/found' = 'false' }, { '/error' = 'no such key' }]";
+    let cases: [(&str, Answers, &str); 22] = [
+        (either, |_| (200, "", r#"{"found": false, "error": "no such key"}"#), "None, info"),
+        ("", |_| (200, "", r#"{"error": {}}"#), "fail, info"),
+        (loose, |_| (429, "", r#"{"found": false, "swapped": false}"#), "fail, info"),
+        (loose, |_| (200, "", r#"{"found": false, "swapped": false, "error": {}}"#), "fail, info"),
+        (loose, |_| (200, "", r#"{"found": false, "swapped": false, "code": 503}"#), "fail, info"),
+        (
+            loose,
+            |_| (200, "", r#"{"found": false, "swapped": false, "error": "index not ok"}"#),
+            "fail, info",
+        ),
+        (
+            loose,
+            |_| (200, "", r#"{"found": false, "swapped": false, "error_description": "x"}"#),
+            "fail, info",
+        ),
         (
             loose,
             |_| (200, "", r#"{"found": false, "swapped": false, "value": 0, "error": ""}"#),
