@@ -163,7 +163,7 @@ fn a_night_names_each_committed_file_that_it_would_overlook() {
     checkout.nightly(2, "", ONE_RUN, 2, &["closed"]);
     assert_contains(
         &checkout.report(2),
-        &["old.toml.txt was ignored", "`lost-wrte`", "add `retired = true`"],
+        &["old.toml.txt was ignored", r"\`lost-wrte\`", r"add \`retired = true\`"],
     );
     checkout.remove("results/saved/old.toml.txt");
     checkout.remove("results/saved/typo.toml");
