@@ -89,7 +89,9 @@ fn digests_that_never_become_comparable_are_not_valid() {
 #[apply(case)]
 fn a_voter_that_forwards_requests_but_never_catches_up_is_invalid() {
     require(Needs::Steps);
-    let status = r"actions.status = { command = ['echo', '{= 100 - id / 3 * 99}'], save.applied = '(\d+)' }";
+    // The other indexes must rise, because a status that stands still everywhere counts as wrong.
+    let status = r"actions.status.command = ['sh', '-c', '[ {id} = 3 ] && echo 1 || date +%s%3N']
+        actions.status.save.applied = '(\d+)'";
     let checkout = with_toy(status, "");
     checkout.write_steps(3, "wait 3");
     assert_contains(
