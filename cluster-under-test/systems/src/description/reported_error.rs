@@ -97,6 +97,7 @@ fn report_in_field(name: &str, value: &Json) -> Option<Report> {
             (is_error_field(&name) || is_failure || is_http_error) && !is_unset(&value.to_string())
         }
         Json::Array(items) => return items.iter().map(|item| report_in_field(&name, item)).max()?,
+        Json::Object(_) if is_grpc_error(value) => true,
         // Go writes an ordinary error as `{}`, because its fields are private.
         Json::Object(fields) if fields.is_empty() => is_error_field(&name),
         // Each field of an error belongs to it, whatever its name.
@@ -140,6 +141,13 @@ pub(super) fn is_error_field(name: &str) -> bool {
         regex(&format!("(?i)(err|errors?|exception|failure)({part})?$"))
     });
     ERROR_FIELD.is_match(name)
+}
+
+/// Whether an object is a `google.rpc.Status` with an error. The code 1 is left out, because other APIs use
+/// it for a success.
+fn is_grpc_error(object: &Json) -> bool {
+    matches!(object["code"].as_u64(), Some(2..=16))
+        && object["message"].as_str().is_some_and(|message| !is_unset(message))
 }
 
 fn is_success_field(name: &str) -> bool {

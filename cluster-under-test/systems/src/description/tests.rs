@@ -483,7 +483,12 @@ async fn an_error_proves_nothing_unless_its_pattern_names_it() {
         "value = '/value'\nabsent.'/found' = 'false'\nconflict = '\"swapped\": false'\nwritten = '^200'";
     let exact = "absent.'/code' = '^5$'\nconflict.'/error' = 'differs'\nrefused = 'busy'";
     let either = "absent = [{ '/found' = 'false' }, { '/error' = 'no such key' }]";
-    let cases: [(&str, Answers, &str); 22] = [
+    let cases: [(&str, Answers, &str); 23] = [
+        (
+            loose,
+            |_| (200, "", r#"{"found": false, "code": 14, "message": "leader changed"}"#),
+            "fail, Swapped",
+        ),
         (either, |_| (200, "", r#"{"found": false, "error": "no such key"}"#), "None, info"),
         ("", |_| (200, "", r#"{"error": {}}"#), "fail, info"),
         (loose, |_| (429, "", r#"{"found": false, "swapped": false}"#), "fail, info"),
