@@ -1,8 +1,8 @@
 //! The timers and the lease that a run counts on: those that the calibration has measured, or else those of
 //! the description.
 //!
-//! `settings.election_ms` stays what the nodes are told, or what the description states. All times of a run
-//! count in [`Plan::timers`] instead.
+//! `settings.election_ms` stays the value that the nodes get, or that the description states. All times of a
+//! run count in [`Plan::timers`] instead.
 
 use std::fmt;
 use std::time::Duration;
@@ -159,7 +159,7 @@ impl Plan {
         self.assumed_heartbeat_ms.unwrap_or(self.settings.heartbeat_ms)
     }
 
-    /// Returns the heartbeat interval of nodes that are not told one, if it is not that of the settings.
+    /// Returns the heartbeat interval of nodes without `{heartbeat_ms}`, if it differs from the settings.
     ///
     /// Step commands advance a leader by this time at once, so with CheckQuorum, one that is too long deposes
     /// it. One that is too short only costs steps.
@@ -170,7 +170,7 @@ impl Plan {
             Some(stated_ms) => {
                 let scaled_ms =
                     stated_ms.saturating_mul(self.election_ms()) / system.default_settings.election_ms.max(1);
-                // Nodes that are told their timeout are likely to derive their heartbeat from it.
+                // Nodes that get `{election_ms}` are likely to derive their heartbeat from it.
                 if system.passes("election_ms") { scaled_ms } else { scaled_ms.min(stated_ms) }
             }
             None => systems::Settings::usual_heartbeat_ms(self.election_ms()),

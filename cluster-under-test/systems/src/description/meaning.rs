@@ -1,4 +1,4 @@
-//! Tells what the patterns find in one log line, whatever has preceded it.
+//! Matches the patterns against one log line, whatever has preceded it.
 //!
 //! With this, the harness recognizes a copy of a line, orders the lines of two streams, and rejects a line
 //! that it would misread. Only then does the [reader](super::reader) turn the line into events.

@@ -1,4 +1,4 @@
-//! Finds the error that a response reports, and tells whether a pattern names it.
+//! Finds the error that a response reports, and decides whether a pattern names it.
 //!
 //! Many stores report an error with the status of a success, and proto3 and Go then fill the other fields
 //! with defaults:
