@@ -34,7 +34,8 @@ pub(super) fn doubt(run: &Conditions<'_>, old: &Tenure<'_>, ended: Time) -> Opti
 /// in the logs, and the invisible ones.
 ///
 /// The assertions that need this number are about timers, so a campaign that the steps of the run attribute
-/// to a timeout is no transfer.
+/// to a timeout is no transfer. Nor is an election that a step command has brought about, which only seems
+/// prompt because the command has advanced single clocks.
 pub(crate) fn count(evidence: &Evidence, first_term: Term) -> u64 {
     let history = &evidence.history;
     let booted = history.stage_start(RunStage::Drive).unwrap_or(0);
@@ -50,6 +51,7 @@ pub(crate) fn count(evidence: &Evidence, first_term: Term) -> u64 {
     for old in run.events().tenures.iter().filter(|old| old.elected.term >= first_term) {
         let Some(new) = possible_successor(&run, old, old.until()) else { continue };
         let has_timed_out = receipts::from_source(history, Source::TimedOut)
+            .chain(receipts::from_source(history, Source::Elected))
             .any(|seen| (seen.node, seen.value) == (Some(new.leader()), Some(new.elected.term)));
         transfers += u64::from(new.elected.at >= booted && !has_timed_out);
     }
