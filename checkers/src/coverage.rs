@@ -127,11 +127,17 @@ fn failed_step(evidence: &Evidence) -> Option<String> {
     if let Some(text) = receipts::unheld_messages(evidence) {
         return Some(text.to_owned());
     }
-    let wait = expired_waits(&evidence.history).into_iter().find(|wait| wait.source == Source::Expired)?;
-    let seen = printable(&wait.seen, 400);
-    Some(match &*wait.subject {
+    let mut observations = receipts::observations(&evidence.history);
+    let step = observations.find(|seen| seen.source == Source::Expired)?;
+    let seen = printable(&step.seen, 400);
+    let text = match &*step.subject {
         "" => format!("the step `until {seen}` timed out"),
         command => format!("the step `{}` failed: {seen}", printable(command, 100)),
+    };
+
+    Some(match observations.next().filter(|seen| seen.source == Source::LeftBehind) {
+        Some(earlier) => format!("{text}; before that, {}", printable(&earlier.seen, 400)),
+        None => text,
     })
 }
 
@@ -197,18 +203,9 @@ fn unread_replicas(evidence: &Evidence) -> Vec<NodeId> {
 
 /// Returns the waits of the scenario that timed out, including the optional ones.
 fn expired_waits(history: &History) -> Vec<&Observation> {
-    let mut waits = Vec::new();
-    for (_, event) in history.incidents() {
-        if let Event::Fault { receipt, .. } = event {
-            waits.extend(
-                receipt
-                    .evidence
-                    .iter()
-                    .filter(|seen| matches!(seen.source, Source::Expired | Source::Waived)),
-            );
-        }
-    }
-    waits
+    receipts::observations(history)
+        .filter(|seen| matches!(seen.source, Source::Expired | Source::Waived))
+        .collect()
 }
 
 /// Describes the extra workloads that wrote nothing for the faults to damage. The operations of the main one

@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use evidence::history::NodeId;
+use evidence::history::{NodeId, Observation, Source};
 use sandbox::net::Link;
 
 use crate::script::StepCommand;
@@ -40,15 +40,13 @@ impl Stragglers {
         }
     }
 
-    /// The clause that names the first such step after the text of a failure; empty if there is none.
-    pub(super) fn remark(&self) -> String {
-        let Some((node, first)) = self.0.iter().min_by_key(|(_, left)| left.position) else {
-            return String::new();
-        };
+    /// Names the first such step, if there is one, for a later step that has failed.
+    pub(super) fn first(&self) -> Option<Observation> {
+        let (&node, first) = self.0.iter().min_by_key(|(_, left)| left.position)?;
         let LeftBehind { position, command, leader } = first;
-        format!(
-            "; before that, step {}, `{command}`, left {node} behind: it did not answer the leader {leader}",
-            position + 1
-        )
+        let step = position + 1;
+        let text =
+            format!("step {step}, `{command}`, left {node} behind: it did not answer the leader {leader}");
+        Some(Source::LeftBehind.saw(text).on(node))
     }
 }

@@ -26,11 +26,11 @@ impl<'a, I: Injector> Nemesis<'a, I> {
         let began = self.time_source.now();
         let has_occurred = self.await_condition(condition, limit_ms, before)?;
         let waited_ms = (self.time_source.now() - began).as_millis();
-        self.faults.records.waits.push(if has_occurred {
-            Source::Until.saw(format!("{condition}, after {waited_ms} ms"))
+        if has_occurred {
+            self.faults.records.waits.push(Source::Until.saw(format!("{condition}, after {waited_ms} ms")));
         } else {
-            if_expired.saw(condition.to_string())
-        });
+            self.note_failure(if_expired.saw(condition.to_string()));
+        }
 
         // The next fault could cure a cluster that is stuck. The checker `recovery` reports the node.
         if !has_occurred && matches!(condition, Condition::Recovered | Condition::Rejoined) {

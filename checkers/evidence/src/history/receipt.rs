@@ -83,6 +83,8 @@ pub enum Source {
     Expired,
     /// Like `Expired`, for a wait or a step command that is optional.
     Waived,
+    /// The earlier step that has left a node behind. It directly follows the step that has then failed.
+    LeftBehind,
     /// A step command has made this node win an election. The value is the term.
     Elected,
     /// In a stepped run, this node has begun a term, the value, and no message of a leader was the cause.
@@ -201,6 +203,7 @@ impl Observation {
             Source::NotHeld => "not held",
             Source::Expired => "expired",
             Source::Waived => "expired (optional)",
+            Source::LeftBehind => "before that",
             Source::Elected => "elected",
             Source::TimedOut => "timed out",
             Source::ShortestTimeout => "shortest election timeout",

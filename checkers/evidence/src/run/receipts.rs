@@ -10,11 +10,16 @@ use crate::text::seconds;
 
 /// Returns the observations from this source in all receipts, in their order.
 pub fn from_source(history: &History, source: Source) -> impl Iterator<Item = &Observation> {
+    observations(history).filter(move |seen| seen.source == source)
+}
+
+/// The observations of all receipts, in their order.
+pub fn observations(history: &History) -> impl Iterator<Item = &Observation> {
     let receipts = history.incidents().iter().filter_map(|(_, event)| match event {
         Event::Fault { receipt, .. } => Some(receipt),
         _ => None,
     });
-    receipts.flat_map(|receipt| &receipt.evidence).filter(move |seen| seen.source == source)
+    receipts.flat_map(|receipt| &receipt.evidence)
 }
 
 /// Only probes count, because they do not involve the system. If a node does not start again, the heal is
