@@ -233,10 +233,7 @@ impl Planner {
         let spec = RunSpec { rate: Some(1), time_limit: None, ..trial.clone() };
         let source = FaultSource::Named(MEASUREMENT.clone());
         let mut plan = Self::for_programs(programs, &spec, source, self.support).ok()?.plan(1).ok()?;
-        if plan.nodes < 3
-            || !plan.expectations.shown.contains(Observable::Role)
-            || plan.has_members_without_clients()
-        {
+        if !plan.is_measurable() {
             return None;
         }
 

@@ -8,13 +8,13 @@ use std::fmt;
 use std::time::Duration;
 
 use evidence::history::{History, Source};
-use evidence::{Consistency, LEASE_RATE_PERCENT, receipts};
+use evidence::{Consistency, LEASE_RATE_PERCENT, Observable, receipts};
 use nemesis::Timers;
 use serde::{Deserialize, Serialize};
 use systems::error::{Error, Result};
 use systems::{Reads, TIMEOUT_MAX_MS};
 
-use super::Plan;
+use super::{Plan, Trial};
 
 /// The limits of a boot and of a recovery are at least this number of election timeouts.
 const SERVICE_TIMEOUTS: u64 = 20;
@@ -109,6 +109,8 @@ pub(crate) enum TimerRemark {
     NoLease,
     Lease,
     LongLease,
+    /// The stepped calibration run has ended without a result.
+    Unmeasured,
 }
 
 impl fmt::Display for TimerRemark {
@@ -128,6 +130,9 @@ impl fmt::Display for TimerRemark {
             ),
             Self::LongLease => f.write_str(
                 "a leader that is cut off answers reads until its followers can time out, which excuses no stale read",
+            ),
+            Self::Unmeasured => f.write_str(
+                "the calibration run could not measure the timers, so the description counts; check its `election_ms`",
             ),
         }
     }
@@ -227,12 +232,27 @@ impl Plan {
         is_valid.then(|| Duration::from_millis(self.election_ms()))
     }
 
+    /// Whether the stepped calibration run can measure the timers of such a cluster.
+    pub(super) fn is_measurable(&self) -> bool {
+        self.nodes >= 3
+            && self.expectations.shown.contains(Observable::Role)
+            && !self.has_members_without_clients()
+    }
+
+    fn has_failed_measurement(&self) -> bool {
+        let was_stepped = self.calibration.obstacles.get(&Trial::Stepping) == Some(&None);
+        was_stepped && self.is_measurable() && self.calibration.measured.is_none()
+    }
+
     /// What the measurement has changed about the description.
     pub(crate) fn timer_remarks(&self) -> Vec<TimerRemark> {
         let mut remarks = Vec::new();
         let stated_ms = self.settings.election_ms;
         if self.election_ms() != stated_ms && self.system().knows_election_timeout() {
             remarks.push(TimerRemark::OtherTimeout { stated_ms, measured_ms: self.election_ms() });
+        }
+        if self.has_failed_measurement() {
+            remarks.push(TimerRemark::Unmeasured);
         }
         remarks.extend(match self.measured_lease() {
             Some(Lease::Absent) if self.settings.reads == Reads::Lease => Some(TimerRemark::NoLease),

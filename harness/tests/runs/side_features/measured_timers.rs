@@ -30,6 +30,15 @@ fn the_measurement_replaces_a_wrong_timeout_and_the_plan_records_it() {
 }
 
 #[apply(case)]
+#[each(["20", "20000"])]
+fn a_stated_timeout_that_is_far_off_does_not_prevent_the_measurement(stated_ms: &str) {
+    require_exactness();
+    let checkout = with_timeouts("correct", 1000, stated_ms.parse().expect("a number"));
+    let text = checkout.run(0, &format!("suite raft shorter-log {OPTIONS}"));
+    assert_contains(&text, &["1 test passed", &format!("not the {stated_ms} ms of `election_ms`")]);
+}
+
+#[apply(case)]
 fn the_limits_of_the_boot_and_the_recovery_grow_with_the_timeout() {
     require(Needs::Steps);
     let checkout = Checkout::new();
@@ -82,6 +91,10 @@ fn a_failed_step_names_the_earlier_one_that_left_a_node_behind() {
     checkout.write_steps(3, &format!("{opening}; write 1 at n1; deliver all; elect n2 by n3"));
     let text = checkout.run(2, "test --scenario ./steps.toml --rate 1 --seed 1");
     assert_contains(&text, &["n2 did not win", "step 8, `deliver all`, left n2 behind"]);
+
+    checkout.write_steps(3, &format!("{opening}; write 1 at n1; deliver all; until split_vote within 0.1"));
+    let text = checkout.run(2, "test --scenario ./steps.toml --rate 1 --seed 1");
+    assert_contains(&text, &["timed out", "step 8, `deliver all`, left n2 behind"]);
 }
 
 #[apply(case)]
