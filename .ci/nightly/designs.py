@@ -89,8 +89,11 @@ def judge_correct(design, options):
 
 
 def judge_bug(bug, design, options):
-    _, states = run_suite(bug, design, options)
+    status, states = run_suite(bug, design, options)
     state = min(states.values(), key=STATES.index, default="no result")
+    if status == 1 and state != "passed":
+        # The calibration has met the bug before its test could.
+        state = "failed"
     listed = MATRIX["bugs"][bug]
     if design in listed.get("harmless", {}):
         return "NOT HARMLESS" if state == "failed" else "harmless", state

@@ -5,9 +5,10 @@
 
 use std::collections::BTreeSet;
 
-use evidence::history::{MILLISECOND, NodeId, Operation, RunStage, Time, is_write};
-use evidence::timeline::{LeadershipInterval, leadership_intervals};
+use evidence::history::{Event, FaultAction, MILLISECOND, NodeId, Operation, RunStage, Time, is_write};
+use evidence::timeline::leadership_intervals;
 use evidence::{Evidence, LEASE_RATE_PERCENT};
+use nemesis::faults::CLOCK_RATE;
 
 use crate::plan::Plan;
 use crate::results::steps::{Cause, StepRecord};
@@ -25,7 +26,7 @@ pub(super) struct Situation {
     has_occurred: fn(&SteppedRun<'_>) -> bool,
 }
 
-pub(super) const SITUATIONS: [Situation; 4] = [
+pub(super) const SITUATIONS: [Situation; 7] = [
     Situation {
         name: "stored writes",
         if_absent: "no majority wrote to {data} between a write and its acknowledgement, and disk faults reach no \
@@ -56,10 +57,28 @@ pub(super) const SITUATIONS: [Situation; 4] = [
         if_absent: "the old leader was read only when a whole lease had passed since its last answer from a follower",
         is_lasting: false,
         has_occurred: |run| {
-            let lease_ms = run.plan.measured().and_then(|measured| measured.lease_ms);
-            let lease = lease_ms.unwrap_or(run.plan.election_ms()) * MILLISECOND;
-            run.has_read_within(lease, |old, step| step.node == old && sender(step).is_some())
+            run.has_read_within(run.lease(), |old, step| step.node == old && sender(step).is_some())
         },
+    },
+    Situation {
+        name: "rivals within a lease",
+        if_absent: "no rival reached its voter during the lease, or the old leader was read only after it",
+        is_lasting: false,
+        has_occurred: |run| run.has_rival_within_lease(0),
+    },
+    Situation {
+        name: "rivals late in a lease",
+        if_absent: "no rival reached its voter in the second half of the lease, or the old leader was read only \
+                    after it",
+        is_lasting: false,
+        has_occurred: |run| run.has_rival_within_lease(run.lease() / 2),
+    },
+    Situation {
+        name: "timeouts despite requests",
+        if_absent: "no request of the node with the fast clock reached the winner within an election timeout \
+                    before its election",
+        is_lasting: false,
+        has_occurred: |run| run.has_timeout_despite_requests(),
     },
 ];
 
@@ -68,6 +87,14 @@ pub(super) struct SteppedRun<'a> {
     pub evidence: &'a Evidence,
     /// Empty if the run was not stepped.
     pub steps: &'a [StepRecord],
+}
+
+/// A change of the leader.
+struct Takeover {
+    old: NodeId,
+    /// When the last lease of the old leader began.
+    lease_from: Time,
+    elected_at: Time,
 }
 
 impl Situation {
@@ -127,35 +154,95 @@ impl SteppedRun<'_> {
         false
     }
 
-    /// Whether a deposed leader was asked for a key that its successor had written, within this time of the
-    /// last step that `begins` its lease.
-    fn has_read_within(&self, lease: Time, begins: fn(NodeId, &StepRecord) -> bool) -> bool {
-        let history = &self.evidence.history;
-        let healed = history.stage_start(RunStage::Recovery).unwrap_or(Time::MAX);
-        let leaders = leadership_intervals(self.evidence);
-
-        for (old, new) in leaders.iter().zip(leaders.iter().skip(1)).filter(|(old, new)| old.node != new.node)
-        {
-            let before_election = self.steps.iter().take_while(|step| self.time(step) < new.from);
-            let Some(start) = before_election.filter(|step| begins(old.node, step)).last() else { continue };
-            let period = new.from..healed.min(self.time(start) + lease);
-            let mut reads = history.operations().iter().filter(|read| {
-                read.op.is_read_only()
-                    && read.first_node == Some(old.node)
-                    && period.contains(&read.invoked_at)
-            });
-            if reads.any(|read| self.follows_write(read, new)) {
-                return true;
-            }
-        }
-        false
+    /// For how long at least a leader answers reads by itself, or else the longest lease that is valid.
+    fn lease(&self) -> Time {
+        let longest_ms = self.plan.election_ms() * LEASE_RATE_PERCENT.unsigned_abs() / 100;
+        self.plan.measured().and_then(|measured| measured.lease_ms).unwrap_or(longest_ms) * MILLISECOND
     }
 
-    fn follows_write(&self, read: &Operation, leader: &LeadershipInterval) -> bool {
+    /// The changes of the leader. The lease of the old one counts from the last step that `begins` it.
+    fn takeovers(&self, begins: fn(NodeId, &StepRecord) -> bool) -> Vec<Takeover> {
+        let leaders = leadership_intervals(self.evidence);
+        let changes = leaders.iter().zip(leaders.iter().skip(1)).filter(|(old, new)| old.node != new.node);
+        changes
+            .filter_map(|(old, new)| {
+                let before_election = self.steps.iter().take_while(|step| self.time(step) < new.from);
+                let start = before_election.filter(|step| begins(old.node, step)).last()?;
+                Some(Takeover { old: old.node, lease_from: self.time(start), elected_at: new.from })
+            })
+            .collect()
+    }
+
+    /// Whether a deposed leader was read within this time of the last step that `begins` its lease.
+    fn has_read_within(&self, lease: Time, begins: fn(NodeId, &StepRecord) -> bool) -> bool {
+        self.takeovers(begins).iter().any(|takeover| self.was_read_within(lease, takeover))
+    }
+
+    /// Whether the old leader was asked, during its lease, for a key that its successor had written.
+    fn was_read_within(&self, lease: Time, takeover: &Takeover) -> bool {
+        let history = &self.evidence.history;
+        let healed = history.stage_start(RunStage::Recovery).unwrap_or(Time::MAX);
+        let period = takeover.elected_at..healed.min(takeover.lease_from + lease);
+        history.operations().iter().any(|read| {
+            read.op.is_read_only()
+                && read.first_node == Some(takeover.old)
+                && period.contains(&read.invoked_at)
+                && self.follows_write(read, takeover.elected_at)
+        })
+    }
+
+    /// Whether one follower has reached another during a lease, and at least this time `after` its start.
+    ///
+    /// A rival that wins during a lease has found the bug. If the read then comes too late to prove the harm,
+    /// the run must not pass.
+    fn has_rival_within_lease(&self, after: Time) -> bool {
+        let lease = self.lease();
+        let takeovers = self.takeovers(|old, step| sender(step) == Some(old));
+        let has_rival = |&Takeover { old, lease_from, .. }: &Takeover| {
+            let period = lease_from + after..lease_from + lease;
+            self.steps.iter().any(|step| {
+                let is_between_followers = step.node != old && sender(step).is_some_and(|from| from != old);
+                is_between_followers && period.contains(&self.time(step))
+            })
+        };
+        let is_decided = |takeover: &Takeover| {
+            takeover.elected_at >= takeover.lease_from + lease || self.was_read_within(lease, takeover)
+        };
+        takeovers.iter().any(has_rival) && takeovers.iter().all(is_decided)
+    }
+
+    /// Whether a node has won less than the shortest timeout after a message from a node with a fast clock,
+    /// which proves that the message has not restarted its timer. The last fifth of that time does not count,
+    /// because the timer may have fired by then.
+    fn has_timeout_despite_requests(&self) -> bool {
+        let mut fast = self.evidence.history.incidents().iter().filter_map(|(_, event)| match event {
+            Event::Fault { fault, action: FaultAction::Inject, nodes, began, .. }
+                if fault == CLOCK_RATE.name =>
+            {
+                Some((nodes, *began))
+            }
+            _ => None,
+        });
+        let timeout = self.plan.election_ms() * MILLISECOND;
+
+        fast.any(|(askers, since)| {
+            leadership_intervals(self.evidence).iter().any(|winner| {
+                let period =
+                    since.max(winner.from.saturating_sub(timeout))..winner.from.saturating_sub(timeout / 5);
+                self.steps.iter().any(|step| {
+                    step.node == winner.node
+                        && sender(step).is_some_and(|from| askers.contains(&from))
+                        && period.contains(&self.time(step))
+                })
+            })
+        })
+    }
+
+    fn follows_write(&self, read: &Operation, elected_at: Time) -> bool {
         self.evidence.history.operations().iter().any(|write| {
             is_write(write)
                 && write.op.written_key() == read.op.key()
-                && write.completed_at.is_some_and(|at| (leader.from..=read.invoked_at).contains(&at))
+                && write.completed_at.is_some_and(|at| (elected_at..=read.invoked_at).contains(&at))
         })
     }
 }
