@@ -94,8 +94,16 @@ impl Program {
             Self::Idle => shell("exec sleep 60"),
             Self::Busy => shell("ulimit -t 20; while :; do :; done"),
             Self::Threaded => {
+                // The node runs the calling test again, up to this line. It has two threads, because the test
+                // framework runs a test in a second thread, which has the test's name.
+                if env::var_os(IS_A_NODE).is_some() {
+                    thread::sleep(Duration::from_secs(60));
+                    std::process::exit(0);
+                }
                 let mut command = Command::new(env::current_exe().expect("a test knows its binary"));
-                command.args(["--exact", "cluster::sleeps_if_started_as_a_node"]).env(IS_A_NODE, "1");
+                command
+                    .args(["--exact", thread::current().name().expect("a test has a name")])
+                    .env(IS_A_NODE, "1");
                 command
             }
         };
@@ -105,15 +113,6 @@ impl Program {
 }
 
 const IS_A_NODE: &str = "NEMESIS_TEST_IS_A_NODE";
-
-/// [`Program::Threaded`] runs this test as a node. The node has two threads, because the test framework runs
-/// a test in a second thread. In an ordinary test run, this test does nothing.
-#[test]
-fn sleeps_if_started_as_a_node() {
-    if env::var_os(IS_A_NODE).is_some() {
-        thread::sleep(Duration::from_secs(60));
-    }
-}
 
 pub(crate) struct TestCluster {
     pub(crate) leader: Cell<Option<NodeId>>,

@@ -130,11 +130,13 @@ async fn idle_connections_are_closed_when_there_are_too_many() {
 }
 
 #[tokio::test]
-async fn sending_to_an_unreachable_peer_does_not_wait() {
-    let (mut listeners, members) = cluster(2).await;
+async fn a_full_queue_for_an_unreachable_peer_holds_up_no_other_peer() {
+    let (mut listeners, members) = cluster(3).await;
     drop(listeners.pop());
+    let (_second, mut received) = start(&members[1], listeners.pop().unwrap());
     let (mut first, _) = start(&members[0], listeners.pop().unwrap());
-    for term in 0..10_000 {
-        first.send(message(1, 2, term));
+    for term in 1..=10_000 {
+        first.send(message(1, 3, term));
     }
+    assert_eq!(arrives(&mut first, &mut received, message(1, 2, 0)).await, message(1, 2, 0));
 }
