@@ -27,7 +27,7 @@ read -ra minimal <<< "${containers[1]}"
 image=(--volume "$PWD/examples/image:/image" harness test --system /image/image.toml
   --nodes 1 --faults none --time-limit 2 --workload set)
 expect 0 ' VALID' "${privileged[@]}" "${image[@]}"
-expect 0 ' VALID' "${minimal[@]}" harness test --scenario figure-8 --seed 1
+expect 0 ' VALID' "${minimal[@]}" harness test --scenario raft/own-term-commit --seed 1
 expect 255 'pivot_root' "${minimal[@]}" "${image[@]}"
 expect 0 ' VALID' "${minimal[@]}" --security-opt seccomp=unconfined "${image[@]}"
 

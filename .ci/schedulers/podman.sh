@@ -9,7 +9,7 @@ expect 0 '[0-9]+ of [0-9]+ faults' podman run "${devices[@]}" harness doctor
 expect 0 ' VALID' podman run "${devices[@]}" harness test --nodes 3 --time-limit 10s --seed 1 --faults kill,clock-rate
 all=("${devices[@]}" --cap-add SYS_ADMIN,NET_ADMIN,SYS_PTRACE)
 expect 0 '([0-9]+) of \1 faults' podman run "${all[@]}" harness doctor
-expect 0 ' VALID' podman run "${all[@]}" harness test --scenario figure-8 --seed 1
+expect 0 ' VALID' podman run "${all[@]}" harness test --scenario raft/own-term-commit --seed 1
 expect 0 ' VALID' podman run "${all[@]}" harness test --scenario serving+power-loss --seed 1
 
 # Two containers cannot see each other's claims to a CPU. A run moves only to an idle one, so this needs a quiet machine.

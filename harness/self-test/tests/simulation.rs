@@ -110,8 +110,8 @@ fn what_cannot_be_simulated_is_refused() {
 
 #[test]
 fn step_commands_stage_figure_8() {
-    assert_eq!(findings(&draw("--scenario figure-8", 1)), []);
-    assert_ne!(findings(&draw("--scenario figure-8 --bug commit-old-term", 1)), []);
+    assert_eq!(findings(&draw("--scenario raft/own-term-commit", 1)), []);
+    assert_ne!(findings(&draw("--scenario raft/own-term-commit --bug commit-old-term", 1)), []);
 }
 
 /// A follower used to start again with each new snapshot of its leader.
@@ -230,10 +230,9 @@ fn the_search_causes_no_alarm_and_covers_every_phase_and_aim() {
     let mut unreached: BTreeSet<_> = rows.map(String::as_str).chain(aims).collect();
     unreached.retain(|&name| reached.values().all(|times| times.get(name).is_none_or(|&times| times == 0)));
 
-    // The simulation cannot stage all scenarios of `suite raft`, such as those that wait for a sync.
+    // The simulation cannot stage all tests of `suite raft`, such as those that wait for a sync.
     // The gate runs that suite on real processes.
-    let of_suite = include_str!("../../suites/scenarios/raft.toml");
-    unreached.retain(|name| !of_suite.contains(&format!("\n[{name}]\n")));
+    unreached.retain(|name| !name.starts_with("raft/"));
     assert!(unreached.is_empty(), "{unreached:?} were never reached");
 }
 

@@ -4,7 +4,7 @@ use std::process::ExitCode;
 
 use systems::error::Result;
 
-use crate::series::suite::{Suite, SuiteEntry};
+use crate::series::suite::{Comparison, Entry, Expectation, Kind, Suite};
 use crate::series::{DECISIVE, SeriesOptions, Shard};
 use crate::spec::{self, RunSpec};
 
@@ -48,13 +48,16 @@ pub(super) struct CompareArgs {
 
 impl CompareArgs {
     pub(super) fn suite(&self) -> Suite {
-        let entry = SuiteEntry {
+        let entry = Entry {
             run: self.spec.clone(),
             vary: vec![self.a.clone(), self.b.clone()],
             runs: Some(PAIRS_MAX),
-            counters: SHOWN.map(str::to_owned).into_iter().chain(self.counters.clone()).collect(),
-            compare: DECISIVE.map(|(name, _)| name.to_owned()).into(),
-            ..SuiteEntry::default()
+            kind: Kind::Comparison(Comparison {
+                expectation: Expectation::valid(),
+                tested: DECISIVE.map(|(name, _)| name.to_owned()).into(),
+                shown: SHOWN.map(str::to_owned).into_iter().chain(self.counters.clone()).collect(),
+            }),
+            ..Entry::default()
         };
         Suite::single("compare", entry)
     }

@@ -42,7 +42,7 @@ fn commands(page: &str) -> Vec<Vec<&str>> {
         .filter(|line| !line.starts_with("$ "))
         .flat_map(|line| line.split('`').skip(1).step_by(2));
     let commands = shells.chain(inline).filter_map(|command| {
-        let command = command.split(" #").next()?.split(" | ").next()?;
+        let command = command.split(" #").next()?.split(" | ").next()?.split(" > ").next()?;
         let arguments = ["harness ", "cargo run -- "].iter().find_map(|start| command.strip_prefix(start))?;
         // Every second part is in quotes, and is one word.
         let parts = arguments.split('\'').enumerate();
@@ -82,7 +82,9 @@ fn check(words: &[&str]) -> Result<()> {
             let entries = words[2..].iter().take_while(|word| !word.starts_with("--"));
             return suite.select(&entries.map(ToString::to_string).collect::<Vec<_>>());
         }
-        Command::Suite(_) if words.iter().any(|word| word.ends_with(".toml")) => return Ok(()),
+        Command::Suite(_) if words.iter().any(|word| word.ends_with(".toml") || word.starts_with("./")) => {
+            return Ok(());
+        }
         Command::Suite(args) => args.suite()?,
         Command::Doctor(args) => {
             return args.fetch.iter().try_for_each(|name| check(&["test", "--system", name]));
@@ -194,9 +196,9 @@ fn every_find_has_a_listed_page_with_the_command_of_its_suite() {
 }
 
 #[test]
-fn the_example_rules_name_only_known_kinds_and_faults() {
+fn the_example_acceptances_name_only_known_kinds_and_faults() {
     let saved = Saved::read(Path::new(&in_repository("examples/accepted"))).expect("the examples");
-    assert!(!saved.rules.is_empty());
+    assert!(!saved.acceptances.is_empty());
     assert_eq!(saved.unknown_names(), []);
 }
 

@@ -16,7 +16,7 @@ use crate::report::WITHOUT_LOGS;
 use crate::results::argument::{LATEST, Record};
 use crate::results::locate::{locate, series_at};
 use crate::results::run_dir::RunDir;
-use crate::series::Comparison;
+use crate::series::ComparedSides;
 
 #[derive(clap::Args)]
 pub(super) struct ExplainArgs {
@@ -32,7 +32,7 @@ pub(super) struct ExplainArgs {
 
 pub(super) fn run(args: &ExplainArgs) -> Result<ExitCode> {
     if args.symptom.is_none()
-        && let Some(comparison) = series_at(&args.run).and_then(|series| Comparison::read(&series))
+        && let Some(comparison) = series_at(&args.run).and_then(|series| ComparedSides::read(&series))
     {
         super::print(&wrap::prose_for_stream(&both_sides(&comparison), std::io::stdout()))?;
         // If a run has failed, its explanation follows.
@@ -94,8 +94,8 @@ pub(super) fn run(args: &ExplainArgs) -> Result<ExitCode> {
     super::conclude(judgement.verdict, super::print(&(opened + &text)))
 }
 
-fn both_sides(comparison: &Comparison) -> String {
-    let mut text = format!("Comparison\n  {}\n", one_line(&comparison.answer));
+fn both_sides(comparison: &ComparedSides) -> String {
+    let mut text = format!("ComparedSides\n  {}\n", one_line(&comparison.answer));
     for side in &comparison.sides {
         text += &format!("\nWhat happened with {} (seed {})\n", one_line(&side.label), side.seed);
         // The journal has only the story, which may be shortened. It must do if the run has been deleted.

@@ -1,6 +1,8 @@
 //! `harness list`: prints the names and descriptions of faults, checkers, counters, systems, workloads,
-//! scenarios, bugs, models of recorded histories, and consistency levels.
+//! scenarios, tests, bugs, models of recorded histories, and consistency levels. It also prints the file of a
+//! built-in test.
 
+use std::path::Path;
 use std::process::ExitCode;
 
 use clap::ValueEnum;
@@ -9,13 +11,13 @@ use evidence::level::Level;
 use import::MODELS;
 use nemesis::faults::FAULTS;
 use nemesis::faults::selection::GROUPS;
-use systems::System;
 use systems::error::{Error, Result};
 use systems::parameters::Parameter;
+use systems::{System, names};
 
-use crate::series::suite::Suite;
+use crate::series::suite::{Entry, Suite};
 use crate::spec::faults::{check_machine, check_support, machine, opt_in_reason};
-use crate::spec::scenario;
+use crate::spec::{scenario, test_file};
 use crate::workload::WORKLOADS;
 
 #[derive(clap::Args)]
@@ -23,6 +25,9 @@ pub(super) struct ListArgs {
     /// What to list; without it, the choices are shown
     #[arg(value_name = "KIND")]
     kind: Option<ListKind>,
+    /// For `tests`: print the file of this test, such as raft/half, to start your own from
+    #[arg(value_name = "TEST")]
+    test: Option<String>,
     /// For `faults` and `parameters`: the system whose faults or parameters are shown
     #[arg(long, default_value = "raft-kv", value_name = "NAME", value_parser = NonEmptyStringValueParser::new())]
     system: String,
@@ -52,6 +57,8 @@ enum ListKind {
     Scenarios,
     /// tables of runs, for `harness suite`
     Suites,
+    /// the built-in tests; with a name, the file of that test
+    Tests,
     /// what --bug can plant in raft-kv
     Bugs,
     /// the data types of other tools' histories, for `harness check`
@@ -64,6 +71,11 @@ pub(super) fn run(args: &ListArgs) -> Result<ExitCode> {
     let (system, _) = systems::find_version(&args.system)?;
     let is_general = !matches!(args.kind, Some(ListKind::Faults | ListKind::Parameters));
     super::refuse_unused("on this list", &[("--system", is_general && args.system != "raft-kv")])?;
+    if let Some(test) = &args.test {
+        super::refuse_unused("on this list", &[(test, args.kind != Some(ListKind::Tests))])?;
+        return super::print(test_text(test)?).map(|()| ExitCode::SUCCESS);
+    }
+
     let rows = match args.kind {
         Some(ListKind::Faults) => {
             super::print(FAULTS_HELP)?;
@@ -147,6 +159,7 @@ fn items(kind: ListKind, system: &System) -> Vec<(String, String)> {
         ListKind::Suites => {
             Suite::names().filter_map(|name| Some(item(name, &Suite::find(name).ok()?.about))).collect()
         }
+        ListKind::Tests => tests(),
         ListKind::Parameters => parameters(system),
         ListKind::Workloads => WORKLOADS.iter().map(|workload| item(workload.name, workload.about)).collect(),
         ListKind::Scenarios => scenarios(),
@@ -201,7 +214,32 @@ fn scenarios() -> Vec<(String, String)> {
         rows.push(item(&format!("{topic}:"), ""));
         rows.extend(scenarios.iter().map(|scenario| item(&scenario.name, &scenario.about)));
     }
+    rows.push(item("steps of tests:", ""));
+    rows.push(item("SUITE/TEST", "such as raft/half; `harness list tests` shows all"));
     rows.push(item("phases of the search:", ""));
     rows.extend(crate::search::phases().map(|(phase, about)| item(&format!("{phase}+FAULT"), about)));
     rows
+}
+
+fn tests() -> Vec<(String, String)> {
+    let mut rows = Vec::new();
+    for suite in test_file::built_in_folders().flat_map(Suite::find) {
+        rows.push(item(&format!("{}:", suite.name), ""));
+        for test in suite.entries.iter().filter_map(Entry::test) {
+            let names = std::iter::once(&*test.test).chain(std::iter::repeat(""));
+            rows.extend(names.zip(&test.rules).map(|(name, rule)| item(name, &rule.statement)));
+        }
+    }
+    rows
+}
+
+/// Returns the file of a built-in test. Its name may lack the suite, if only one suite has such a test.
+fn test_text(wanted: &str) -> Result<&'static str> {
+    let is_wanted = |name: &&str| Path::new(name).ends_with(wanted);
+    match test_file::built_in_names().filter(is_wanted).collect::<Vec<_>>()[..] {
+        [] => Err(names::unknown("test", wanted, test_file::built_in_names(), "harness list tests")),
+        [name] => Ok(test_file::built_in_text(name).expect("it is built in")),
+        [one, other, ..] => Err(Error::usage(format!("several tests are named `{wanted}`"))
+            .help(format!("name {one} or {other}"))),
+    }
 }

@@ -92,7 +92,7 @@ impl SettleArgs {
 pub(super) fn accept(args: &AcceptArgs) -> Result<ExitCode> {
     let ListedFailure { mut occurrences, saved, .. } = args.common.subject(Named::open)?;
     let open_tests = keep_one_test(&mut occurrences, &Saved::read(&saved)?);
-    // The rule for a shrunk run usually matches the other runs too.
+    // The acceptance for a shrunk run usually matches the other runs too.
     occurrences.sort_by_key(|occurrence| (occurrence.test().is_none(), !occurrence.is_shrunk()));
 
     let example = &occurrences[0];
@@ -101,8 +101,8 @@ pub(super) fn accept(args: &AcceptArgs) -> Result<ExitCode> {
             .help("use `harness close`, which closes only this one"));
     }
 
-    let (file, rules) = failures::accept(&saved, &occurrences, &args.common.reason, args.whole_kind)?;
-    let mut text = labelled("added", 9, &rules.lines().map(str::to_owned).collect::<Vec<_>>());
+    let (file, acceptances) = failures::accept(&saved, &occurrences, &args.common.reason, args.whole_kind)?;
+    let mut text = labelled("added", 9, &acceptances.lines().map(str::to_owned).collect::<Vec<_>>());
 
     if let Some(best) = occurrences.iter().find(|occurrence| occurrence.test().is_none())
         && best.violations.iter().any(|violation| !violation.is_named_by_message && !violation.is_doubt)
@@ -168,7 +168,7 @@ pub(super) fn close(args: &SettleArgs) -> Result<ExitCode> {
             file
         }
     };
-    for (file, new_owner) in failures::remove_rules(&saved, &example.name(), &others, &example.night)? {
+    for (file, new_owner) in failures::remove_acceptances(&saved, &example.name(), &others, &example.night)? {
         let file = path_argument(&file);
         text += &match new_owner {
             Some(other) => {
@@ -200,11 +200,11 @@ pub(super) fn close(args: &SettleArgs) -> Result<ExitCode> {
             "this scenario may miss a regression, because its failure rate was never measured".to_owned(),
         );
     }
-    for (file, rule) in Saved::read(&saved)?.rules {
+    for (file, acceptance) in Saved::read(&saved)?.acceptances {
         if example
             .violations
             .iter()
-            .any(|violation| rule.mismatches(example, violation, &example.night).is_empty())
+            .any(|violation| acceptance.mismatches(example, violation, &example.night).is_empty())
         {
             warnings.push(format!("an acceptance in {file} still matches this failure outside its scenario"));
         }

@@ -14,7 +14,7 @@ use systems::error::{Error, Result};
 use systems::shell::quoted;
 
 use crate::results::run_dir::date;
-use crate::series::suite::{NIGHTLY, Suite, SuiteCommand, SuiteEntry, cases};
+use crate::series::suite::{NIGHTLY, Suite, SuiteCommand, cases};
 use crate::series::{NightlyOptions, SeriesOptions, Shard};
 use crate::spec::{ClusterSpec, Mode, RunSpec, Span};
 
@@ -23,8 +23,8 @@ const FILE: &str = "nightly.toml";
 
 #[derive(clap::Args)]
 pub(super) struct SuiteArgs {
-    /// File of a suite, or the name of a built-in one (`harness list suites`)
-    #[arg(value_name = "FILE|NAME", value_parser = NonEmptyStringValueParser::new())]
+    /// Folder of tests, one test, file of a suite, or the name of a built-in suite (`harness list suites`)
+    #[arg(value_name = "PATH|NAME", value_parser = NonEmptyStringValueParser::new())]
     suite: String,
     #[command(flatten)]
     common: CommonArgs,
@@ -90,7 +90,7 @@ pub(super) struct Init {
 impl SuiteArgs {
     pub(super) fn suite(&self) -> Result<Suite> {
         let mut suite = self.common.suite(&self.suite)?;
-        if suite.entries.iter().any(SuiteEntry::has_tests) {
+        if suite.entries.iter().any(|entry| entry.test().is_some()) {
             suite.command =
                 Some(SuiteCommand { suite: quoted(&self.suite), options: self.common.run_options() });
         }
@@ -118,12 +118,7 @@ impl CommonArgs {
         let mut suite = Suite::find(name)?;
         suite.select(&self.entries)?;
         suite.vary(&self.vary);
-        let given = self.given();
-        // The options are meant for the user's system, and not for the self-test beside it.
-        let has_system = suite.entries.iter().any(|entry| !entry.is_self_test());
-        for entry in suite.entries.iter_mut().filter(|entry| !(has_system && entry.is_self_test())) {
-            entry.run = given.over(&entry.run);
-        }
+        suite.set_options(&self.given());
         Ok(suite)
     }
 
@@ -143,7 +138,7 @@ impl CommonArgs {
 
     fn options(&self, suite: &Suite) -> SeriesOptions {
         SeriesOptions {
-            allows_programs: self.allow_programs || suite.is_built_in,
+            allows_programs: self.allow_programs || !suite.may_name_programs,
             shard: self.shard.unwrap_or(Shard::WHOLE),
             shrink_budget: self.shrink_budget.map(Into::into),
             ..self.series.options()
@@ -170,7 +165,7 @@ pub(super) fn nightly(args: &NightlyArgs) -> Result<ExitCode> {
     let date = args.night.clone().unwrap_or_else(|| date(SystemTime::now()));
     args.common
         .series
-        .run_with(suite, &options, |suite, options| crate::series::night::run(suite, options, &date))
+        .run_with(suite, &options, |suite, options| crate::series::run_night(suite, options, &date))
 }
 
 fn list(suite: &Suite) -> Result<ExitCode> {
@@ -184,8 +179,8 @@ fn list(suite: &Suite) -> Result<ExitCode> {
             case.spec.to_options(),
             expected.trim_end_matches("; ")
         );
-        for test in &suite.entries[case.entry].tests {
-            text += &format!("    aims at: {} ({})\n", test.rule, test.source);
+        for rule in suite.entries[case.entry].test().iter().flat_map(|test| &test.rules) {
+            text += &format!("    aims at: {}\n", rule.cited(&rule.statement));
         }
     }
     super::print_wrapped(&text).map(|()| ExitCode::SUCCESS)

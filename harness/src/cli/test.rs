@@ -19,7 +19,7 @@ use crate::results::run_dir::RunDir;
 use crate::run::RunOptions;
 use crate::run::calibrate::measure_for;
 use crate::search::single_run_planner;
-use crate::series::suite::{Suite, SuiteEntry};
+use crate::series::suite::{Entry, Expectation, Kind, Suite};
 use crate::spec::RunSpec;
 
 #[derive(Clone, Debug, clap::Args)]
@@ -43,7 +43,8 @@ pub(super) struct TestArgs {
 
 impl TestArgs {
     pub(super) fn suite(&self) -> Suite {
-        let entry = SuiteEntry { run: self.spec.clone(), ..SuiteEntry::default() };
+        let kind = Kind::Expectation(Expectation::valid());
+        let entry = Entry { run: self.spec.clone(), kind, ..Entry::default() };
         Suite::single("test", entry)
     }
 

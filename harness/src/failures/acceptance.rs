@@ -9,12 +9,12 @@
 //! reason = "issue 1234"
 //! ```
 //!
-//! A rule describes symptoms. It also hides any other bug that has them, so a draft is as narrow as the
-//! failure allows.
+//! An acceptance describes symptoms. It also hides any other bug that has them, so a draft is as narrow as
+//! the failure allows.
 //!
 //! The tests of a suite have nearly the same faults and the same few symptoms, so these cannot tell their
-//! bugs apart. A rule therefore applies in a test only if its settings name that test, or if it knows the bug
-//! by the system's own words: a crash message, or a line of the log.
+//! bugs apart. An acceptance therefore applies in a test only if its settings name that test, or if it knows
+//! the bug by the system's own words: a crash message, or a line of the log.
 
 use std::collections::BTreeSet;
 
@@ -28,8 +28,8 @@ use super::regression::{Date, lines};
 use super::symptom::SymptomKey;
 use crate::plan::{SettingSet, TEST_SETTING, is_setting};
 
-/// A rule matches a violation that meets all its conditions. A misspelled field would drop one, so it is an
-/// error.
+/// An acceptance matches a violation that meets all its conditions. A misspelled field would drop one, so it
+/// is an error.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct Acceptance {
@@ -53,12 +53,12 @@ pub(crate) struct Acceptance {
     /// The closed failures whose return it accepts. Any other regression scenario still fails a night.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub regressions: BTreeSet<String>,
-    /// The last night in which the rule holds.
+    /// The last night in which the acceptance holds.
     pub expires: Option<Date>,
     pub reason: String,
 }
 
-/// A condition of a rule that a violation does not meet.
+/// A condition of an acceptance that a violation does not meet.
 #[derive(Debug, PartialEq)]
 pub(crate) enum Mismatch {
     System,
@@ -73,12 +73,12 @@ pub(crate) enum Mismatch {
     Test(String),
     /// The regression scenario of this failure has found the violation.
     Regression(String),
-    /// The last night of the rule.
+    /// The last night of the acceptance.
     Expired(String),
 }
 
 impl Acceptance {
-    /// Returns the conditions that a violation does not meet; none if the rule accepts it.
+    /// Returns the conditions that a violation does not meet; none if the acceptance accepts it.
     pub(crate) fn mismatches(
         &self,
         occurrence: &Occurrence,
@@ -142,7 +142,7 @@ impl Acceptance {
         unknown
     }
 
-    /// Returns a rule that matches one violation of the `failure` with this name.
+    /// Returns an acceptance that matches one violation of the `failure` with this name.
     pub(super) fn draft(
         failure: &str,
         occurrence: &Occurrence,
@@ -150,7 +150,7 @@ impl Acceptance {
         reason: &str,
     ) -> Self {
         let symptom = &violation.symptom;
-        let mut rule = Self {
+        let mut acceptance = Self {
             format: IgnoredAny,
             failure: Some(failure.to_owned()),
             system: occurrence.system.clone(),
@@ -165,22 +165,22 @@ impl Acceptance {
         };
 
         if !symptom.message.is_empty() {
-            rule.message = Pattern::try_from(format!("^{}$", regex::escape(&symptom.message))).ok();
+            acceptance.message = Pattern::try_from(format!("^{}$", regex::escape(&symptom.message))).ok();
         }
         // Many faults and settings can bring about the state in which a node panics, so its message suffices.
         if !violation.is_named_by_message {
-            rule.settings.clone_from(&occurrence.fixed);
+            acceptance.settings.clone_from(&occurrence.fixed);
         }
 
         // The name of a test stands for its faults, of which another seed may need more or fewer.
         if let Some(test) = occurrence.test() {
-            rule.settings.insert(format!("{TEST_SETTING}{test}"));
+            acceptance.settings.insert(format!("{TEST_SETTING}{test}"));
         } else if !violation.is_named_by_message {
             let were_in_effect = occurrence.faults.is_subset(&violation.faults);
-            rule.faults.clone_from(if were_in_effect { &occurrence.faults } else { &violation.faults });
+            acceptance.faults.clone_from(if were_in_effect { &occurrence.faults } else { &violation.faults });
         }
 
-        rule
+        acceptance
     }
 
     /// Adds this draft to others. One with the same message, faults and settings absorbs it.

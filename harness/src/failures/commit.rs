@@ -12,8 +12,8 @@ use super::regression::Regression;
 use super::saved::{Saved, SavedFile, State};
 use super::signature::Signature;
 
-/// Writes rules that match all violations of a failure, whose example is the first of its `occurrences`.
-/// Returns their file and their text.
+/// Writes acceptances that match all violations of a failure, whose example is the first of its
+/// `occurrences`. Returns their file and their text.
 ///
 /// Fails if no message, fault or test would limit an acceptance, unless the user `allows_whole_kind`.
 pub(crate) fn accept(
@@ -23,17 +23,20 @@ pub(crate) fn accept(
     allows_whole_kind: bool,
 ) -> Result<(PathBuf, String)> {
     let name = occurrences[0].name();
-    let mut rules = Vec::<Acceptance>::new();
+    let mut acceptances = Vec::<Acceptance>::new();
     for occurrence in occurrences {
         for violation in &occurrence.violations {
-            if rules.iter().any(|rule| rule.mismatches(occurrence, violation, "").is_empty()) {
+            if acceptances
+                .iter()
+                .any(|acceptance| acceptance.mismatches(occurrence, violation, "").is_empty())
+            {
                 continue;
             }
 
-            let rule = Acceptance::draft(&name, occurrence, violation, reason);
+            let acceptance = Acceptance::draft(&name, occurrence, violation, reason);
             // An accepted doubt cannot hide much: its runs stay inconclusive.
             let is_limited =
-                !rule.faults.is_empty() || occurrence.test().is_some() || violation.is_named_by_message;
+                !acceptance.faults.is_empty() || occurrence.test().is_some() || violation.is_named_by_message;
             if !(is_limited || violation.is_doubt || allows_whole_kind) {
                 let message = format!(
                     "this failure is not tied to a fault, so its acceptance would match every `{}` of {}",
@@ -43,7 +46,7 @@ pub(crate) fn accept(
                     "if you want that, add --whole-kind; `log` or `expires` in the file can then limit it",
                 ));
             }
-            rule.add_to(&mut rules);
+            acceptance.add_to(&mut acceptances);
         }
     }
 
@@ -52,12 +55,12 @@ pub(crate) fn accept(
     if file.regression.is_some() {
         return Err(is_taken(&path));
     }
-    for rule in rules.iter().filter(|rule| !file.accept.contains(rule)) {
-        file.text += &format!("\n{}", rule.to_toml());
+    for acceptance in acceptances.iter().filter(|acceptance| !file.accept.contains(acceptance)) {
+        file.text += &format!("\n{}", acceptance.to_toml());
     }
 
     crate::os::write(&path, file.text.trim_start())?;
-    Ok((path, rules.iter().map(Acceptance::to_toml).collect::<Vec<_>>().join("\n")))
+    Ok((path, acceptances.iter().map(Acceptance::to_toml).collect::<Vec<_>>().join("\n")))
 }
 
 /// The file of the regression scenario that closes a failure.
@@ -93,11 +96,11 @@ pub(crate) fn close(directory: &Path, example: &Occurrence, reason: &str) -> Res
     crate::os::write(&path, &regression.to_toml()).map(|()| Closed::Now(path))
 }
 
-/// Removes the rules that were written for the failure `name`. One that any of the `others` needs passes to
-/// that failure instead, and goes when that is closed.
+/// Removes the acceptances that were written for the failure `name`. One that any of the `others` needs
+/// passes to that failure instead, and goes when that is closed.
 ///
-/// Returns the file of each of these rules, with the failure that has kept it.
-pub(crate) fn remove_rules(
+/// Returns the file of each of these acceptances, with the failure that has kept it.
+pub(crate) fn remove_acceptances(
     directory: &Path,
     name: &str,
     others: &[Occurrence],
@@ -105,50 +108,52 @@ pub(crate) fn remove_rules(
 ) -> Result<Vec<(PathBuf, Option<String>)>> {
     let mut saved = Saved::read(directory)?;
     let mut changes = Vec::new();
-    while let Some(position) = saved.rules.iter().position(|(_, rule)| rule.failure.as_deref() == Some(name))
+    while let Some(position) =
+        saved.acceptances.iter().position(|(_, acceptance)| acceptance.failure.as_deref() == Some(name))
     {
-        // Another failure needs the rule if one of its violations is open only without the rule.
-        let with_rule = saved.clone();
-        let (file, rule) = saved.rules.remove(position);
-        let needs_rule = |other: &&Occurrence| {
+        // Another failure needs the acceptance if one of its violations is open only without the acceptance.
+        let with_acceptance = saved.clone();
+        let (file, acceptance) = saved.acceptances.remove(position);
+        let needs_acceptance = |other: &&Occurrence| {
             let is_open = |saved: &Saved, violation| saved.state(other, violation, tonight) == State::Open;
             other
                 .violations
                 .iter()
-                .any(|violation| is_open(&saved, violation) && !is_open(&with_rule, violation))
+                .any(|violation| is_open(&saved, violation) && !is_open(&with_acceptance, violation))
         };
-        let new_owner = others.iter().find(needs_rule).map(Occurrence::name);
+        let new_owner = others.iter().find(needs_acceptance).map(Occurrence::name);
 
-        let kept = new_owner.as_ref().map(|_| Acceptance { failure: new_owner.clone(), ..rule.clone() });
+        let kept =
+            new_owner.as_ref().map(|_| Acceptance { failure: new_owner.clone(), ..acceptance.clone() });
         let path = directory.join(&file);
-        edit_rule(&path, &rule, new_owner.as_deref())?;
-        saved.rules.extend(kept.map(|rule| (file, rule)));
+        edit_acceptance(&path, &acceptance, new_owner.as_deref())?;
+        saved.acceptances.extend(kept.map(|acceptance| (file, acceptance)));
         changes.push((path, new_owner));
     }
     Ok(changes)
 }
 
-/// Passes a rule on to the failure `new_owner`, or else removes it. The comments of its file stay. Deletes
-/// the file if nothing else is left.
-fn edit_rule(path: &Path, rule: &Acceptance, new_owner: Option<&str>) -> Result<()> {
+/// Passes an acceptance on to the failure `new_owner`, or else removes it. The comments of its file stay.
+/// Deletes the file if nothing else is left.
+fn edit_acceptance(path: &Path, acceptance: &Acceptance, new_owner: Option<&str>) -> Result<()> {
     let file = SavedFile::read(path)?;
     let mut document: DocumentMut = file.text.parse().map_err(Error::usage)?;
-    let position = file.accept.iter().position(|other| other == rule);
-    let rules = document.get_mut("accept").and_then(Item::as_array_of_tables_mut);
-    let (Some(position), Some(rules)) = (position, rules) else {
+    let position = file.accept.iter().position(|other| other == acceptance);
+    let acceptances = document.get_mut("accept").and_then(Item::as_array_of_tables_mut);
+    let (Some(position), Some(acceptances)) = (position, acceptances) else {
         let message =
             format!("the failure is closed, but its acceptance cannot be removed from {}", path.display());
         return Err(Error::usage(message).help("delete its [[accept]] table by hand"));
     };
 
-    let table = rules.get_mut(position).expect("both parsers have read the same text");
+    let table = acceptances.get_mut(position).expect("both parsers have read the same text");
     if let Some(new_owner) = new_owner {
         table["failure"] = toml_edit::value(new_owner);
     } else {
-        // The comments above the rule may be about the whole file, so they pass to whatever follows it.
+        // The comments above the acceptance may be about the whole file, so they pass to whatever follows it.
         let comments = text_above(table);
-        rules.remove(position);
-        if let Some(next) = rules.get_mut(position) {
+        acceptances.remove(position);
+        if let Some(next) = acceptances.get_mut(position) {
             let both = comments + &text_above(next);
             next.decor_mut().set_prefix(both);
         } else {

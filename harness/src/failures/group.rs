@@ -3,7 +3,7 @@
 //! One bug fails many runs, and breaks several properties in each. A report should list that bug once, under
 //! the same name every night. Here are two nights:
 //!
-//! | night | violations of one run | listed as | by rule |
+//! | night | violations of one run | listed as | by principle |
 //! |---|---|---|---|
 //! | Monday | a lost vote, then two leaders | both as `lost-vote-3fa2c1` | 1 |
 //! | Tuesday | two leaders | `lost-vote-3fa2c1` | 2 |
@@ -52,14 +52,14 @@ pub(crate) fn failures<'a>(
         parts.extend(split_by_state(occurrence, *origin, saved, tonight));
     }
 
-    // Rule 2. Names are stored with the violations, so the named ones alone give the failures as earlier
+    // Principle 2. Names are stored with the violations, so the named ones alone give the failures as earlier
     // reports have listed them.
     let listed = group(parts.iter().filter_map(Part::named_violations).collect());
     for part in parts.iter_mut().filter(|part| part.state != State::Closed) {
         part.take_names_from(&listed);
     }
 
-    // Rule 1. The violations that still have no name form the new failures.
+    // Principle 1. The violations that still have no name form the new failures.
     let mut groups = group(parts);
     groups.iter_mut().for_each(Group::choose_simplest_test);
     assign_names(&mut groups, saved.closed());
@@ -80,7 +80,7 @@ struct Part {
     occurrence: Occurrence,
 }
 
-/// Rule 5. Renames each listed failure that was `closed` under the name of one of its runs.
+/// Principle 5. Renames each listed failure that was `closed` under the name of one of its runs.
 fn take_closed_names(all: &mut [(Occurrence, Origin)], closed: &BTreeSet<String>) {
     let mut renamed = BTreeMap::new();
     for (occurrence, _) in all.iter() {
@@ -200,7 +200,7 @@ fn rank_as_example(occurrence: &Occurrence) -> impl Ord + use<> {
 /// Gives each group that is not closed a name that no other has, and that is not `taken`.
 fn assign_names(groups: &mut [Group], mut taken: BTreeSet<String>) {
     let mut unclosed: Vec<_> = groups.iter_mut().filter(|group| group.state != State::Closed).collect();
-    // Rule 3. After a split, two groups have the same name, and the one that comes first here keeps it.
+    // Principle 3. After a split, two groups have the same name, and the one that comes first here keeps it.
     unclosed.sort_by_cached_key(|group| (group.name.is_none(), !group.has_source_of_name()));
     for group in unclosed {
         let fresh = (0..).map(|attempt| group.example.name_for(group.example.lead(), attempt));
@@ -239,7 +239,7 @@ impl Group {
             && !self.would_hide_regression(violation)
     }
 
-    /// Rule 4.
+    /// Principle 4.
     fn would_hide_regression(&self, violation: &SavedViolation) -> bool {
         let mut known = self.occurrences().flat_map(|occurrence| &occurrence.violations);
         violation.regression.is_some() && known.all(|earlier| earlier.regression != violation.regression)

@@ -28,7 +28,8 @@
 //! The checkers say which violations of one run can be consequences of one another, and
 //! [`RunOccurrence`](crate::reproduce::failure::RunOccurrence) turns each such group into an occurrence.
 //!
-//! [`failures`] then puts the occurrences of many runs together. Its module has the rules, and an example.
+//! [`failures`] then puts the occurrences of many runs together. Its module has the principles, and an
+//! example.
 //!
 //! The invariant: each violation gets its [`State`] by itself, from [`Saved::state`], before any grouping.
 //! Closing a failure affects no violation that was listed under another name. No state is stored, and nothing
@@ -50,7 +51,7 @@ mod symptom;
 pub(crate) mod tests;
 
 pub(crate) use acceptance::{Acceptance, Mismatch};
-pub(crate) use commit::{Closed, accept, close, remove_rules};
+pub(crate) use commit::{Closed, accept, close, remove_acceptances};
 pub(crate) use failure::Failure;
 pub(crate) use group::failures;
 pub(crate) use occurrence::{FaultNames, Occurrence, Repetition, RunPurpose, SavedViolation, Shrunk};

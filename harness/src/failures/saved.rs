@@ -1,5 +1,5 @@
-//! Reads the committed rules and regression scenarios, and decides from them whether a violation is open,
-//! accepted or closed.
+//! Reads the committed acceptances and regression scenarios, and decides from them whether a violation is
+//! open, accepted or closed.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -23,16 +23,17 @@ pub(crate) const DIRECTORY: &str = "results/saved";
 pub(crate) enum State {
     /// No commit has dealt with it, so the night is red.
     Open,
-    /// A rule matches it.
+    /// An acceptance matches it.
     Accepted,
     /// A regression scenario matches it, and its run did not have that file yet.
     Closed,
 }
 
-/// The committed files. Rules and scenarios come with the name of their file.
+/// The committed files. Acceptances and scenarios come with the name of their file.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Saved {
-    pub rules: Vec<(String, Acceptance)>,
+    #[serde(rename = "rules")]
+    pub acceptances: Vec<(String, Acceptance)>,
     pub regressions: BTreeMap<String, Regression>,
     /// The paths of the other files, which their author probably expects a night to read.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -69,7 +70,9 @@ impl Saved {
             let is_saved_run = path.join("plan.json").exists();
             if is_toml(&path) {
                 let file = SavedFile::read(&path)?;
-                saved.rules.extend(file.accept.into_iter().map(|rule| (name.clone(), rule)));
+                saved
+                    .acceptances
+                    .extend(file.accept.into_iter().map(|acceptance| (name.clone(), acceptance)));
                 saved.regressions.extend(file.regression.map(|regression| (name, regression)));
             } else if !(is_saved_run || name.starts_with('.') || name.ends_with(".md")) {
                 saved.ignored.push(path.display().to_string());
@@ -80,11 +83,12 @@ impl Saved {
 
     /// Returns the state of one violation in the night `tonight`.
     pub(crate) fn state(&self, occurrence: &Occurrence, violation: &SavedViolation, tonight: &str) -> State {
-        let matches =
-            |(_, rule): &(_, Acceptance)| rule.mismatches(occurrence, violation, tonight).is_empty();
+        let matches = |(_, acceptance): &(_, Acceptance)| {
+            acceptance.mismatches(occurrence, violation, tonight).is_empty()
+        };
         if self.regressions.values().any(|regression| regression.closes(occurrence, violation)) {
             State::Closed
-        } else if self.rules.iter().any(matches) {
+        } else if self.acceptances.iter().any(matches) {
             State::Accepted
         } else {
             State::Open
@@ -100,8 +104,8 @@ impl Saved {
     /// match nothing.
     pub(crate) fn unknown_names(&self) -> Vec<(&String, &String)> {
         let mut unknown = Vec::new();
-        for (file, rule) in &self.rules {
-            unknown.extend(rule.unknown_names().into_iter().map(|name| (file, name)));
+        for (file, acceptance) in &self.acceptances {
+            unknown.extend(acceptance.unknown_names().into_iter().map(|name| (file, name)));
         }
         let kinds = super::SymptomKey::kinds();
         for (file, regression) in &self.regressions {
@@ -128,7 +132,7 @@ impl SavedFile {
         let mut file: Self = toml::from_str(&text).map_err(|error| refuse(&error.to_string()))?;
         let tables: toml::Table = text.parse().unwrap_or_default();
 
-        // A file whose last rule was deleted has no table, which is fine.
+        // A file whose last acceptance was deleted has no table, which is fine.
         let is_mixed = match file.regression {
             Some(_) => tables.contains_key("accept"),
             None => tables.keys().any(|name| name != "accept"),
@@ -136,7 +140,11 @@ impl SavedFile {
         if is_mixed {
             return Err(refuse("a saved file has either [[accept]] tables, or [regression] and a scenario"));
         }
-        if file.accept.iter().any(|rule| rule.kinds.is_empty() || rule.reason.trim().is_empty()) {
+        if file
+            .accept
+            .iter()
+            .any(|acceptance| acceptance.kinds.is_empty() || acceptance.reason.trim().is_empty())
+        {
             return Err(refuse("an acceptance needs at least one kind, and a reason"));
         }
 

@@ -13,7 +13,7 @@ use crate::exit::Exit;
 #[strum(serialize_all = "lowercase")]
 pub(crate) enum SeriesVerdict {
     Valid,
-    /// There are failures, but rules accept all of them.
+    /// There are failures, but all of them are accepted.
     Known,
     Unknown,
     Invalid,

@@ -59,7 +59,7 @@ fn file(text: &str) -> systems::error::Result<Saved> {
     committed(|directory| crate::os::write(&directory.join("one.toml"), text))
 }
 
-fn rule(fields: &str) -> systems::error::Result<Saved> {
+fn acceptance(fields: &str) -> systems::error::Result<Saved> {
     file(&format!("[[accept]]\nsystem = 'mykv'\nreason = 'x'\n{fields}"))
 }
 
@@ -88,14 +88,17 @@ fn exit_status(saved: &Saved, earlier: &[Occurrence], new: &[Occurrence]) -> u8 
 }
 
 #[test]
-fn the_rule_for_a_recorded_run_accepts_it_but_not_without_any_one_of_its_kinds() {
+fn the_acceptance_for_a_recorded_run_accepts_it_but_not_without_any_one_of_its_kinds() {
     for name in ["etcd-failed-fsync", "zookeeper-lost-write", "forget-vote", "power-loss-without-fsync"] {
         let run = [recorded(name)];
         let saved = accepted(&run[0]);
         assert_eq!(exit_status(&saved, &[], &run), 0, "{name}");
         for symptom in run[0].symptoms() {
             let mut narrower = saved.clone();
-            narrower.rules.iter_mut().for_each(|(_, rule)| rule.kinds.retain(|kind| *kind != symptom.kind));
+            narrower
+                .acceptances
+                .iter_mut()
+                .for_each(|(_, acceptance)| acceptance.kinds.retain(|kind| *kind != symptom.kind));
             assert_ne!(exit_status(&narrower, &[], &run), 0, "{name} without {symptom}");
         }
     }
@@ -126,7 +129,7 @@ fn an_accepted_violation_does_not_cover_what_follows_it() {
 }
 
 #[test]
-fn each_condition_of_a_rule_is_reported_when_it_is_not_met() {
+fn each_condition_of_a_acceptance_is_reported_when_it_is_not_met() {
     let lost = Occurrence {
         log: vec!["wal: torn record 7".to_owned()],
         ..occurrence(TONIGHT, &["lost-write"], &["kill"])
@@ -139,24 +142,24 @@ fn each_condition_of_a_rule_is_reported_when_it_is_not_met() {
         ("message = 'torn'", Some(Mismatch::Message)),
         ("expires = '2027-01-04'", Some(Mismatch::Expired("2027-01-04".to_owned()))),
     ] {
-        let saved = rule(&format!("kinds = ['lost-write']\n{fields}")).expect(fields);
+        let saved = acceptance(&format!("kinds = ['lost-write']\n{fields}")).expect(fields);
         assert_eq!(
-            saved.rules[0].1.mismatches(&lost, lost.lead(), TONIGHT),
+            saved.acceptances[0].1.mismatches(&lost, lost.lead(), TONIGHT),
             expected.into_iter().collect::<Vec<_>>()
         );
     }
 }
 
 #[test]
-fn a_mistake_that_would_widen_a_rule_is_an_error() {
+fn a_mistake_that_would_widen_a_acceptance_is_an_error() {
     for fields in ["fault = ['kill']", "expires = '2027-1-4'", "expires = 'soon'", "message = '('"] {
-        let error = rule(&format!("kinds = ['lost-write']\n{fields}")).expect_err(fields);
+        let error = acceptance(&format!("kinds = ['lost-write']\n{fields}")).expect_err(fields);
         assert!(error.message.contains("one.toml") && error.message.contains(fields), "{error}");
     }
 }
 
 #[test]
-fn a_rule_for_a_whole_kind_is_written_only_on_request() {
+fn a_acceptance_for_a_whole_kind_is_written_only_on_request() {
     let lost = occurrence(TONIGHT, &["node-crashed: panic", "lost-write"], &[]);
     let is_written = |is_asked| {
         committed(|directory| accept(directory, slice::from_ref(&lost), "a reason", is_asked)).is_ok()
@@ -243,7 +246,7 @@ fn a_name_never_grows_by_another_symptom_other_settings_or_a_regression() {
 }
 
 #[test]
-fn a_rule_requires_the_settings_that_its_entry_fixes() {
+fn a_acceptance_requires_the_settings_that_its_entry_fixes() {
     let with = |setting: &str| Occurrence { settings: [setting.to_owned()].into(), ..needing("kill") };
     let unsafe_entry = Occurrence { fixed: ["param.sync=no".to_owned()].into(), ..with("param.sync=no") };
     let saved = accepted(&unsafe_entry);
@@ -265,12 +268,13 @@ fn in_test(test: &str) -> Occurrence {
 }
 
 #[test]
-fn a_rule_applies_in_a_test_only_if_it_names_the_test_or_quotes_the_system() {
+fn a_acceptance_applies_in_a_test_only_if_it_names_the_test_or_quotes_the_system() {
     let failed = [Occurrence { log: vec!["torn record".to_owned()], ..in_test("raft/a") }];
     let of_search = occurrence(TONIGHT, &["lost-write"], &["hold"]);
-    let by_log = rule("kinds = ['lost-write']\nlog = 'torn'").expect("a valid rule");
-    let rules = [accepted(&in_test("raft/a")), accepted(&in_test("raft/b")), accepted(&of_search), by_log];
-    assert_eq!(rules.map(|saved| exit_status(&saved, &[], &failed)), [0, 1, 1, 0]);
+    let by_log = acceptance("kinds = ['lost-write']\nlog = 'torn'").expect("a valid rule");
+    let acceptances =
+        [accepted(&in_test("raft/a")), accepted(&in_test("raft/b")), accepted(&of_search), by_log];
+    assert_eq!(acceptances.map(|saved| exit_status(&saved, &[], &failed)), [0, 1, 1, 0]);
 }
 
 #[test]
@@ -295,27 +299,28 @@ fn the_history_of_any_run_of_a_failure_closes_all_of_it() {
 }
 
 #[test]
-fn a_rule_accepts_a_regression_only_by_name() {
+fn a_acceptance_accepts_a_regression_only_by_name() {
     let mut returned = needing("kill");
     returned.violations[0].regression = Some("lost-write-3fa2c1".to_owned());
-    let rules = [accepted(&needing("kill")), accepted(&returned)];
-    assert_eq!(rules.map(|saved| exit_status(&saved, &[], slice::from_ref(&returned))), [1, 0]);
+    let acceptances = [accepted(&needing("kill")), accepted(&returned)];
+    assert_eq!(acceptances.map(|saved| exit_status(&saved, &[], slice::from_ref(&returned))), [1, 0]);
 }
 
 #[test]
-fn a_rule_goes_with_the_last_failure_that_needs_it_and_the_rest_of_its_file_stays() {
+fn a_acceptance_goes_with_the_last_failure_that_needs_it_and_the_rest_of_its_file_stays() {
     let directory = tempfile::tempdir().expect("a temporary directory");
     let saved = directory.path();
     let lost = needing("kill");
     let other = Occurrence { id: "another".to_owned(), history: "another".to_owned(), ..needing("kill") };
-    let (path, rule) = accept(saved, slice::from_ref(&lost), "a reason", false).expect("a new file");
+    let (path, acceptance) = accept(saved, slice::from_ref(&lost), "a reason", false).expect("a new file");
     let own = "# Our own.\n[[accept]]\nsystem = 'mykv'\nkinds = ['stale-read']\nreason = 'x'\n";
-    crate::os::write(&path, &format!("{rule}\n{own}")).expect("our own file");
+    crate::os::write(&path, &format!("{acceptance}\n{own}")).expect("our own file");
 
-    let kept = remove_rules(saved, &lost.name(), slice::from_ref(&other), TONIGHT).expect("our own file");
+    let kept =
+        remove_acceptances(saved, &lost.name(), slice::from_ref(&other), TONIGHT).expect("our own file");
     assert_eq!(kept, [(path.clone(), Some(other.name()))]);
     assert_eq!(
-        remove_rules(saved, &other.name(), &[], TONIGHT).expect("our own file"),
+        remove_acceptances(saved, &other.name(), &[], TONIGHT).expect("our own file"),
         [(path.clone(), None)]
     );
     assert_eq!(std::fs::read_to_string(path).expect("it still has a rule"), own);

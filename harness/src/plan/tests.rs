@@ -79,9 +79,7 @@ fn a_rate_that_the_harness_chooses_stays_within_the_bound_of_a_lease() {
 #[test]
 fn no_built_in_scenario_waits_for_more_answers_than_its_default_rate_gives() {
     let mut options = vec!["--mode stepped".to_owned()];
-    options.extend(
-        scenario::SCENARIOS.iter().map(|scenario| format!("--mode stepped --scenario {}", scenario.name)),
-    );
+    options.extend(scenario::all().map(|scenario| format!("--mode stepped --scenario {}", scenario.name)));
     // Some scenarios need more options, such as another version.
     for plan in options.iter().filter_map(|options| plan(options, 1).ok()) {
         for step in plan.schedule.0.iter().flat_map(|script| &script.steps) {

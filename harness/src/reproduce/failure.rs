@@ -25,7 +25,7 @@ use crate::results::argument::Record;
 use crate::results::findings::read_findings;
 use crate::results::run_dir::{RunDir, date};
 use crate::results::symptom::{
-    Background, ObservedSymptom, Symptom, SymptomKind, backgrounds, consequence_groups, system_of,
+    Background, Sighting, Symptom, SymptomKind, backgrounds, consequence_groups, system_of,
 };
 
 /// How many times a replay in real time repeats the script that failed. One execution hits a narrow timing
@@ -87,7 +87,7 @@ impl RunOccurrence {
         let mut all = Vec::new();
         for mut symptoms in consequence_groups(findings) {
             symptoms.retain(|observed| counts(&observed.symptom));
-            let Some(ObservedSymptom { symptom, period, .. }) = symptoms.first().cloned() else { continue };
+            let Some(Sighting { symptom, period, .. }) = symptoms.first().cloned() else { continue };
             let violations = violations(symptoms, evidence, &backgrounds);
 
             // A symptom begins at `onset`, and the history proves it at `proof`, which may be much later, as
@@ -213,12 +213,12 @@ fn occurrence(
 
 /// Returns one violation for each distinct kind and message.
 fn violations(
-    symptoms: Vec<ObservedSymptom>,
+    symptoms: Vec<Sighting>,
     evidence: &Evidence,
     backgrounds: &BTreeMap<Symptom, Background>,
 ) -> Vec<SavedViolation> {
     let mut violations = Vec::<SavedViolation>::new();
-    for ObservedSymptom { symptom, text, nodes, period } in symptoms {
+    for Sighting { symptom, text, nodes, period } in symptoms {
         let saved = SymptomKey::from_symptom(&symptom);
         let faults = faults_before(evidence, period.map_or(Time::MAX, |(_, proof)| proof));
 

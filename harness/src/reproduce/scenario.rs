@@ -230,6 +230,7 @@ pub(crate) fn plan(reproduction: &Reproduction, programs: &Admitted<Plan>) -> Re
     let mut plan = planner.plan(reproduction.seed)?.for_this_machine()?;
     // A smaller form of a test is still that test, so the same acceptances apply to it.
     plan.test.clone_from(&programs.test);
+    plan.case.clone_from(&programs.case);
     if reproduction.excuses_disruption {
         plan.expect_service(true);
     }

@@ -90,7 +90,7 @@ pub(crate) fn symptoms(findings: &[Finding]) -> Vec<(Symptom, String)> {
 
 /// Where and when a run has shown a symptom.
 #[derive(Clone, Debug)]
-pub(crate) struct ObservedSymptom {
+pub(crate) struct Sighting {
     pub symptom: Symptom,
     /// One line about its earliest instance.
     pub text: String,
@@ -102,8 +102,8 @@ pub(crate) struct ObservedSymptom {
 
 /// Returns a run's symptoms except noise, [grouped](checkers::finding::failures) so that each list has a
 /// lead and its possible consequences. The most harmful group comes first.
-pub(crate) fn consequence_groups(findings: &[Finding]) -> Vec<Vec<ObservedSymptom>> {
-    let owned = |found: checkers::finding::ViolationGroup<'_>| ObservedSymptom {
+pub(crate) fn consequence_groups(findings: &[Finding]) -> Vec<Vec<Sighting>> {
+    let owned = |found: checkers::finding::ViolationGroup<'_>| Sighting {
         symptom: Symptom::new(found.finding, found.violation),
         // Reports put this line under a heading that names its kind.
         text: match found.violation.text.first() {
@@ -120,7 +120,7 @@ pub(crate) fn consequence_groups(findings: &[Finding]) -> Vec<Vec<ObservedSympto
     // Doubts have no time, so each stands alone.
     for (symptom, text) in symptoms(findings) {
         if !symptom.is_noise() && all.iter().flatten().all(|known| known.symptom != symptom) {
-            all.push(vec![ObservedSymptom { symptom, text, nodes: Vec::new(), period: None }]);
+            all.push(vec![Sighting { symptom, text, nodes: Vec::new(), period: None }]);
         }
     }
     all
@@ -294,9 +294,9 @@ impl fmt::Display for Symptom {
     }
 }
 
-/// A symptom of one system.
+/// What a series groups its runs by: the system and the symptom.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub(crate) struct SystemSymptom {
+pub(crate) struct GroupKey {
     /// The system without its version, and its planted bug.
     pub system: String,
     #[serde(flatten)]
@@ -308,7 +308,7 @@ pub(crate) fn system_of(plan: &Plan) -> String {
     plan.settings.bug.as_ref().map_or(plan.system.clone(), |bug| format!("{} with {bug}", plan.system))
 }
 
-impl SystemSymptom {
+impl GroupKey {
     /// A name for the directory of an example.
     pub(crate) fn directory_name(&self) -> String {
         let digest = systems::program::sha256_of(self.to_string().as_bytes());
@@ -318,7 +318,7 @@ impl SystemSymptom {
     }
 }
 
-impl fmt::Display for SystemSymptom {
+impl fmt::Display for GroupKey {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} · {}", self.system, self.symptom)
     }

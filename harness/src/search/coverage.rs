@@ -27,6 +27,7 @@ use serde::{Deserialize, Serialize};
 
 use super::space::load_levels;
 use crate::plan::CoverageGoal;
+use crate::spec::scenario::present_name;
 
 /// An operator action, such as a backup, is reported as broken if it has failed this often on a healthy
 /// cluster and never succeeded.
@@ -96,6 +97,13 @@ struct ScriptRecord<'a> {
 }
 
 impl Coverage {
+    /// Gives the scenarios of an earlier night their present names.
+    pub(crate) fn with_present_names(mut self) -> Self {
+        let renamed = |(name, visits): (String, _)| (present_name(&name).to_owned(), visits);
+        self.combinations = self.combinations.into_iter().map(renamed).collect();
+        self
+    }
+
     /// Compares the `goals` of a run with its `evidence`. `cpu_s` is the CPU time of the whole run.
     pub fn from_run(goals: &[CoverageGoal], schedule: &Schedule, evidence: &Evidence, cpu_s: f64) -> Self {
         let mut coverage = Self::default();

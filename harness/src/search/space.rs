@@ -22,7 +22,7 @@ use systems::error::Result;
 use systems::{System, names};
 
 use crate::spec::RunSpec;
-use crate::spec::scenario::{self, RAFT_RULES, RoleChoice, Scenario};
+use crate::spec::scenario::{self, RoleChoice, Scenario};
 
 /// The row of overlapping random faults, and its visits per round of the queue.
 const OVERLAPPING: &str = "overlapping";
@@ -34,12 +34,17 @@ static SPACE: LazyLock<SearchFile> = LazyLock::new(|| {
     toml::from_str(include_str!("../../suites/scenarios/search.toml")).expect("a test generates every script")
 });
 
+/// The steps of the `tests` in `search.toml`.
+static TESTS: LazyLock<Vec<Arc<Scenario>>> =
+    LazyLock::new(|| scenario::select(&SPACE.tests.join(",")).expect("they are built in"));
+
 /// The content of `search.toml`, whose comments explain the fields.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct SearchFile {
     basics: Vec<String>,
     scenarios: Vec<String>,
+    tests: Vec<String>,
     load_levels: Vec<LoadLevel>,
     families: Vec<Family>,
     lines: BTreeMap<String, Vec<String>>,
@@ -131,7 +136,7 @@ pub(crate) enum RowKind {
 /// One cell of the grid: a phase with a fault, a named scenario, or random faults.
 #[derive(Clone, Debug)]
 pub(crate) struct Combination {
-    /// Such as `installing+power-loss` or `figure-8`. `--scenario` accepts it.
+    /// Such as `installing+power-loss` or `raft/own-term-commit`. `--scenario` accepts it.
     pub name: String,
     /// The name of its row, which is the part of `name` before the `+`.
     pub(crate) row: String,
@@ -196,8 +201,8 @@ fn all(has_groups: bool) -> Vec<Combination> {
         let scenario = scenario::select(name).expect("it is built in").remove(0);
         all.push(named(scenario, fraction(nth, SPACE.scenarios.len())));
     }
-    for (nth, scenario) in RAFT_RULES.iter().enumerate() {
-        all.push(named(Arc::clone(scenario), fraction(nth, RAFT_RULES.len())));
+    for (nth, scenario) in TESTS.iter().enumerate() {
+        all.push(named(Arc::clone(scenario), fraction(nth, TESTS.len())));
     }
     all
 }
@@ -284,8 +289,8 @@ impl Combination {
             let wanted = &scenario.prefers.cluster;
             wanted.pre_vote.is_none() && wanted.snapshot_entries.is_none()
         };
-        let rules = RAFT_RULES.iter().filter(is_plain).map(|scenario| &scenario.name);
-        SPACE.basics.iter().chain(rules).position(|name| *name == self.name)
+        let tests = TESTS.iter().filter(is_plain).map(|scenario| &scenario.name);
+        SPACE.basics.iter().chain(tests).position(|name| *name == self.name)
     }
 
     /// The sizes of clusters for which it is written; empty for any size from three on.

@@ -7,7 +7,7 @@ use serde_json::json;
 
 use super::{Combination, Coverage, Queue, RunRequirements, Visit, select, space};
 use crate::plan::CoverageGoal;
-use crate::spec::scenario::{RAFT_RULES, REPRODUCTIONS, SCENARIOS};
+use crate::spec::scenario::{self, SCENARIOS};
 
 fn all() -> Vec<Combination> {
     select("all", systems::find("raft-kv").expect("it is built in")).expect("it is built in")
@@ -80,8 +80,8 @@ fn every_fault_is_in_the_space_and_every_script_can_be_generated() {
 
 #[test]
 fn there_are_few_built_in_scenarios_and_no_two_have_one_name() {
-    assert!(SCENARIOS.len() - RAFT_RULES.len() <= 30, "generate it, or put it beside its bug");
-    let names: Vec<_> = SCENARIOS.iter().chain(&*REPRODUCTIONS).map(|scenario| &scenario.name).collect();
+    assert!(SCENARIOS.len() <= 30, "generate it, or put it beside its bug");
+    let names: Vec<_> = scenario::all().map(|scenario| &scenario.name).collect();
     assert_eq!(names.iter().collect::<BTreeSet<_>>().len(), names.len());
 }
 

@@ -9,8 +9,8 @@
 //! # What runs
 //!
 //! ```text
-//! suite                 a TOML file, or the options of one command
-//! └─ suite entry        options of `harness test`, and the expected result
+//! suite                 a TOML file, a folder of tests, or the options of one command
+//! └─ entry              options of `harness test`, and a kind: test, expectation, measurement or comparison
 //!    └─ case            the entry with one variation, such as `pre-vote=off`; a control must be valid
 //!       └─ run          one cluster that executes the plan of one seed; an entry's cases get the same seeds
 //! ```
@@ -28,78 +28,45 @@
 //! [`crate::failures`] says which of them are open, accepted or closed, and gives the exit status. Outside a
 //! night, all are open.
 //!
-//! # The flow between the files
+//! # The parts
 //!
-//! ```text
-//! suite ─▶ case ─▶ runner ─┬─▶ work ───┬─▶ journal ─▶ summary ─▶ report ─▶ nightly_state ─▶ the next night
-//!                          └─▶ triage ─┘
-//! ```
+//! Each part uses only those above it in this table. [`run`] and [`run_night`] call them in order.
 //!
-//! [`run`] and [`night::run`] name the stages in order, and `attempt` has those that they share. Each of
-//! the two passes in a `policy` with what differs.
-//!
-//! 1. `suite` parses the entries and expands them into cases. `set_up` finds the systems that cannot run, and
-//!    `case` gives each other case a calibrated planner.
-//! 2. `runner` decides which run starts next. `work` performs it, compares it with `expect`, and journals its
-//!    `tally` and its `observations`. `retention` limits what a night keeps of a frequent failure.
-//! 3. `triage` runs the regression scenarios, and replays and shrinks the open failures.
-//! 4. `summary` adds up the journals, evaluates `compare` and `rules`, and derives the verdict. For tests,
-//!    `verdict` says whether they have shown enough.
-//! 5. `report` writes the result in the words of `wording`, copies the `examples`, and updates the
-//!    `nightly_state`.
+//! | part | job |
+//! |---|---|
+//! | [`suite`] | parses files and folders into entries, each of one kind, and expands them into cases |
+//! | `journal` | stores the result of each run, and adds up the results of shards |
+//! | `kinds` | answers the four questions that the engine and the report ask about an entry |
+//! | `engine` | calibrates, starts runs within the room and the budget, and replays and shrinks failures |
+//! | `night` | passes failures and coverage on to the next night, and tracks the committed files |
+//! | `report` | derives the verdict from the journals, and puts it into words |
 //!
 //! The invariant: a report takes all results of its series from the journals, never from the memory of the
 //! runner. An uninterrupted series, a resumed one and merged shards are therefore all judged by the same
 //! code.
 
-mod attempt;
-mod case;
-mod compare;
-mod covered;
-mod encode;
-mod examples;
-mod expect;
+mod engine;
 mod journal;
-mod journal_format;
-mod log_sample;
-mod missing_faults;
-pub(crate) mod night;
-mod nightly_state;
-mod observations;
-mod options;
-mod policy;
+mod kinds;
+mod night;
 mod report;
-mod retention;
-mod rules;
-mod runner;
-mod set_up;
-mod sides;
-mod situations;
-mod skip;
 pub(crate) mod suite;
-mod summary;
-mod tally;
 #[cfg(test)]
 mod tests;
-mod triage;
-mod verdict;
-mod wording;
-mod work;
 
 use std::path::Path;
 
-use systems::error::Result;
+use systems::error::{ErrorOrigin, Result};
 
-use crate::run::calibrate::Calibrator;
-use attempt::{Series, calibrate, check_saved_runs, with_first_seed};
-use case::PreparedCase;
-pub(crate) use compare::DECISIVE;
-use encode::digest;
+use crate::failures;
+use crate::reproduce::saved;
+use crate::search::Coverage;
+use engine::{Attempt, Series};
+pub(crate) use engine::{NightlyOptions, SeriesOptions, specifications};
 pub(crate) use journal::Shard;
-use nightly_state::NightlyState;
-pub(crate) use options::{NightlyOptions, SeriesOptions};
-pub(crate) use report::{SeriesOutput, write as write_report};
-pub(crate) use sides::Comparison;
+pub(crate) use kinds::DECISIVE;
+use night::NightlyState;
+pub(crate) use report::{ComparedSides, SeriesOutput, write as write_report};
 use suite::Suite;
 
 /// Runs a series that is not a night, or the rest of an interrupted one.
@@ -108,27 +75,64 @@ use suite::Suite;
 ///
 /// Fails if an entry is invalid or a file cannot be written. An error of a single run is part of the result.
 pub(crate) fn run(suite: &Suite, options: &SeriesOptions) -> Result<SeriesOutput> {
-    let entries = with_first_seed(suite, 1);
+    let entries = suite.entries_from_seed(1);
     // The same command must find the same directory again, so that it can resume the journal in it.
-    let label = digest(&entries)[..8].to_owned();
+    let label = journal::encode::digest(&entries)[..8].to_owned();
     let saved_runs = suite.saved.as_deref().map(check_saved_runs).transpose()?.unwrap_or_default();
-    Series::new(suite, options, &policy::SINGLE, entries, label)?.with_restarts(|series| {
+
+    Series::new(suite, options, &engine::SINGLE, entries, label)?.with_restarts(|series| {
         let cases = series.prepare_cases()?;
         let mut attempt = series.begin_attempt(cases)?;
-        let Some(end) = attempt.perform(&NightlyState::default())? else { return Ok(None) };
-        attempt.report(end, &saved_runs).map(Some)
+        let Some(end) = attempt.perform(&|_| Coverage::default())? else { return Ok(None) };
+        attempt.end(end, &saved_runs)?;
+        report_on(&attempt, options).map(Some)
     })
 }
 
-/// Returns the options of each case as TOML, with all defaults. It starts no cluster, and so uses only stored
-/// calibrations.
-pub(crate) fn specifications(suite: &Suite, options: &SeriesOptions) -> Result<String> {
-    let mut cases = PreparedCase::all(suite, &suite.entries, options)?;
-    let calibrator = Calibrator::new(&options.results, &|| true);
-    calibrate(&mut cases, &suite.entries, &calibrator, options, &policy::SINGLE)?;
-    let text =
-        |prepared: &PreparedCase| Ok(format!("# {}\n{}", prepared.case.name, prepared.planner()?.to_toml()));
-    Ok(cases.iter().map(text).collect::<Result<Vec<_>>>()?.join("\n"))
+/// Runs the night of this date, or the rest of an interrupted one.
+///
+/// # Errors
+///
+/// Fails if an entry or a committed file is invalid, or if a file cannot be written.
+pub(crate) fn run_night(suite: &Suite, options: &SeriesOptions, date: &str) -> Result<SeriesOutput> {
+    let entries = suite.entries_from_seed(journal::first_seed(date)?);
+    let saved = suite.saved.as_deref().unwrap_or(Path::new(failures::DIRECTORY));
+    // The directory of the committed files may be missing unless the suite names it.
+    let has_saved = suite.saved.is_some() || saved.exists();
+    let saved_runs = if has_saved { check_saved_runs(saved)? } else { Vec::new() };
+    night::require_known_formats(options.results.join(&suite.name))?;
+
+    Series::new(suite, options, &night::NIGHT, entries, date.to_owned())?.with_restarts(|series| {
+        let cases = series.prepare_cases()?;
+
+        // What people have accepted and closed, and what earlier nights have found and covered.
+        let committed = night::read_committed(saved, options)?;
+        let earlier = NightlyState::find(&options.nightly, &options.results, date)?;
+        let mut attempt = series.begin_attempt(cases)?;
+        night::replace_killed_nights(&mut attempt.journal)?;
+        night::inherit(&attempt.journal, committed, &earlier)?;
+
+        // Replays the regression scenarios and the open failures, searches, and shrinks what fails.
+        let Some(end) = attempt.perform(&|case| earlier.coverage(case))? else { return Ok(None) };
+        attempt.end(end, &saved_runs)?;
+
+        // The report groups the journal's occurrences into failures, and stores them for the next night.
+        report_on(&attempt, options).map(Some)
+    })
+}
+
+/// Checks the saved runs in a directory again, and returns the errors for the report. Only the run of a newer
+/// version keeps the series from starting.
+fn check_saved_runs(directory: &Path) -> Result<Vec<String>> {
+    match saved::check_all(directory) {
+        Err(error) if error.origin != ErrorOrigin::NewerVersion => Ok(vec![error.message]),
+        checked => checked,
+    }
+}
+
+fn report_on(attempt: &Attempt<'_, '_>, options: &SeriesOptions) -> Result<SeriesOutput> {
+    let directory = &attempt.journal.directory;
+    report::write(std::slice::from_ref(directory), Some(directory), &options.results, &options.nightly)
 }
 
 /// Whether the name of a directory ends like that of a shard, as in `2026-12-22-2of8`.

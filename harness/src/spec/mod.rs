@@ -21,8 +21,10 @@ mod kind;
 pub mod left_out;
 mod merge;
 pub mod scenario;
+mod shorthand;
 mod span;
 pub(crate) mod syntax;
+pub mod test_file;
 
 /// The value of an option that is `on` or `off`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum, Serialize, Deserialize)]

@@ -2,7 +2,7 @@
 //! notation.
 //!
 //! A file has one table per scenario. To add a built-in one, add a table to
-//! `harness/suites/scenarios/common.toml`.
+//! `harness/suites/scenarios/common.toml`. The steps of a [test](super::test_file) are a scenario too.
 
 use std::collections::BTreeMap;
 use std::fmt::Display;
@@ -18,20 +18,27 @@ use systems::names;
 use systems::program::sha256_of;
 use toml::Spanned;
 
-use super::RunSpec;
+use super::test_file::{self, TestFile};
+use super::{RunSpec, shorthand};
 use crate::spec::Mode;
 
-/// The built-in scenarios, in the order of their files.
-pub static SCENARIOS: LazyLock<Vec<Arc<Scenario>>> = LazyLock::new(|| {
-    let common = read_built_in("common.toml", include_str!("../../suites/scenarios/common.toml"));
-    [common, RAFT_RULES.clone()].concat()
+/// The scenarios that are useful on any system, in the order of their file.
+pub static SCENARIOS: LazyLock<Vec<Arc<Scenario>>> =
+    LazyLock::new(|| read_built_in("common.toml", include_str!("../../suites/scenarios/common.toml")));
+
+/// The steps of the built-in tests.
+static TESTS: LazyLock<Vec<Arc<Scenario>>> = LazyLock::new(|| {
+    test_file::built_in_names().filter_map(|name| TestFile::built_in(name)?.steps).collect()
 });
 
-/// Those of them that stage the rules of the suite `raft`.
-pub(crate) static RAFT_RULES: LazyLock<Vec<Arc<Scenario>>> =
-    LazyLock::new(|| read_built_in("raft.toml", include_str!("../../suites/scenarios/raft.toml")));
+/// The names that the steps of tests had as scenarios of their own, each with the name of its test. Commands
+/// and the coverage of earlier nights contain them.
+static FORMER_NAMES: LazyLock<BTreeMap<String, String>> = LazyLock::new(|| {
+    toml::from_str(include_str!("../../suites/scenarios/former-names.toml"))
+        .expect("a test resolves them all")
+});
 
-/// The scenarios that reproduce one planted bug, or test one rule.
+/// The scenarios that reproduce one planted bug, or show one property.
 pub static REPRODUCTIONS: LazyLock<Vec<Arc<Scenario>>> = LazyLock::new(|| {
     let properties = read_built_in("properties.toml", include_str!("../../suites/scenarios/properties.toml"));
     [read_built_in("bugs/scenarios.toml", raft_kv::bugs::SCENARIOS), properties].concat()
@@ -41,7 +48,17 @@ fn read_built_in(file: &str, text: &str) -> Vec<Arc<Scenario>> {
     read(file, text).expect("a test parses the built-in scenarios")
 }
 
-/// Returns all scenarios that `--scenario` knows by name, grouped by topic, in the order of their files.
+/// Returns all scenarios that `--scenario` knows by name. Each list is parsed only if it is reached.
+pub fn all() -> impl Iterator<Item = &'static Arc<Scenario>> + Clone {
+    [&SCENARIOS, &REPRODUCTIONS, &TESTS].into_iter().flat_map(|list| list.iter())
+}
+
+/// Returns the name that a built-in scenario has now.
+pub(crate) fn present_name(name: &str) -> &str {
+    FORMER_NAMES.get(name).map_or(name, String::as_str)
+}
+
+/// Returns the scenarios that are not the steps of a test, grouped by topic, in the order of their files.
 pub fn by_topic() -> Vec<(&'static str, Vec<&'static Scenario>)> {
     let mut topics = Vec::<(&str, Vec<&Scenario>)>::new();
     for scenario in SCENARIOS.iter().chain(&*REPRODUCTIONS) {
@@ -148,15 +165,37 @@ pub(crate) fn options<'de, D: serde::Deserializer<'de>>(text: D) -> Result<RunSp
 pub(crate) fn select(list: &str) -> Result<Vec<Arc<Scenario>>> {
     let mut selected = Vec::new();
     for name in list.split(',').map(str::trim) {
-        if name.contains(['.', '/']) {
-            selected.extend(read(name, &systems::file::read(Path::new(name))?)?);
+        let name = present_name(name);
+        if is_path(name) {
+            selected.extend(read_file(Path::new(name))?);
+        } else if let Some(test) = TestFile::built_in(name) {
+            selected.extend(test.steps.clone().map_or_else(|| select(test.scenario()), |own| Ok(vec![own]))?);
         } else {
-            // The reproductions are parsed only if they are needed.
-            let known = SCENARIOS.iter().chain(std::iter::once(()).flat_map(|()| REPRODUCTIONS.iter()));
-            selected.push(Arc::clone(names::find("scenario", name, known, |scenario| &scenario.name)?));
+            selected.push(Arc::clone(names::find("scenario", name, all(), |scenario| &scenario.name)?));
         }
     }
     Ok(selected)
+}
+
+/// Whether an item of `--scenario` is a path. The name of a built-in test only looks like one.
+pub(super) fn is_path(name: &str) -> bool {
+    let is_in_folder_of = |test: &str| Path::new(test).parent() == Path::new(name).parent();
+    name.contains('.') || (name.contains('/') && !test_file::built_in_names().any(is_in_folder_of))
+}
+
+/// Reads the scenarios of a file, or the steps of a test.
+fn read_file(path: &Path) -> Result<Vec<Arc<Scenario>>> {
+    let text = systems::file::read(path)?;
+    if !test_file::is_test(&text) {
+        return read(&path.to_string_lossy(), &text);
+    }
+
+    // To follow the name could lead in a circle.
+    let test = TestFile::from_file(path, &text)?;
+    test.steps.clone().map(|own| vec![own]).ok_or_else(|| {
+        Error::usage(format!("{}: this test has no steps of its own", path.display()))
+            .help(format!("name its scenario instead: {}", test.scenario()))
+    })
 }
 
 /// Parses the text of a file. An error names the file, the line and the column.
@@ -166,13 +205,9 @@ pub(crate) fn read(file: &str, text: &str) -> Result<Vec<Arc<Scenario>>> {
         tables.get_mut().remove(REGRESSION);
         BTreeMap::<String, Scenario>::deserialize(toml::Deserializer::from(tables))
     });
-    let tables =
-        tables.map_err(|error| source.error(error.span().map_or(0, |span| span.start), &error.message()))?;
-    let digest = sha256_of(text.as_bytes());
     let mut scenarios = BTreeMap::new();
-    for (name, table) in tables {
-        let mut scenario = Scenario { name, digest: digest.clone(), ..table };
-        scenario.parse_steps(&source)?;
+    for (name, table) in tables.map_err(|error| source.toml_error(&error))? {
+        let scenario = table.parsed(&name, &source)?;
         scenarios.insert(scenario.steps.span().start, Arc::new(scenario));
     }
     if scenarios.is_empty() {
@@ -181,14 +216,18 @@ pub(crate) fn read(file: &str, text: &str) -> Result<Vec<Arc<Scenario>>> {
     Ok(scenarios.into_values().collect())
 }
 
-struct SourceFile<'a> {
-    file: &'a str,
-    text: &'a str,
+pub(super) struct SourceFile<'a> {
+    pub file: &'a str,
+    pub text: &'a str,
 }
 
 impl SourceFile<'_> {
+    pub(super) fn toml_error(&self, error: &toml::de::Error) -> Error {
+        self.error(error.span().map_or(0, |span| span.start), &error.message())
+    }
+
     /// An error that quotes the line, and points at the byte with this offset.
-    fn error(&self, offset: usize, message: &dyn Display) -> Error {
+    pub(super) fn error(&self, offset: usize, message: &dyn Display) -> Error {
         let before: Vec<_> = self.text[..self.text.floor_char_boundary(offset)].split('\n').collect();
         let line = before.len();
         let column = before[line - 1].chars().count() + 1;
@@ -198,7 +237,28 @@ impl SourceFile<'_> {
     }
 }
 
+/// What the parser knows about the lines before the next one.
+#[derive(Default)]
+struct EarlierLines {
+    faults: usize,
+    /// The number of the fault that has each label.
+    labels: BTreeMap<String, usize>,
+    /// The position at which each text has first occurred.
+    positions: BTreeMap<String, usize>,
+}
+
 impl Scenario {
+    /// Completes a scenario that was deserialized from `source`.
+    pub(super) fn parsed(self, name: &str, source: &SourceFile<'_>) -> Result<Self> {
+        let mut scenario = Self { name: name.to_owned(), digest: sha256_of(source.text.as_bytes()), ..self };
+        scenario.parse_steps(source)?;
+        Ok(scenario)
+    }
+
+    pub(super) fn has_step_commands(&self) -> bool {
+        self.lines.iter().flatten().any(Line::is_step_command)
+    }
+
     /// Whether it has a line that no run can inject without this capability.
     pub fn needs(&self, needs: Needs) -> bool {
         let has_need =
@@ -273,12 +333,10 @@ impl Scenario {
         if !(1..=REPEAT_MAX as u64).contains(&self.repetitions()) {
             return Err(source.error(end, &"a scenario's `repeat` must be 1 to 100"));
         }
-        let roles = self.roles.iter().map(|(name, choice)| (name.clone(), choice.0[0].clone()));
-        let script = Script { roles: roles.collect(), ..Script::default() };
-        let mut faults = 0;
-        let mut labels = BTreeMap::new();
-        let mut first_positions = BTreeMap::new();
-        for text in self.steps.get_ref().lines().map(str::trim) {
+
+        let mut earlier = EarlierLines::default();
+        let steps = self.steps.get_ref().clone();
+        for text in steps.lines().map(str::trim) {
             // A line with escapes is not found, and gets the position of the previous one.
             let found = source.text[end..].find(text).map(|distance| end + distance);
             let start = found.unwrap_or(end);
@@ -287,34 +345,22 @@ impl Scenario {
             if text.is_empty() {
                 continue;
             }
-            let (label, text) = without_labels(text, &labels).map_err(|(offset, label)| {
-                source.error(start + offset, &format!("no earlier fault has the label `{label}`"))
-            })?;
-            let lines = alternatives(&text).map_err(|error| source.error(start + error.offset, &error))?;
-            if let Some(label) = label
-                && (!lines[0].is_fault() || labels.insert(label, faults + 1).is_some())
-            {
-                return Err(source.error(start, &"only a fault can have a label, and each needs its own"));
-            }
-            if let [Line::Expect(expectation)] = &lines[..] {
-                self.expectations.push(expectation.clone());
-                continue;
-            }
-            for line in &lines {
-                if let Some(reason) = self.misplacement(line, &lines) {
-                    return Err(source.error(start, &reason));
-                }
-                if let Some(step) = line.draw(nemesis::Timers::usual(1), &mut nemesis::Rng::new(0, 0)) {
-                    script.check(&step, faults, u16::MAX).map_err(|error| source.error(start, &error))?;
-                }
-            }
-            faults += usize::from(lines[0].is_fault());
 
-            let position = self.lines.len();
-            let first = *first_positions.entry(text).or_insert(position);
-            self.chooses_like.push(if lines.iter().any(Line::is_step_command) { first } else { position });
-            self.lines.push(lines);
+            match shorthand::expand(text, earlier.faults).map_err(|forms| source.error(start, &forms))? {
+                // The file does not have these lines, so an error points at the shorthand.
+                Some(lines) => {
+                    for line in lines {
+                        self.add_line(&line, &mut earlier, &|_, message| source.error(start, message))?;
+                    }
+                }
+                None => {
+                    self.add_line(text, &mut earlier, &|offset, message| {
+                        source.error(start + offset, message)
+                    })?;
+                }
+            }
         }
+
         if self.lines.is_empty() {
             return Err(source
                 .error(self.steps.span().start, &"`steps` of the scenario is empty")
@@ -327,6 +373,45 @@ impl Scenario {
                 self.prefers.mode = Some(Mode::Stepped);
             }
         }
+        Ok(())
+    }
+
+    /// Parses one line. `error` points at an offset within it.
+    fn add_line(
+        &mut self,
+        text: &str,
+        earlier: &mut EarlierLines,
+        error: &dyn Fn(usize, &dyn Display) -> Error,
+    ) -> Result<()> {
+        let (label, text) = without_labels(text, &earlier.labels)
+            .map_err(|(offset, label)| error(offset, &format!("no earlier fault has the label `{label}`")))?;
+        let lines = alternatives(&text).map_err(|mistake| error(mistake.offset, &mistake))?;
+        if let Some(label) = label
+            && (!lines[0].is_fault() || earlier.labels.insert(label.to_owned(), earlier.faults + 1).is_some())
+        {
+            return Err(error(0, &"only a fault can have a label, and each needs its own"));
+        }
+        if let [Line::Expect(expectation)] = &lines[..] {
+            self.expectations.push(expectation.clone());
+            return Ok(());
+        }
+
+        let roles = self.roles.iter().map(|(name, choice)| (name.clone(), choice.0[0].clone()));
+        let script = Script { roles: roles.collect(), ..Script::default() };
+        for line in &lines {
+            if let Some(reason) = self.misplacement(line, &lines) {
+                return Err(error(0, &reason));
+            }
+            if let Some(step) = line.draw(nemesis::Timers::usual(1), &mut nemesis::Rng::new(0, 0)) {
+                script.check(&step, earlier.faults, u16::MAX).map_err(|mistake| error(0, &mistake))?;
+            }
+        }
+        earlier.faults += usize::from(lines[0].is_fault());
+
+        let position = self.lines.len();
+        let first = *earlier.positions.entry(text).or_insert(position);
+        self.chooses_like.push(if lines.iter().any(Line::is_step_command) { first } else { position });
+        self.lines.push(lines);
         Ok(())
     }
 
@@ -351,7 +436,7 @@ impl Scenario {
 /// Fails with the offset of an unknown label.
 fn without_labels<'a>(
     line: &'a str,
-    numbers: &BTreeMap<&str, usize>,
+    numbers: &BTreeMap<String, usize>,
 ) -> Result<(Option<&'a str>, String), (usize, &'a str)> {
     let is_label = |word: &str| {
         word.starts_with(|first: char| first.is_ascii_alphabetic())
@@ -386,12 +471,59 @@ mod tests {
 
     #[test]
     fn every_built_in_scenario_has_a_common_topic_and_steps_of_its_own() {
-        let mut names = BTreeMap::new();
         for (topic, scenarios) in by_topic() {
             assert!(!topic.is_empty() && scenarios.len() > 1, "the topic of {}", scenarios[0].name);
-            for Scenario { name, steps, .. } in scenarios {
-                assert_eq!(names.insert(steps.get_ref(), name), None, "{name} is a duplicate");
-            }
+        }
+        let mut names = BTreeMap::new();
+        for scenario in all() {
+            let Scenario { name, steps, .. } = &**scenario;
+            assert_eq!(names.insert(steps.get_ref(), name), None, "{name} is a duplicate");
+        }
+    }
+
+    #[test]
+    fn each_former_name_selects_the_steps_of_its_test() {
+        assert_eq!(present_name("two-of-four"), "raft/half");
+        for (former, test) in &*FORMER_NAMES {
+            assert_eq!(select(former).expect(former)[0].name, *test);
+        }
+    }
+
+    fn parse(steps: &str) -> Result<String> {
+        let scenario =
+            read("file", &format!("[a]\nsteps = '''\n{}'''", steps.replace("; ", "\n")))?.remove(0);
+        Ok(format!("{:?} {:?}", scenario.lines, scenario.chooses_like))
+    }
+
+    #[test]
+    fn a_shorthand_is_the_same_as_its_lines() {
+        let opening = "deliver all; elect n1; deliver all; write 1 at n1; deliver all";
+        let ending = "until injected; heal down; until healed; wait 0.05";
+        for (short, long) in [
+            ("opening; deliver all", format!("hold all; wait 0.1; {opening}; deliver all")),
+            ("restart = kill n1; heal restart", "kill n1; heal 1".to_owned()),
+            ("opening synced", format!("hold all; wait 0.1; sync at all; {opening}")),
+            ("pause n2; restart n1 # why", format!("pause n2; down = kill n1; {ending}")),
+            (
+                "optional restart {n1|n2} by power-loss:mode=strict; cut = partition n3; heal cut",
+                format!("down = optional power-loss:mode=strict {{n1|n2}}; {ending}; partition n3; heal 2"),
+            ),
+        ] {
+            assert_eq!(parse(short).expect(short), parse(&long).expect(&long));
+        }
+    }
+
+    #[test]
+    fn a_mistake_in_a_shorthand_points_at_its_line() {
+        for (line, message) in [
+            ("restart", "write `restart TARGET`"),
+            ("restart @unknown", "unknown"),
+            ("restart n1 by klil", "klil"),
+            ("optional opening", "write `opening`"),
+            ("down = restart n1", "cannot have a label"),
+        ] {
+            let error = parse(&format!("wait 1; {line}")).expect_err(line).message;
+            assert!(error.starts_with("file:4:1: ") && error.contains(message), "{error}");
         }
     }
 }

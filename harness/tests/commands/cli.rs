@@ -112,7 +112,7 @@ fn the_lists_have_all_kinds_the_scenarios_of_all_files_and_every_counter() {
         assert_contains(&subjects, &[&format!("  {subject} ")]);
         assert_contains(&checkout.run(0, &format!("list {subject}")), &[&format!("  {name} ")]);
     }
-    let scenarios = ["old leaders:\n  returning-leader ", "lease-outlives-pause", "leader-hands-over"];
+    let scenarios = ["old leaders:\n  returning-leader ", "lease-outlives-pause", "raft/half"];
     assert_contains(&checkout.run(0, "list scenarios"), &scenarios);
     let counters: Vec<_> = COUNTERS.iter().map(|counter| counter.name).collect();
     assert_contains(&checkout.run(0, "list counters"), &counters);
@@ -217,4 +217,18 @@ fn the_scenario_of_an_entry_replaces_the_default_faults() {
 #[apply(case)]
 fn dqlite_is_refused_with_more_nodes_than_voters() {
     assert!(Checkout::new().run(254, "test --system dqlite --nodes 5").contains("three nodes voters"));
+}
+
+#[apply(case)]
+fn a_printed_test_is_a_suite_and_a_scenario_of_the_user() {
+    let checkout = Checkout::new();
+    assert_contains(&checkout.run(0, "list tests"), &["raft/half", "pre-vote/minority"]);
+    assert_contains(&checkout.run(254, "list tests minority"), &["name pre-vote/minority or raft/minority"]);
+    assert_contains(&checkout.run(254, "list tests raft/hlaf"), &["did you mean `raft/half`?"]);
+
+    checkout.write("mine/copy.toml", &checkout.run(0, "list tests half"));
+    checkout.edit("mine/copy.toml", "source = \"section 5.2\"\n", "");
+    let listed = checkout.run(0, "suite mine --list");
+    assert!(listed.ends_with("aims at: the votes of half of the nodes are no majority\n"), "{listed}");
+    assert_contains(&listed, &["harness test --scenario mine/copy.toml"]);
 }

@@ -8,7 +8,8 @@ use checkers::CHECKERS;
 use evidence::level::Level;
 use evidence::timeline::COUNTERS;
 use evidence::{Exception, Quirk};
-use harness::spec::scenario::{REPRODUCTIONS, SCENARIOS, by_topic};
+use harness::spec::scenario::{self, by_topic};
+use harness::spec::test_file::{TestFile, built_in_names};
 use harness::workload::WORKLOADS;
 use import::MODELS;
 use nemesis::faults::{FAULTS, Needs};
@@ -76,7 +77,7 @@ fn reference() -> String {
     });
     text += &table(
         "Scenarios",
-        "`--scenario NAME` runs one.",
+        "`--scenario NAME` runs one. It also runs the steps of a [test](tests.md), such as `raft/half`.",
         head(&["scenario", "what happens"]).chain(scenarios),
     );
     let phases = harness::search::phases().map(|(name, about)| vec![code(name), about.to_owned()]);
@@ -279,26 +280,34 @@ fn the_book_lists_every_test_of_raft() {
     const TITLE: &str = "The tests";
     let written = fs::read_to_string(repository().join(PAGE)).expect(PAGE);
     let before = written.split(&format!("\n## {TITLE}")).next().unwrap_or_default();
-    let suite: serde_json::Value = toml::from_str(include_str!("../../suites/raft.toml")).expect("TOML");
-    let text = |field: &serde_json::Value| field.as_str().unwrap_or_default().to_owned();
+    let index: serde_json::Value =
+        toml::from_str(include_str!("../../suites/raft/suite.toml")).expect("TOML");
+    let order = index["order"].as_array().expect("a list");
+    let of_raft = built_in_names().filter(|name| name.starts_with("raft/"));
+    let mut files: Vec<_> = of_raft.filter_map(TestFile::built_in).collect();
+    files.sort_by_key(|test| order.iter().position(|name| name == test.short_name()).unwrap_or(order.len()));
+
     let mut rows = Vec::new();
-    for entry in suite["entries"].as_array().expect("a list") {
-        let mut built_in = SCENARIOS.iter().chain(&*REPRODUCTIONS);
-        let scenario = built_in.find(|scenario| entry["run"]["scenario"] == scenario.name);
-        let needs_disk = scenario.expect("it is built in").needs(Needs::Disks);
-        for test in entry["tests"].as_array().expect("a list") {
-            let without_disk = match test["rule-without-syncs"].as_str() {
+    for test in files {
+        let steps = scenario::all().find(|scenario| scenario.name == test.scenario());
+        let needs_disk = steps.expect("it is built in").needs(Needs::Disks);
+        for rule in &test.rules {
+            let without_disk = match &rule.without_syncs {
                 Some(weaker) => format!("only: {weaker}"),
                 None if needs_disk => "skipped".to_owned(),
                 None => String::new(),
             };
-            let name = code(text(&entry["name"]));
-            rows.push(vec![name, text(&test["rule"]), text(&test["source"]), without_disk]);
+            rows.push(vec![
+                code(test.short_name()),
+                rule.statement.clone(),
+                rule.source.clone(),
+                without_disk,
+            ]);
         }
     }
     let tests = table(
         TITLE,
-        "This table is generated from [the suite](../harness/suites/raft.toml). The sources are parts of the extended Raft paper, or of Ongaro's thesis.",
+        "This table is generated from [the files of the tests](../harness/suites/raft). The sources are parts of the extended Raft paper, or of Ongaro's thesis.",
         head(&["test", "rule", "source", "without privileges"]).chain(rows),
     );
     require_generated(PAGE, &format!("{before}{tests}"));

@@ -53,7 +53,7 @@ const CALLS: &[Call] = &[
     (&["check", ""], USAGE, "RUN"),
     (&["check"], USAGE, "results/latest"),
     (&["compare", "--a", "", "--b", ""], USAGE, "--a"),
-    (&["suite", ""], USAGE, "FILE|NAME"),
+    (&["suite", ""], USAGE, "PATH|NAME"),
     (&["suite", "pre-vote", ""], USAGE, "ENTRY"),
     (&["suite", "pre-vote", "--vary", ""], USAGE, "--vary"),
     (&["replay", ""], USAGE, "RUN"),

@@ -130,16 +130,14 @@ fn the_self_test_precedes_the_tests_and_these_the_other_entries() {
 fn a_night_is_green_if_it_stages_some_test_and_gives_each_a_run() {
     require(Needs::Steps);
     let checkout = Checkout::new();
-    checkout.write_steps(1, "wait 1; expect answers");
-    checkout.write_suite("scenario = './steps.toml', mode = 'stepped', workload = 'set'");
-    let test = "{ rule = 'a rule', checks = ['recovery'], needs = ['exits'], must-stage = true }";
-    checkout.append("nightly.toml", &format!("runs = 2\ntests = [{test}]"));
+    let fields = "rule = 'a rule'\nchecks = ['recovery']\nmust-stage = true\nruns = 2\nnodes = [1]\nprefers = 'workload=set'";
+    checkout.write_test("a", &format!("{fields}\nneeds = ['exits']"), "wait 1; expect answers");
+    checkout.write("nightly.toml", "include = ['./mine']");
 
     checkout.run(2, "suite nightly.toml --jobs 1");
     assert_contains(&checkout.run(2, &format!("{NIGHT} 2027-01-01")), &["1 test not staged"]);
 
-    let staged = checkout.edited("nightly.toml", ", needs = ['exits']", "").replace("'a'", "'b'");
-    checkout.append("nightly.toml", &staged);
+    checkout.write_test("b", fields, "wait 1; expect answers");
     assert_contains(&checkout.run(0, &format!("{NIGHT} 2027-01-02")), &["1 test passed, 1 not staged"]);
     assert_contains(
         &checkout.run(2, &format!("{NIGHT} 2027-01-03 --budget 0")),

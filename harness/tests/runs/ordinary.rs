@@ -20,7 +20,7 @@ const BUGS: [(&str, &str, &str); 19] = [
     ("ack-by-index", RETURNS, "lost-writes"),
     ("early-ack", TOUR, "linearizable"),
     ("local-read", TOUR, "linearizable"),
-    ("leader-grants", "--scenario leader-is-asked-for-a-pre-vote", "bounds"),
+    ("leader-grants", "--scenario pre-vote/asked-leader", "bounds"),
     ("applies-tail", RETURNS, "linearizable"),
     ("ack-on-step-down", RETURNS, "lost-writes"),
     ("keeps-own-entries", RETURNS, "lost-writes"),
@@ -37,9 +37,9 @@ const BUGS: [(&str, &str, &str); 19] = [
     ("skips-pre-vote", TOUR, "returning-node"),
     ("pre-vote-raises-term", TOUR, "returning-node"),
     ("grants-despite-leader", "--scenario isolated-follower-returns", "bounds"),
-    ("never-rejoins", "--scenario candidate-returns-to-older-leader --rate 10 --recovery-limit 3s", "bounds"),
+    ("never-rejoins", "--scenario pre-vote/higher-term --rate 10 --recovery-limit 3s", "bounds"),
     ("stalls", "--scenario leader-cut-off --rate 4 --unavailable-max 3s", "availability"),
-    ("stuck-candidate", "--scenario candidates-split-the-vote --rate 5 --recovery-limit 2s", "availability"),
+    ("stuck-candidate", "--scenario pre-vote/split-vote --rate 5 --recovery-limit 2s", "availability"),
 ];
 /// The gate tries this many of them.
 const IN_THE_GATE: usize = 4;

@@ -85,10 +85,9 @@ fn a_pattern_for_candidates_without_one_for_pre_candidates_costs_no_rule() {
 fn a_test_is_not_staged_if_all_its_runs_miss_their_aim() {
     require(Needs::Steps);
     let checkout = Checkout::new();
-    checkout.write_steps(1, "wait 1; expect split_vote");
-    checkout.write_suite("scenario = './steps.toml', mode = 'stepped', workload = 'set'");
-    checkout.append("nightly.toml", "runs = 3\ntests = [{ rule = 'a rule', checks = ['recovery'] }]");
-    let case = &checkout.json(2, "suite nightly.toml --jobs 1")["cases"][0];
+    let fields = "rule = 'a rule'\nchecks = ['recovery']\nnodes = [1]\nprefers = 'workload=set'";
+    checkout.write_test("a", fields, "wait 1; expect split_vote");
+    let case = &checkout.json(2, "suite ./mine --jobs 1")["cases"][0];
     assert_eq!(case["runs"], 3, "{case}");
     assert_contains(&case["tests"][0].to_string(), &["not-staged", "split_votes was 0"]);
 }

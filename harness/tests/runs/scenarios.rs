@@ -5,7 +5,8 @@ use std::collections::BTreeSet;
 use checkers::Verdict;
 use harness::os::pool::sweep;
 use harness::spec::RunSpec;
-use harness::spec::scenario::{REPRODUCTIONS, SCENARIOS};
+use harness::spec::scenario;
+use harness::spec::test_file::{TestFile, built_in_names};
 use nemesis::faults::Needs;
 use self_test::Simulator;
 use serde_json::Value as Json;
@@ -27,8 +28,8 @@ const FAILURES: &[(&str, &str, &str, &str)] = &[
     ("isolated-follower-returns", "", "--bug pre-vote-despite-leader", "bounds"),
     ("follower-returns", "", "--bug skip-pre-vote", "pre-vote"),
     ("chain-of-three", "", "--bug skip-pre-vote", "bounds"),
-    ("connected-quorum-behind-old-leader", "", "--bug no-check-quorum", "availability"),
-    ("impatient-node-keeps-asking", "--rate 10", "--bug pre-vote-resets-timer", "availability"),
+    ("pre-vote/check-quorum", "", "--bug no-check-quorum", "availability"),
+    ("pre-vote/minority", "--rate 10", "--bug pre-vote-resets-timer", "availability"),
     ("impatient-follower", "", "--bug pre-vote-despite-leader", "bounds"),
     ("half-split", "", "--bug half-quorum", "durable-commit"),
     ("leader-cut-off-for-10s", "--workload set", "--bug ack-before-commit", "linearizable"),
@@ -51,22 +52,20 @@ const FAILURES: &[(&str, &str, &str, &str)] = &[
 /// without a trace.
 #[rustfmt::skip]
 const STEPPED_FAILURES: &[(&str, &str, &str, &str)] = &[
-    ("answer-outlives-its-term", "retry_writes=off", "accept-old-ack", "linearizable"),
+    ("raft/late-answer", "retry_writes=off", "accept-old-ack", "linearizable"),
     ("snapshot-before-a-lost-change", "retry_writes=off", "snapshot-with-latest-members", "same-configuration"),
     ("rival-changes", "retry_writes=off", "change-before-commit", "same-states"),
     ("rounds-with-a-learner", "retry_writes=off", "learner-votes", "elections"),
-    ("message-outlives-its-connection", "retry_writes=off", "truncate-always", "linearizable"),
+    ("raft/repeated-append", "retry_writes=off", "truncate-always", "linearizable"),
     ("minority-removes-the-others", "retry_writes=off", "two-changes-at-once", "leader-completeness"),
 ];
 
-/// The scenarios of those entries of a suite that expect a violation or test a rule.
+/// The scenarios of those entries of a suite that expect a violation.
 fn failing_scenarios(suite: &str) -> Vec<String> {
     let suite: Json = toml::from_str(suite).expect("TOML");
     let mut names = Vec::new();
     for entry in suite["entries"].as_array().expect("a list") {
-        let can_fail = entry["expect"]["violations"].is_array()
-            || entry["expect"] == "invalid"
-            || entry["tests"].is_array();
+        let can_fail = entry["expect"]["violations"].is_array() || entry["expect"] == "invalid";
         if can_fail && let Some(list) = entry["run"]["scenario"].as_str() {
             names.extend(list.split(',').map(str::to_owned));
         }
@@ -74,12 +73,17 @@ fn failing_scenarios(suite: &str) -> Vec<String> {
     names
 }
 
+/// The scenarios of the built-in tests whose names begin like this.
+fn scenarios_of_tests(start: &str) -> Vec<String> {
+    let tests = built_in_names().filter(|name| name.starts_with(start)).filter_map(TestFile::built_in);
+    tests.map(|test| test.scenario().to_owned()).collect()
+}
+
 #[apply(case)]
 fn every_named_scenario_is_in_the_search_or_has_a_known_failure() {
     let space: Json = toml::from_str(include_str!("../../suites/scenarios/search.toml")).expect("TOML");
     let mut known: Vec<String> = serde_json::from_value(space["scenarios"].clone()).expect("names");
-    known.extend(failing_scenarios(include_str!("../../suites/pre-vote.toml")));
-    known.extend(failing_scenarios(include_str!("../../suites/raft.toml")));
+    known.extend(scenarios_of_tests(""));
     known.extend(failing_scenarios(include_str!("../../suites/conformance.toml")));
     known.extend(FAILURES.iter().map(|(name, ..)| name.to_string()));
     known.extend(STEPPED_FAILURES.iter().map(|(name, ..)| name.to_string()));
@@ -90,7 +94,7 @@ fn every_named_scenario_is_in_the_search_or_has_a_known_failure() {
         known.extend(bug.exposed_by.split([' ', ',']).map(str::to_owned));
     }
     let mut unknown = BTreeSet::new();
-    for scenario in SCENARIOS.iter().chain(&*REPRODUCTIONS) {
+    for scenario in scenario::all() {
         if !known.contains(&scenario.name) {
             unknown.insert(scenario.name.as_str());
         }
@@ -103,8 +107,8 @@ const IN_THE_GATE: [&str; 3] = ["rounds", "follower-returns", "all-crash"];
 
 /// The other built-in scenarios, except those of `suite raft`, which that store passes in `raft_rules.rs`.
 fn further_scenarios() -> Vec<String> {
-    let in_suite = failing_scenarios(include_str!("../../suites/raft.toml"));
-    let names = SCENARIOS.iter().chain(&*REPRODUCTIONS).map(|scenario| scenario.name.clone());
+    let in_suite = scenarios_of_tests("raft/");
+    let names = scenario::all().map(|scenario| scenario.name.clone());
     names.filter(|name| !in_suite.contains(name) && !IN_THE_GATE.contains(&name.as_str())).collect()
 }
 
@@ -119,10 +123,10 @@ fn a_scenario_is_valid_on_a_store_whose_followers_refuse_clients(name: &str) {
 
 /// These need a line in the log that this store lacks, or a file of raft-kv. So their runs are unknown.
 const NEED_MORE_EVIDENCE: [&str; 5] = [
-    "candidates-split-the-vote",
+    "pre-vote/split-vote",
     "damaged-first-segment",
     "snapshot-arrives-twice",
-    "voter-has-just-lost-its-leader",
+    "pre-vote/recent-leader",
     "voter-restarts-after-an-election",
 ];
 

@@ -25,7 +25,7 @@ fn a_red_suite_leads_with_its_failures_and_tells_one_story() {
     assert!(!text.contains("broken"), "{text}");
     assert_eq!(text.matches("  story ").count(), 1, "{text}");
     assert_eq!(
-        line(&text, "rerun"),
+        line(&text, "retest"),
         "harness suite raft durable-vote durable-term --system kv.toml --election-timeout 500ms"
     );
     assert_contains(&checkout.read("results/latest/junit.xml"), &[r#"tests="3" failures="2" errors="0""#]);
@@ -55,17 +55,10 @@ fn a_red_suite_leads_with_its_failures_and_tells_one_story() {
 fn harm_in_the_ending_blames_no_rule_and_ends_the_run() {
     require_exactness();
     let checkout = with_ordinary("local-read");
-    checkout.write(
-        "steps.toml",
-        "[calm]\nabout = 'nothing happens'\nnodes = [3]\neach-node-leads = true\nsteps = 'pause follower'",
-    );
-    checkout
-        .write_suite("scenario = './steps.toml', mode = 'stepped', workload = 'fresh-register', rate = 5");
-    checkout.append(
-        "nightly.toml",
-        "runs = 1\ntests = [{ rule = 'an innocent rule', checks = ['linearizable'] }]",
-    );
-    let text = checkout.run(1, &format!("suite nightly.toml --allow-programs {OPTIONS}"));
+    let fields = "rule = 'an innocent rule'\nchecks = ['linearizable']\nabout = 'nothing happens'\nnodes = [3]\n\
+        each-node-leads = true\nrequires = 'workload=fresh-register,rate=5'";
+    checkout.write_test("calm", fields, "pause follower");
+    let text = checkout.run(1, &format!("suite ./mine --mode stepped {OPTIONS}"));
     assert_contains(line(&text, "failure"), &["stale read", "only in the ending"]);
     assert!(text.contains("violation in the ending") && !text.contains("innocent"), "{text}");
 
@@ -107,13 +100,73 @@ fn without_stepping_the_suite_runs_what_it_can_but_does_not_pass() {
 fn a_test_does_not_pass_if_its_assertion_was_not_in_force() {
     require(Needs::Steps);
     let checkout = Checkout::new();
-    checkout.write_steps(1, "wait 1; expect answers; assert term_rise <= 0 if pre-vote=on");
-    checkout.write_suite("scenario = './steps.toml', mode = 'stepped', workload = 'set'");
-    checkout
-        .append("nightly.toml", "runs = 1\ntests = [{ rule = 'the term stays', measured-by = 'term_rise' }]");
-    checkout.run(0, "suite nightly.toml");
-    assert_contains(
-        &checkout.run(2, "suite nightly.toml --pre-vote off"),
-        &["asserts nothing about term_rise"],
+    let fields =
+        "rule = 'the term stays'\nmeasured-by = 'term_rise'\nruns = 1\nnodes = [1]\nprefers = 'workload=set'";
+    checkout.write_test("a", fields, "wait 1; expect answers; assert term_rise <= 0 if pre-vote=on");
+    checkout.run(0, "suite ./mine");
+    assert_contains(&checkout.run(2, "suite ./mine --pre-vote off"), &["asserts nothing about term_rise"]);
+}
+
+#[apply(case)]
+fn each_system_must_pass_its_own_half_of_the_tests() {
+    require(Needs::Steps);
+    let checkout = with_ordinary("correct");
+    let without = checkout.edited("kv.toml", "pre_vote = true", "pre_vote = false");
+    checkout.write("without.toml", &without);
+    let fields = "rule = 'a rule'\nchecks = ['recovery']\nnodes = [3]\nrequires = 'pre-vote=on,rate=5'";
+    checkout.write_test("a", fields, "wait 1; expect answers");
+
+    let text = checkout.run(2, "suite ./mine --vary system=raft-kv --vary system=./without.toml --jobs 1");
+    assert_contains(&text, &["1 test passed, 1 skipped", "0 tests passed on ./without.toml"]);
+}
+
+/// The steps of a test that no correct store stages: the candidate lacks a committed entry.
+const NEVER_STAGED: &str =
+    "opening; write 1 at n1; deliver n1<->n2 until commit; elect n3 by n2; heal; until served";
+const A_RULE: &str = "rule = 'a rule'\nchecks = ['linearizable']\nnodes = [3]";
+
+/// Runs the `rerun` command of a report, and requires that its run has the plan that the command names.
+#[track_caller]
+fn rerun(checkout: &Checkout, report: &str, status: i32) -> serde_json::Value {
+    let command = line(report, "rerun").trim_start_matches("harness ");
+    let named = checkout.read_json(command.split(' ').nth(2).expect("a plan"));
+    checkout.run(status, command);
+    let repeated = checkout.read_json("results/latest/plan.json");
+    for field in ["seed", "date", "settings", "schedule", "rate", "stepped", "test"] {
+        assert!(!named[field].is_null() && repeated[field] == named[field], "{field}");
+    }
+    repeated
+}
+
+#[apply(case)]
+fn a_test_that_is_not_staged_ends_after_three_seeds_and_names_its_step() {
+    require_exactness();
+    let checkout = Checkout::new();
+    checkout.write_test("a", A_RULE, NEVER_STAGED);
+    let text = checkout.run(2, "suite ./mine --jobs 1");
+    assert_contains(&text, &["in 3 runs", "1 test not staged"]);
+    assert_contains(line(&text, "unstaged"), &["elect n3 by n2"]);
+
+    // An interrupted series has no last line.
+    let journal = &checkout.find("results/mine", "journal.jsonl")[0];
+    rerun(&checkout, &text, 2);
+    let lines = checkout.read(journal);
+    checkout.write(journal, &format!("{}\n", lines.trim_end().rsplit_once('\n').expect("lines").0));
+    let interrupted = checkout.run(255, &format!("report {}", journal.trim_end_matches("/journal.jsonl")));
+    assert_contains(line(&interrupted, "unstaged"), &["elect n3 by n2"]);
+}
+
+#[apply(case)]
+fn a_copy_of_a_built_in_test_fails_like_it_and_reruns_with_its_seed() {
+    require_exactness();
+    let checkout = Checkout::new();
+    checkout.write("mine/copy.toml", &checkout.run(0, "list tests raft/replaced-write"));
+    let text = checkout.run(1, "suite mine/copy.toml --bug ack-before-commit --seed 7 --jobs 1");
+    assert_contains(line(&text, "failure"), &["in copy"]);
+
+    let plan = rerun(&checkout, &text, 1);
+    assert_eq!(
+        (&plan["seed"], &plan["test"], &plan["case"]),
+        (&7.into(), &"mine/copy".into(), &"copy".into())
     );
 }

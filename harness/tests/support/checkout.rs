@@ -124,6 +124,12 @@ impl Checkout {
         self.write("nightly.toml", &format!("[[entries]]\nname = 'a'\nrun = {{ {options} }}\n"));
     }
 
+    /// Writes the test `mine/NAME`, with these `fields`. Semicolons separate its `steps`.
+    pub(crate) fn write_test(&self, name: &str, fields: &str, steps: &str) {
+        let steps = steps.replace("; ", "\n");
+        self.write(&format!("mine/{name}.toml"), &format!("{fields}\nsteps = '''\n{steps}\n'''\n"));
+    }
+
     /// Adds lines to the end of a file.
     pub(crate) fn append(&self, name: &str, lines: &str) {
         self.write(name, &format!("{}\n{lines}\n", self.read(name)));

@@ -34,7 +34,7 @@ pub(super) const BUGS: &[Bug] = &[
         about: "a restarted node takes the members from its command line, not from its snapshot and its log (Raft thesis §4.1)",
         source: "Raft thesis §4.1",
         breaks: &["membership", "availability"],
-        exposed_by: "--scenario members-restart-after-a-removal",
+        exposed_by: "--scenario raft/durable-members",
         rules: Rules { recovers_members_from_snapshot: false, recovers_members_from_log: false, ..BASE },
     },
     // A follower keeps its own members when it installs a snapshot. The snapshot has replaced the entries
@@ -44,7 +44,7 @@ pub(super) const BUGS: &[Bug] = &[
         about: "a follower installs the state of a snapshot, but not its members (Raft Figure 13)",
         source: "Raft Figure 13",
         breaks: &["membership", "bounds"],
-        exposed_by: "--scenario removal-arrives-in-a-snapshot",
+        exposed_by: "--scenario raft/snapshot-members",
         rules: Rules { installs_members: false, ..BASE },
     },
     // A new leader tracks the progress of the voters alone. A learner then gets no entries, and can never be
@@ -54,7 +54,7 @@ pub(super) const BUGS: &[Bug] = &[
         about: "a new leader sends its entries only to the voters (Raft thesis §4.2.1)",
         source: "Raft thesis §4.2.1",
         breaks: &["replication"],
-        exposed_by: "--scenario learner-outlives-its-leader",
+        exposed_by: "--scenario raft/new-leader-members",
         rules: Rules { leads_learners: false, ..BASE },
     },
     // An isolated leader removes the members that it cannot reach and commits alone. Both sides of a

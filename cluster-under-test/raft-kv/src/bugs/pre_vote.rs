@@ -137,7 +137,7 @@ pub(super) const BUGS: &[Bug] = &[
         about: "a pre-candidate that hears its leader again never times out in this term (Raft thesis §9.6)",
         source: "MicroRaft 0.8",
         breaks: &["availability"],
-        exposed_by: "--scenario returned-follower-must-win --rate 5",
+        exposed_by: "--scenario pre-vote/returned-node --rate 5",
         rules: Rules { times_out_after_pre_vote: false, ..BASE },
     },
     // A leader that receives no replies stays leader. If the leader can send but not receive, its heartbeats
@@ -148,7 +148,7 @@ pub(super) const BUGS: &[Bug] = &[
         about: "a leader that receives no replies from a majority does not step down (Raft thesis §6.2)",
         source: "nebula#5352",
         breaks: &["check-quorum", "availability"],
-        exposed_by: "--scenario connected-quorum-behind-old-leader",
+        exposed_by: "--scenario pre-vote/check-quorum",
         rules: Rules { leader_checks_quorum: false, ..BASE },
     },
     // A node considers vote requests although its leader is alive. A removed node receives no heartbeats, and
@@ -158,7 +158,7 @@ pub(super) const BUGS: &[Bug] = &[
         about: "a node considers vote requests although its leader is alive (Raft thesis §4.2.3)",
         source: "Raft thesis §4.2.3",
         breaks: &["stable-leader", "bounds"],
-        exposed_by: "--scenario follower-loses-leader --pre-vote off --nodes 3",
+        exposed_by: "--scenario pre-vote/stickiness --pre-vote off --nodes 3",
         rules: Rules { sticks_to_leader: false, ..BASE },
     },
 ];

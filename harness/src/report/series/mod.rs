@@ -44,7 +44,7 @@ pub(crate) struct SeriesReport<'a> {
 }
 
 /// A paragraph about a failure, or in the details about a case or a file.
-#[derive(Default)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct Item {
     pub verdict: Option<SeriesVerdict>,
     pub title: String,
@@ -65,12 +65,14 @@ pub(crate) struct Item {
     pub example: Option<String>,
 }
 
+#[derive(Clone, Debug)]
 pub(crate) struct Section {
     pub title: String,
     pub table: Option<Table>,
     pub items: Vec<Item>,
 }
 
+#[derive(Clone, Debug)]
 pub(crate) struct Table {
     pub head: Vec<String>,
     /// On the page, the verdict of a row selects the style of its second cell.

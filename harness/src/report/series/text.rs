@@ -41,7 +41,7 @@ impl SeriesReport<'_> {
         }
 
         for (label, rest) in &self.facts {
-            text += &if ["explain", "rerun"].contains(label) {
+            text += &if ["explain", "rerun", "retest"].contains(label) {
                 unwrapped(label, rest)
             } else {
                 line(label, rest)

@@ -17,12 +17,11 @@ use rand::seq::IndexedRandom;
 use rand::{RngExt, SeedableRng};
 use rand_pcg::Pcg64Mcg;
 
-use super::expect::Expect;
+use super::engine::draw::omitted_faults;
+use super::journal::observations::Observation;
+use super::journal::tally::{Sample, Tally};
 use super::journal::{JournalLine, REPORTS, RunEntry, SeriesEnd, Shard};
-use super::observations::Observation;
-use super::suite::{SuiteEntry, cases};
-use super::tally::{Sample, Tally};
-use super::work::omitted_faults;
+use super::suite::{Comparison, Entry, Expect, Expectation, Kind, cases};
 use super::{NightlyOptions, SeriesOutput, write_report};
 use crate::failures::{self, Saved};
 use crate::plan::consent::Admitted;
@@ -47,7 +46,7 @@ enum Interruption {
 /// A series that is green.
 #[derive(Debug)]
 struct GreenSeries {
-    entry: SuiteEntry,
+    entry: Entry,
     /// A failure of the second run, which is allowed, expected, or accepted after the first night.
     usual: Option<Symptom>,
     shards: u64,
@@ -65,26 +64,31 @@ fn draw(added: &Symptom, rng: &mut Pcg64Mcg) -> GreenSeries {
             identity: added.identity.clone(),
         };
     }
-    let mut entry = SuiteEntry { name: "a".to_owned(), ..SuiteEntry::default() };
+    let mut entry = Entry { name: "a".to_owned(), ..Entry::default() };
     let kinds: Vec<_> = (usual.verdict() == Verdict::Invalid)
         .then(|| format!("{}: {}", usual.checker, failures::SymptomKey::from_symptom(&usual)))
         .into_iter()
         .collect();
+    let mut expectation = Expectation::default();
     let mut has_usual = true;
     match rng.random_range(0..5) {
-        0 => entry.expect = Some(Expect { allowed: kinds, ..Expect::default() }),
-        1 => entry.expect = Some(Expect { violations: kinds, ..Expect::default() }),
+        0 => expectation.expect = Some(Expect { allowed: kinds, ..Expect::default() }),
+        1 => expectation.expect = Some(Expect { violations: kinds, ..Expect::default() }),
         2 => has_usual = false,
         _ => {}
     }
-    match rng.random_range(0..3) {
-        0 => entry.search = true,
+    entry.kind = match rng.random_range(0..3) {
+        0 => Kind::Expectation(Expectation { search: true, ..expectation }),
         1 if usual.verdict() == Verdict::Invalid => {
             entry.vary = vec!["pre-vote=off".to_owned(), "pre-vote=on".to_owned()];
-            entry.compare = vec!["term_rise".to_owned()];
+            Kind::Comparison(Comparison {
+                expectation,
+                tested: vec!["term_rise".to_owned()],
+                shown: Vec::new(),
+            })
         }
-        _ => {}
-    }
+        _ => Kind::Expectation(expectation),
+    };
     let interruptions = [Interruption::None, Interruption::Resumed, Interruption::Rebuilt];
     let interruption = interruptions[rng.random_range(0..3)];
     GreenSeries { entry, usual: has_usual.then_some(usual), shards: rng.random_range(1..=2), interruption }
@@ -284,7 +288,7 @@ fn no_night_passes_after_the_record_of_an_open_failure_is_lost_until_a_commit_cl
     let results = scratch.path();
     let kind = violations().next().expect("a kind");
     let symptom = Symptom { checker: "linearizable".to_owned(), kind, identity: String::new() };
-    let entry = SuiteEntry { name: "a".to_owned(), ..SuiteEntry::default() };
+    let entry = Entry { name: "a".to_owned(), ..Entry::default() };
     let series = GreenSeries { entry, usual: None, shards: 1, interruption: Interruption::None };
     let (_, first) = series.night(results, "2027-01-01", Some((1, &symptom)));
     for directory in [first, results.join("nightly/history/failures")] {
@@ -311,7 +315,7 @@ fn noise_is_counted_and_fails_a_night_only_above_its_share() {
             kind: SymptomKind::Unknown(reason),
             identity: String::new(),
         };
-        let entry = SuiteEntry { name: "a".to_owned(), ..SuiteEntry::default() };
+        let entry = Entry { name: "a".to_owned(), ..Entry::default() };
         let series =
             GreenSeries { entry, usual: Some(noise.clone()), shards: 2, interruption: Interruption::None };
         let (above, _) = series.night(scratch.path(), "2027-01-01", Some((2, &noise)));
@@ -322,15 +326,16 @@ fn noise_is_counted_and_fails_a_night_only_above_its_share() {
 }
 
 #[test]
-fn half_of_the_runs_of_a_search_omit_a_fault_of_each_rule() {
-    let rule = |faults| {
+fn half_of_the_runs_of_a_search_omit_a_fault_of_each_acceptance() {
+    let acceptance = |faults| {
         toml::from_str(&format!(
             "system = 'raft-kv'\nkinds = ['lost-write']\nreason = 'x'\nfaults = {faults}"
         ))
         .expect("a rule")
     };
-    let rules = ["['kill', 'pause']", "['partition']"].map(|faults| (String::new(), rule(faults)));
-    let saved = Saved { rules: rules.into(), ..Saved::default() };
+    let acceptances =
+        ["['kill', 'pause']", "['partition']"].map(|faults| (String::new(), acceptance(faults)));
+    let saved = Saved { acceptances: acceptances.into(), ..Saved::default() };
     // These are the seeds of one of two shards.
     let mut omissions: Vec<_> =
         (0..400).step_by(2).map(|seed| omitted_faults(&saved, "raft-kv", "2027-01-01", seed)).collect();

@@ -20,12 +20,12 @@ use crate::os::untrusted;
 use crate::reproduce::listing::{Listed, Listing};
 use crate::reproduce::named::Named;
 use crate::reproduce::replay::{Replay, ReplayOutcome};
+use crate::series::journal::observations::{Observation, regression_name};
+use crate::series::journal::tally::Tally;
 use crate::series::journal::{JournalLine, RunEntry, SeriesEnd, SeriesHeader, SeriesJournal, Shard};
+use crate::series::night::NIGHT;
 use crate::series::night::replace_killed_nights;
-use crate::series::observations::{Observation, regression_name};
-use crate::series::policy::NIGHT;
-use crate::series::suite::SuiteEntry;
-use crate::series::tally::Tally;
+use crate::series::suite::Entry;
 use crate::series::{NightlyOptions, write_report};
 
 const SYMPTOMS: [&str; 4] = ["lost-write", "lost-write", "aborted-read", "node-crashed: panic"];
@@ -37,13 +37,7 @@ const RUNS: u64 = 3;
 type Bug = (String, String);
 
 /// Opens the journal of a shard, and begins its night.
-pub(super) fn open(
-    results: &Path,
-    date: &str,
-    shard: Shard,
-    build: &str,
-    entry: SuiteEntry,
-) -> SeriesJournal {
+pub(super) fn open(results: &Path, date: &str, shard: Shard, build: &str, entry: Entry) -> SeriesJournal {
     let header = SeriesHeader {
         code: None,
         format: crate::formats::SERIES.number,
@@ -125,7 +119,7 @@ impl World {
 
     fn shard(&mut self, date: &str, shard: Shard, seen: &mut Witnessed) -> PathBuf {
         // The entry has another name every night.
-        let entry = SuiteEntry { name: date.to_owned(), ..SuiteEntry::default() };
+        let entry = Entry { name: date.to_owned(), ..Entry::default() };
         let journal = open(&self.results, date, shard, "", entry);
         let observe = |observation| journal.observe(observation).expect("a line");
         let regressions = journal.observations().saved.regressions.clone();

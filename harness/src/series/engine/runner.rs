@@ -1,0 +1,554 @@
+//! The scheduler of a series: which run starts next, and when a case needs no more.
+//!
+//! The budget should go where it is useful, and the load of the machine must not favor one case. So cases
+//! take turns, and a suite entry ends as soon as its kind [needs](Need) no further run.
+//!
+//! One thread selects runs and spawns a thread for each, as soon as there is *room*: a free slot of `--jobs`,
+//! or else as much CPU and memory as the calibration says that the run needs. After a failure, that thread
+//! shrinks it before it starts further runs. The end of the budget stops the runs in progress. A search also
+//! has a [`Queue`], which chooses the scripts of each run.
+//!
+//! The replays of a night go through the same loop. What proves the most in the least time comes first: the
+//! required replays, the runs in the order of their [`Priority`], and the optional replays.
+//!
+//! The invariant: a run is in the journal before it is counted here, so a resumed series can rebuild these
+//! counts.
+
+use std::collections::BTreeSet;
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::time::{Duration, Instant};
+
+use parking_lot::{Condvar, Mutex, MutexGuard};
+use systems::error::{Error, Result};
+
+use super::prepare::PreparedCase;
+use super::triage::Triage;
+use super::worker::{RunJob, Worker};
+use crate::os::pool::{cores, measure_idle_cores};
+use crate::plan::consent::Admitted;
+use crate::plan::{CoverageGoal, Plan};
+use crate::report::{Task, print_labelled};
+use crate::run::child::is_interrupted;
+use crate::search::Queue;
+use crate::series::journal::tally::{Tally, first_pair};
+use crate::series::journal::{JournalLine, RunEntry, SeriesEnd};
+use crate::series::kinds::{EntryRuns, Need, NextRun, Priority, Progress};
+use crate::series::suite::Case;
+
+/// A case is abandoned after this many successive runs that ended with an error.
+const ERRORS_MAX: u32 = 3;
+/// The same for a case that has had a conclusive run, so that its errors are intermittent.
+const INTERMITTENT_ERRORS_MAX: u32 = 20;
+
+/// A run often uses less than it has reserved: one in real time reserves its peak, and a stepped one sleeps
+/// through a long outage. So a search also starts a run if this many CPUs have been idle for this time.
+const IDLE_CORES_MIN: f64 = 0.6;
+const IDLE_PERIOD: Duration = Duration::from_secs(1);
+
+pub(crate) struct SeriesRunner<'a> {
+    worker: &'a Worker<'a>,
+    cases: &'a [PreparedCase],
+    budget: Option<Duration>,
+    began: Instant,
+    /// The time that earlier attempts have used, in seconds.
+    used_s: f64,
+    state: Mutex<RunnerState>,
+}
+
+/// The state that the threads share. `tallies`, `cases` and `queues` are indexed by case.
+#[derive(Default)]
+struct RunnerState {
+    tallies: Vec<Tally>,
+    cases: Vec<CaseProgress>,
+    /// `None` for a case that is not a search.
+    queues: Vec<Option<Queue>>,
+    /// Whether no run has failed since shrinking last began.
+    is_triaged: bool,
+    /// The runs in progress, each with the job slots or CPUs that it occupies.
+    running: Vec<(RunJob, f64)>,
+    /// Whether a CPU was idle during the last wait, and no run has started since.
+    has_idle_core: bool,
+    /// Whether a program under test has changed on disk.
+    has_changed: bool,
+    error: Option<Error>,
+}
+
+impl RunnerState {
+    fn is_abandoned(&self, case: usize) -> bool {
+        let has_worked = self.tallies[case].inconclusive < self.tallies[case].runs;
+        let errors_max = if has_worked { INTERMITTENT_ERRORS_MAX } else { ERRORS_MAX };
+        self.cases[case].successive_errors >= errors_max
+    }
+}
+
+#[derive(Clone, Default)]
+struct CaseProgress {
+    /// The numbers of the runs that have been started, in this attempt or an earlier one.
+    started: BTreeSet<u64>,
+    /// The lowest number of this shard that is not in `started`.
+    next: u64,
+    successive_errors: u32,
+    /// The latest answer of its kind.
+    need: Need,
+}
+
+impl<'a> SeriesRunner<'a> {
+    /// Restores the state of the scheduler from the runs that earlier attempts have `done`.
+    pub(crate) fn new(
+        worker: &'a Worker<'a>,
+        queues: Vec<Option<Queue>>,
+        done: Vec<RunEntry>,
+        budget: Option<Duration>,
+        began: Instant,
+    ) -> Self {
+        let Worker { cases, journal, .. } = *worker;
+        let state = RunnerState {
+            tallies: vec![Tally::default(); cases.len()],
+            cases: vec![CaseProgress::default(); cases.len()],
+            queues,
+            ..RunnerState::default()
+        };
+        let used_s = done.iter().map(|record| record.ended_s).fold(0.0, f64::max);
+        let runner = Self { worker, cases, budget, began, used_s, state: Mutex::new(state) };
+
+        let mut state = runner.state();
+        for record in &done {
+            state.cases[record.case].started.extend(record.unit);
+        }
+        for case in 0..cases.len() {
+            runner.advance(&mut state, case);
+        }
+        for record in done {
+            runner.add(&mut state, &[], record);
+        }
+        for entry in 0..journal.header.entries.len() {
+            runner.ask_for_needs(&mut state, entry);
+        }
+
+        drop(state);
+        runner
+    }
+
+    fn state(&self) -> MutexGuard<'_, RunnerState> {
+        self.state.lock()
+    }
+
+    /// The time that the series has used in all its attempts, in seconds.
+    fn elapsed_s(&self) -> f64 {
+        self.used_s + self.began.elapsed().as_secs_f64()
+    }
+
+    /// The rest of the budget.
+    pub(crate) fn left(&self) -> Option<Duration> {
+        Some(self.budget?.saturating_sub(Duration::from_secs_f64(self.elapsed_s())))
+    }
+
+    /// Performs runs until no case needs another, or the budget is used up. Returns `None` if a program under
+    /// test has changed.
+    pub(crate) fn run(&self, triage: &Triage<'_>) -> Result<Option<SeriesEnd>> {
+        let all_runs: Option<u64> = (0..self.cases.len()).map(|case| self.worker.entry(case).runs).sum();
+        let done = self.state().tallies.iter().map(|tally| tally.runs).sum();
+        let runs_left = all_runs.map(|all| all.div_ceil(self.worker.options.shard.of).saturating_sub(done));
+        let task = Task::begin(&self.worker.journal.header.suite, runs_left, self.left());
+
+        let has_ended = Condvar::new();
+        // The thread of one run. It must leave `running` and signal the loop below even after a panic, or
+        // that would wait forever.
+        let perform = |job: RunJob, plan, planned: Vec<CoverageGoal>| {
+            let perform = AssertUnwindSafe(|| self.perform(&job, plan, &planned, triage, &task));
+            let finished = catch_unwind(perform)
+                .unwrap_or_else(|_| Err(Error::harness("a thread of the series has panicked")));
+            let mut state = self.state();
+            state.running.retain(|(other, _)| *other != job);
+            state.error = state.error.take().or(finished.err());
+            self.ask_for_needs(&mut state, self.cases[job.case].case.entry);
+            has_ended.notify_one();
+        };
+
+        std::thread::scope(|scope| {
+            let mut state = self.state();
+            while !is_interrupted() && !state.has_changed && state.error.is_none() {
+                // Shrink a failure before further runs start. Urgent runs come first, because shrinking can
+                // take minutes.
+                if !state.is_triaged && !self.has_urgent_runs(&state) {
+                    state.is_triaged = true;
+                    let shrunk = MutexGuard::unlocked(&mut state, || triage.shrink_open());
+                    state.error = state.error.take().or(shrunk.err());
+                    state.has_changed |= self.cases.iter().any(|prepared| prepared.programs.have_changed());
+                    continue;
+                }
+
+                // If the selected run does not fit, wait for it. Starting a smaller one instead could starve
+                // the larger case.
+                if let Some(job) = self.next_job(&state, triage) {
+                    let plan = match job.replay {
+                        Some((subject, _)) => Ok(triage.subjects[subject].plan.clone()),
+                        None => self.worker.plan(&job, state.queues[job.case].as_ref()),
+                    };
+                    if let Some(room) = self.room_for(&state, &job, plan.as_deref().ok()) {
+                        self.start(&mut state, &job, room);
+                        let planned = plan.as_ref().map(|plan| plan.search.clone()).unwrap_or_default();
+                        if let Some(queue) = &mut state.queues[job.case] {
+                            queue.start(&planned);
+                        }
+                        scope.spawn(|| perform(job, plan, planned));
+                        continue;
+                    }
+                } else if state.running.is_empty() {
+                    break;
+                }
+
+                // Wait for a run to end. That frees room, and may create work even if none is left now: a
+                // comparison gets a further seed for each pair of runs that turns out to be unusable.
+                self.wait_for_room(&mut state, &has_ended);
+            }
+        });
+
+        let mut state = self.state();
+        match state.error.take() {
+            Some(error) => Err(error),
+            None if state.has_changed && !is_interrupted() => Ok(None),
+            None => Ok(Some(self.end(&state))),
+        }
+    }
+
+    /// Performs a run or a replay, and records its result.
+    fn perform(
+        &self,
+        job: &RunJob,
+        plan: Result<Admitted<Plan>>,
+        planned: &[CoverageGoal],
+        triage: &Triage<'_>,
+        task: &Task,
+    ) -> Result<()> {
+        let mut may_have_failed = true;
+        if let Some((subject, nth)) = job.replay {
+            triage.replay(&triage.subjects[subject], nth)?;
+        } else {
+            let record = self.worker.perform(job, plan, &|| self.is_over(job.case))?;
+            // Without its run, a failure can be neither shrunk nor replayed.
+            may_have_failed = !record.tally.failures.is_empty() && record.run.is_some();
+            task.count(record.tally.failures.len() > record.tally.doubts().count());
+            self.finish(job, planned, record)?;
+        }
+
+        if may_have_failed {
+            self.state().is_triaged = false;
+        }
+        Ok(())
+    }
+
+    /// Waits until a run ends, or until idle cores allow another one.
+    fn wait_for_room(&self, state: &mut MutexGuard<'_, RunnerState>, has_ended: &Condvar) {
+        state.has_idle_core = false;
+        let running = state.running.len();
+        while state.running.len() == running && !state.has_idle_core {
+            let idle_cores = measure_idle_cores();
+            let has_waited = has_ended.wait_for(state, IDLE_PERIOD).timed_out();
+            state.has_idle_core =
+                has_waited && self.may_fill_idle_cores(state) && idle_cores() >= IDLE_CORES_MIN;
+        }
+    }
+
+    /// Whether runs may start beyond their reservations. Only a search does that, and never beside a run
+    /// whose counters are measured.
+    fn may_fill_idle_cores(&self, state: &RunnerState) -> bool {
+        self.worker.options.jobs.is_none()
+            && state.queues.iter().any(Option::is_some)
+            && state.running.iter().all(|(job, _)| !self.cases[job.case].conduct.is_measured)
+    }
+
+    /// Whether a case with a high priority still has a run in progress, or needs another.
+    fn has_urgent_runs(&self, state: &RunnerState) -> bool {
+        let is_running = |case| state.running.iter().any(|(job, _)| job.case == case);
+        let mut urgent = (0..self.cases.len()).filter(|&case| self.priority(state, case) == Priority::High);
+        urgent.any(|case| is_running(case) || self.next_seed(state, case).is_some())
+    }
+
+    /// Journals and counts a finished run. `planned` has the scripts that it took from the queue of its
+    /// search.
+    pub(crate) fn finish(&self, job: &RunJob, planned: &[CoverageGoal], mut record: RunEntry) -> Result<()> {
+        let case = &self.cases[job.case].case;
+        let has_changed = self.cases[job.case].programs.have_changed();
+        let mut state = self.state();
+        state.has_changed |= has_changed;
+        if is_interrupted() || has_changed {
+            // The result may be an effect of the signal or of the changed program, so the run stays undone
+            // and will be repeated. The worker has already journaled its occurrences.
+            return Ok(());
+        }
+
+        record.ended_s = self.elapsed_s();
+        // This list is long, and most runs do not change what all runs of their case have left out.
+        if let Some(so_far) = &state.tallies[job.case].left_out {
+            record.tally.left_out.take_if(|own| so_far.clone().common(own.clone()) == *so_far);
+        }
+
+        let (label, remark) = result(&record.tally);
+        let remark = remark.map(|text| format!(": {text}")).unwrap_or_default();
+        print_labelled(label, &format!("{}, seed {}{remark}", case.name, record.seed));
+        self.worker.journal.append(&JournalLine::Run(record.clone().into()))?;
+
+        if let (Some(number), None) = (job.number, record.unit) {
+            // The run had a number but its record has none: it was stopped early, so its number is free
+            // again.
+            let progress = &mut state.cases[job.case];
+            progress.started.remove(&number);
+            progress.next = progress.next.min(number);
+        }
+
+        let had_pair = first_pair(&state.tallies).is_some();
+        self.add(&mut state, planned, record);
+        self.ask_for_needs(&mut state, case.entry);
+
+        // A significant difference takes minutes, but one pair already shows what happens.
+        if !had_pair && let Some(samples) = first_pair(&state.tallies) {
+            for (side, sample) in
+                self.cases.iter().zip(samples).filter(|(_, sample)| !sample.story.is_empty())
+            {
+                print_labelled("story", &format!("with {}:", side.case.label()));
+                sample.story.iter().for_each(|line| print_labelled("", &line.to_string()));
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns how the series has ended, with the cases that have not got all their runs.
+    fn end(&self, state: &RunnerState) -> SeriesEnd {
+        let mut end = SeriesEnd { is_interrupted: is_interrupted(), ..SeriesEnd::default() };
+        for (case, prepared) in self.cases.iter().enumerate() {
+            if self.belongs_to_another_shard(case) {
+                continue;
+            }
+
+            if let Err(error) = prepared.planner() {
+                end.unfinished.insert(case, error.message);
+            } else if state.is_abandoned(case) {
+                end.unfinished.insert(
+                    case,
+                    "it was abandoned, because several runs in a row ended with an error".to_owned(),
+                );
+            } else if self.next_seed(state, case).is_some() && !end.is_interrupted {
+                end.budget = self.budget;
+                // A case without a number of runs is meant to end with the budget. It is unfinished only if
+                // it got no run.
+                if self.worker.entry(case).runs.is_some() || state.tallies[case].runs == 0 {
+                    end.unfinished.insert(
+                        case,
+                        "the budget ended too early; the same command with a higher --budget continues"
+                            .to_owned(),
+                    );
+                }
+            }
+        }
+        end
+    }
+
+    /// Returns the job slots or CPUs that a run will occupy; `None` if it must wait. On an idle machine, any
+    /// run may start.
+    fn room_for(&self, state: &RunnerState, job: &RunJob, plan: Option<&Plan>) -> Option<f64> {
+        let (needed, capacity) = match self.worker.options.jobs {
+            Some(jobs) => (1.0, f64::from(jobs)),
+            None => (plan.map_or(1.0, |plan| self.cases[job.case].processors(plan)), cores() as f64),
+        };
+        let occupied: f64 = state.running.iter().map(|(_, room)| room).sum();
+        let fills_idle_core = state.has_idle_core && !self.cases[job.case].conduct.is_measured;
+        let has_memory = self.worker.options.jobs.is_some()
+            || plan.is_none_or(|plan| state.running.len() < self.cases[job.case].runs_max(plan));
+        let has_cpu = fills_idle_core || occupied + needed <= capacity;
+        (state.running.is_empty() || (has_memory && has_cpu)).then_some(needed)
+    }
+
+    /// Marks the number of a run as started, and reserves its `room`.
+    fn start(&self, state: &mut RunnerState, job: &RunJob, room: f64) {
+        if let Some(number) = job.number {
+            state.cases[job.case].started.insert(number);
+            self.advance(state, job.case);
+        }
+        state.has_idle_core = false;
+        state.running.push((job.clone(), room));
+    }
+
+    fn is_budget_used_up(&self) -> bool {
+        self.left().is_some_and(|left| left.is_zero())
+    }
+
+    /// Whether the runs in progress of a case should stop: it has its answer, or the
+    /// budget is used up.
+    fn is_over(&self, case: usize) -> bool {
+        let has_answer = self.state().cases[case].need.next_run == NextRun::Unneeded;
+        (has_answer && !self.worker.options.is_exhaustive) || self.is_budget_used_up()
+    }
+
+    /// Returns the run or the replay that should start next.
+    fn next_job(&self, state: &RunnerState, triage: &Triage<'_>) -> Option<RunJob> {
+        let Some((replay, is_required)) = next_replay(state, triage) else { return self.select(state) };
+        if is_required {
+            return Some(replay);
+        }
+
+        // A search takes all the time that it gets, so it yields when only the share of the replays is left.
+        match self.select(state) {
+            Some(run) if self.priority(state, run.case) < Priority::Ordinary => Some(run),
+            Some(run) if !triage.needs_rest_of_budget() => Some(run),
+            _ => Some(replay),
+        }
+    }
+
+    fn priority(&self, state: &RunnerState, case: usize) -> Priority {
+        match self.cases[case].conduct.priority {
+            Priority::OneRunFirst if !state.cases[case].started.is_empty() => Priority::Ordinary,
+            priority => priority,
+        }
+    }
+
+    /// Returns the next run of the case that is furthest behind, among those that still need runs.
+    fn select(&self, state: &RunnerState) -> Option<RunJob> {
+        if self.is_budget_used_up() {
+            return None;
+        }
+
+        let order = |&case: &usize| {
+            let entry = self.worker.entry(case);
+            let started = state.cases[case].started.len();
+            // In each round, a case gets as many runs as its weight. Rounding up gives every case its first
+            // run before any gets a second.
+            let round = started.div_ceil(entry.weight.unwrap_or(1) as usize);
+            // The cases of an entry alternate in going first (AB, BA, AB), so that the order cannot bias a
+            // comparison.
+            let turn = if started.is_multiple_of(2) { case } else { usize::MAX - case };
+            (self.priority(state, case), round, self.cases[case].case.entry, started, turn)
+        };
+
+        // `order` is compared field by field, and the least case runs next.
+        let open = (0..self.cases.len())
+            .filter(|&case| self.next_seed(state, case).is_some() && !self.awaits_first_run(state, case));
+        let case = open.min_by_key(order)?;
+        Some(RunJob {
+            case,
+            number: Some(state.cases[case].next),
+            seed: self.next_seed(state, case)?,
+            replay: None,
+        })
+    }
+
+    /// Whether the first run of a case that retries is in progress. It usually decides the case, and to plan
+    /// the second one can cost a calibration.
+    fn awaits_first_run(&self, state: &RunnerState, case: usize) -> bool {
+        let is_first = |job: &RunJob| job.case == case && job.number == Some(0);
+        self.cases[case].conduct.retries && state.running.iter().any(|(job, _)| is_first(job))
+    }
+
+    /// The seed of the next run of a case, if it needs one.
+    fn next_seed(&self, state: &RunnerState, case: usize) -> Option<u64> {
+        let entry = self.worker.entry(case);
+        let CaseProgress { next, need, .. } = state.cases[case];
+        let is_broken = self.cases[case].config().is_none() || state.is_abandoned(case);
+        if is_broken || self.belongs_to_another_shard(case) {
+            return None;
+        }
+
+        let is_needed = match need.next_run {
+            _ if self.worker.options.is_exhaustive => true,
+            NextRun::Needed => true,
+            NextRun::EndsRound => {
+                let mut sides = self.worker.cases_of(self.cases[case].case.entry);
+                sides.any(|other| state.cases[other].started.last() >= Some(&next))
+            }
+            NextRun::Unneeded => false,
+        };
+        // This shard performs only every nth number, so each extra run extends the range by n.
+        let end = entry.runs.map_or(u64::MAX, |runs| runs + need.extra_runs * self.worker.options.shard.of);
+        (is_needed && next < end).then_some(entry.seed? + next)
+    }
+
+    fn belongs_to_another_shard(&self, case: usize) -> bool {
+        let PreparedCase { case, conduct, .. } = &self.cases[case];
+        conduct.retries && !self.worker.options.shard.has_whole(case.entry)
+    }
+
+    /// Moves `next` past the numbers that have been started or belong to other shards.
+    fn advance(&self, state: &mut RunnerState, case: usize) {
+        let shard = self.worker.options.shard;
+        let entry = self.cases[case].case.entry;
+        let is_own = |number| self.cases[case].conduct.retries || shard.has(entry, number);
+
+        let progress = &mut state.cases[case];
+        while progress.started.contains(&progress.next) || !is_own(progress.next) {
+            progress.next += 1;
+        }
+    }
+
+    /// Counts a journaled run, and reports its coverage to the queue of its search.
+    fn add(&self, state: &mut RunnerState, planned: &[CoverageGoal], RunEntry { case, tally, .. }: RunEntry) {
+        if let Some(queue) = &mut state.queues[case] {
+            queue.finish(planned, &tally.search);
+        }
+        let progress = &mut state.cases[case];
+        progress.successive_errors = if tally.errors.is_empty() { 0 } else { progress.successive_errors + 1 };
+        state.tallies[case].add(tally);
+    }
+
+    /// Asks the kind of an entry which of its cases need further runs.
+    fn ask_for_needs(&self, state: &mut RunnerState, entry: usize) {
+        let range = self.worker.cases_of(entry);
+        let prepared = &self.cases[range.clone()];
+        let cases: Vec<Case> = prepared.iter().map(|prepared| prepared.case.clone()).collect();
+        let header = &self.worker.journal.header;
+        let runs = EntryRuns { header, cases: &cases, tallies: &state.tallies[range.clone()] };
+
+        let running = state.running.iter().map(|(job, _)| job).filter(|job| range.contains(&job.case));
+        let progress = Progress {
+            skipped: prepared.iter().map(|prepared| prepared.config().map(|_| &prepared.skipped)).collect(),
+            running_seed: running.map(|job| job.seed).min(),
+        };
+
+        for (side, known) in state.cases[range].iter_mut().enumerate() {
+            let need = runs.entry().kind.questions().need(&runs, side, &progress);
+            // An answer stands, even if the runs that end its round would weaken it.
+            known.need = Need { next_run: need.next_run.max(known.need.next_run), ..need };
+        }
+    }
+}
+
+/// Returns the next replay, and whether it is required. Those come first, and then that of the subject that
+/// has had the fewest. Each depends on the result of the one before, so a subject has one at a time.
+fn next_replay(state: &RunnerState, triage: &Triage<'_>) -> Option<(RunJob, bool)> {
+    let mut due = Vec::new();
+    for (index, subject) in triage.subjects.iter().enumerate() {
+        if !state.running.iter().any(|(job, _)| job.replay.is_some_and(|(other, _)| other == index)) {
+            due.extend(triage.next_replay(subject).map(|nth| (!subject.requires(nth), nth, index)));
+        }
+    }
+
+    let (is_optional, nth, index) = due.into_iter().min()?;
+    let subject = &triage.subjects[index];
+    let job =
+        RunJob { case: subject.case, number: None, seed: subject.plan.seed, replay: Some((index, nth)) };
+    Some((job, !is_optional))
+}
+
+/// Returns the result of one run as a word, and what it has shown.
+fn result(tally: &Tally) -> (&'static str, Option<String>) {
+    if let Some(error) = tally.errors.first() {
+        return ("error", error.lines().next().map(str::to_owned));
+    }
+    if tally.cut_short > 0 {
+        return ("stopped", Some("no failure until then".to_owned()));
+    }
+    let groups = if tally.failures.is_empty() { &tally.allowed } else { &tally.failures };
+    // Show the worst verdict, and among equal ones the kind that is declared first.
+    let Some(worst) =
+        groups.iter().max_by_key(|group| (group.verdict, std::cmp::Reverse(group.id.symptom.kind)))
+    else {
+        return ("valid", None);
+    };
+    let label = match (worst.is_violation(), tally.failures.is_empty()) {
+        (false, _) => "unknown",
+        (true, false) => "invalid",
+        (true, true) if tally.hits > 0 => "expected",
+        (true, true) => "allowed",
+    };
+    let more = if groups.len() > 1 { format!(", and {} more", groups.len() - 1) } else { String::new() };
+    (label, Some(worst.id.symptom.phrase() + &more))
+}

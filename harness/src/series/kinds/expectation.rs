@@ -1,0 +1,86 @@
+//! Runs that must be valid, or of which one must show a known violation. Measurements and comparisons build
+//! on these answers, because their runs must meet an expectation too.
+
+use super::{CaseOutcome, Conduct, EntryRuns, Need, NextRun, Priority, Progress, Questions};
+use crate::plan::Plan;
+use crate::series::journal::Shard;
+use crate::series::suite::{Entry, Expectation};
+use crate::spec::left_out::Omitted;
+
+impl Questions for Expectation {
+    fn conduct(&self, entry: &Entry) -> Conduct {
+        // If the first run of a self-test misses its bug, the others take turns with the search.
+        let priority = if entry.is_self_test() { Priority::OneRunFirst } else { Priority::Ordinary };
+        Conduct { priority, ..Conduct::default() }
+    }
+
+    fn adjust(&self, plan: &mut Plan) {
+        // The limits on counters assume Raft.
+        if self.faults_only {
+            for bound in plan.expectations.bounds.drain(..) {
+                let reason = "the entry uses only the faults of its scenario";
+                plan.left_out.add(Omitted::Bound, &bound.counter, reason);
+            }
+        }
+    }
+
+    fn need(&self, runs: &EntryRuns<'_>, side: usize, _: &Progress<'_>) -> Need {
+        let sides = runs.cases.iter().zip(runs.tallies);
+        let mut expecting = sides.filter(|(case, _)| case.expect.is_violation_expected()).peekable();
+        let next_run = if runs.tallies[side].hits > 0 {
+            NextRun::Unneeded
+        } else if expecting.peek().is_some() && expecting.all(|(_, tally)| tally.hits > 0) {
+            NextRun::EndsRound
+        } else {
+            NextRun::Needed
+        };
+        Need { next_run, extra_runs: 0 }
+    }
+
+    fn outcome(&self, runs: &EntryRuns<'_>, side: usize, is_unfinished: bool) -> CaseOutcome {
+        outcome(runs, side, is_unfinished, has_enough_results(runs, side))
+    }
+}
+
+/// Compares the runs of a case with its expectation.
+pub(super) fn outcome(
+    runs: &EntryRuns<'_>,
+    side: usize,
+    is_unfinished: bool,
+    is_enough: bool,
+) -> CaseOutcome {
+    let tally = &runs.tallies[side];
+    let is_violation_expected = runs.cases[side].expect.is_violation_expected();
+    let is_left_to_others = runs.header.shard != Shard::WHOLE && (is_violation_expected || tally.runs == 0);
+
+    if !runs.applies(side) {
+        CaseOutcome::DoesNotApply
+    } else if tally.hits > 0 {
+        CaseOutcome::AsExpected
+    } else if is_left_to_others && !is_unfinished {
+        CaseOutcome::Undecided
+    } else if tally.runs > 0 && is_violation_expected {
+        CaseOutcome::Missed
+    } else if tally.runs == 0 || is_unfinished || !is_enough {
+        CaseOutcome::Untested
+    } else {
+        CaseOutcome::AsExpected
+    }
+}
+
+/// Normally, most runs must have a result. One is enough if the runs of the case may miss what their scenario
+/// tests. An example is the control of a planted bug (the same case without the bug): it gets only as many
+/// runs as the bug needs to show, which may be very few. A search may miss phases too, but still needs a
+/// majority.
+pub(super) fn has_enough_results(runs: &EntryRuns<'_>, side: usize) -> bool {
+    let case = &runs.cases[side];
+    let tally = &runs.tallies[side];
+    if runs.header.is_night() {
+        // A night limits the share of its inconclusive runs as a whole, when all shards are merged.
+        tally.inconclusive < tally.runs || runs.header.shard != Shard::WHOLE
+    } else if case.may_be_unexercised && !case.is_search() {
+        tally.inconclusive < tally.runs
+    } else {
+        2 * tally.inconclusive < tally.runs
+    }
+}

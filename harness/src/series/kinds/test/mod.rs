@@ -1,0 +1,159 @@
+//! A test stages the situation in which a rule matters. It ends with the first run that has done so, or that
+//! has a violation.
+
+mod judge;
+mod premises;
+mod verdict;
+
+use evidence::timeline::Counter;
+use systems::Reads;
+
+use super::{
+    CaseOutcome, CaseReport, Conduct, EntryReport, EntryRuns, JudgedRun, Need, NextRun, Priority, Progress,
+    Questions, Readiness, Scope, Skip, skip,
+};
+use crate::plan::Plan;
+use crate::results::steps;
+use crate::series::journal::tally::Tally;
+use crate::series::journal::test_result::{Obstacle, TestResults, TestState};
+use crate::series::suite::situations::{Situation, SteppedRun};
+use crate::series::suite::{Case, Entry, Test};
+use crate::spec::RunSpec;
+use crate::spec::test_file::Rule;
+pub(crate) use verdict::{Passes, RuleResult, too_few_passes};
+
+impl Questions for Test {
+    fn conduct(&self, _: &Entry) -> Conduct {
+        Conduct {
+            priority: Priority::High,
+            test: Some(self.test.clone()),
+            reports_skips: true,
+            tolerates_refusal: self.is_built_in,
+            measures_timers: true,
+            allows_kills: self.allows_kills(),
+            retries: true,
+            ..Conduct::default()
+        }
+    }
+
+    fn can_run(&self, cases: &[Case], side: usize, _: bool) -> Result<RunSpec, Skip> {
+        let case = &cases[side];
+        self.check_options(case)?;
+        skip::check_switches(case)?;
+        self.check_description(case)?;
+        skip::check_faults(case)?;
+
+        // A run can only ask for a lease if the description has that switch. Otherwise the calibration shows
+        // whether there is one.
+        let mut spec = case.spec.clone();
+        let has_switch = spec.cluster.system().is_ok_and(|(system, _)| system.passes("lease_reads"));
+        spec.cluster.reads.take_if(|reads| *reads == Reads::Lease && !has_switch);
+        Ok(spec)
+    }
+
+    fn can_run_calibrated(
+        &self,
+        entry: &Entry,
+        case: &Case,
+        readiness: &mut Readiness,
+        is_night: bool,
+    ) -> TestResults {
+        let mut plan = None;
+        if let Readiness::Ready(planner) = readiness {
+            let for_night = |()| if is_night { self.check_night(&planner.base) } else { Ok(()) };
+            let suits = self.check_timers(&planner.base).and_then(for_night);
+            match suits.map(|()| planner.plan(entry.seed.unwrap_or_default())) {
+                Ok(Ok(first)) => plan = Some(first),
+                Ok(Err(error)) => *readiness = Readiness::Refused(error),
+                Err(skip) => *readiness = Readiness::Skipped(skip),
+            }
+        }
+
+        let mut skipped = TestResults::new();
+        for rule in &self.rules {
+            let checked = match (&*readiness, &plan) {
+                (Readiness::Skipped(skip), _) => Err(skip.clone()),
+                (Readiness::Refused(error), _) => {
+                    self.check_disk(case).and(Err(Skip::Refused(error.clone().into())))
+                }
+                (_, Some(plan)) => self.check_disk(case).and_then(|()| self.check_evidence(rule, plan)),
+                // A broken set-up is an error, and must not look like a skip.
+                (_, None) => Ok(()),
+            };
+            skipped.extend(checked.err().map(|skip| (rule.statement.clone(), skip.to_result())));
+        }
+        skipped
+    }
+
+    fn adjust(&self, plan: &mut Plan) {
+        // A counter that the logs lack skips the test. It need not also make the run unknown, which is there
+        // to look for other violations.
+        let expected = plan.expectations.clone();
+        plan.expectations.bounds.retain(|bound| {
+            Counter::find(&bound.counter).is_none_or(|counter| counter.lacks(&expected).is_none())
+        });
+    }
+
+    fn need(&self, runs: &EntryRuns<'_>, _: usize, progress: &Progress<'_>) -> Need {
+        let mut cases = runs.tallies.iter().zip(&progress.skipped);
+        let is_decided =
+            cases.all(|(tally, skipped)| skipped.is_none_or(|skipped| self.is_decided(tally, skipped)));
+        Need { next_run: if is_decided { NextRun::EndsRound } else { NextRun::Needed }, extra_runs: 0 }
+    }
+
+    fn judge_run(&self, judged: &JudgedRun<'_>, tally: &mut Tally) {
+        let JudgedRun { plan, evidence, found, run, counters, has_long_timeout } = *judged;
+        let mut needs = self.rules.iter().flat_map(|rule| &rule.needs);
+        let needs_steps = needs.any(|name| Situation::find(name).is_some());
+        // Without its steps, a run has shown none of their situations.
+        let steps = if needs_steps { steps::read(run).unwrap_or_default() } else { Vec::new() };
+
+        let stepped = SteppedRun { plan, evidence, steps: &steps };
+        for rule in &self.rules {
+            let (mut result, obstacle) = rule.judge(&stepped, &found.findings, counters);
+            if has_long_timeout && matches!(result.state, TestState::Passed | TestState::NotStaged) {
+                result.reason += &format!(" (with an election timeout of {} ms)", plan.settings.election_ms);
+            }
+            tally.test_results.insert(rule.statement.clone(), result);
+            tally.obstacles.extend(obstacle);
+        }
+    }
+
+    fn outcome(&self, runs: &EntryRuns<'_>, side: usize, is_unfinished: bool) -> CaseOutcome {
+        let has_run = runs.tallies[side].runs > 0;
+        verdict::outcome(&self.results(runs, side), has_run, is_unfinished, Scope::of(runs.header))
+    }
+
+    fn report(&self, runs: &EntryRuns<'_>) -> EntryReport {
+        let case = |side| {
+            let tests = self.results(runs, side);
+            // Some stores never reach the situation of a test.
+            CaseReport { is_exempt_from_noise: !tests.is_empty(), tests, ..CaseReport::default() }
+        };
+        let cases = (0..runs.cases.len()).map(case).collect();
+        EntryReport { cases, hides_gaps: true, ..EntryReport::default() }
+    }
+}
+
+impl Test {
+    /// Whether further runs would not change the results of a case.
+    fn is_decided(&self, tally: &Tally, skipped: &TestResults) -> bool {
+        let is_rule_decided = |Rule { statement, .. }: &Rule| {
+            let result = tally.test_results.get(statement);
+            let has_result = result.is_some_and(|result| result.state != TestState::NotStaged);
+            has_result || (skipped.contains_key(statement) && tally.inconclusive < tally.runs)
+        };
+        // A failure in a calibration run says nothing about a test.
+        let has_failed = !tally.failures.is_empty() && tally.runs > 0;
+        let is_hopeless = Obstacle::rule_out_staging(&tally.obstacles, self.rules.len());
+        has_failed || is_hopeless || self.rules.iter().all(is_rule_decided)
+    }
+
+    /// The result of each rule in one case; none if another shard performs the test.
+    fn results(&self, runs: &EntryRuns<'_>, side: usize) -> Vec<RuleResult> {
+        if !runs.header.shard.has_whole(runs.cases[side].entry) {
+            return Vec::new();
+        }
+        self.rules.iter().map(|rule| RuleResult::new(rule, &runs.tallies[side])).collect()
+    }
+}

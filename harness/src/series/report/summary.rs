@@ -1,0 +1,322 @@
+//! Judges a series from the sum of its journals. All reports are made from this summary, and it is saved as
+//! `summary.json`.
+//!
+//! Some words are easily confused:
+//!
+//! - A violation is *allowed* if the suite permits it. A failure is *accepted* if a person has decided so.
+//! - A run is *inconclusive* if it could not have shown every violation. The *doubts* are the reasons for
+//!   unknown verdicts.
+//! - A case is *unfinished* if some of its runs are missing, *untested* if too few have a result, and
+//!   *missed* if none has shown the expected violation. The last two make it *incomplete*. A headline calls a
+//!   series incomplete if it has `errors`.
+//!
+//! The kind of each entry says what the runs of its cases have shown. [`failures::status`] then gives the
+//! verdict.
+//!
+//! The invariant: missing evidence never passes. A missing or interrupted shard, a case with too few results,
+//! or a regression scenario that has not run each make the exit status nonzero.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::{Path, PathBuf};
+
+use checkers::Verdict;
+use serde::Serialize;
+use serde_json::json;
+use systems::error::Result;
+
+use crate::exit::Exit;
+use crate::failures::{self, Facts, Failure, Occurrence, SeriesVerdict, State};
+use crate::reproduce::listing::Listed;
+use crate::search::{Coverage, Grid};
+use crate::series::engine::NightlyOptions;
+use crate::series::journal::merge::Journals;
+use crate::series::journal::missing_faults::MissingFaults;
+use crate::series::journal::observations::Observations;
+use crate::series::journal::tally::{Sample, Tally};
+use crate::series::journal::{SeriesHeader, Shard};
+use crate::series::kinds::{
+    CaseOutcome, CaseReport, CounterRow, EntryReport, EntryRuns, Passes, RuleResult, Scope, too_few_passes,
+};
+use crate::series::night::books::{Books, hits};
+use crate::series::night::{self, NightlyState};
+use crate::series::suite::{Case, cases};
+use crate::spec::syntax::merge;
+
+#[derive(Debug, Serialize)]
+pub(crate) struct CaseResult {
+    #[serde(skip)]
+    pub case: Case,
+    pub name: String,
+    pub options: String,
+    pub outcome: CaseOutcome,
+    /// Whether the expected violation was missed or the results are too few. It stays set if a failure
+    /// overrides `outcome`.
+    pub is_incomplete: bool,
+    /// Why some of the case's runs are missing.
+    pub unfinished: Option<String>,
+    /// The properties of checkers that none of its runs has checked.
+    pub not_checked: Vec<String>,
+    /// What its kind reports about it.
+    #[serde(flatten)]
+    pub report: CaseReport,
+    /// For a search: its possible combinations of phase and fault, and what earlier nights have covered.
+    #[serde(skip)]
+    pub grid: Option<(Grid, Coverage)>,
+    /// For a search: the number of covered combinations, and that of all.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub combinations: Option<(u64, u64)>,
+    /// The indexes of its failures in [`SeriesSummary::failures`].
+    #[serde(skip)]
+    pub failures: Vec<usize>,
+    #[serde(flatten)]
+    pub tally: Tally,
+}
+
+#[derive(Debug, Serialize)]
+pub(crate) struct SeriesSummary {
+    pub verdict: SeriesVerdict,
+    pub status: Exit,
+    #[serde(flatten)]
+    pub header: SeriesHeader,
+    /// What the harness could not do, and the shards that are missing.
+    pub errors: Vec<String>,
+    #[serde(skip)]
+    has_usage_error: bool,
+    pub is_interrupted: bool,
+    pub cases: Vec<CaseResult>,
+    /// What the kind of each entry reports about it.
+    #[serde(skip)]
+    pub entry_reports: Vec<EntryReport>,
+    /// The systems that have passed too few tests.
+    #[serde(skip)]
+    pub too_few_passes: Vec<Passes>,
+    #[serde(serialize_with = "without_logs")]
+    pub failures: Vec<Failure>,
+    #[serde(flatten)]
+    pub books: Books,
+    /// For a whole night, the number of its inconclusive runs and that of all.
+    pub noise: Option<(u64, u64)>,
+    /// The rows of each entry that is a comparison.
+    pub comparisons: BTreeMap<String, Vec<CounterRow>>,
+    /// What its machines lack. Equal machines share an item.
+    pub missing_faults: BTreeSet<MissingFaults>,
+    #[serde(skip)]
+    pub observations: Observations,
+}
+
+impl CaseResult {
+    /// The run that stands for the others, with its seed.
+    pub(crate) fn typical(&self) -> Option<(u64, &Sample)> {
+        let seed = self.report.typical?;
+        Some((seed, &self.tally.samples[&seed]))
+    }
+}
+
+impl SeriesSummary {
+    /// Reads the journals and derives the result. With `is_merged`, any shard of the series that is not among
+    /// them is reported as missing.
+    pub(crate) fn new(
+        directories: &[PathBuf],
+        is_merged: bool,
+        results: &Path,
+        nightly: &NightlyOptions,
+    ) -> Result<Self> {
+        let (header, mut journals) = Journals::read(directories, is_merged)?;
+        let nightly_state = if header.is_night() {
+            NightlyState::find(nightly, results, &header.label)?
+        } else {
+            let has_history = nightly.state_directory.is_some();
+            crate::spec::refuse_unused("for a series that is not a night", &[("--history", has_history)])?;
+            NightlyState::default()
+        };
+
+        let cases = cases(&header.entries)?;
+        let mut tallies: Vec<_> =
+            (0..cases.len()).map(|case| journals.tallies.remove(&case).unwrap_or_default()).collect();
+        if header.is_night() {
+            // Among hundreds of runs, some are noise. A night limits only their share.
+            for Tally { failures, allowed, .. } in &mut tallies {
+                allowed.extend(failures.extract_if(.., |group| group.id.symptom.is_noise()));
+            }
+        }
+
+        let (books, failures) = Books::open(&header, nightly_state, &mut journals.observations);
+        let mut summary = Self {
+            verdict: SeriesVerdict::Valid,
+            status: Exit::Success,
+            header,
+            errors: journals.errors,
+            has_usage_error: journals.has_usage_error,
+            is_interrupted: journals.is_interrupted,
+            cases: Vec::new(),
+            entry_reports: Vec::new(),
+            too_few_passes: Vec::new(),
+            failures,
+            books,
+            noise: None,
+            comparisons: BTreeMap::new(),
+            missing_faults: journals.missing_faults,
+            observations: journals.observations,
+        };
+
+        for own in cases.chunk_by(|one, other| one.entry == other.entry) {
+            let first = summary.cases.len();
+            summary.add_entry(own, &tallies[first..first + own.len()], &journals.unfinished);
+        }
+        summary.add_searches(journals.grids);
+        summary.assign_failures();
+        summary.decide();
+        Ok(summary)
+    }
+
+    /// Adds the cases of the next entry, with the answers of its kind.
+    fn add_entry(&mut self, cases: &[Case], tallies: &[Tally], unfinished: &BTreeMap<usize, String>) {
+        let runs = EntryRuns { header: &self.header, cases, tallies };
+        let kind = runs.entry().kind.questions();
+        let mut entry_report = kind.report(&runs);
+        let mut case_reports = std::mem::take(&mut entry_report.cases).into_iter();
+
+        for (side, (case, tally)) in cases.iter().zip(tallies).enumerate() {
+            let unfinished = unfinished.get(&self.cases.len()).cloned();
+            let outcome = kind.outcome(&runs, side, unfinished.is_some());
+
+            let has_planted_cause = case.expects_planted_bug() && tally.runs > 0;
+            if !night::policy_of(&self.header).errors_are_failures && !has_planted_cause {
+                self.errors.extend(tally.errors.iter().map(|error| format!("{}: {error}", case.name)));
+            }
+            self.books.tonight.runs.insert(case.name.clone(), tally.runs.saturating_sub(tally.inconclusive));
+            self.cases.push(CaseResult {
+                name: case.name.clone(),
+                options: case.spec.to_options(),
+                case: case.clone(),
+                outcome,
+                is_incomplete: matches!(outcome, CaseOutcome::Missed | CaseOutcome::Untested),
+                unfinished,
+                not_checked: tally.not_checked(),
+                report: case_reports.next().unwrap_or_default(),
+                grid: None,
+                combinations: None,
+                failures: Vec::new(),
+                tally: Tally { test_results: BTreeMap::new(), ..tally.clone() },
+            });
+        }
+
+        self.comparisons.extend(entry_report.rows.take().map(|rows| (runs.entry().name.clone(), rows)));
+        self.entry_reports.push(entry_report);
+    }
+
+    /// Adds the coverage of the cases that have a grid, by their index.
+    fn add_searches(&mut self, grids: BTreeMap<usize, Grid>) {
+        for (position, grid) in grids {
+            let case = &mut self.cases[position];
+            case.combinations = Some(grid.count(&case.tally.search));
+            case.grid = Some((grid, self.books.earlier.coverage(&case.name)));
+            self.books.tonight.coverage.insert(case.name.clone(), case.tally.search.clone());
+        }
+    }
+
+    /// Orders the failures, and gives each case its own.
+    fn assign_failures(&mut self) {
+        // The first failure gets the story, so that should be a test's, and the simplest.
+        self.failures.sort_by_key(|Failure { state, example, .. }| {
+            (*state, example.test().is_none(), example.test().map(|_| example.complexity()))
+        });
+
+        let unclosed = self.failures.iter().enumerate().filter(|(_, failure)| failure.state != State::Closed);
+        for (position, failure) in unclosed {
+            // JUnit lists failures by case. One whose cases have been renamed or removed goes to the first.
+            let has =
+                |case: &CaseResult| failure.occurrences().any(|occurrence| occurrence.case == case.name);
+            let is_orphan = !self.cases.iter().any(has);
+            for (nth, case) in self.cases.iter_mut().enumerate() {
+                if has(case) || (is_orphan && nth == 0) {
+                    case.failures.push(position);
+                }
+            }
+        }
+    }
+
+    /// Adds an error that has occurred after the verdict. Only an invalid one stands.
+    pub(crate) fn add_error(&mut self, error: String) {
+        self.errors.push(error);
+        self.decide();
+    }
+
+    /// Derives the verdict and the exit status, and adds the failures to the outcomes of their cases.
+    fn decide(&mut self) {
+        let tested: Vec<_> =
+            self.cases.iter().map(|case| (&case.case, &case.report.tests[..], case.tally.runs)).collect();
+        self.too_few_passes = too_few_passes(&tested, Scope::of(&self.header));
+
+        let mut has_tested_too_little = !self.too_few_passes.is_empty();
+        for case in &mut self.cases {
+            for &position in &case.failures {
+                case.outcome = case.outcome.or_worse(outcome_of_failure(&self.failures[position]));
+            }
+
+            let has_doubts =
+                case.tally.doubts().count() > 0 || !case.tally.search.broken_actions().is_empty();
+            if has_doubts {
+                case.outcome = case.outcome.or_worse(CaseOutcome::Unknown);
+            }
+            has_tested_too_little |= has_doubts || case.is_incomplete;
+        }
+
+        if self.header.is_night() && self.header.shard == Shard::WHOLE {
+            self.noise = self.count_noise();
+        }
+
+        (self.verdict, self.status) = failures::status(&Facts {
+            failures: &self.failures,
+            overlooked_files: self.books.overlooked.len(),
+            has_tested_too_little,
+            noise: self.noise,
+            is_incomplete: self.is_interrupted || !self.errors.is_empty(),
+            has_usage_error: self.has_usage_error,
+        });
+    }
+
+    /// Returns the number of a night's inconclusive runs, and that of all.
+    ///
+    /// The runs of some kinds do not count. A night that has no others needs only one run.
+    fn count_noise(&self) -> Option<(u64, u64)> {
+        let counted = self.cases.iter().filter(|case| !case.report.is_exempt_from_noise);
+        if counted.clone().count() == 0 && self.cases.iter().any(|case| case.tally.runs > 0) {
+            return None;
+        }
+
+        let mut inconclusive = 0;
+        let mut runs = 0;
+        for case in counted {
+            inconclusive += case.tally.inconclusive;
+            runs += case.tally.runs;
+        }
+        Some((inconclusive, runs))
+    }
+
+    /// The rules of its tests, each with its case.
+    pub(crate) fn tests(&self) -> impl Iterator<Item = (&CaseResult, &RuleResult)> {
+        self.cases.iter().flat_map(|case| case.report.tests.iter().map(move |row| (case, row)))
+    }
+}
+
+/// Writes each failure as its example, with its [`hits`] and what is [`Listed`].
+fn without_logs<S: serde::Serializer>(failures: &[Failure], serializer: S) -> Result<S::Ok, S::Error> {
+    serializer.collect_seq(failures.iter().map(|failure| {
+        let mut object = json!(Occurrence { log: Vec::new(), ..failure.example.clone() });
+        merge(&mut object, json!(Listed::from_failure(failure)));
+        object["hits"] = hits(failure).into();
+        object
+    }))
+}
+
+/// What a failure means for each case in which it has occurred.
+fn outcome_of_failure(failure: &Failure) -> CaseOutcome {
+    if failure.state != State::Open {
+        CaseOutcome::Known
+    } else if failure.example.verdict() == Verdict::Invalid {
+        CaseOutcome::Violated
+    } else {
+        CaseOutcome::Unknown
+    }
+}

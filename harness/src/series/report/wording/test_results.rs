@@ -1,0 +1,230 @@
+//! What a report says about the tests of all entries together.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
+
+use evidence::text::count;
+use systems::shell::quoted;
+
+use super::TESTS_NAMED;
+use crate::failures::{Failure, Occurrence, SeriesVerdict};
+use crate::report::series::{Labelled, Table, TestCase};
+use crate::series::journal::examples;
+use crate::series::journal::test_result::TestState;
+use crate::series::kinds::{CaseOutcome, RuleResult};
+use crate::series::report::summary::{CaseResult, SeriesSummary};
+use crate::series::suite::SuiteCommand;
+
+const WITHOUT_SYNCS: &str = "restarts were tested, but syncs were not: without a faulty disk, a kill replaces each power loss. The report's list of tests says what was tested";
+
+impl SeriesSummary {
+    /// The clause with the number of tests in each state; empty for a suite without tests.
+    pub(super) fn test_counts(&self) -> String {
+        let mut parts = Vec::new();
+        for state in [
+            TestState::Failed,
+            TestState::Passed,
+            TestState::NotStaged,
+            TestState::NotRun,
+            TestState::Skipped,
+        ] {
+            match self.tests().filter(|(_, row)| row.result.state == state).count() {
+                0 => {}
+                number if parts.is_empty() => parts.push(format!("; {} {state}", count(number, "test"))),
+                number => parts.push(format!(", {number} {state}")),
+            }
+            let is_weaker = |row: &RuleResult| row.result.state == state && row.result.is_without_syncs;
+            if state == TestState::Passed
+                && let number @ 1.. = self.tests().filter(|(_, row)| is_weaker(row)).count()
+            {
+                parts.push(format!(" ({number} without testing syncs)"));
+            }
+        }
+        parts.concat()
+    }
+
+    /// Names a failure by the tests in which it occurred, and by the other entries of a night.
+    pub(super) fn title_in_tests(&self, failure: &Failure) -> String {
+        let mut in_scenario = Vec::new();
+        let mut in_ending = Vec::new();
+        for case in &self.cases {
+            let own = failure.occurrences().filter(|occurrence| occurrence.case == case.name);
+            match own.map(|occurrence| occurrence.lead().is_in_ending).min() {
+                Some(true) if !case.report.tests.is_empty() => in_ending.push(&*case.name),
+                Some(_) => in_scenario.push(&*case.name),
+                None => {}
+            }
+        }
+
+        let mut title = failure.example.headline("");
+        if !in_scenario.is_empty() {
+            title += &format!(" · in {}", in_scenario.join(", "));
+        }
+        if !in_ending.is_empty() {
+            title +=
+                &format!(" · only in the ending, where each node leads in turn, of {}", in_ending.join(", "));
+        }
+        title
+    }
+
+    /// Names the test of the example. Its aim would mislead if the harm began only in the ending, or if other
+    /// tests, with other aims, have the same failure.
+    pub(super) fn story_title(&self, failure: &Failure) -> String {
+        let example = &failure.example;
+        let mut tests = failure.occurrences().filter_map(Occurrence::test);
+        let is_only_test = tests.all(|test| Some(test) == example.test());
+        let case = self.cases.iter().find(|case| case.name == example.case);
+        match case.map(|case| &case.report.tests[..]) {
+            Some([RuleResult { rule, .. }]) if is_only_test && !example.lead().is_in_ending => {
+                format!(
+                    "the test {}, which aims at {}",
+                    example.case,
+                    rule.cited(&format!("“{}”", rule.statement))
+                )
+            }
+            _ => format!("the test {}", example.case),
+        }
+    }
+
+    /// The rules that an assertion has measured as broken, and the tests without a result.
+    pub(super) fn test_notices(&self) -> Vec<Labelled> {
+        let mut notices = Vec::new();
+        for (_, RuleResult { rule, .. }) in self.tests().filter(|(_, row)| row.is_rule_broken) {
+            notices.push(("broken", rule.cited(&rule.statement)));
+        }
+        let mut by_reason = BTreeMap::<_, Vec<&str>>::new();
+        let mut ruled_out = BTreeSet::new();
+        for (case, RuleResult { result, .. }) in self.tests() {
+            let key = match result.state {
+                TestState::Skipped => ("skipped", &*result.reason),
+                TestState::NotStaged if !case.is_worth_a_look() => continue,
+                // A bug often keeps other tests from being staged, so the failures come first.
+                TestState::NotStaged if !self.failures.is_empty() => {
+                    ("unstaged", "the report's list of tests says why")
+                }
+                TestState::NotStaged => ("unstaged", &*result.reason),
+                TestState::Passed if result.is_without_syncs => ("passed", WITHOUT_SYNCS),
+                TestState::Passed | TestState::Failed | TestState::NotRun => continue,
+            };
+            by_reason.entry(key).or_default().push(&case.name);
+            if result.state == TestState::Skipped && result.lacks.is_none() {
+                ruled_out.insert(key);
+            }
+        }
+
+        // The headline of a night counts these tests, which do not change its status. One reason is enough
+        // to explain a large count.
+        if self.header.is_night() {
+            let skipped = by_reason.into_iter().filter(|((label, _), _)| *label == "skipped");
+            by_reason = skipped.max_by_key(|(_, names)| names.len()).into_iter().collect();
+        }
+        let has_unstaged = by_reason.keys().any(|(label, _)| *label == "unstaged");
+        for ((label, reason), mut names) in by_reason {
+            let tests = count(names.len(), "test");
+            // A test that the cluster's size or the machine rules out is a gap in the verdict, so it is
+            // named.
+            let is_gap = ruled_out.contains(&(label, reason)) && names.len() < self.tests().count();
+            names.dedup();
+            let is_named = names.len() <= TESTS_NAMED || (is_gap && !self.header.is_night());
+            let subject = if is_named { names.join(", ") } else { tests };
+            notices.push((label, format!("{subject}: {reason}")));
+        }
+        if has_unstaged && self.failures.is_empty() {
+            notices.push((
+                "see",
+                "docs/raft-rules.md, “Why a test is not staged”, for the common causes".to_owned(),
+            ));
+        }
+        notices
+    }
+
+    /// The commands that repeat the very run of the first failure, or else one that has not staged a test.
+    /// After a failure, another runs the failed tests from their first seed, as one does after a fix.
+    /// `directory` is that of the series.
+    pub(super) fn reruns(&self, directory: &Path) -> Vec<Labelled> {
+        let Some(SuiteCommand { suite, options }) = &self.header.command else { return Vec::new() };
+        let retest = |cases: Vec<&CaseResult>| {
+            let mut entries: Vec<_> =
+                cases.iter().map(|case| quoted(&self.header.entries[case.case.entry].name)).collect();
+            entries.dedup();
+            ("retest", format!("harness suite {suite} {} {options}", entries.join(" ")).trim_end().to_owned())
+        };
+        // Only the plan has the seed, the date and the timeout of a run. Merged shards have only examples.
+        let rerun = |run: &Path| {
+            let plan = Some(directory.join(run).join("plan.json")).filter(|plan| plan.exists())?;
+            Some((
+                "rerun",
+                format!("harness test --plan {} --keep-files", quoted(crate::os::short_path(&plan))),
+            ))
+        };
+
+        if let Some(Failure { example, name, .. }) = self.failures.first() {
+            let exact = example.run.as_deref().and_then(rerun).or_else(|| rerun(&examples::path(name)));
+            let failed = self.cases.iter().filter(|case| !case.failures.is_empty()).collect();
+            return exact.into_iter().chain([retest(failed)]).collect();
+        }
+        let unstaged = self
+            .tests()
+            .find(|(case, row)| row.result.state == TestState::NotStaged && case.is_worth_a_look());
+        let command = |(case, row): (_, &RuleResult)| {
+            row.result.run.as_deref().and_then(rerun).unwrap_or_else(|| retest(vec![case]))
+        };
+        unstaged.map(command).into_iter().collect()
+    }
+
+    pub(super) fn test_table(&self) -> Option<Table> {
+        let mut rows = Vec::new();
+        for (case, RuleResult { rule, result, .. }) in self.tests() {
+            let verdict = match result.state {
+                TestState::Passed => Some(SeriesVerdict::Valid),
+                TestState::Failed => Some(SeriesVerdict::Invalid),
+                TestState::NotStaged | TestState::NotRun => Some(SeriesVerdict::Unknown),
+                TestState::Skipped => None,
+            };
+            let cells =
+                [&case.name, &result.state.to_string(), &rule.statement, &rule.source, &result.reason];
+            rows.push((verdict, cells.map(String::clone).into()));
+        }
+        Table::new(&["test", "result", "aims at", "source", "details"], rows)
+    }
+}
+
+impl CaseResult {
+    /// Whether it has had runs that no failure of the report explains.
+    fn is_worth_a_look(&self) -> bool {
+        self.failures.is_empty() && self.tally.runs > 0
+    }
+
+    /// What CI servers list for this case: each of its tests, or else the case itself.
+    pub(super) fn test_cases(&self) -> Vec<TestCase> {
+        let whole = || TestCase {
+            name: self.name.clone(),
+            verdict: self.outcome.verdict(),
+            seconds: self.tally.seconds / self.report.tests.len().max(1) as f64,
+            failures: self.failures.clone(),
+            reasons: self.reasons(),
+            tested: self.details(),
+        };
+        if self.report.tests.is_empty() || self.outcome == CaseOutcome::Undecided {
+            return self.has_verdict().then(whole).into_iter().collect();
+        }
+
+        let mut all = Vec::new();
+        for RuleResult { rule, result, .. } in &self.report.tests {
+            let mut listed = whole();
+            if self.report.tests.len() > 1 {
+                listed.name += &format!(": {}", rule.statement);
+            }
+            listed.tested.insert(0, format!("aims at: {}", rule.cited(&rule.statement)));
+            if result.is_without_syncs {
+                listed.tested.insert(1, "restarts were tested, but syncs were not".to_owned());
+            }
+            if result.state != TestState::Passed {
+                listed.verdict = listed.verdict.max(SeriesVerdict::Known);
+                listed.reasons.push(format!("{}: {}", result.state, result.reason));
+            }
+            all.push(listed);
+        }
+        all
+    }
+}
