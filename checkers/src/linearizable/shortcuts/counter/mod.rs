@@ -1,18 +1,21 @@
 //! Judges a counter that clients read and add to.
 //!
-//! There are three checks, each more expensive than the one before:
+//! There are four checks, each more expensive than the one before:
 //!
 //! 1. A read returns at least the additions that returned before it began, and at most the additions that
 //!    began before it returned. The same holds for the difference between two reads ([`bounds`]).
 //! 2. If all additions have the same amount, these bounds are also sufficient, so the counter is
 //!    linearizable.
-//! 3. Otherwise, the search of [`crate::linearizable`] decides.
+//! 3. Otherwise, a beam search looks for a valid order ([`witness`]).
+//! 4. If it finds none, the search of [`crate::linearizable`] decides.
 //!
-//! An addition can return the value of the counter after it, or before it. The search then checks these
+//! An addition can return the value of the counter after it, or before it. The searches then check these
 //! results too.
 
 mod bounds;
 mod search;
+mod sum;
+mod witness;
 
 use evidence::history::{History, Op, Operation, Reply, Value};
 
