@@ -4,16 +4,16 @@
 //! negative number, a number stands for it. The system under test does not interpret values, so any
 //! one-to-one mapping gives the same verdict.
 
-use std::collections::HashMap;
+use indexmap::IndexSet;
+use rustc_hash::FxBuildHasher;
 
 use super::{Completion, Edn, MicroOp, Op, Reply, Value, revisions};
 
 /// The recorded values for which numbers stand. The table of a run is empty.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Values {
-    numbers: HashMap<Edn, Value>,
     /// The recorded values, in the order of their numbers.
-    forms: Vec<Edn>,
+    forms: IndexSet<Edn, FxBuildHasher>,
 }
 
 /// The first number that stands for another value.
@@ -26,25 +26,28 @@ const LISTED_MAX: usize = 8;
 const BEGINNING: usize = 3;
 
 impl Values {
-    /// Returns the number for a recorded value. An integer from 0 to 2⁶³ − 1 stands for itself.
+    /// Returns the number of an integer that stands for itself, as those from 0 to 2⁶³ − 1 do.
+    #[inline]
+    pub fn own_number(integer: i128) -> Option<Value> {
+        Value::try_from(integer).ok().filter(|number| *number < OTHERS_FROM)
+    }
+
+    /// Returns the number for a recorded value.
     pub fn number(&mut self, form: &Edn) -> Value {
-        if let &Edn::Integer(number) = form
-            && let Ok(number @ ..OTHERS_FROM) = Value::try_from(number)
+        if let &Edn::Integer(integer) = form
+            && let Some(number) = Values::own_number(integer)
         {
             return number;
         }
-        self.numbers.get(form).copied().unwrap_or_else(|| {
-            let number = OTHERS_FROM + self.forms.len() as u64;
-            self.forms.push(form.clone());
-            self.numbers.insert(form.clone(), number);
-            number
-        })
+        let position =
+            self.forms.get_index_of(form).unwrap_or_else(|| self.forms.insert_full(form.clone()).0);
+        OTHERS_FROM + position as u64
     }
 
     /// Like [`Values::number`], for the content of a register. Returns `None` for nil, unless nil already has
     /// a number.
     pub fn held(&mut self, form: &Edn) -> Option<Value> {
-        if *form == Edn::Nil { self.numbers.get(form).copied() } else { Some(self.number(form)) }
+        (*form != Edn::Nil || self.forms.contains(form)).then(|| self.number(form))
     }
 
     /// Returns the value that was recorded; nil for `None`.
@@ -54,7 +57,7 @@ impl Values {
     }
 
     fn other(&self, value: Value) -> Option<&Edn> {
-        self.forms.get(usize::try_from(value.checked_sub(OTHERS_FROM)?).ok()?)
+        self.forms.get_index(usize::try_from(value.checked_sub(OTHERS_FROM)?).ok()?)
     }
 
     /// Formats a value, for example `7`, `nil` or `"a"`.

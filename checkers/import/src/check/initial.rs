@@ -110,7 +110,7 @@ fn also_invalid(mut finding: Finding, option: &str, rival: &Finding) -> Finding 
 fn early_reads(history: &History) -> BTreeSet<EventRef> {
     let updated = first_updates(history);
     let mut events = BTreeSet::new();
-    for read in accesses(history).filter(|access| access.is_read && access.is_early(&updated)) {
+    for read in early_accesses(history, &updated).filter(|access| access.is_read) {
         events.insert(history.locate(read.operation.invoke_event));
         events.extend(read.operation.complete_event.map(|event| history.locate(event)));
     }
@@ -120,7 +120,7 @@ fn early_reads(history: &History) -> BTreeSet<EventRef> {
 /// Returns the first completion of an update of each object.
 fn first_updates(history: &History) -> FxHashMap<&str, EventIndex> {
     let mut updated = FxHashMap::<_, EventIndex>::default();
-    for ValueUse { operation, key, .. } in accesses(history).filter(|access| !access.is_read) {
+    for ValueUse { operation, key, .. } in updates(history) {
         if let Some(completed) = operation.reply().and(operation.complete_event) {
             updated.entry(key).and_modify(|first| *first = completed.min(*first)).or_insert(completed);
         }
@@ -136,17 +136,16 @@ pub(super) fn candidate(model: ModelName, history: &History) -> Option<Edn> {
     }
     // The first invocation of an update with each value.
     let mut began = FxHashMap::default();
-    for ValueUse { operation, key, value, .. } in accesses(history).filter(|access| !access.is_read) {
+    for ValueUse { operation, key, value, .. } in updates(history) {
         began.entry((key, value)).or_insert(operation.invoke_event);
     }
 
     let updated = first_updates(history);
-    let is_early = |access: &ValueUse<'_>| access.is_early(&updated);
     let lacks_source = |read: &ValueUse<'_>| {
         began.get(&(read.key, read.value)).is_none_or(|began| Some(*began) > read.operation.complete_event)
     };
-    let reads = || accesses(history).filter(|access| access.is_read);
-    let first_read = || reads().filter(is_early).min_by_key(|read| read.operation.complete_event);
+    let reads = || early_accesses(history, &updated).filter(|access| access.is_read);
+    let first_read = || reads().min_by_key(|read| read.operation.complete_event);
     let form = |value: Option<Value>| history.values().form(value);
     match model {
         Counter => {
@@ -156,7 +155,7 @@ pub(super) fn candidate(model: ModelName, history: &History) -> Option<Edn> {
                 }
                 _ => None,
             };
-            let values = accesses(history).filter(is_early).filter_map(before);
+            let values = early_accesses(history, &updated).filter_map(before);
             let lowest = values.chain(first_read().and_then(|read| form(read.value).integer())).min();
             lowest.filter(|value| *value != 0).map(Edn::Integer)
         }
@@ -171,7 +170,7 @@ pub(super) fn candidate(model: ModelName, history: &History) -> Option<Edn> {
         _ => {
             // For each value, the number of reads that no write explains, and the number of all reads.
             let mut values: BTreeMap<Edn, (usize, usize)> = BTreeMap::new();
-            for read in reads().filter(is_early) {
+            for read in reads() {
                 let counts = values.entry(form(read.value)).or_default();
                 *counts = (counts.0 + usize::from(lacks_source(&read)), counts.1 + 1);
             }
@@ -192,17 +191,27 @@ struct ValueUse<'a> {
     is_read: bool,
 }
 
-impl ValueUse<'_> {
-    /// Whether the operation began before the [first update](first_updates) of its object returned. Only then
-    /// can it show the initial value.
-    fn is_early(&self, updated: &FxHashMap<&str, EventIndex>) -> bool {
-        updated.get(self.key).is_none_or(|first| self.operation.invoke_event < *first)
-    }
+/// Returns the values that operations wrote or added.
+fn updates(history: &History) -> impl Iterator<Item = ValueUse<'_>> {
+    let operations = history.operations().iter().filter(|operation| !operation.op.is_read());
+    accesses(operations).filter(|access| !access.is_read)
 }
 
-/// Returns the accesses of all operations that did not fail. A read of a set accesses nil and each element.
-fn accesses(history: &History) -> impl Iterator<Item = ValueUse<'_>> {
-    history.operations().iter().filter(|operation| !operation.failed()).flat_map(|operation| {
+/// Returns the accesses of the operations that began before the [first update](first_updates) of their object
+/// returned. Only these can show the initial value.
+fn early_accesses<'a>(
+    history: &'a History,
+    updated: &FxHashMap<&str, EventIndex>,
+) -> impl Iterator<Item = ValueUse<'a>> {
+    accesses(history.operations().iter().filter(|operation| {
+        let first = updated.get(operation.op.key().unwrap_or_default());
+        first.is_none_or(|first| operation.invoke_event < *first)
+    }))
+}
+
+/// Returns the accesses of the operations that did not fail. A read of a set accesses nil and each element.
+fn accesses<'a>(operations: impl Iterator<Item = &'a Operation>) -> impl Iterator<Item = ValueUse<'a>> {
+    operations.filter(|operation| !operation.failed()).flat_map(|operation| {
         let key = operation.op.key().unwrap_or_default();
         let found = match (&operation.op, operation.reply()) {
             (&Op::Cas { from, to, .. }, Some(Reply::Swapped)) => {

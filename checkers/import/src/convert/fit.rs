@@ -3,10 +3,8 @@
 //! A model that skips an operation can accept a wrong result or reject a correct one. So these checks come
 //! before every model, and the models see only operations that they know.
 
-use evidence::history::Edn;
-
 use super::model::{MODELS, ModelName};
-use crate::read::RecordedOperation;
+use crate::read::{Form, RecordedOperation};
 
 /// An operation that does not fit can belong to a workload that [`super::foreign`] does not recognize.
 const ADVICE: &str = "if no model fits this workload, use the checker of its Jepsen or Maelstrom test";
@@ -35,7 +33,7 @@ pub(super) fn misfit(model: ModelName, operation: &RecordedOperation<'_>) -> Opt
         };
         return Some((invoked.line, format!("{which} the operation `{function}`; {ADVICE}")));
     }
-    let reply = operation.reply().filter(|reply| !answers(model, operation, reply))?;
+    let reply = operation.reply().filter(|&reply| !answers(model, operation, reply))?;
     let problem = format!(
         "the result {} does not match the request `{function} {}`; {ADVICE}",
         reply.shown(),
@@ -46,24 +44,24 @@ pub(super) fn misfit(model: ModelName, operation: &RecordedOperation<'_>) -> Opt
 
 /// Returns whether the model can interpret the reply as a result of the request. The models check the results
 /// of reads.
-fn answers(model: ModelName, operation: &RecordedOperation<'_>, reply: &Edn) -> bool {
+fn answers<'a>(model: ModelName, operation: &RecordedOperation<'a>, reply: Form<'a>) -> bool {
     let function = operation.function;
-    let request = &operation.request;
+    let request = operation.request;
     let confirms = || {
         let word = reply.word().unwrap_or_default();
-        reply == request || *reply == Edn::Nil || word == "true" || word.eq_ignore_ascii_case("ok")
+        reply == request || reply.is_nil() || word == "true" || word.eq_ignore_ascii_case("ok")
     };
     match (model, function) {
         // Some tools record the micro-operations only in the completion.
         _ if model == ModelName::ListAppend && (function == "txn" || operation.micro_ops().is_some()) => {
-            *request == Edn::Nil || has_same_micro_ops(request, reply)
+            request.is_nil() || has_same_micro_ops(request, reply)
         }
         (_, "dequeue") => true,
         _ if operation.is_read() => true,
-        (_, "drain") => *reply == Edn::Nil || reply.elements().is_some(),
+        (_, "drain") => reply.is_nil() || reply.is_sequence(),
         // Without an amount in the request, the reply to `add` could be the amount or the result.
         (ModelName::Counter, _) => {
-            confirms() || (reply.integer().is_some() && (function != "add" || *request != Edn::Nil))
+            confirms() || (reply.integer().is_some() && (function != "add" || !request.is_nil()))
         }
         // These replies can contain a token or the name of a client, but a refusal must be recorded as a
         // failure.
@@ -73,19 +71,22 @@ fn answers(model: ModelName, operation: &RecordedOperation<'_>, reply: &Edn) -> 
 }
 
 /// Returns whether two transactions differ only in the results of their reads.
-fn has_same_micro_ops(request: &Edn, reply: &Edn) -> bool {
-    let is_same = |(asked, answered): (&Edn, &Edn)| match (asked.elements(), answered.elements()) {
-        (Some([name, key, ..]), Some([same_name, same_key, _]))
-            if matches!(name.word(), Some("r" | "read")) =>
-        {
-            (name, key) == (same_name, same_key)
-        }
+fn has_same_micro_ops<'a>(request: Form<'a>, reply: Form<'a>) -> bool {
+    let is_same = |(asked, answered): (Form<'a>, Form<'a>)| {
+        let (Some(name), Some(key), Some([same_name, same_key, _])) =
+            (asked.element(0), asked.element(1), answered.array())
+        else {
+            return asked == answered;
+        };
         // Some clients choose the value of a write while the transaction runs.
-        (Some([name, key, Edn::Nil]), Some([same_name, same_key, _])) => (name, key) == (same_name, same_key),
-        _ => asked == answered,
+        let lacks_value = asked.array().is_some_and(|[_, _, value]| value.is_nil());
+        if lacks_value || matches!(name.word(), Some("r" | "read")) {
+            (name, key) == (same_name, same_key)
+        } else {
+            asked == answered
+        }
     };
     let micro_ops = request.elements().zip(reply.elements());
-    micro_ops.is_some_and(|(asked, answered)| {
-        asked.len() == answered.len() && asked.iter().zip(answered).all(is_same)
-    })
+    micro_ops
+        .is_some_and(|(asked, answered)| asked.len() == answered.len() && asked.zip(answered).all(is_same))
 }

@@ -16,10 +16,11 @@ use evidence::history::{
 };
 use rustc_hash::FxHashMap;
 
-use crate::read::{RecordedOperation, RecordedOutcome, Recording};
+use crate::read::{Form, RecordedOperation, RecordedOutcome, Recording};
 use foreign::{ForeignWorkload, REGISTER_TRANSACTIONS};
 use model::ModelName;
 use stats::{OperationStats, RecordedAction, Shape, accesses};
+use strings::Splitter;
 
 /// The error in exported histories that marks a compare-and-set that did not find the expected value.
 pub(crate) const NOT_SWAPPED: &str = "not-swapped";
@@ -47,14 +48,13 @@ impl Recording {
 }
 
 /// Converts a recording. `as_transactions` is whether reads and appends become transactions.
-pub(crate) fn convert(
-    recording: &Recording,
-    stats: &OperationStats<'_>,
+pub(crate) fn convert<'a>(
+    recording: &'a Recording,
+    stats: &'a OperationStats<'a>,
     model: ModelName,
     as_transactions: bool,
 ) -> Converted {
-    let mut converter =
-        Converter { model, stats, values: Values::default(), keys: FxHashMap::default(), problem: None };
+    let mut converter = Converter::new(model, stats);
 
     // If clients write only nil, the tool did not record the values.
     if model == ModelName::Register && stats.requests == (true, true) {
@@ -71,9 +71,10 @@ pub(crate) fn convert(
     let is_foreign = ForeignWorkload::from_stats(stats).is_some();
     // The completions of the open operations by time, with their lines.
     let mut open = BTreeMap::new();
-    recording.for_each_operation(&mut |operation| {
+    for operation in recording.operations() {
+        let operation = &operation;
         let &RecordedOperation { invoked, completed, function, is_final, .. } = operation;
-        let key = operation.key.as_ref().map_or_else(|| ONLY_KEY.to_owned(), |key| converter.key(key));
+        let key = operation.key.map_or_else(|| ONLY_KEY.to_owned(), |key| converter.key(key));
         let known = if is_foreign {
             None
         } else if as_transactions {
@@ -83,7 +84,7 @@ pub(crate) fn convert(
         };
 
         misfit = misfit.take().or_else(|| fit::misfit(model, operation)).or_else(|| {
-            let shown = || operation.reply().unwrap_or(&operation.request).shown();
+            let shown = || operation.reply().unwrap_or(operation.request).shown();
             let is_unknown = known.is_none() && !operation.failed();
             let general = is_unknown
                 .then(|| format!("the model {model} cannot interpret the value {} of `{function}`", shown()));
@@ -104,7 +105,7 @@ pub(crate) fn convert(
         open.extend(completed.map(|at| {
             (at.time, (Event::Complete { time: at.time, process, node: None, completion }, at.line))
         }));
-    });
+    }
     open.into_values().for_each(|(event, line)| add(event, line, false));
 
     let workload = model.object().name().to_owned();
@@ -117,12 +118,12 @@ pub(crate) fn convert(
 
 /// Converts an operation without interpreting its values.
 fn other(operation: &RecordedOperation<'_>, key: String) -> (Op, Completion) {
-    let completion = match &operation.outcome {
-        RecordedOutcome::Ok(value) => Completion::Ok(Reply::Other { value: Box::new(value.clone()) }),
+    let completion = match operation.outcome {
+        RecordedOutcome::Ok(value) => Completion::Ok(Reply::Other { value: Box::new(value.to_edn()) }),
         outcome => without_reply(outcome),
     };
-    let value = operation.request.clone();
-    let partial = operation.partial.clone();
+    let value = operation.request.to_edn();
+    let partial = operation.partial.map(Form::to_edn);
     (
         Op::Other(Box::new(OtherOp {
             function: operation.function.to_owned(),
@@ -135,9 +136,10 @@ fn other(operation: &RecordedOperation<'_>, key: String) -> (Op, Completion) {
     )
 }
 
-fn without_reply(outcome: &RecordedOutcome) -> Completion {
-    let reason =
-        |error: &Option<Edn>| error.as_ref().map_or_else(|| FailureReason::NOT_GIVEN.to_owned(), Edn::name);
+fn without_reply(outcome: RecordedOutcome<'_>) -> Completion {
+    let reason = |error: Option<Form<'_>>| {
+        error.map_or_else(|| FailureReason::NOT_GIVEN.to_owned(), |error| error.to_edn().name())
+    };
     match outcome {
         RecordedOutcome::Unknown(error) => Completion::Info { reason: reason(error).into() },
         RecordedOutcome::Fail(error) => Completion::Fail { reason: reason(error).into() },
@@ -150,43 +152,76 @@ struct Converter<'a> {
     model: ModelName,
     stats: &'a OperationStats<'a>,
     values: Values,
-    /// The type of each key.
-    keys: FxHashMap<String, Discriminant<Edn>>,
+    /// The numbers of the values that have occurred, except for those that stand for themselves.
+    numbers: FxHashMap<Form<'a>, Value>,
+    /// The name of each key, and the type of the key with each name.
+    names: FxHashMap<Form<'a>, String>,
+    types: FxHashMap<String, Discriminant<Edn>>,
+    splitters: FxHashMap<Option<Form<'a>>, Splitter<'a>>,
     /// Says why the current operation does not fit, if there is more to say than its value.
     problem: Option<String>,
 }
 
-impl Converter<'_> {
+impl<'a> Converter<'a> {
+    fn new(model: ModelName, stats: &'a OperationStats<'a>) -> Converter<'a> {
+        Converter {
+            model,
+            stats,
+            values: Values::default(),
+            numbers: FxHashMap::default(),
+            names: FxHashMap::default(),
+            types: FxHashMap::default(),
+            splitters: FxHashMap::default(),
+            problem: None,
+        }
+    }
+
     /// Converts a key to a string, because the keys of a history are strings.
-    fn key(&mut self, key: &Edn) -> String {
+    fn key(&mut self, form: Form<'a>) -> String {
+        if let Some(name) = self.names.get(&form) {
+            return name.clone();
+        }
+
+        let key = form.to_edn();
         let name = key.name();
-        match self.keys.get(&name) {
-            None => drop(self.keys.insert(name.clone(), discriminant(key))),
-            Some(other) if *other == discriminant(key) => {}
-            Some(_) => {
-                self.problem = Some(format!("the key {key} and an earlier key differ only in their type"));
-            }
+        if *self.types.entry(name.clone()).or_insert(discriminant(&key)) == discriminant(&key) {
+            self.names.insert(form, name.clone());
+        } else {
+            self.problem = Some(format!("the key {key} and an earlier key differ only in their type"));
         }
         name
+    }
+
+    /// Like [`Values::number`].
+    #[inline]
+    fn number(&mut self, form: Form<'a>) -> Value {
+        match form.integer().and_then(Values::own_number) {
+            Some(number) => number,
+            None => *self.numbers.entry(form).or_insert_with(|| self.values.number(&form.to_edn())),
+        }
+    }
+
+    /// Like [`Values::held`].
+    fn held(&mut self, form: Form<'a>) -> Option<Value> {
+        if form.is_nil() { self.values.held(&Edn::Nil) } else { Some(self.number(form)) }
     }
 
     fn known(
         &mut self,
         object: Object,
-        operation: &RecordedOperation<'_>,
+        operation: &RecordedOperation<'a>,
         key: &str,
     ) -> Option<(Op, Completion)> {
         let key = key.to_owned();
-        let request = &operation.request;
-        let values = &mut self.values;
+        let request = operation.request;
         let amount =
-            |sign: i128| Some(Edn::Integer(sign * if *request == Edn::Nil { 1 } else { request.integer()? }));
+            |sign: i128| Some(Edn::Integer(sign * if request.is_nil() { 1 } else { request.integer()? }));
 
         let op = match (object, operation.function) {
             (_, function) if !self.model.knows(function) => return None,
             (_, "read" | "get") => Op::Read { key },
             (Object::Register, "cas" | "compare-and-set") => {
-                let Some((from, to)) = request.pair() else {
+                let Some([from, to]) = request.array() else {
                     self.problem = Some(format!(
                         "the value {} of `{}` must have the form [from to], or with a key [key [from to]]",
                         request.shown(),
@@ -194,22 +229,22 @@ impl Converter<'_> {
                     ));
                     return None;
                 };
-                Op::Cas { key, from: values.held(from)?, to: values.held(to)? }
+                Op::Cas { key, from: self.held(from)?, to: self.held(to)? }
             }
             (Object::Register | Object::List, "write" | "put") => {
-                Op::Write { key, value: values.held(request)? }
+                Op::Write { key, value: self.held(request)? }
             }
-            (Object::Register, "delete") => match values.held(&Edn::Nil) {
+            (Object::Register, "delete") => match self.values.held(&Edn::Nil) {
                 Some(value) => Op::Write { key, value },
                 None => Op::Delete { key },
             },
-            (Object::List, "append") => Op::Append { key, value: values.held(request)? },
-            (Object::Set, _) => Op::Add { key, value: values.number(request) },
+            (Object::List, "append") => Op::Append { key, value: self.held(request)? },
+            (Object::Set, _) => Op::Add { key, value: self.number(request) },
             (Object::Counter, "add" | "inc" | "increment") => {
-                Op::Add { key, value: values.number(&amount(1)?) }
+                Op::Add { key, value: self.values.number(&amount(1)?) }
             }
-            (Object::Counter, _) => Op::Add { key, value: values.number(&amount(-1)?) },
-            (Object::Queue, "enqueue") => Op::Enqueue { key, value: values.number(request) },
+            (Object::Counter, _) => Op::Add { key, value: self.values.number(&amount(-1)?) },
+            (Object::Queue, "enqueue") => Op::Enqueue { key, value: self.number(request) },
             (Object::Queue, "dequeue") => Op::Dequeue { key },
             (Object::Queue, "drain") => Op::Drain { key },
             (Object::Lock, "acquire" | "lock") => Op::Acquire { key },
@@ -227,46 +262,39 @@ impl Converter<'_> {
             _ => true,
         };
 
-        let reply = match (&op, &operation.outcome) {
+        let reply = match (&op, operation.outcome) {
             (Op::Read { .. }, _) if !has_results => None,
             (_, RecordedOutcome::Ok(reply)) => Some(self.reply(object, &op, operation, reply)?),
             // Without a reason, a failed compare-and-set shows only that it did not happen. The register may
             // have held the expected value.
-            (Op::Cas { .. }, RecordedOutcome::Fail(Some(error))) => match error.pair() {
-                Some((mark, seen)) if mark.word() == Some(NOT_SWAPPED) => {
-                    Some(Reply::NotSwapped { seen: self.values.held(seen) })
+            (Op::Cas { .. }, RecordedOutcome::Fail(Some(error))) => match error.array() {
+                Some([mark, seen]) if mark.word() == Some(NOT_SWAPPED) => {
+                    Some(Reply::NotSwapped { seen: self.held(seen) })
                 }
                 _ => (error.word() == Some(NOT_SWAPPED)).then_some(Reply::Mismatch),
             },
             _ => None,
         };
 
-        Some((op, reply.map_or_else(|| without_reply(&operation.outcome), Completion::Ok)))
+        Some((op, reply.map_or_else(|| without_reply(operation.outcome), Completion::Ok)))
     }
 
     fn reply(
         &mut self,
         object: Object,
         op: &Op,
-        operation: &RecordedOperation<'_>,
-        reply: &Edn,
+        operation: &RecordedOperation<'a>,
+        reply: Form<'a>,
     ) -> Option<Reply> {
-        let is_nil = *reply == Edn::Nil;
+        let is_nil = reply.is_nil();
         Some(match (object, op) {
-            (Object::List, Op::Read { .. }) if matches!(reply, Edn::Text(_)) => {
+            (Object::List, Op::Read { .. }) if reply.text().is_some() => {
                 // A store without lists appends to strings.
-                let text = reply.word()?;
-                let pieces = self.stats.pieces.get(&operation.key);
-                let pieces = pieces.map_or(
-                    Some(Some(text).filter(|text| !text.is_empty()).into_iter().collect::<Vec<_>>()),
-                    |all| all.split(text),
-                )?;
-                Reply::ReadList {
-                    values: pieces
-                        .into_iter()
-                        .map(|piece| self.values.number(&Edn::Text(piece.to_owned())))
-                        .collect(),
-                }
+                let written = || self.stats.pieces.get(&operation.key).map_or(&[][..], Vec::as_slice);
+                let splitter =
+                    self.splitters.entry(operation.key).or_insert_with(|| Splitter::new(written()));
+                let pieces = splitter.split(reply)?;
+                Reply::ReadList { values: pieces.iter().map(|&piece| self.number(piece)).collect() }
             }
             (Object::List | Object::Set, Op::Read { .. }) | (_, Op::Drain { .. }) => {
                 Reply::ReadList { values: self.elements(reply)? }
@@ -275,11 +303,11 @@ impl Converter<'_> {
             (Object::Counter, Op::Add { .. })
                 if self.stats.has_update_results && reply.integer().is_some() =>
             {
-                Reply::Read { value: self.values.held(reply) }
+                Reply::Read { value: self.held(reply) }
             }
-            (_, Op::Read { .. }) => Reply::Read { value: self.values.held(reply) },
-            (_, Op::Dequeue { .. }) => Reply::Dequeue { value: (!is_nil).then(|| self.values.number(reply)) },
-            (_, Op::Campaign { .. }) => Reply::Elected { token: self.values.held(reply)? },
+            (_, Op::Read { .. }) => Reply::Read { value: self.held(reply) },
+            (_, Op::Dequeue { .. }) => Reply::Dequeue { value: (!is_nil).then(|| self.number(reply)) },
+            (_, Op::Campaign { .. }) => Reply::Elected { token: self.held(reply)? },
             (_, Op::Resign { .. }) if reply.word() == Some(DEPOSED) => Reply::Deposed,
             (_, Op::Resign { .. }) => Reply::Resigned,
             (_, Op::Renew { .. }) => return None,
@@ -296,7 +324,7 @@ impl Converter<'_> {
     }
 
     /// Converts a transaction, or a single append or read. `outer` is the key of the operation.
-    fn transaction(&mut self, operation: &RecordedOperation<'_>, outer: &str) -> Option<(Op, Completion)> {
+    fn transaction(&mut self, operation: &RecordedOperation<'a>, outer: &str) -> Option<(Op, Completion)> {
         let accesses = accesses(operation)?;
         let has_results = operation.reply().is_some();
 
@@ -310,7 +338,7 @@ impl Converter<'_> {
 
             let asked = match access.action {
                 RecordedAction::Append => {
-                    MicroOp::Append { key: key.clone(), value: self.values.number(access.value) }
+                    MicroOp::Append { key: key.clone(), value: self.number(access.value) }
                 }
                 RecordedAction::Write => {
                     self.problem = (!operation.failed()).then(|| REGISTER_TRANSACTIONS.to_string());
@@ -331,17 +359,21 @@ impl Converter<'_> {
         let completion = if has_results {
             Completion::Ok(Reply::Txn { ops: reply })
         } else {
-            without_reply(&operation.outcome)
+            without_reply(operation.outcome)
         };
         Some((Op::Txn { ops: request }, completion))
     }
 
     /// Returns the elements of a list or set. Some systems return nil for an empty one.
-    fn elements(&mut self, reply: &Edn) -> Option<Vec<Value>> {
-        let Some(elements) = reply.elements().or((*reply == Edn::Nil).then_some(&[])) else {
-            self.problem = Some(format!("a read returned {}, which is not a list or a set", reply.shown()));
-            return None;
-        };
-        Some(elements.iter().map(|element| self.values.number(element)).collect())
+    fn elements(&mut self, reply: Form<'a>) -> Option<Vec<Value>> {
+        match reply.elements() {
+            Some(elements) => Some(elements.map(|element| self.number(element)).collect()),
+            None if reply.is_nil() => Some(Vec::new()),
+            None => {
+                self.problem =
+                    Some(format!("a read returned {}, which is not a list or a set", reply.shown()));
+                None
+            }
+        }
     }
 }

@@ -2,11 +2,9 @@
 
 use std::collections::BTreeSet;
 
-use evidence::history::Edn;
 use rustc_hash::FxHashMap;
 
-use super::strings::Pieces;
-use crate::read::{RecordedOperation, Recording};
+use crate::read::{Form, RecordedOperation, Recording};
 
 /// The result of one pass over a recording.
 #[derive(Default)]
@@ -14,7 +12,7 @@ pub(crate) struct OperationStats<'a> {
     /// The names of the operations.
     pub(crate) functions: BTreeSet<&'a str>,
     /// The names of the micro-operations of transactions.
-    pub(crate) micro_ops: BTreeSet<String>,
+    pub(crate) micro_ops: BTreeSet<&'a str>,
     pub(crate) has_final: bool,
     pub(crate) writes_collection: bool,
     /// Whether a micro-operation of a transaction has a collection as its value.
@@ -32,7 +30,7 @@ pub(crate) struct OperationStats<'a> {
     /// Whether clients write nil or expect it in a compare-and-set, and whether they do so with other values.
     pub(crate) requests: (bool, bool),
     /// The strings that were put and appended to each key.
-    pub(super) pieces: FxHashMap<Option<Edn>, Pieces>,
+    pub(super) pieces: FxHashMap<Option<Form<'a>>, Vec<Form<'a>>>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -44,53 +42,59 @@ pub(crate) enum Shape {
     Other,
 }
 
+impl Shape {
+    fn of(form: Form<'_>) -> Shape {
+        if form.is_nil() {
+            Shape::Nil
+        } else if form.integer() == Some(0) {
+            Shape::Zero
+        } else if form.is_sequence() {
+            Shape::Collection
+        } else if form.is_map() {
+            Shape::Map
+        } else {
+            Shape::Other
+        }
+    }
+}
+
 impl<'a> OperationStats<'a> {
     pub(crate) fn from_recording(recording: &'a Recording) -> OperationStats<'a> {
         let mut stats = OperationStats::default();
-        recording.for_each_operation(&mut |operation| stats.add(operation));
+        recording.operations().for_each(|operation| stats.add(&operation));
         stats
     }
 
     fn add(&mut self, operation: &RecordedOperation<'a>) {
-        let RecordedOperation { function, key, request, .. } = operation;
+        let &RecordedOperation { function, key, request, .. } = operation;
         self.functions.insert(function);
         self.has_final |= operation.is_final;
-        self.writes_collection |= *function == "write" && request.elements().is_some();
+        self.writes_collection |= function == "write" && request.is_sequence();
 
-        for micro_op in operation.micro_ops().into_iter().flatten().filter_map(Edn::elements) {
-            if let Some(name) = micro_op[0].word().filter(|name| !self.micro_ops.contains(*name)) {
-                self.micro_ops.insert(name.to_owned());
-            }
-            self.has_micro_op_with_collection |= micro_op.get(2).and_then(Edn::elements).is_some();
+        for micro_op in operation.micro_ops().into_iter().flatten() {
+            self.micro_ops.extend(micro_op.element(0).and_then(Form::word));
+            self.has_micro_op_with_collection |= micro_op.element(2).is_some_and(Form::is_sequence);
         }
 
         if let Some(reply) = operation.reply() {
-            self.replies.insert(match reply {
-                Edn::Nil => Shape::Nil,
-                Edn::Integer(0) => Shape::Zero,
-                Edn::Sequence(_) => Shape::Collection,
-                Edn::Map(_) => Shape::Map,
-                _ => Shape::Other,
-            });
-            self.has_read_results |= operation.is_read() && *reply != Edn::Nil;
-            if let Some([Edn::Map(row), ..]) = reply.elements() {
-                self.has_timestamped_rows |= row.iter().any(|(column, _)| column.word() == Some("sts"));
-            }
+            self.replies.insert(Shape::of(reply));
+            self.has_read_results |= operation.is_read() && !reply.is_nil();
+            self.has_timestamped_rows |= reply.element(0).is_some_and(|row| row.has_key("sts"));
             self.has_update_results |= !operation.is_read() && reply != request && reply.integer().is_some();
         }
 
         // Note whether clients request nil, other values, or both.
-        let requested = match *function {
-            "write" | "put" => Some((request, request)),
-            "cas" | "compare-and-set" => request.pair(),
+        let requested = match function {
+            "write" | "put" => Some([request, request]),
+            "cas" | "compare-and-set" => request.array(),
             _ => None,
         };
-        for value in requested.into_iter().flat_map(<[&Edn; 2]>::from) {
-            *if *value == Edn::Nil { &mut self.requests.0 } else { &mut self.requests.1 } = true;
+        for value in requested.into_iter().flatten() {
+            *if value.is_nil() { &mut self.requests.0 } else { &mut self.requests.1 } = true;
         }
 
-        if let Edn::Text(piece) = request {
-            self.pieces.entry(key.clone()).or_default().add(piece);
+        if request.text().is_some() {
+            self.pieces.entry(key).or_default().push(request);
         }
     }
 
@@ -108,8 +112,8 @@ impl<'a> OperationStats<'a> {
 pub(super) struct RecordedMicroOp<'a> {
     pub(super) action: RecordedAction,
     /// The key of the micro-operation; `None` for a single operation.
-    pub(super) key: Option<&'a Edn>,
-    pub(super) value: &'a Edn,
+    pub(super) key: Option<Form<'a>>,
+    pub(super) value: Form<'a>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -130,21 +134,19 @@ fn action(name: &str) -> Option<RecordedAction> {
 
 /// Returns the micro-operations of a transaction. A single append, read or write has one. Returns `None` for
 /// other operations.
-pub(super) fn accesses<'a>(operation: &'a RecordedOperation<'_>) -> Option<Vec<RecordedMicroOp<'a>>> {
-    let micro_op = |form: &'a Edn| {
-        let [name, key, rest @ ..] = form.elements()? else { return None };
-        match (action(name.word()?)?, rest) {
-            (action, [value]) => Some(RecordedMicroOp { action, key: Some(key), value }),
-            (RecordedAction::Read, []) => {
-                Some(RecordedMicroOp { action: RecordedAction::Read, key: Some(key), value: &Edn::Nil })
-            }
-            _ => None,
-        }
+pub(super) fn accesses<'a>(operation: &RecordedOperation<'a>) -> Option<Vec<RecordedMicroOp<'a>>> {
+    let micro_op = |form: Form<'a>| {
+        let action = action(form.element(0)?.word()?)?;
+        let value = match form.elements()?.len() {
+            3 => form.element(2)?,
+            2 if action == RecordedAction::Read => form.nil(),
+            _ => return None,
+        };
+        Some(RecordedMicroOp { action, key: form.element(1), value })
     };
 
-    let value = operation.reply().unwrap_or(&operation.request);
-    let micro_ops: Option<Vec<_>> =
-        value.elements().and_then(|micro_ops| micro_ops.iter().map(micro_op).collect());
+    let value = operation.reply().unwrap_or(operation.request);
+    let micro_ops: Option<Vec<_>> = value.elements().and_then(|micro_ops| micro_ops.map(micro_op).collect());
     match (micro_ops, action(operation.function)) {
         (Some(micro_ops), single) if !micro_ops.is_empty() || single.is_none() => Some(micro_ops),
         // Some clients do not return the value of an append or a write.
@@ -153,7 +155,7 @@ pub(super) fn accesses<'a>(operation: &'a RecordedOperation<'_>) -> Option<Vec<R
             Some(vec![RecordedMicroOp {
                 action,
                 key: None,
-                value: if action == RecordedAction::Read { value } else { &operation.request },
+                value: if action == RecordedAction::Read { value } else { operation.request },
             }])
         }
     }

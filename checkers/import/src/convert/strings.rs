@@ -4,71 +4,101 @@
 //! *pieces*. If there is only one way to split the result of a read into pieces, the result is equivalent to
 //! a list of pieces. Then the search compares short lists of numbers, and a counterexample can name the
 //! missing piece.
+//!
+//! Each read repeats most of the previous one. The splits of a prefix do not depend on the rest of the
+//! string, so only the new part of a read is searched.
 
-use std::collections::{BTreeSet, HashSet};
+use rustc_hash::FxHashMap;
 
-/// The strings that were put and appended to one key.
-#[derive(Default)]
-pub(super) struct Pieces {
-    texts: HashSet<String>,
-    lengths: BTreeSet<usize>,
-    /// Whether a client wrote an empty string. A read does not show an empty piece, so no result can be
-    /// split.
-    has_empty: bool,
+use crate::read::Form;
+
+/// Splits the results of the reads of one key.
+pub(super) struct Splitter<'a> {
+    pieces: FxHashMap<&'a [u8], Form<'a>>,
+    /// The lengths of the pieces, the shortest first.
+    lengths: Vec<usize>,
+    /// The string that was searched last.
+    known: &'a [u8],
+    /// The prefixes of `known` that consist of pieces, the shortest first.
+    prefixes: Vec<Prefix<'a>>,
 }
 
-/// The number of ways in which the end of a string can be split.
-#[derive(Clone, Copy, PartialEq)]
-enum Ways {
-    None,
-    /// There is one way, and its first piece has this length in bytes.
-    One(usize),
-    Several,
+#[derive(Clone, Copy)]
+struct Prefix<'a> {
+    length: usize,
+    /// The position of the prefix before the last piece, and this piece. `None` for the empty prefix.
+    last: Option<(usize, Form<'a>)>,
+    /// Whether there are several ways to split the prefix.
+    is_ambiguous: bool,
 }
 
-impl Pieces {
-    pub(super) fn add(&mut self, piece: &str) {
-        self.has_empty |= piece.is_empty();
-        self.texts.insert(piece.to_owned());
-        self.lengths.insert(piece.len());
+impl<'a> Splitter<'a> {
+    /// `pieces` are the strings that were put and appended to the key.
+    pub(super) fn new(pieces: &[Form<'a>]) -> Splitter<'a> {
+        let pieces: FxHashMap<_, _> =
+            pieces.iter().filter_map(|&piece| Some((piece.text()?.as_bytes(), piece))).collect();
+        let mut lengths: Vec<usize> = pieces.keys().map(|piece| piece.len()).collect();
+        lengths.sort_unstable();
+        lengths.dedup();
+
+        let empty = Prefix { length: 0, last: None, is_ambiguous: false };
+        Splitter { pieces, lengths, known: &[], prefixes: vec![empty] }
     }
 
     /// Splits a string into pieces. A string that cannot be split contains something that no client wrote,
     /// and is returned as a whole, so that the read remains a violation. Returns `None` if there are several
     /// ways.
-    pub(super) fn split<'t>(&self, text: &'t str) -> Option<Vec<&'t str>> {
-        if self.has_empty {
+    pub(super) fn split(&mut self, string: Form<'a>) -> Option<Vec<Form<'a>>> {
+        // A read does not show an empty piece, so no result can be split.
+        if self.lengths.first() == Some(&0) {
             return None;
         }
 
-        // Working backwards, find the ways to split the rest of the string from each position. A single way
-        // is stored as the length of its first piece.
-        let bytes = text.len();
-        let mut ways = vec![Ways::None; bytes + 1];
-        // There is one way to split the empty string: into no pieces.
-        ways[bytes] = Ways::One(0);
-        for start in (0..bytes).rev().filter(|&start| text.is_char_boundary(start)) {
-            for &length in self.lengths.range(..=bytes - start) {
-                let is_piece = text.get(start..start + length).is_some_and(|part| self.texts.contains(part));
-                if is_piece && ways[start + length] != Ways::None {
-                    ways[start] = match (ways[start], ways[start + length]) {
-                        (Ways::None, Ways::One(_)) => Ways::One(length),
-                        _ => Ways::Several,
-                    };
-                }
-            }
+        let text = string.text()?.as_bytes();
+        if !self.known.starts_with(text) {
+            self.search(text);
         }
-        if ways[0] == Ways::None {
-            return Some(vec![text]);
+        let Ok(mut position) = self.find(text.len()) else { return Some(vec![string]) };
+        if self.prefixes[position].is_ambiguous {
+            return None;
         }
 
-        let mut pieces = Vec::new();
-        let mut start = 0;
-        while start < bytes {
-            let Ways::One(length) = ways[start] else { return None };
-            pieces.push(&text[start..start + length]);
-            start += length;
+        let mut pieces = Vec::with_capacity(position);
+        while let Some((previous, piece)) = self.prefixes[position].last {
+            pieces.push(piece);
+            position = previous;
         }
+        pieces.reverse();
         Some(pieces)
+    }
+
+    fn find(&self, length: usize) -> Result<usize, usize> {
+        self.prefixes.binary_search_by_key(&length, |prefix| prefix.length)
+    }
+
+    /// Finds the prefixes of a new string.
+    fn search(&mut self, text: &'a [u8]) {
+        let common = if text.starts_with(self.known) {
+            self.known.len()
+        } else {
+            text.iter().zip(self.known).take_while(|(new, old)| new == old).count()
+        };
+        self.known = text;
+        self.prefixes.truncate(self.prefixes.partition_point(|prefix| prefix.length <= common));
+
+        let longest = self.lengths.last().copied().unwrap_or(0);
+        let mut position = self.prefixes.partition_point(|prefix| prefix.length + longest <= common);
+        while let Some(&Prefix { length: start, is_ambiguous, .. }) = self.prefixes.get(position) {
+            let ends = self.lengths.iter().map(|length| start + length);
+            for end in ends.skip_while(|&end| end <= common).take_while(|&end| end <= text.len()) {
+                let Some(&piece) = self.pieces.get(&text[start..end]) else { continue };
+                let longer = Prefix { length: end, last: Some((position, piece)), is_ambiguous };
+                match self.find(end) {
+                    Ok(known) => self.prefixes[known].is_ambiguous = true,
+                    Err(place) => self.prefixes.insert(place, longer),
+                }
+            }
+            position += 1;
+        }
     }
 }

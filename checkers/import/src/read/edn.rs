@@ -1,8 +1,8 @@
 //! Reads EDN and JSON, as far as histories use them.
 //!
-//! The reader returns one value (a *form*) after the other. It also returns the line on which each form
-//! begins, so that errors can name this line. The nesting depth of forms is limited, so no input can overflow
-//! the stack. Tags are ignored: `#jepsen.history.Op{…}` is read as the map that follows the tag.
+//! The reader returns one value (a *form*) after the other, and stores collections in [`Forms`]. It
+//! counts the lines, so that errors can name theirs. The nesting depth of forms is limited, so no input can
+//! overflow the stack. Tags are ignored: `#jepsen.history.Op{…}` is read as the map that follows the tag.
 //!
 //! JSON differs from EDN only in the colon between key and value and in the names of a few atoms. So the same
 //! reader reads both notations, and the rest of the crate needs only one type of value.
@@ -10,6 +10,8 @@
 use std::borrow::Cow;
 
 use evidence::history::Edn;
+
+use super::forms::{Collection, Forms, Item, Node};
 
 /// The error for a text that is not valid EDN.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -58,44 +60,46 @@ impl<'a> EdnReader<'a> {
         EdnReader { rest, line, notation }
     }
 
-    /// Returns the next form of a map or a sequence, with its text.
-    pub(crate) fn inner_form(&mut self) -> Result<(Edn, &'a str), Unreadable> {
+    /// Returns the next form of a map or a sequence.
+    #[inline]
+    pub(crate) fn item(&mut self, forms: &mut Forms) -> Result<Item<'a>, Unreadable> {
         self.skip_blank(1)?;
-        let before = self.rest;
-        let form = self.small_number().map_or_else(|| self.form(1), Ok)?;
-        Ok((form, &before[..before.len() - self.rest.len()]))
+        self.inner_form(forms, 1)
     }
 
-    /// Returns the text of the next form. Vectors of numbers and words are skipped without building them.
-    pub(crate) fn inner_text(&mut self) -> Result<&'a str, Unreadable> {
-        self.skip_blank(1)?;
-        let mut depth = 0;
-        for (position, byte) in self.rest.bytes().enumerate() {
-            match byte {
-                b'0'..=b'9' | b'a'..=b'z' | b' ' | b',' | b':' | b'-' if depth > 0 => {}
-                b'[' if depth < DEPTH_MAX / 2 => depth += 1,
-                b']' if depth > 1 => depth -= 1,
-                b']' if depth == 1 => {
-                    let text;
-                    (text, self.rest) = self.rest.split_at(position + 1);
-                    return Ok(text);
-                }
-                _ => break,
-            }
-        }
-        Ok(self.inner_form()?.1)
+    /// Stores the next form of a map or a sequence.
+    pub(crate) fn node(&mut self, forms: &mut Forms) -> Result<Node, Unreadable> {
+        self.item(forms).map(|item| forms.add(&item))
     }
 
-    /// Reads the most frequent form quickly: at most 18 digits before a space, a comma or `]`.
+    /// Reads past the next form of a map or a sequence.
+    pub(crate) fn skip_item(&mut self) -> Result<(), Unreadable> {
+        self.item(&mut Forms::default()).map(drop)
+    }
+
+    /// Reads a form that begins at once. Numbers, keywords and strings are the most frequent ones.
     #[inline(always)]
-    fn small_number(&mut self) -> Option<Edn> {
-        let mut number = 0;
+    fn inner_form(&mut self, forms: &mut Forms, depth: usize) -> Result<Item<'a>, Unreadable> {
+        if let Some(number) = self.small_number() {
+            return Ok(Item::Integer(number.into()));
+        }
+        match self.rest.as_bytes().first() {
+            Some(b':') if depth <= DEPTH_MAX => Ok(Item::Keyword(self.keyword())),
+            Some(b'"') if depth <= DEPTH_MAX => self.text().map(Item::Text),
+            _ => self.form(forms, depth),
+        }
+    }
+
+    /// Reads at most 18 digits before a space, a comma or a closing bracket.
+    #[inline(always)]
+    fn small_number(&mut self) -> Option<u64> {
+        let mut number = 0_u64;
         for (length, byte) in self.rest.bytes().enumerate().take(19) {
             match byte {
-                b'0'..=b'9' => number = number * 10 + u64::from(byte - b'0'),
-                b' ' | b',' | b']' if length > 0 => {
+                b'0'..=b'9' => number = number.wrapping_mul(10).wrapping_add((byte - b'0').into()),
+                b' ' | b',' | b']' | b'}' if length > 0 => {
                     self.rest = &self.rest[length..];
-                    return Some(Edn::Integer(number.into()));
+                    return Some(number);
                 }
                 _ => break,
             }
@@ -103,12 +107,31 @@ impl<'a> EdnReader<'a> {
         None
     }
 
-    /// Returns the next key of a map as a name. Nearly all keys are keywords, which need no copy.
-    pub(crate) fn key(&mut self) -> Result<Cow<'a, str>, Unreadable> {
-        if self.notation == Notation::Edn && self.accept(':')? {
-            return Ok(self.token().into());
+    /// Returns the next key of a map as a name, or `None` after the brace that closes the map.
+    #[inline]
+    pub(crate) fn key(&mut self) -> Result<Option<Cow<'a, str>>, Unreadable> {
+        if self.accept('}')? {
+            return Ok(None);
         }
-        Ok(self.form(1)?.name().into())
+        let name = match self.rest.as_bytes().first() {
+            Some(b':') => self.keyword().into(),
+            Some(b'"') => self.text()?,
+            _ => self.inner_tree()?.name().into(),
+        };
+        if self.accept('}')? {
+            return Err(self.unreadable(format!("the map has a key `:{name}` without a value")));
+        }
+        Ok(Some(name))
+    }
+
+    /// Returns the next form of a map or a sequence as a tree, for rare values and for messages.
+    pub(crate) fn inner_tree(&mut self) -> Result<Edn, Unreadable> {
+        self.tree(1)
+    }
+
+    fn tree(&mut self, depth: usize) -> Result<Edn, Unreadable> {
+        let mut forms = Forms::default();
+        Ok(self.form(&mut forms, depth)?.into_edn(&forms))
     }
 
     /// Returns the next form and the line on which it begins; `None` at the end of the text.
@@ -118,7 +141,7 @@ impl<'a> EdnReader<'a> {
         if self.rest.is_empty() {
             return Ok(None);
         }
-        self.form(0)
+        self.tree(0)
             .map(|form| Some((line, form)))
             .map_err(|error| Unreadable { unfinished_since: error.unfinished_since.map(|_| line), ..error })
     }
@@ -177,7 +200,7 @@ impl<'a> EdnReader<'a> {
         self.line
     }
 
-    fn form(&mut self, depth: usize) -> Result<Edn, Unreadable> {
+    fn form(&mut self, forms: &mut Forms, depth: usize) -> Result<Item<'a>, Unreadable> {
         if depth > DEPTH_MAX {
             return Err(self.unreadable(format!("nested deeper than {DEPTH_MAX} levels")));
         }
@@ -185,32 +208,31 @@ impl<'a> EdnReader<'a> {
         self.skip_blank(depth)?;
         let Some(first) = self.rest.chars().next() else { return Err(self.unfinished()) };
         match first {
-            '(' => self.sequence(')', depth).map(Edn::Sequence),
-            '[' => self.sequence(']', depth).map(Edn::Sequence),
-            '{' => self.map(depth),
-            '"' => self.text().map(Edn::Text),
+            '(' => self.collection(forms, Collection::Sequence, ')', depth),
+            '[' => self.collection(forms, Collection::Sequence, ']', depth),
+            '{' => self.collection(forms, Collection::Map, '}', depth),
+            '"' => self.text().map(Item::Text),
+            ':' => Ok(Item::Keyword(self.keyword())),
             '\\' => self.character(),
             '#' if self.rest.starts_with("#{") => {
                 self.advance();
-                let mut elements = self.sequence('}', depth)?;
-                elements.sort_unstable();
-                Ok(Edn::Sequence(elements))
+                self.collection(forms, Collection::Set, '}', depth)
             }
             // Infinity and numbers that are not a number: `##Inf`, `##NaN`.
             '#' if self.rest.starts_with("##") => {
                 self.rest = &self.rest[2..];
-                Ok(Edn::Symbol(format!("##{}", self.token())))
+                Ok(Item::Symbol(format!("##{}", self.token()).into()))
             }
             // A regular expression.
             '#' if self.rest.starts_with("#\"") => {
                 self.advance();
-                self.raw_text().map(Edn::Text)
+                Ok(Item::Text(self.raw_text()?.into()))
             }
             // Metadata, which describes the form after it.
             '^' => {
                 self.advance();
-                self.form(depth + 1)?;
-                self.form(depth + 1)
+                self.tree(depth + 1)?;
+                self.form(forms, depth + 1)
             }
             '#' => {
                 self.advance();
@@ -218,52 +240,61 @@ impl<'a> EdnReader<'a> {
                 if tag.is_empty() {
                     return Err(self.unreadable("a `#` without a tag".to_owned()));
                 }
-                self.form(depth + 1)
+                self.form(forms, depth + 1)
             }
             ')' | ']' | '}' => Err(self.unreadable(format!("`{first}` has no matching opening bracket"))),
             _ => self.atom(),
         }
     }
 
-    fn sequence(&mut self, close: char, depth: usize) -> Result<Vec<Edn>, Unreadable> {
+    fn collection(
+        &mut self,
+        forms: &mut Forms,
+        kind: Collection,
+        close: char,
+        depth: usize,
+    ) -> Result<Item<'a>, Unreadable> {
         self.advance();
-        let mut forms = Vec::new();
+        let start = forms.unfinished.len();
         while !self.closes(close, depth)? {
-            forms.push(match self.small_number() {
-                Some(number) => number,
-                None => self.form(depth + 1)?,
-            });
+            let item = self.inner_form(forms, depth + 1)?;
+            let node = forms.add(&item);
+            forms.unfinished.push(node);
         }
-        Ok(forms)
-    }
 
-    fn map(&mut self, depth: usize) -> Result<Edn, Unreadable> {
-        self.advance();
-        let mut entries = Vec::new();
-        while !self.closes('}', depth)? {
-            let key = self.form(depth + 1)?;
-            if self.closes('}', depth)? {
-                return Err(self.unreadable(format!("the map has a key `{key}` without a value")));
-            }
-            entries.push((key, self.form(depth + 1)?));
-        }
-        entries.sort_unstable();
-        Ok(Edn::Map(entries))
-    }
-
-    fn text(&mut self) -> Result<String, Unreadable> {
-        self.advance();
-
-        // Most strings have no escape, and are copied at once.
-        if let Some((text, rest)) = self.rest.split_once('"')
-            && !text.contains('\\')
+        if kind == Collection::Map
+            && let [key] = forms.unfinished[start..].as_chunks::<2>().1
         {
-            self.rest = rest;
-            self.line += text.matches('\n').count();
-            return Ok(text.to_owned());
+            let key = forms.get(*key).to_edn();
+            return Err(self.unreadable(format!("the map has a key `{key}` without a value")));
         }
+        Ok(Item::Collection(forms.finish(kind, start)))
+    }
 
-        let mut text = String::new();
+    /// Reads a string. Most strings have no escape, and need no copy.
+    #[inline]
+    fn text(&mut self) -> Result<Cow<'a, str>, Unreadable> {
+        self.rest = &self.rest[1..];
+        let plain = self.plain_text();
+        match self.rest.strip_prefix('"') {
+            Some(rest) => {
+                self.rest = rest;
+                Ok(plain.into())
+            }
+            None => self.rest_of_text(plain.to_owned()).map(Cow::Owned),
+        }
+    }
+
+    /// Consumes the part of a string before the next quotation mark, backslash or line break.
+    #[inline]
+    fn plain_text(&mut self) -> &'a str {
+        let end = memchr::memchr3(b'"', b'\\', b'\n', self.rest.as_bytes());
+        let plain;
+        (plain, self.rest) = self.rest.split_at(end.unwrap_or(self.rest.len()));
+        plain
+    }
+
+    fn rest_of_text(&mut self, mut text: String) -> Result<String, Unreadable> {
         loop {
             match self.advance().ok_or_else(|| self.unfinished())? {
                 '"' => return Ok(text),
@@ -279,6 +310,7 @@ impl<'a> EdnReader<'a> {
                 },
                 other => text.push(other),
             }
+            text.push_str(self.plain_text());
         }
     }
 
@@ -326,36 +358,43 @@ impl<'a> EdnReader<'a> {
         Ok(unit)
     }
 
-    fn character(&mut self) -> Result<Edn, Unreadable> {
+    fn character(&mut self) -> Result<Item<'a>, Unreadable> {
         self.advance();
         let first = self.advance().ok_or_else(|| self.unfinished())?;
         // The name of a character can have several letters, as in `\newline` and `\u0041`.
         let name = if first.is_alphanumeric() { self.token() } else { "" };
-        Ok(Edn::Symbol(format!("\\{first}{name}")))
+        Ok(Item::Symbol(format!("\\{first}{name}").into()))
     }
 
-    fn atom(&mut self) -> Result<Edn, Unreadable> {
+    #[inline]
+    fn keyword(&mut self) -> &'a str {
+        self.rest = &self.rest[1..];
+        self.token()
+    }
+
+    fn atom(&mut self) -> Result<Item<'a>, Unreadable> {
         let token = self.token();
         if token.is_empty() {
             let found = self.rest.chars().next().unwrap_or(' ');
             return Err(self.unreadable(format!("unexpected `{found}`")));
         }
-        if let Some(name) = token.strip_prefix(':') {
-            return Ok(Edn::Keyword(name.to_owned()));
+        if token == (if self.notation == Notation::Json { "null" } else { "nil" }) {
+            return Ok(Item::Nil);
         }
+
         let number = token.strip_suffix('N').unwrap_or(token);
         // Parsing 128 bits is several times slower.
         Ok(match number.parse::<i64>().map(i128::from).or_else(|_| number.parse()) {
-            Ok(number) => Edn::Integer(number),
-            Err(_) if token == (if self.notation == Notation::Json { "null" } else { "nil" }) => Edn::Nil,
+            Ok(number) => Item::Integer(number),
             Err(_) if self.notation == Notation::Json => {
-                json_number(token).unwrap_or_else(|| Edn::Symbol(token.to_owned()))
+                json_number(token).unwrap_or(Item::Symbol(token.into()))
             }
-            Err(_) => Edn::Symbol(token.to_owned()),
+            Err(_) => Item::Symbol(token.into()),
         })
     }
 
     /// Consumes and returns the text up to the next whitespace, bracket or other delimiter.
+    #[inline]
     fn token(&mut self) -> &'a str {
         let is_json = self.notation == Notation::Json;
         let ends = |character: char| match character {
@@ -367,7 +406,7 @@ impl<'a> EdnReader<'a> {
         // bytes.
         let plain = self.rest.bytes().take_while(u8::is_ascii_alphanumeric).count();
         let end = match self.rest.as_bytes().get(plain) {
-            Some(b' ' | b',' | b']') => plain,
+            Some(b' ' | b',' | b']' | b'}') => plain,
             _ => self.rest[plain..].find(ends).map_or(self.rest.len(), |end| plain + end),
         };
         let (token, rest) = self.rest.split_at(end);
@@ -378,15 +417,21 @@ impl<'a> EdnReader<'a> {
     /// Skips whitespace, separators, comments, and each form that follows `#_`.
     #[inline(always)]
     fn skip_blank(&mut self, depth: usize) -> Result<(), Unreadable> {
-        self.rest = &self.rest[self.rest.bytes().take_while(|byte| matches!(byte, b' ' | b',')).count()..];
-        match self.rest.as_bytes().first() {
-            Some(b'0'..=b'9' | b'A'..=b'~') => Ok(()),
-            Some(b':') if self.notation == Notation::Edn => Ok(()),
-            _ => self.skip_any_blank(depth),
-        }
+        let mut bytes = self.rest.as_bytes();
+        let is_form = loop {
+            match bytes.first() {
+                Some(b' ' | b',') => {}
+                Some(b':') if self.notation == Notation::Json => {}
+                Some(b'\n') => self.line += 1,
+                first => break matches!(first, Some(b'"' | b'0'..=b':' | b'A'..=b'~')),
+            }
+            bytes = &bytes[1..];
+        };
+        self.rest = &self.rest[self.rest.len() - bytes.len()..];
+        if is_form { Ok(()) } else { self.skip_any_blank(depth) }
     }
 
-    /// The slower part of [`EdnReader::skip_blank`], for everything but spaces and commas.
+    /// The slower part of [`EdnReader::skip_blank`], for everything but the usual separators.
     fn skip_any_blank(&mut self, depth: usize) -> Result<(), Unreadable> {
         loop {
             match self.rest.chars().next() {
@@ -403,7 +448,7 @@ impl<'a> EdnReader<'a> {
                 }
                 Some('#') if self.rest.starts_with("#_") => {
                     self.rest = &self.rest[2..];
-                    self.form(depth + 1)?;
+                    self.tree(depth + 1)?;
                 }
                 Some(_) | None => return Ok(()),
             }
@@ -429,7 +474,7 @@ impl<'a> EdnReader<'a> {
 
 /// Reads a number with a fraction or an exponent. JSON has only one type of number, so `34.0` and `3.4e1` are
 /// `34`, and `1.50` is `1.5`. It works on the digits, because a float could round two numbers to one.
-fn json_number(token: &str) -> Option<Edn> {
+fn json_number(token: &str) -> Option<Item<'static>> {
     let (mantissa, exponent) = token.split_once(['e', 'E']).unwrap_or((token, "0"));
     let (whole, fraction) = mantissa.split_once('.').unwrap_or((mantissa, ""));
     let mut digits: i128 = format!("{whole}{fraction}").parse().ok()?;
@@ -441,11 +486,11 @@ fn json_number(token: &str) -> Option<Edn> {
 
     let places = exponent.unsigned_abs() as usize;
     if exponent >= 0 {
-        return Some(Edn::Integer(digits.checked_mul(10_i128.checked_pow(places as u32)?)?));
+        return Some(Item::Integer(digits.checked_mul(10_i128.checked_pow(places as u32)?)?));
     }
     let padded = format!("{:0>1$}", digits.unsigned_abs(), places + 1);
     let (whole, fraction) = padded.split_at(padded.len() - places);
-    Some(Edn::Symbol(format!("{}{whole}.{fraction}", if digits < 0 { "-" } else { "" })))
+    Some(Item::Symbol(format!("{}{whole}.{fraction}", if digits < 0 { "-" } else { "" }).into()))
 }
 
 #[cfg(test)]
@@ -469,6 +514,17 @@ mod tests {
                 "5 {:k :v}"
             ]
         );
+    }
+
+    #[test]
+    fn sets_and_maps_are_sorted_like_trees() {
+        let elements = r#"{:b 1, :a [2]} {:a 3} [1 "b"] [1] b a :b :a "b" "a" 5000000000 7 -5000000000 nil"#;
+        let read = |text: String| EdnReader::new(&text, Notation::Edn).inner_tree().expect("EDN");
+
+        let mut sorted = read(format!("[{elements}]")).elements().expect("a vector").to_vec();
+        sorted.sort();
+        assert_eq!(read(format!("#{{{elements}}}")), Edn::Sequence(sorted));
+        assert_eq!(read("{:b 1, :a #{3 -1 2}}".to_owned()).to_string(), "{:a [-1 2 3], :b 1}");
     }
 
     #[test]

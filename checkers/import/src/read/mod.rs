@@ -1,6 +1,7 @@
 //! Recognizes the format of a history and reads histories that other tools recorded.
 
 mod edn;
+mod forms;
 mod pairing;
 mod porcupine;
 mod recording;
@@ -11,6 +12,7 @@ use evidence::history::json::Malformed;
 use evidence::text::input::{EVENT_BYTES_MAX, TextReader, count_lines, too_long};
 
 use edn::{EdnReader, Notation};
+pub(crate) use forms::Form;
 pub use recording::Recording;
 pub(crate) use recording::{RecordedOperation, RecordedOutcome};
 use rows::RowList;
@@ -93,8 +95,11 @@ const LOG_LINES: usize = 1_000;
 /// promises. Other tools ignore this line, because it is a comment.
 pub(crate) const WORKLOAD: &str = "; exported by harness from a history of the workload ";
 
-/// The number of bytes that are read at a time. The first part shows the format.
-const PART_BYTES: usize = 4 << 20;
+/// The number of bytes that show the format.
+const START_BYTES: usize = 4 << 20;
+
+/// The number of bytes that are read at a time after those. A part of this size stays in the CPU cache.
+const PART_BYTES: usize = 256 << 10;
 
 /// The events that have been read so far.
 enum Events {
@@ -141,7 +146,7 @@ impl Events {
 
 impl Recording {
     /// Reads a history that another tool recorded, in any [`Format`] except the one of harness. Its `start`
-    /// has been read already. The input is read in parts, and only the texts of the values are kept. `name`
+    /// has been read already. The input is read in parts, and only the values are kept. `name`
     /// is the name of the file, which errors and findings contain.
     ///
     /// # Errors
@@ -154,9 +159,9 @@ impl Recording {
             field: None,
             problem: problem.to_owned(),
         };
-        let mut read_more = |text: &mut String, line| {
+        let mut read_more = |text: &mut String, bytes: usize, line| {
             // The part grows if one event is longer than it.
-            let wanted = PART_BYTES.max(text.len());
+            let wanted = bytes.max(text.len());
             input
                 .append_to(text, wanted)
                 .map_err(|error| malformed(line, &format!("cannot be read: {error}")))
@@ -164,10 +169,10 @@ impl Recording {
 
         // The first event of a log can come after a long setup.
         let mut text = start;
-        let mut is_last = read_more(&mut text, 1)?;
+        let mut is_last = read_more(&mut text, START_BYTES, 1)?;
         let is_unknown = |text: &str| Format::from_text(text) == Format::Edn && !begins_with_map(text);
         while !is_last && text.len() <= EVENT_BYTES_MAX && is_unknown(&text) {
-            is_last = read_more(&mut text, 1)?;
+            is_last = read_more(&mut text, START_BYTES, 1)?;
         }
         if is_last && text.trim().is_empty() {
             return Err(malformed(
@@ -199,9 +204,10 @@ impl Recording {
             }
             line += count_lines(&text.as_bytes()[..used]);
             text.drain(..used);
-            is_last = read_more(&mut text, line)?;
+            is_last = read_more(&mut text, PART_BYTES, line)?;
         }
 
+        drop(text);
         let rows = events.into_rows()?;
         if input.require_valid().is_err()
             && let Some(line) = rows.first_line_with_replacement()

@@ -8,14 +8,15 @@ use evidence::history::json::Warning;
 use evidence::history::{Edn, Time};
 use rustc_hash::{FxHashMap, FxHashSet};
 
-use super::recording::{EventPosition, Pair, Recording, TextStore};
+use super::forms::{Form, Forms};
+use super::recording::{EventPosition, Pair, Recording};
 use super::rows::{Row, RowKind, RowList, Stamp};
 
 pub(super) fn pair(rows: RowList) -> Recording {
-    let RowList { file, mut rows, store, clients, has_nemesis_results, mut warnings, .. } = rows;
+    let RowList { file, mut rows, forms, clients, has_nemesis_results, mut warnings, .. } = rows;
     let disorder = sort(&mut rows);
 
-    let mut pairing = Pairing::new(store, clients);
+    let mut pairing = Pairing::new(forms, clients);
     pairing.pairs.reserve(rows.iter().filter(|row| row.kind == RowKind::Invoke).count());
     let mut latest: Option<Time> = None;
     for row in rows {
@@ -33,7 +34,7 @@ pub(super) fn pair(rows: RowList) -> Recording {
         }
     }
 
-    let Pairing { store, mut pairs, notes, mismatch, lacks_invocations, .. } = pairing;
+    let Pairing { forms, mut pairs, notes, mismatch, lacks_invocations, .. } = pairing;
     let mut unchecked: Vec<_> =
         has_nemesis_results.then_some("the results of the process :nemesis").into_iter().collect();
     if lacks_invocations {
@@ -47,7 +48,7 @@ pub(super) fn pair(rows: RowList) -> Recording {
 
     let mut recording = Recording {
         name: file,
-        store,
+        forms,
         pairs,
         wrappers: 0,
         warnings,
@@ -112,7 +113,7 @@ fn first_decrease<T: Ord>(rows: &[Row], field: impl Fn(&Row) -> Option<&T>) -> O
 
 /// The state of the client processes while the rows are read.
 struct Pairing {
-    store: TextStore,
+    forms: Forms,
     pairs: Vec<Pair>,
     /// The number or name of each client.
     names: Vec<Edn>,
@@ -143,9 +144,9 @@ enum Note {
 }
 
 impl Pairing {
-    fn new(store: TextStore, names: Vec<Edn>) -> Pairing {
+    fn new(forms: Forms, names: Vec<Edn>) -> Pairing {
         Pairing {
-            store,
+            forms,
             pairs: Vec::new(),
             clients: vec![None; names.len()],
             unnamed: Vec::new(),
@@ -178,7 +179,7 @@ impl Pairing {
     }
 
     fn function(&mut self, row: &Row) -> u32 {
-        row.function.unwrap_or_else(|| self.store.function(function_of(&self.store.get(row.values).0)))
+        row.function.unwrap_or_else(|| self.forms.add_word(function_of(self.forms.get(row.values.value))))
     }
 
     fn invoke(&mut self, row: &Row, invoked: EventPosition) {
@@ -249,10 +250,10 @@ impl Pairing {
     /// repeats the request, except for the values that were unknown before.
     fn open_unnamed(&mut self, row: &Row) -> Option<usize> {
         let function = self.function(row);
-        let reply = self.store.get(row.values).0;
+        let reply = self.forms.get(row.values.value);
         let same_function = |&open: &usize| self.pairs[open].function == function;
         let fits = |open: &usize| {
-            same_function(open) && completes(&self.store.get(self.pairs[*open].request).0, &reply)
+            same_function(open) && completes(self.forms.get(self.pairs[*open].request.value), reply)
         };
         let found =
             self.unnamed.iter().position(fits).or_else(|| self.unnamed.iter().position(same_function))?;
@@ -320,22 +321,19 @@ fn number(name: &Edn) -> Option<u32> {
 }
 
 /// Returns the name of an operation whose name was not recorded. Elle accepts transactions without a name.
-fn function_of(value: &Edn) -> &'static str {
-    let is_micro_op = |micro_op: &Edn| {
-        micro_op.elements().is_some_and(|parts| parts.len() == 3 && parts[0].word().is_some())
-    };
-    let is_transaction = value.elements().is_some_and(|micro_ops| micro_ops.iter().all(is_micro_op));
+fn function_of(value: Form<'_>) -> &'static str {
+    let is_micro_op = |micro_op: Form<'_>| micro_op.array().is_some_and(|[name, _, _]| name.word().is_some());
+    let is_transaction = value.elements().is_some_and(|mut micro_ops| micro_ops.all(is_micro_op));
     if is_transaction { "txn" } else { "unnamed" }
 }
 
 /// Returns whether a completion with the value `reply` can belong to a `request`.
-fn completes(request: &Edn, reply: &Edn) -> bool {
-    match (request, reply) {
-        (Edn::Nil, _) => true,
-        (Edn::Sequence(request), Edn::Sequence(reply)) => {
+fn completes<'a>(request: Form<'a>, reply: Form<'a>) -> bool {
+    match request.elements().zip(reply.elements()) {
+        Some((request, reply)) => {
             request.len() == reply.len()
-                && request.iter().zip(reply).all(|(request, reply)| completes(request, reply))
+                && request.zip(reply).all(|(request, reply)| completes(request, reply))
         }
-        _ => request == reply,
+        None => request.is_nil() || request == reply,
     }
 }

@@ -15,6 +15,8 @@ use evidence::history::json::Malformed;
 use rustc_hash::FxHashMap;
 
 use super::edn::{EdnReader, Notation, Unreadable};
+use super::forms::{Form, Forms, Item, Node};
+use super::recording::EventValues;
 use super::rows::{Row, RowKind, RowList, Stamp};
 
 const EXPECTED: &str = r#"expected operations such as {"ClientId":0,"Input":{"Op":"get","Key":"x"},"Call":10,"Output":{"Value":"1"},"Return":20}; convert those of other models to events, as in checkers/HISTORY.md"#;
@@ -23,27 +25,41 @@ const EXPECTED: &str = r#"expected operations such as {"ClientId":0,"Input":{"Op
 struct Operation {
     line: usize,
     client: i128,
-    function: String,
-    key: Edn,
-    request: Edn,
+    /// The position of the name in the words of the [`Forms`].
+    function: u32,
+    key: Node,
+    request: Node,
     call: i64,
     /// The time of the response, if there was one.
     returned: Option<i64>,
-    reply: Edn,
-    error: Option<Edn>,
+    reply: Node,
+    error: Node,
+}
+
+/// The reason why an operation cannot be read.
+enum OperationError {
+    Syntax(Unreadable),
+    Content(String),
+}
+
+impl From<Unreadable> for OperationError {
+    fn from(unreadable: Unreadable) -> OperationError {
+        OperationError::Syntax(unreadable)
+    }
 }
 
 /// Returns whether a JSON text begins with an operation of Porcupine, and not with an event of Jepsen.
 pub(super) fn begins_with_operation(text: &str) -> bool {
     let mut reader = EdnReader::new(text, Notation::Json);
-    let Ok((Edn::Map(entries), _)) = reader.open().and_then(|_| reader.inner_form()) else { return false };
+    let Ok(Edn::Map(entries)) = reader.open().and_then(|_| reader.inner_tree()) else { return false };
     let has = |wanted: &str| entries.iter().any(|(name, _)| name.name().eq_ignore_ascii_case(wanted));
     !has("type") && (has("input") || has("output") || has("call"))
 }
 
 /// The operations of a file so far, which may be in any order.
 pub(super) struct OperationList {
-    file: String,
+    /// The rows stay empty until all operations are known.
+    rows: RowList,
     operations: Vec<Operation>,
     /// The bracket that closes the open array, if there is one. `None` before the first operation.
     closing: Option<Option<char>>,
@@ -51,7 +67,7 @@ pub(super) struct OperationList {
 
 impl OperationList {
     pub(super) fn new(file: &str) -> OperationList {
-        OperationList { file: file.to_owned(), operations: Vec::new(), closing: None }
+        OperationList { rows: RowList::new(file, Notation::Json), operations: Vec::new(), closing: None }
     }
 
     /// Reads a part of the file, like [`RowList::read_maps`]. Any operation may be missing from a file that
@@ -60,25 +76,24 @@ impl OperationList {
         let mut reader = EdnReader::at_line(text, Notation::Json, line);
         loop {
             let used = text.len() - reader.rest().len();
-            let (line, problem) = match self.next_form(&mut reader) {
-                Ok(None) => return Ok(text.len()),
-                Ok(Some((line, form))) => match operation(line, &form) {
-                    Ok(operation) => {
-                        self.operations.push(operation);
-                        continue;
-                    }
-                    Err(problem) => (line, format!("{problem}; {EXPECTED}")),
-                },
-                Err(error) if error.unfinished_since.is_some() && !is_last => return Ok(used),
-                Err(error) => (error.line, format!("not JSON: {}", error.problem)),
+            let mut start = reader.line();
+            let (line, problem) = match self.read_next(&mut reader, &mut start) {
+                Ok(true) => continue,
+                Ok(false) => return Ok(text.len()),
+                Err(OperationError::Content(problem)) => (start, format!("{problem}; {EXPECTED}")),
+                Err(OperationError::Syntax(error)) if error.unfinished_since.is_some() && !is_last => {
+                    self.rows.forms.unfinished.clear();
+                    return Ok(used);
+                }
+                Err(OperationError::Syntax(error)) => (error.line, format!("not JSON: {}", error.problem)),
             };
-            return Err(Malformed { file: self.file.clone(), line, field: None, problem });
+            return Err(Malformed { file: self.rows.file.clone(), line, field: None, problem });
         }
     }
 
-    /// Returns the next element of the array, or the next of the objects that follow each other, with its
-    /// line.
-    fn next_form(&mut self, reader: &mut EdnReader<'_>) -> Result<Option<(usize, Edn)>, Unreadable> {
+    /// Reads the next element of the array, or the next of the objects that follow each other, and sets
+    /// `start` to its line. Returns false at the end of the text.
+    fn read_next(&mut self, reader: &mut EdnReader<'_>, start: &mut usize) -> Result<bool, OperationError> {
         let mut closing = match self.closing {
             Some(closing) => closing,
             None => reader.open()?,
@@ -90,19 +105,24 @@ impl OperationList {
         }
 
         let has_ended = reader.at_end()? && closing.is_none();
-        let form = if has_ended { None } else { Some((reader.line(), reader.inner_form()?.0)) };
+        if !has_ended {
+            *start = reader.line();
+            let fields = Fields::read(reader, &mut self.rows.forms)?;
+            let operation = fields.operation(*start, &mut self.rows.forms);
+            self.operations.push(operation.map_err(OperationError::Content)?);
+        }
         self.closing = Some(closing);
-        Ok(form)
+        Ok(!has_ended)
     }
 
     /// Returns the events of all operations, in the order of their times.
     pub(super) fn into_rows(self) -> Result<RowList, Malformed> {
-        rows(self.operations, &self.file)
+        add_rows(self.operations, self.rows)
     }
 }
 
-fn rows(mut operations: Vec<Operation>, file: &str) -> Result<RowList, Malformed> {
-    let malformed = |line, problem| Malformed { file: file.to_owned(), line, field: None, problem };
+fn add_rows(mut operations: Vec<Operation>, mut rows: RowList) -> Result<RowList, Malformed> {
+    let malformed = |line, problem| Malformed { file: rows.file.clone(), line, field: None, problem };
     operations.sort_by_key(|operation| operation.call);
     let origin = operations.first().map_or(0, |first| first.call);
     let is_too_late =
@@ -111,114 +131,178 @@ fn rows(mut operations: Vec<Operation>, file: &str) -> Result<RowList, Malformed
         return Err(malformed(late.line, "the times of the operations are more than 2^63 apart".to_owned()));
     }
 
-    let mut rows = RowList::new(file, Notation::Edn);
-    let mut events = Vec::new();
+    // Porcupine uses `ClientId` only for its picture, so the operations of one client may overlap. A process
+    // must not.
     let mut busy_until = FxHashMap::default();
+    let mut overlaps = vec![false; operations.len()];
+    let mut events = Vec::with_capacity(2 * operations.len());
     for (number, operation) in operations.iter().enumerate() {
-        // Porcupine uses `ClientId` only for its picture, so the operations of one client may overlap. A
-        // process must not.
-        let ended = if operation.error.is_some() { None } else { operation.returned };
-        let mut process = Edn::Text(format!("operation {number}"));
-        if busy_until.get(&operation.client).is_none_or(|until| *until < operation.call) {
+        overlaps[number] = busy_until.get(&operation.client).is_some_and(|until| *until >= operation.call);
+        if !overlaps[number] {
+            let ended = operation.returned.filter(|_| operation.error == Node::Nil);
             busy_until.insert(operation.client, ended.unwrap_or(i64::MAX));
-            process = Edn::Integer(operation.client);
         }
-        let mut add = |time: i64, kind, value: &Edn, error: Option<&Edn>| {
-            let [value, error, key] =
-                [Some(value), error, Some(&operation.key)].map(|form| form.map(Edn::to_string));
-            let row = Row {
-                line: operation.line,
-                index: None,
-                client: None,
-                kind,
-                function: Some(rows.store.function(&operation.function)),
-                values: rows.store.add([value.as_deref(), error.as_deref(), key.as_deref()]),
-                time: Some(Stamp::Number(time - origin, 0)),
-                is_final: false,
-            };
-            events.push((process.clone(), row));
-        };
-        add(operation.call, RowKind::Invoke, &operation.request, None);
-        if let Some(returned) = operation.returned {
-            // Only the model of the test knows whether an error means that the operation had no effect.
-            let kind = if operation.error.is_some() { RowKind::Info } else { RowKind::Ok };
-            add(returned, kind, &operation.reply, operation.error.as_ref());
-        }
+        events.push((operation.call, false, number));
+        events.extend(operation.returned.map(|returned| (returned, true, number)));
     }
+
     // The period of an operation includes both ends, so at equal times the invocations come first.
-    events.sort_by_key(|(_, row)| (row.time.clone(), row.kind != RowKind::Invoke));
-    for (process, row) in events {
+    events.sort_unstable();
+    rows.rows.reserve(events.len());
+    for (time, is_return, number) in events {
+        let Operation { line, client, function, key, request, reply, error, .. } = operations[number];
+        let (kind, value, error) = match (is_return, error) {
+            (false, _) => (RowKind::Invoke, request, Node::Nil),
+            (true, Node::Nil) => (RowKind::Ok, reply, error),
+            // Only the model of the test knows whether an error means that the operation had no effect.
+            (true, _) => (RowKind::Info, reply, error),
+        };
+        let process =
+            if overlaps[number] { Edn::Text(format!("operation {number}")) } else { Edn::Integer(client) };
+        let row = Row {
+            line,
+            index: None,
+            client: None,
+            kind,
+            function: Some(function),
+            values: EventValues { value, error, key },
+            time: Some(Stamp::Number(time - origin, 0)),
+            is_final: false,
+        };
         rows.add(process, row);
     }
     Ok(rows)
 }
 
-fn operation(line: usize, form: &Edn) -> Result<Operation, String> {
-    let names = ["ClientId", "Input", "Call", "Output", "Return", "Metadata"];
-    let [client, input, call, output, returned, _] = fields(form, "an operation", names)?;
-    let [function, key, request] = fields(&input, "`Input`", ["Op", "Key", "Value"])?;
-    let [reply, err, error] = match output {
-        Edn::Map(_) => fields(&output, "`Output`", ["Value", "Err", "Error"])?,
-        value => [value, Edn::Nil, Edn::Nil],
-    };
-
-    let Edn::Text(function) = function else {
-        return Err(format!(
-            "`Op` is {}, but only a name such as \"get\" says what the operation does",
-            function.shown()
-        ));
-    };
-    let function = function.to_ascii_lowercase();
-
-    let time = |form: &Edn, name: &str| {
-        form.integer()
-            .and_then(|time| i64::try_from(time).ok())
-            .ok_or(format!("`{name}` is not a whole number"))
-    };
-    let call = time(&call, "Call")?;
-    let returned = (returned != Edn::Nil).then(|| time(&returned, "Return")).transpose()?;
-    // Porcupine has no operations without a return, so tests give those that timed out the latest time.
-    let returned = returned.filter(|&returned| returned != i64::MAX);
-    if returned.is_some_and(|returned| returned < call) {
-        return Err("`Return` is before `Call`; omit it if the operation never returned".to_owned());
-    }
-
-    // Go writes an unset string as "", which is also the content of a key that was never written.
-    let set = |form: Edn| Some(form).filter(|form| *form != Edn::Nil && form.word() != Some(""));
-    let is_read = matches!(function.as_str(), "get" | "read");
-    let request = if is_read { Edn::Nil } else { set(request).unwrap_or(Edn::Nil) };
-
-    // The zero value of a type means that there was no error. `ErrNoKey` is the result of a read of an absent
-    // key.
-    let is_error = |error: &Edn| match error.word() {
-        Some("" | "OK" | "false") => false,
-        Some("ErrNoKey") => !is_read,
-        _ => !matches!(error, Edn::Nil | Edn::Integer(0)),
-    };
-
-    Ok(Operation {
-        line,
-        client: client.integer().unwrap_or(0),
-        function,
-        key,
-        request,
-        call,
-        returned,
-        reply: set(reply).unwrap_or(Edn::Nil),
-        error: [err, error].into_iter().find(is_error),
-    })
+/// The fields of an operation as they were recorded. A missing one is nil.
+#[derive(Default)]
+struct Fields {
+    client: Option<i128>,
+    call: Option<i64>,
+    /// `Some(None)` if the field is not a whole number.
+    returned: Option<Option<i64>>,
+    /// `Op`, `Key` and `Value`.
+    input: Option<[Node; 3]>,
+    /// `Value`, `Err` and `Error`.
+    output: [Node; 3],
 }
 
-/// Returns these fields of an object; nil for a missing one. Like Go, it ignores the case of their names.
-fn fields<const N: usize>(form: &Edn, what: &str, names: [&str; N]) -> Result<[Edn; N], String> {
-    let Edn::Map(entries) = form else { return Err(format!("{what} is {}, not an object", form.shown())) };
-    let mut values = [const { Edn::Nil }; N];
-    for (name, value) in entries {
-        let plain = name.name().replace('_', "");
-        let Some(position) = names.iter().position(|known| known.eq_ignore_ascii_case(&plain)) else {
-            return Err(format!("{what} has the unknown field {}", name.shown()));
+impl Fields {
+    fn read(reader: &mut EdnReader<'_>, forms: &mut Forms) -> Result<Fields, OperationError> {
+        const WHAT: &str = "an operation";
+        let names = ["ClientId", "Input", "Call", "Output", "Return", "Metadata"];
+        let time = |item| if let Item::Integer(time) = item { i64::try_from(time).ok() } else { None };
+
+        let mut fields = Fields::default();
+        open_object(reader, WHAT)?;
+        while let Some(position) = next_field(reader, WHAT, &names)? {
+            match names[position] {
+                "ClientId" => fields.client = reader.item(forms)?.into_edn(forms).integer(),
+                "Call" => fields.call = time(reader.item(forms)?),
+                "Return" => match reader.item(forms)? {
+                    Item::Nil => {}
+                    item => fields.returned = Some(time(item)),
+                },
+                "Input" => {
+                    open_object(reader, "`Input`")?;
+                    fields.input = Some(values(reader, forms, "`Input`", ["Op", "Key", "Value"])?);
+                }
+                "Output" if reader.accept('{')? => {
+                    fields.output = values(reader, forms, "`Output`", ["Value", "Err", "Error"])?;
+                }
+                "Output" => fields.output[0] = reader.node(forms)?,
+                _ => reader.skip_item()?,
+            }
+        }
+        Ok(fields)
+    }
+
+    fn operation(self, line: usize, forms: &mut Forms) -> Result<Operation, String> {
+        let [function, key, request] = self.input.ok_or("`Input` is nil, not an object")?;
+        let [reply, err, error] = self.output;
+
+        let function = forms.get(function);
+        let Some(function) = function.text().map(str::to_ascii_lowercase) else {
+            return Err(format!(
+                "`Op` is {}, but only a name such as \"get\" says what the operation does",
+                function.shown()
+            ));
         };
-        values[position] = value.clone();
+
+        let call = self.call.ok_or("`Call` is not a whole number")?;
+        let returned = self.returned.map(|time| time.ok_or("`Return` is not a whole number")).transpose()?;
+        // Porcupine has no operations without a return, so tests give those that timed out the latest time.
+        let returned = returned.filter(|&returned| returned != i64::MAX);
+        if returned.is_some_and(|returned| returned < call) {
+            return Err("`Return` is before `Call`; omit it if the operation never returned".to_owned());
+        }
+
+        // Go writes an unset string as "", which is also the content of a key that was never written.
+        let set = |node| if forms.get(node).word() == Some("") { Node::Nil } else { node };
+        let is_read = matches!(function.as_str(), "get" | "read");
+        let request = if is_read { Node::Nil } else { set(request) };
+        let reply = set(reply);
+        let error = [err, error].into_iter().find(|&error| is_error(forms.get(error), is_read));
+
+        Ok(Operation {
+            line,
+            client: self.client.unwrap_or(0),
+            function: forms.add_word(&function),
+            key,
+            request,
+            call,
+            returned,
+            reply,
+            error: error.unwrap_or_default(),
+        })
+    }
+}
+
+/// The zero value of a type means that there was no error. `ErrNoKey` is the result of a read of an absent
+/// key.
+fn is_error(error: Form<'_>, is_read: bool) -> bool {
+    match error.word() {
+        Some("" | "OK" | "false") => false,
+        Some("ErrNoKey") => !is_read,
+        _ => !error.is_nil() && error.integer() != Some(0),
+    }
+}
+
+fn open_object(reader: &mut EdnReader<'_>, what: &str) -> Result<(), OperationError> {
+    if reader.accept('{')? {
+        return Ok(());
+    }
+    Err(OperationError::Content(format!("{what} is {}, not an object", reader.inner_tree()?.shown())))
+}
+
+/// Reads the name of the next field of an object, and returns its position in `names`. Like Go, it ignores
+/// the case. Returns `None` at the end of the object.
+fn next_field(
+    reader: &mut EdnReader<'_>,
+    what: &str,
+    names: &[&str],
+) -> Result<Option<usize>, OperationError> {
+    let Some(name) = reader.key()? else { return Ok(None) };
+    let find = |name: &str| names.iter().position(|known| known.eq_ignore_ascii_case(name));
+    match find(&name).or_else(|| find(&name.replace('_', ""))) {
+        None => {
+            let name = Edn::Text(name.into_owned()).shown();
+            Err(OperationError::Content(format!("{what} has the unknown field {name}")))
+        }
+        position => Ok(position),
+    }
+}
+
+/// Reads the fields of an open object, and returns them in the order of `names`.
+fn values(
+    reader: &mut EdnReader<'_>,
+    forms: &mut Forms,
+    what: &str,
+    names: [&str; 3],
+) -> Result<[Node; 3], OperationError> {
+    let mut values = [Node::Nil; 3];
+    while let Some(position) = next_field(reader, what, &names)? {
+        values[position] = reader.node(forms)?;
     }
     Ok(values)
 }

@@ -1,23 +1,18 @@
 //! A file's operations, before any model has interpreted them.
 //!
-//! The right model is not known until the whole file has been read. A tree of values for each event would
-//! need ten times the memory of the file, so a recording keeps the texts of the values, and parses one
-//! operation at a time.
-
-use std::sync::mpsc;
-use std::thread;
+//! The right model is not known until the whole file has been read. Until then, the values stay in the
+//! compact [`Forms`].
 
 use evidence::history::json::Warning;
 use evidence::history::{Edn, Time};
-use rustc_hash::FxHashMap;
 
-use super::edn::{EdnReader, Notation};
+use super::forms::{Form, Forms, Node};
 use super::rows::RowKind;
 
 /// A file of another tool, with its invocations and completions paired.
 pub struct Recording {
     pub(crate) name: String,
-    pub(super) store: TextStore,
+    pub(super) forms: Forms,
     /// The operations, in the order of their invocations.
     pub(super) pairs: Vec<Pair>,
     /// How often each value is wrapped in a pair with a key or a version.
@@ -34,24 +29,21 @@ pub struct Recording {
     pub(crate) workload: Option<String>,
 }
 
-/// The texts of the values of all events, and the names of the operations.
-pub(super) struct TextStore {
-    pub(super) notation: Notation,
-    text: String,
-    pub(super) functions: Vec<String>,
-    positions: FxHashMap<String, u32>,
+/// The values of an event. A missing one is nil.
+#[derive(Clone, Copy, Default)]
+pub(super) struct EventValues {
+    pub(super) value: Node,
+    pub(super) error: Node,
+    pub(super) key: Node,
 }
 
-/// The place in a [`TextStore`] of the value, the error and the key of an event.
-pub(super) type Stored = usize;
-
-/// An operation whose values are in the [`TextStore`].
+/// An operation whose name and values are in the [`Forms`].
 pub(super) struct Pair {
     pub(super) process: u32,
     pub(super) function: u32,
-    pub(super) request: Stored,
+    pub(super) request: EventValues,
     pub(super) invoked: EventPosition,
-    pub(super) completion: Option<(RowKind, Stored, EventPosition)>,
+    pub(super) completion: Option<(RowKind, EventValues, EventPosition)>,
     pub(super) is_final: bool,
 }
 
@@ -62,13 +54,13 @@ pub(crate) struct RecordedOperation<'a> {
     /// The name of the operation, for example `read`. The name of a transaction is `txn`.
     pub(crate) function: &'a str,
     /// The key of the object, if the tool records keys separately from values.
-    pub(crate) key: Option<Edn>,
+    pub(crate) key: Option<Form<'a>>,
     /// The value of the invocation.
-    pub(crate) request: Edn,
-    pub(crate) outcome: RecordedOutcome,
+    pub(crate) request: Form<'a>,
+    pub(crate) outcome: RecordedOutcome<'a>,
     /// The value of a completion with the type fail or info. A transaction that was aborted can have read
     /// messages before.
-    pub(crate) partial: Option<Edn>,
+    pub(crate) partial: Option<Form<'a>>,
     pub(crate) invoked: EventPosition,
     /// The moment when the client received the reply or gave up.
     pub(crate) completed: Option<EventPosition>,
@@ -82,14 +74,15 @@ pub(crate) struct RecordedOperation<'a> {
 }
 
 /// The outcome of an operation.
-pub(crate) enum RecordedOutcome {
+#[derive(Clone, Copy)]
+pub(crate) enum RecordedOutcome<'a> {
     /// The operation took effect. The variant contains the value of the completion.
-    Ok(Edn),
+    Ok(Form<'a>),
     /// The operation had no effect and never will. The variant contains the error, if one was recorded.
-    Fail(Option<Edn>),
+    Fail(Option<Form<'a>>),
     /// The operation may take effect at any time after its invocation, or never. The variant contains the
     /// error, if one was recorded.
-    Unknown(Option<Edn>),
+    Unknown(Option<Form<'a>>),
 }
 
 /// The position of an event in the history.
@@ -101,83 +94,27 @@ pub(crate) struct EventPosition {
     pub(crate) line: usize,
 }
 
-impl TextStore {
-    pub(super) fn new(notation: Notation) -> TextStore {
-        TextStore { notation, text: String::new(), functions: Vec::new(), positions: FxHashMap::default() }
-    }
-
-    /// Returns the position of a name in `functions`.
-    pub(super) fn function(&mut self, name: &str) -> u32 {
-        self.positions.get(name).copied().unwrap_or_else(|| {
-            self.positions.insert(name.to_owned(), self.functions.len() as u32);
-            self.functions.push(name.to_owned());
-            self.functions.len() as u32 - 1
-        })
-    }
-
-    /// Adds the texts of the value, the error and the key of an event. A bracket follows the last one that is
-    /// present.
-    pub(super) fn add(&mut self, texts: [Option<&str>; 3]) -> Stored {
-        let start = self.text.len();
-        let nil = if self.notation == Notation::Json { "null" } else { "nil" };
-        for text in &texts[..texts.iter().rposition(Option::is_some).map_or(0, |last| last + 1)] {
-            self.text.push_str(text.unwrap_or(nil));
-            self.text.push(' ');
-        }
-        self.text.push(']');
-        start
-    }
-
-    /// Returns the value, the error and the key of an event.
-    pub(super) fn get(&self, start: Stored) -> (Edn, Option<Edn>, Option<Edn>) {
-        let mut reader = EdnReader::at_line(&self.text[start..], self.notation, 0);
-        let mut next = || {
-            let is_present = reader.at_end() == Ok(false) && !reader.rest().starts_with(']');
-            let form = is_present.then(|| reader.inner_form().expect("the text was parsed before").0);
-            form.filter(|form| *form != Edn::Nil)
-        };
-        (next().unwrap_or(Edn::Nil), next(), next())
-    }
-}
-
 impl Recording {
     /// Returns the number of operations.
     pub fn operation_count(&self) -> usize {
         self.pairs.len()
     }
 
-    /// Passes the operations to `visit`, in the order of their invocations. Another thread parses them a
-    /// little ahead.
-    pub(crate) fn for_each_operation<'a>(&'a self, visit: &mut dyn FnMut(&RecordedOperation<'a>)) {
-        const BATCH: usize = 256;
-        // With a single batch, the two threads would only wait for each other.
-        if self.pairs.len() <= BATCH {
-            return self.pairs.iter().for_each(|pair| visit(&self.operation(pair)));
-        }
-        let (sender, batches) = mpsc::sync_channel::<Vec<_>>(4);
-        let (returned, used) = mpsc::channel();
-        thread::scope(|scope| {
-            scope.spawn(move || {
-                self.pairs.chunks(BATCH).try_for_each(|pairs| {
-                    // Memory is freed fastest by the thread that has allocated it.
-                    used.try_iter().for_each(drop);
-                    sender.send(pairs.iter().map(|pair| self.operation(pair)).collect()).ok()
-                })
-            });
-            for batch in batches {
-                batch.iter().for_each(&mut *visit);
-                returned.send(batch).ok();
-            }
-        });
+    /// Returns the operations, in the order of their invocations.
+    pub(crate) fn operations(&self) -> impl Iterator<Item = RecordedOperation<'_>> {
+        self.pairs.iter().map(|pair| self.operation(pair))
     }
 
     fn operation(
         &self,
         &Pair { process, function, request, invoked, completion, is_final }: &Pair,
     ) -> RecordedOperation<'_> {
-        let (mut request, _, mut key) = self.store.get(request);
-        let (mut result, error, key_of_result) =
-            completion.map_or((Edn::Nil, None, None), |(_, at, _)| self.store.get(at));
+        let reply = completion.map(|(_, values, _)| values).unwrap_or_default();
+        let mut key = self.forms.get(request.key).unless_nil();
+        let mut request = self.forms.get(request.value);
+        let mut result = self.forms.get(reply.value);
+        let error = self.forms.get(reply.error).unless_nil();
+        let key_of_result = self.forms.get(reply.key).unless_nil();
         let kind = completion.map(|(kind, ..)| kind);
 
         // Remove the wrappers around the values. The wrapper of a request holds a key. If only the reply has
@@ -185,31 +122,31 @@ impl Recording {
         let mut has_other_key = key_of_result.is_some() && key_of_result != key;
         let mut has_version = false;
         for _ in 0..self.wrappers {
-            let of_request = unwrap(&mut request).filter(|key| *key != Edn::Nil);
+            let of_request = unwrap(&mut request).and_then(Form::unless_nil);
             let of_reply = unwrap(&mut result);
             if kind == Some(RowKind::Ok)
                 && let Some(of_reply) = of_reply
             {
                 match &of_request {
                     Some(of_request) => has_other_key |= *of_request != of_reply,
-                    None => has_version |= of_reply != Edn::Nil,
+                    None => has_version |= !of_reply.is_nil(),
                 }
             }
             key = key.or(of_request);
         }
 
         let (outcome, partial) = match kind {
-            Some(RowKind::Ok) => (RecordedOutcome::Ok(result), Edn::Nil),
-            Some(RowKind::Fail) => (RecordedOutcome::Fail(error), result),
-            _ => (RecordedOutcome::Unknown(error), result),
+            Some(RowKind::Ok) => (RecordedOutcome::Ok(result), None),
+            Some(RowKind::Fail) => (RecordedOutcome::Fail(error), result.unless_nil()),
+            _ => (RecordedOutcome::Unknown(error), result.unless_nil()),
         };
         RecordedOperation {
             process,
-            function: &self.store.functions[function as usize],
+            function: self.forms.word(function),
             key,
             request,
             outcome,
-            partial: Some(partial).filter(|value| *value != Edn::Nil),
+            partial,
             invoked,
             completed: completion.map(|(.., moment)| moment),
             is_final,
@@ -224,38 +161,41 @@ impl Recording {
     /// `[version value]`, and the version of a request is nil.
     pub(super) fn count_wrappers(&mut self) {
         let key = |pair: &Pair, is_inner: bool| {
-            let (mut request, _, None) = self.store.get(pair.request) else { return None };
+            if pair.request.key != Node::Nil {
+                return None;
+            }
+            let mut request = self.forms.get(pair.request.value);
             if is_inner {
                 unwrap(&mut request);
             }
-            let is_swap = matches!(&*self.store.functions[pair.function as usize], "cas" | "compare-and-set");
-            let key = micro_ops(&request).is_none().then(|| unwrap(&mut request))??;
-            (!is_swap || request.pair().is_some()).then_some(key)
+            let is_swap = matches!(self.forms.word(pair.function), "cas" | "compare-and-set");
+            let key = micro_ops(request).is_none().then(|| unwrap(&mut request))??;
+            (!is_swap || request.array::<2>().is_some()).then_some(key)
         };
         if self.pairs.iter().all(|pair| key(pair, false).is_some()) {
-            self.wrappers = 1 + usize::from(self.pairs.iter().all(|pair| key(pair, true) == Some(Edn::Nil)));
+            self.wrappers =
+                1 + usize::from(self.pairs.iter().all(|pair| key(pair, true).is_some_and(Form::is_nil)));
         }
     }
 }
 
 /// Replaces a pair by its second element, and returns the first one.
-fn unwrap(value: &mut Edn) -> Option<Edn> {
-    let Edn::Sequence(elements) = value else { return None };
-    let [key, inner] = <[Edn; 2]>::try_from(std::mem::take(elements)).map_err(|all| *elements = all).ok()?;
+fn unwrap<'a>(value: &mut Form<'a>) -> Option<Form<'a>> {
+    let [key, inner] = value.array()?;
     *value = inner;
     Some(key)
 }
 
-impl RecordedOperation<'_> {
+impl<'a> RecordedOperation<'a> {
     /// Returns the value of the completion, if the operation took effect.
-    pub(crate) fn reply(&self) -> Option<&Edn> {
-        if let RecordedOutcome::Ok(value) = &self.outcome { Some(value) } else { None }
+    pub(crate) fn reply(&self) -> Option<Form<'a>> {
+        if let RecordedOutcome::Ok(value) = self.outcome { Some(value) } else { None }
     }
 
     /// Returns the micro-operations of a transaction, with the results if it took effect. Returns `None` for
     /// another operation.
-    pub(crate) fn micro_ops(&self) -> Option<&[Edn]> {
-        micro_ops(self.reply().unwrap_or(&self.request))
+    pub(crate) fn micro_ops(&self) -> Option<impl Iterator<Item = Form<'a>> + use<'a>> {
+        micro_ops(self.reply().unwrap_or(self.request))
     }
 
     /// Returns whether the operation is a read of one object.
@@ -270,10 +210,10 @@ impl RecordedOperation<'_> {
 
 /// Returns the micro-operations of a value such as `[[:r x nil] [:w x 1]]`. Returns `None` if the value is
 /// not a transaction.
-pub(crate) fn micro_ops(value: &Edn) -> Option<&[Edn]> {
-    let is_micro_op = |micro_op: &Edn| {
-        let name = micro_op.elements().and_then(<[Edn]>::first).and_then(Edn::word);
+fn micro_ops(value: Form<'_>) -> Option<impl Iterator<Item = Form<'_>>> {
+    let is_micro_op = |micro_op: Form<'_>| {
+        let name = micro_op.element(0).and_then(Form::word);
         matches!(name, Some("r" | "read" | "w" | "write" | "append" | "send" | "poll"))
     };
-    value.elements().filter(|micro_ops| !micro_ops.is_empty() && micro_ops.iter().all(is_micro_op))
+    value.elements().filter(|micro_ops| micro_ops.len() > 0 && micro_ops.clone().all(is_micro_op))
 }

@@ -9,7 +9,8 @@ use evidence::history::json::{Malformed, Warning};
 use rustc_hash::FxHashMap;
 
 use super::edn::{EdnReader, Notation, Unreadable};
-use super::recording::{Stored, TextStore};
+use super::forms::{Forms, Item, Node};
+use super::recording::EventValues;
 
 /// One event of a client, before the event is interpreted.
 pub(super) struct Row {
@@ -19,9 +20,10 @@ pub(super) struct Row {
     /// The position of the client process in [`RowList::clients`]; `None` if it was not recorded.
     pub(super) client: Option<u32>,
     pub(super) kind: RowKind,
-    /// The position of the name of the operation in [`TextStore::functions`]; `None` if it was not recorded.
+    /// The position of the name of the operation in the words of the [`Forms`]; `None` if it was not
+    /// recorded.
     pub(super) function: Option<u32>,
-    pub(super) values: Stored,
+    pub(super) values: EventValues,
     pub(super) time: Option<Stamp>,
     /// Whether the event is marked as a part of the final reads.
     pub(super) is_final: bool,
@@ -31,7 +33,8 @@ pub(super) struct Row {
 pub(super) struct RowList {
     pub(super) file: String,
     pub(super) rows: Vec<Row>,
-    pub(super) store: TextStore,
+    notation: Notation,
+    pub(super) forms: Forms,
     /// The numbers or names of the client processes.
     pub(super) clients: Vec<Edn>,
     positions: FxHashMap<Edn, u32>,
@@ -117,7 +120,8 @@ impl RowList {
         RowList {
             file: file.to_owned(),
             rows: Vec::new(),
-            store: TextStore::new(notation),
+            notation,
+            forms: Forms::default(),
             clients: Vec::new(),
             positions: FxHashMap::default(),
             events: 0,
@@ -135,7 +139,7 @@ impl RowList {
     /// out with a warning unless another event follows, because a program that is killed writes an incomplete
     /// event.
     pub(super) fn read_maps(&mut self, text: &str, line: usize, is_last: bool) -> Result<usize, Malformed> {
-        let mut reader = EdnReader::at_line(text, self.store.notation, line);
+        let mut reader = EdnReader::at_line(text, self.notation, line);
         let last_line = || line + text.lines().count().saturating_sub(1);
 
         loop {
@@ -158,6 +162,7 @@ impl RowList {
                     // The event continues in the next part, so undo its rows and leave its text unused.
                     self.rows.truncate(before.0);
                     self.events = before.1;
+                    self.forms.unfinished.clear();
                     return Ok(used);
                 }
                 RowError::Syntax(Unreadable { unfinished_since: Some(_), .. })
@@ -169,7 +174,7 @@ impl RowList {
                 RowError::Syntax(Unreadable { line, problem, unfinished_since }) => (
                     unfinished_since.map_or(line, |_| start),
                     None,
-                    format!("not {}: {problem}", self.store.notation.name()),
+                    format!("not {}: {problem}", self.notation.name()),
                 ),
                 RowError::Event(line, field, problem) => (line, field, problem),
             };
@@ -207,7 +212,7 @@ impl RowList {
         reader.skip_tag()?;
         let line = reader.line();
         if !reader.accept('{')? {
-            let form = reader.inner_form()?.0.shown();
+            let form = reader.inner_tree()?.shown();
             let problem = format!(
                 "`{form}` is not an event; an event is a map such as {{:process 0, :type :invoke, …}}"
             );
@@ -223,17 +228,12 @@ impl RowList {
         let mut index = None;
         let mut time = None;
         let mut value = None;
-        let mut error = None;
-        let mut key = None;
+        let mut error = Node::Nil;
+        let mut key = Node::Nil;
         let mut is_final = false;
         let mut is_test = false;
 
-        while !reader.accept('}')? {
-            let name = reader.key()?;
-            if reader.accept('}')? {
-                Err(reader.unreadable(format!("the map has a key `:{name}` without a value")))?;
-            }
-
+        while let Some(name) = reader.key()? {
             if name == "history"
                 && (can_be_test, self.events, kind) == (true, 0, None)
                 && let Some(closing) = reader.open()?
@@ -245,29 +245,38 @@ impl RowList {
                 continue;
             }
 
-            if name == "value" {
-                if value.replace(reader.inner_text()?).is_some() {
-                    wrong = Some((":value", "occurs twice".to_owned()));
+            let forms = &mut self.forms;
+            match &*name {
+                "type" => {
+                    let item = reader.item(forms)?;
+                    kind = item.word().and_then(RowKind::from_word);
+                    if kind.is_none() && wrong.is_none() {
+                        let shown = item.into_edn(forms).shown();
+                        let problem =
+                            format!("`{shown}` is not a type; expected :invoke, :ok, :fail or :info");
+                        wrong = Some((":type", problem));
+                    }
                 }
-                continue;
-            }
-
-            match (&*name, reader.inner_form()?) {
-                ("type", (form, _)) => {
-                    kind = form.word().and_then(RowKind::from_word);
-                    let problem =
-                        || format!("`{}` is not a type; expected :invoke, :ok, :fail or :info", form.shown());
-                    wrong = wrong.or(kind.is_none().then(|| (":type", problem())));
+                "process" => process = reader.item(forms)?.into_edn(forms),
+                "f" => function = reader.item(forms)?.word().map(|word| forms.add_word(word)),
+                "index" => {
+                    if let Item::Integer(number) = reader.item(forms)? {
+                        index = i64::try_from(number).ok();
+                    }
                 }
-                ("process", (form, _)) => process = form,
-                ("f", (form, _)) => function = form.word().map(|word| self.store.function(word)),
-                ("index", (Edn::Integer(number), _)) => index = i64::try_from(number).ok(),
-                ("time", (form, _)) => time = Stamp::from_form(&form),
-                (_, (Edn::Nil, _)) => {}
-                ("error" | "exception", (_, text)) => error = error.or(Some(text)),
-                ("key", (_, text)) => key = Some(text),
-                ("final?" | "final", (mark, _)) => is_final = mark.word() == Some("true"),
-                _ => {}
+                "time" => time = Stamp::from_form(&reader.item(forms)?.into_edn(forms)),
+                "value" => {
+                    if value.replace(reader.node(forms)?).is_some() {
+                        wrong = Some((":value", "occurs twice".to_owned()));
+                    }
+                }
+                "error" | "exception" if error == Node::Nil => error = reader.node(forms)?,
+                "key" => key = Some(reader.node(forms)?).filter(|node| *node != Node::Nil).unwrap_or(key),
+                "final?" | "final" => match reader.item(forms)? {
+                    Item::Nil => {}
+                    mark => is_final = mark.word() == Some("true"),
+                },
+                _ => reader.skip_item()?,
             }
         }
 
@@ -277,7 +286,7 @@ impl RowList {
         }
 
         let Some(kind) = kind else { return Ok(()) };
-        let values = self.store.add([value, error, key]);
+        let values = EventValues { value: value.unwrap_or_default(), error, key };
         self.add(process, Row { line, index, client: None, kind, function, values, time, is_final });
         Ok(())
     }
@@ -302,9 +311,9 @@ impl RowList {
     /// does not count.
     pub(super) fn first_line_with_replacement(&self) -> Option<usize> {
         let has_replacement = |row: &&Row| {
-            let (value, _, key) = self.store.get(row.values);
+            let [value, key] = [row.values.value, row.values.key].map(|node| self.forms.get(node).to_edn());
             let process = row.client.map(|client| self.clients[client as usize].clone());
-            let mut forms = [Some(value), key, process].into_iter().flatten();
+            let mut forms = [Some(value), Some(key), process].into_iter().flatten();
             forms.any(|form| form.to_string().contains(char::REPLACEMENT_CHARACTER))
         };
         self.rows.iter().find(has_replacement).map(|row| row.line)
@@ -344,16 +353,19 @@ impl RowList {
 
     fn add_from_log(&mut self, line: usize, event: &LogEvent<'_>) -> Result<(), Unreadable> {
         let mut reader = EdnReader::new(event.rest, Notation::Edn);
-        let value = if reader.at_end()? { None } else { Some(reader.inner_form()?) };
+        let value = if reader.at_end()? { Node::Nil } else { reader.node(&mut self.forms)? };
+
         // In a log line, the error follows the value as free text, or it replaces the value.
-        let after_value = Some(reader.rest().trim()).filter(|text| !text.is_empty());
-        let after_value = after_value.map(|text| Edn::Text(text.to_owned()).to_string());
-        let keyword =
-            value.as_ref().filter(|(form, _)| matches!(form, Edn::Keyword(_))).map(|(_, text)| *text);
-        let values = self.store.add([value.map(|(_, text)| text), after_value.as_deref().or(keyword), None]);
+        let error = match (reader.rest().trim(), value) {
+            ("", Node::Keyword(_)) => value,
+            ("", _) => Node::Nil,
+            (text, _) => Node::Text(self.forms.add_word(text)),
+        };
+
+        let values = EventValues { value, error, key: Node::Nil };
         let name = || Edn::Keyword(event.process.trim_start_matches(':').to_owned());
         let kind = event.kind;
-        let function = Some(self.store.function(event.function));
+        let function = Some(self.forms.add_word(event.function));
         let row =
             Row { line, index: None, client: None, kind, function, values, time: None, is_final: false };
         self.add(event.process.parse().map_or_else(|_| name(), Edn::Integer), row);

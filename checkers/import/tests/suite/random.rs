@@ -1,5 +1,7 @@
 //! Random small histories. The tests compare the fast checks of the models with the general search on these
-//! histories.
+//! histories. Long histories, which the search cannot decide, come from a correct object.
+
+use std::collections::HashMap;
 
 use checkers::linearizable::{ModelCall, has_order};
 use checkers::model::{SequentialSpec, SpecModel};
@@ -64,6 +66,7 @@ enum Object {
     Counter(i128),
     Fifo(Vec<Edn>),
     Bag(Vec<Edn>),
+    Text(String),
 }
 
 impl SequentialSpec for Object {
@@ -77,6 +80,13 @@ impl SequentialSpec for Object {
                 elements.push(value.clone());
                 elements.sort_unstable();
                 elements.dedup();
+            }
+            (Object::Text(text), "read") => return Edn::Text(text.clone()),
+            (Object::Text(text), _) => {
+                if function == "put" {
+                    text.clear();
+                }
+                text.push_str(value.word().expect("a string"));
             }
             (Object::Counter(total), "read") => return Edn::Integer(*total),
             (Object::Counter(total), _) => {
@@ -105,27 +115,43 @@ impl SequentialSpec for Object {
     }
 }
 
-/// Generates a history. The operations take effect at random moments of their intervals. In most histories,
-/// one reply is replaced by another one, so about half of the histories are invalid.
+/// Generates a small history. In most histories, one reply is replaced by another one, so about half of the
+/// histories are invalid.
 fn history(
     rng: &mut SeededRng,
     start: &Object,
     request: impl Fn(&mut SeededRng, u64) -> (&'static str, Edn),
 ) -> Vec<Generated> {
     let count = 3 + rng.below(6);
+    let mut operations = valid_history(rng, start, count, 40, request);
+    if rng.below(3) > 0 {
+        falsify(rng, &mut operations);
+    }
+    operations
+}
+
+/// Generates operations that begin within `span`, last about 10, and take effect at random moments of their
+/// intervals. A fifth of them time out.
+fn valid_history(
+    rng: &mut SeededRng,
+    start: &Object,
+    count: u64,
+    span: u64,
+    request: impl Fn(&mut SeededRng, u64) -> (&'static str, Edn),
+) -> Vec<Generated> {
     let mut moments = Vec::new();
     for operation in 0..count {
-        let invoked = rng.below(40);
+        let invoked = rng.below(span);
         let spread = 1 + rng.below(20);
         let effect = invoked + rng.below(spread);
         moments
             .extend([invoked, effect, effect + rng.below(spread)].into_iter().zip([operation; 3]).zip(0..3));
     }
     moments.sort_unstable_by_key(|&((time, operation), step)| (time, operation, step));
-    let moment = |operation: u64, step: u64| {
-        let position = moments.iter().position(|&((_, of), at)| (of, at) == (operation, step));
-        position.expect("each operation has three moments") as u64
-    };
+    let positions: HashMap<(u64, u64), u64> =
+        moments.iter().map(|&((_, operation), step)| (operation, step)).zip(0..).collect();
+    let moment = |operation: u64, step: u64| positions[&(operation, step)];
+
     let mut object = start.clone();
     let mut operations = Vec::new();
     for &((_, operation), _) in moments.iter().filter(|&&(_, step)| step == 1) {
@@ -143,9 +169,6 @@ fn history(
         let invoked = moment(operation, 0);
         let completed = moment(operation, 2);
         operations.push(Generated { function, request, outcome, invoked, completed, more: String::new() });
-    }
-    if rng.below(3) > 0 {
-        falsify(rng, &mut operations);
     }
     operations
 }
@@ -270,6 +293,58 @@ fn queues_agree_with_the_search() {
     compare(ModelName::FifoQueue, &Object::Fifo(Vec::new()), None, repeated);
     compare(ModelName::UnorderedQueue, &Object::Bag(Vec::new()), None, unique);
     compare(ModelName::UnorderedQueue, &Object::Bag(Vec::new()), None, repeated);
+}
+
+#[test]
+fn appended_strings_agree_with_the_search() {
+    // One piece begins like another, and some strings can be split in two ways.
+    const PIECES: [&str; 6] = ["a", "ab", "bc", "c", "é", "éé."];
+    compare(ModelName::ListAppend, &Object::Text(String::new()), None, |rng, _| {
+        let piece = Edn::Text(PIECES[rng.index(PIECES.len())].to_owned());
+        match rng.below(6) {
+            0 => ("put", piece),
+            1 | 2 => ("append", piece),
+            _ => ("read", Edn::Nil),
+        }
+    });
+}
+
+/// Requires the verdict valid for long histories with 5 to 20 concurrent operations.
+fn accepts_long_histories(
+    model: ModelName,
+    start: &Object,
+    request: impl Fn(&mut SeededRng, u64) -> (&'static str, Edn),
+) {
+    const COUNT: u64 = 600;
+    for seed in 0..cases() / 100 {
+        let rng = &mut SeededRng::new(seed);
+        let span = COUNT * 10 / (5 + rng.below(16));
+        let operations = valid_history(rng, start, COUNT, span, &request);
+
+        let options = CheckOptions { model: Some(model), ..CheckOptions::default() };
+        let outcome = judge(recording(&operations), &options).expect("the options fit");
+        assert_eq!(outcome.verdict(), Verdict::Valid, "seed {seed}: {}", outcome.findings[0].summary);
+    }
+}
+
+#[test]
+fn long_counters_with_timeouts_get_a_verdict() {
+    for amounts in [&[1, 2, 3, 4, 5][..], &[-2, -7, -10], &[1, -1]] {
+        accepts_long_histories(ModelName::Counter, &Object::Counter(0), |rng, _| match rng.below(2) {
+            0 => ("read", Edn::Nil),
+            _ => ("add", Edn::Integer(amounts[rng.index(amounts.len())])),
+        });
+    }
+}
+
+#[test]
+fn long_queues_with_timeouts_get_a_verdict() {
+    accepts_long_histories(ModelName::FifoQueue, &Object::Fifo(Vec::new()), |rng, number| {
+        match rng.below(2) {
+            0 => ("dequeue", Edn::Nil),
+            _ => ("enqueue", integer(number)),
+        }
+    });
 }
 
 /// Generates a value of any shape.

@@ -141,7 +141,15 @@ impl Calls {
 
     pub(super) fn empty_prefix(&self) -> Prefix {
         let used = vec![0; self.timeouts.len()].into();
-        Prefix { value: self.initial, next: 0, open: Vec::new(), used, timeouts: 0, returns: (0, 0), last: None }
+        Prefix {
+            value: self.initial,
+            next: 0,
+            open: Vec::new(),
+            used,
+            timeouts: 0,
+            returns: (0, 0),
+            last: None,
+        }
     }
 
     /// Returns the order of a prefix that has all observations, followed by the remaining additions that

@@ -202,7 +202,8 @@ impl<'a> Extension<'a> {
         let Some(lowest) = timeouts.first().filter(|_| depth > 0) else { return };
         let highest = goal.sum - lowest.amount * (goal.timeouts as i128 - 1);
         for group in (0..timeouts.partition_point(|group| group.amount <= highest)).rev() {
-            if !self.spend() || self.reach_of_timeouts(goal, group + 1).is_none_or(|reach| reach.1 < goal.sum) {
+            if !self.spend() || self.reach_of_timeouts(goal, group + 1).is_none_or(|reach| reach.1 < goal.sum)
+            {
                 return;
             }
 
