@@ -121,7 +121,7 @@ pub(super) fn check_belongs(plan: &Plan, history: &History) -> Result<()> {
 }
 
 /// The number of bytes of a history that are read at a time.
-const CHUNK_BYTES: usize = 8 << 20;
+const CHUNK_BYTES: usize = 2 << 20;
 
 /// Reads a history in the format of the harness, whose `start` has been read already. Returns it with its
 /// first line. It is read in chunks, because its text may be larger than the memory.

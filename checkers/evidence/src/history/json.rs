@@ -11,7 +11,7 @@
 use std::borrow::Cow;
 use std::iter::{Enumerate, Peekable};
 
-use serde::de::DeserializeOwned;
+use serde::de::{DeserializeOwned, IgnoredAny};
 use serde_json::{Map, Value};
 
 /// A history or trace that cannot be read.
@@ -139,6 +139,8 @@ enum Field<'a> {
     Number(u64),
     /// A string without escapes.
     Text(&'a str),
+    /// The text of an array, which can be long. It is converted without a tree once its type is known.
+    Array(&'a str),
     Other(Value),
 }
 
@@ -185,6 +187,12 @@ fn field(text: &str) -> Option<(Field<'_>, &str)> {
             if is_whole && let Ok(number) = text[..end].parse() {
                 return Some((Field::Number(number), &text[end..]));
             }
+        }
+        b'[' => {
+            let mut arrays = serde_json::Deserializer::from_str(text).into_iter::<IgnoredAny>();
+            arrays.next()?.ok()?;
+            let (array, after) = text.split_at(arrays.byte_offset());
+            return Some((Field::Array(array), after));
         }
         _ => {}
     }
@@ -240,6 +248,8 @@ impl Line<'_> {
         let value = match self.find(name).ok_or_else(|| self.malformed(name, "missing"))? {
             Field::Number(number) => T::deserialize(Value::from(*number)),
             Field::Text(text) => T::deserialize(Value::from(*text)),
+            Field::Array(text) => serde_json::from_str(text)
+                .or_else(|_| T::deserialize(with_integers(serde_json::from_str(text)?))),
             Field::Other(value) => {
                 T::deserialize(value).or_else(|_| T::deserialize(with_integers(value.clone())))
             }

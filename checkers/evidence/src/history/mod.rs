@@ -348,11 +348,36 @@ impl MicroOp {
 /// The JSON form of a [`MicroOp`]: the function, the key, and the argument or the value that was read.
 type RawMicroOp = (String, String, Option<Argument>);
 
-#[derive(Serialize, Deserialize)]
-#[serde(untagged, expecting = "expected a whole number or a list of whole numbers")]
+#[derive(Serialize)]
+#[serde(untagged)]
 enum Argument {
     One(Value),
     Many(Vec<Value>),
+}
+
+/// The derived implementation would copy each list into a tree first.
+impl<'de> Deserialize<'de> for Argument {
+    fn deserialize<D: serde::Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        struct Visitor;
+
+        impl<'de> serde::de::Visitor<'de> for Visitor {
+            type Value = Argument;
+
+            fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+                f.write_str("a whole number or a list of whole numbers")
+            }
+
+            fn visit_u64<E>(self, value: u64) -> Result<Argument, E> {
+                Ok(Argument::One(value))
+            }
+
+            fn visit_seq<A: serde::de::SeqAccess<'de>>(self, list: A) -> Result<Argument, A::Error> {
+                Vec::deserialize(serde::de::value::SeqAccessDeserializer::new(list)).map(Argument::Many)
+            }
+        }
+
+        deserializer.deserialize_any(Visitor)
+    }
 }
 
 impl From<MicroOp> for RawMicroOp {
