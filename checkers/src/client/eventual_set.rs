@@ -103,7 +103,7 @@ fn delays_of_stable(set: &Elements<'_>) -> Vec<(Time, Value)> {
     let mut remaining: Vec<usize> = (0..set.elements.len()).collect();
     for read in set.reads.iter().rev() {
         remaining.retain(|position| {
-            let is_present = read.elements.binary_search(position).is_ok();
+            let is_present = read.elements.contains(*position);
             if !is_present {
                 last_absent[*position] = Some(read.invoked());
             }

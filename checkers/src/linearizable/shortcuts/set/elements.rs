@@ -1,6 +1,7 @@
 //! The elements and reads of a grow-only set. The checkers of linearizable and of eventually consistent sets
 //! both use them.
 
+use super::positions::Positions;
 use crate::finding::{FindingBuilder, ViolationKind};
 use evidence::history::{History, Op, Operation, Reply, Time, Value};
 use rustc_hash::FxHashMap;
@@ -38,8 +39,8 @@ impl<'a> SetElement<'a> {
 /// A completed read of a set.
 pub(crate) struct SetRead<'a> {
     pub(crate) operation: &'a Operation,
-    /// The positions of the elements, in ascending order and without repetitions.
-    pub(crate) elements: Vec<usize>,
+    /// The positions of the elements.
+    pub(crate) elements: Positions,
     /// The first element that the read returned more than once.
     repeated: Option<usize>,
 }
@@ -96,7 +97,6 @@ impl<'a> Elements<'a> {
     fn read(&mut self, operation: &'a Operation, mut seen: Vec<usize>) {
         seen.sort_unstable();
         let repeated = seen.windows(2).find(|pair| pair[0] == pair[1]).map(|pair| pair[0]);
-        seen.dedup();
         for &position in &seen {
             let element = &mut self.elements[position];
             element.last_seen = Some(operation);
@@ -104,7 +104,7 @@ impl<'a> Elements<'a> {
                 element.first_seen = Some(operation);
             }
         }
-        self.reads.push(SetRead { operation, elements: seen, repeated });
+        self.reads.push(SetRead { operation, elements: Positions::from_sorted(&seen), repeated });
     }
 
     /// Reports elements that occur twice in one read, and elements that no addition explains.
@@ -160,9 +160,8 @@ impl<'a> Elements<'a> {
             }
             // Each element is either found in the read or removed from the list. So the work is proportional
             // to the size of the recording.
-            let (kept, missed): (Vec<usize>, Vec<usize>) =
-                due.into_iter().partition(|position| read.elements.binary_search(position).is_ok());
-            due = kept;
+            let missed: Vec<usize> =
+                due.extract_if(.., |position| !read.elements.contains(*position)).collect();
             if !missed.is_empty() {
                 missing.push((read, missed));
             }

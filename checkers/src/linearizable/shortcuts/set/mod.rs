@@ -23,6 +23,7 @@
 //! effect.
 
 mod elements;
+mod positions;
 
 use evidence::history::Operation;
 
@@ -80,11 +81,9 @@ fn check_inclusion(set: &Elements<'_>, report: &mut FindingBuilder<'_>) {
     reads.sort_by_key(|read| (read.elements.len(), read.operation.invoke_event));
     for pair in reads.windows(2) {
         let [smaller, larger] = pair else { continue };
-        let lacks = |read: &SetRead<'_>, position: &usize| read.elements.binary_search(position).is_err();
-        let only_smaller = smaller.elements.iter().find(|position| lacks(larger, position));
-        let Some(&only_smaller) = only_smaller else { continue };
-        let only_larger = larger.elements.iter().find(|position| lacks(smaller, position));
-        let only_larger = *only_larger.expect("a set of the same size with another element lacks an element");
+        let Some(only_smaller) = smaller.elements.without(&larger.elements).next() else { continue };
+        let only_larger = larger.elements.without(&smaller.elements).next();
+        let only_larger = only_larger.expect("a set of the same size with another element lacks an element");
         report.violation(ViolationKind::ContradictingReads, &[smaller.operation, larger.operation], &|| {
             let one = values.show(set.elements[only_smaller].value);
             let other = values.show(set.elements[only_larger].value);
@@ -106,10 +105,10 @@ fn check_order_of_additions(set: &Elements<'_>, report: &mut FindingBuilder<'_>)
             let element = &set.elements[*position];
             if element.is_initial { None } else { element.attempt.map(|attempt| attempt.invoked_at) }
         };
-        let Some(&last) = read.elements.iter().max_by_key(|position| began(position)) else { continue };
+        let Some(last) = read.elements.iter().max_by_key(began) else { continue };
 
         // At most as many elements are skipped as the read returned.
-        let missed = known.iter().find(|(_, position)| read.elements.binary_search(position).is_err());
+        let missed = known.iter().find(|(_, position)| !read.elements.contains(*position));
         let Some(&(since, missed)) = missed else { continue };
         if began(&last).is_none_or(|began| began <= since) {
             continue;
