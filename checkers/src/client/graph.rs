@@ -63,6 +63,7 @@ impl<E: Copy + PartialEq> Graph<E> {
         let mut low = vec![0; count];
         let mut on_stack = vec![false; count];
         let mut stack = Vec::new();
+        let mut frames = Vec::new();
         let mut found = Vec::new();
         let mut next = 0;
 
@@ -73,7 +74,7 @@ impl<E: Copy + PartialEq> Graph<E> {
 
             // Each frame of the explicit stack contains a node and the position of the next edge of this
             // node.
-            let mut frames = vec![(root, 0)];
+            frames.push((root, 0));
             while let Some(&mut (node, ref mut position)) = frames.last_mut() {
                 if *position == 0 && order[node] == NONE {
                     (order[node], low[node]) = (next, next);
@@ -102,12 +103,13 @@ impl<E: Copy + PartialEq> Graph<E> {
                 if low[node] == order[node] {
                     let start =
                         stack.iter().rposition(|&other| other == node).expect("a root is on the stack");
-                    let mut component = stack.split_off(start);
+                    let component = &mut stack[start..];
                     component.iter().for_each(|&member| on_stack[member] = false);
                     if component.len() > 1 {
                         component.sort_unstable();
-                        found.push(component);
+                        found.push(component.to_vec());
                     }
+                    stack.truncate(start);
                 }
             }
         }

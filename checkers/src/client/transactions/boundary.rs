@@ -4,10 +4,12 @@ use std::fmt;
 
 use evidence::level::Level;
 use evidence::text::count;
+use rustc_hash::FxHashMap;
 
 use super::decision::{Decision, decide};
-use super::observed::Observations;
+use super::observed::{Observations, ReadRules};
 use super::rules::LevelRules;
+use super::suspects::Suspects;
 use super::transaction::Transactions;
 use super::work;
 use crate::finding::Budget;
@@ -27,6 +29,7 @@ impl Boundary {
     /// Determines the boundary for transactions that violate the level `violated`. The verdict is already
     /// known, so this search gets only a small share of the work.
     pub(super) fn new(transactions: &Transactions, violated: Level, budget: Budget) -> Boundary {
+        let mut levels = Levels { transactions, budget, suspects: FxHashMap::default() };
         let mut satisfied = Vec::new();
         let mut refuted = vec![violated];
         let mut undecided = Vec::new();
@@ -44,7 +47,7 @@ impl Boundary {
         }) {
             let mut share = left / 3;
             left -= share;
-            let answer = is_satisfied(transactions, level, budget, &mut share);
+            let answer = levels.is_satisfied(level, &mut share);
             left += share;
 
             match answer {
@@ -78,20 +81,32 @@ impl Boundary {
     }
 }
 
-/// Returns whether the transactions satisfy a level; `None` if this is not known.
-fn is_satisfied(transactions: &Transactions, level: Level, budget: Budget, work: &mut u64) -> Option<bool> {
-    // One graph has about ten nodes and edges for each transaction.
-    if budget.is_stopped() || *work < 10 * transactions.list.len() as u64 {
-        return None;
-    }
-    let observed = Observations::new(transactions, level.isolation);
-    if !observed.violations.is_empty() {
-        return Some(false);
-    }
-    match decide(transactions, &observed, LevelRules::from_level(level), budget, work) {
-        Decision::Allowed => observed.repeated.is_empty().then_some(true),
-        Decision::Forbidden(_) => Some(false),
-        Decision::Undecided => None,
+/// Judges one history by several levels.
+struct Levels<'a> {
+    transactions: &'a Transactions,
+    budget: Budget,
+    /// The suspects under each of the rules for single reads so far. `None` if a read violates these rules.
+    suspects: FxHashMap<ReadRules, Option<Suspects>>,
+}
+
+impl Levels<'_> {
+    /// Returns whether the transactions satisfy a level; `None` if this is not known.
+    fn is_satisfied(&mut self, level: Level, work: &mut u64) -> Option<bool> {
+        // One graph has about ten nodes and edges for each transaction.
+        if self.budget.is_stopped() || *work < 10 * self.transactions.list.len() as u64 {
+            return None;
+        }
+
+        let suspects = self.suspects.entry(ReadRules::from_isolation(level.isolation)).or_insert_with(|| {
+            let observed = Observations::new(self.transactions, level.isolation);
+            observed.violations.is_empty().then(|| Suspects::new(self.transactions, &observed))
+        });
+        let Some(Suspects { transactions, observed, .. }) = suspects else { return Some(false) };
+        match decide(transactions, observed, LevelRules::from_level(level), self.budget, work) {
+            Decision::Allowed => observed.repeated.is_empty().then_some(true),
+            Decision::Forbidden(_) => Some(false),
+            Decision::Undecided => None,
+        }
     }
 }
 

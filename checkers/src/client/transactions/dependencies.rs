@@ -103,6 +103,13 @@ impl Dependencies {
         if self.one_point { transaction } else { 2 * transaction + 1 }
     }
 
+    /// Returns the transactions of each strongly connected component.
+    pub(super) fn components(&self) -> Vec<Vec<TransactionId>> {
+        let transactions =
+            |nodes: Vec<usize>| nodes.into_iter().filter_map(|node| self.owners[node]).collect();
+        self.graph.components().into_iter().map(transactions).collect()
+    }
+
     /// Returns whether an edge begins a new dependency.
     pub(super) fn begins(&self, from: usize, edge: Edge) -> bool {
         self.owners[from].is_some() && matches!(edge.label, Label::Reason(_))

@@ -11,6 +11,7 @@ use super::observed::Observations;
 use super::oracle;
 use super::rules::{LevelRules, SessionRule, Visibility};
 use super::serial::{self, Serial};
+use super::suspects::Suspects;
 use super::transaction::{CommitOutcome, Transaction, Transactions, TxnMicroOp, Value};
 use crate::finding::Budget;
 
@@ -172,6 +173,24 @@ fn every_level_agrees_with_the_oracle() {
         // The module `decision` states why a history can stay undecided. That must remain rare.
         assert!(undecided * 1000 <= count, "{level}: {undecided} of {count} are undecided");
         assert!(forbidden * 30 > count && forbidden * 10 < count * 9, "{level}: {forbidden} of {count}");
+    }
+}
+
+#[test]
+fn the_suspects_satisfy_the_same_levels_as_their_history() {
+    for seed in 0..crate::cases(3_000) {
+        let transactions = history(seed);
+        for level in Level::all() {
+            let observed = Observations::new(&transactions, level.isolation);
+            if !observed.violations.is_empty() {
+                continue;
+            }
+
+            let suspects = Suspects::new(&transactions, &observed);
+            let found = is_allowed(&suspects.transactions, &suspects.observed, LevelRules::from_level(level));
+            let expected = oracle::satisfies(&transactions, level);
+            assert_ne!(found, Some(!expected), "{level}, seed {seed}: {}", shown(&transactions));
+        }
     }
 }
 

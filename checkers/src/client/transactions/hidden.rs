@@ -133,6 +133,5 @@ fn suspicious(
         ..rules
     };
     let dependencies = Dependencies::new(transactions, observed, pairs, serializable);
-    let components = dependencies.graph.components().into_iter();
-    components.map(|nodes| nodes.into_iter().filter_map(|node| dependencies.owners[node]).collect()).collect()
+    dependencies.components().into_iter().map(Rc::from).collect()
 }

@@ -12,6 +12,8 @@
 //! 4. `dependencies` builds the graph in which a cycle violates the level, by the `rules` of the level.
 //! 5. `decision` looks for such a cycle, and orders the appends that no read returned.
 //! 6. `explain` describes the violations.
+//!
+//! After a violation, many other levels are judged too. Their graphs contain only the `suspects`.
 
 mod boundary;
 mod cycles;
@@ -28,6 +30,7 @@ mod oracle;
 mod report;
 mod rules;
 mod serial;
+mod suspects;
 mod transaction;
 
 use evidence::history::{History, Object, Op};

@@ -1,5 +1,7 @@
 //! Judges transactions by one level and collects the violations, the most severe first.
 
+use std::cell::LazyCell;
+
 use evidence::history::History;
 use evidence::level::{Isolation, Level, Order};
 
@@ -9,6 +11,7 @@ use super::explain::Explainer;
 use super::observed::Observations;
 use super::rules::LevelRules;
 use super::serial::{self, Serial};
+use super::suspects::Suspects;
 use super::transaction::Transactions;
 use super::work;
 use crate::finding::{Budget, Violation, listed};
@@ -38,6 +41,7 @@ pub(super) fn find_violations(
 ) -> Result<(Vec<Violation>, usize), String> {
     let observed = Observations::new(transactions, level.isolation);
     let explainer = Explainer { history, transactions, observed: &observed };
+    let suspects = LazyCell::new(|| Suspects::new(transactions, &observed));
 
     let decision = match observed.violations.is_empty().then(|| serial::find(transactions, &observed, budget))
     {
@@ -58,13 +62,17 @@ pub(super) fn find_violations(
                 return Ok((violations, total));
             }
 
-            Some(decide(
-                transactions,
-                &observed,
-                LevelRules::from_level(level),
-                budget,
-                &mut work(budget, transactions),
-            ))
+            let rules = LevelRules::from_level(level);
+            let work = &mut work(budget, transactions);
+            if level == Level::STRICT_SERIALIZABLE {
+                // The suspects come from the graph of this level, which need not be built twice.
+                Some(match decide(&suspects.transactions, &suspects.observed, rules, budget, work) {
+                    Decision::Forbidden(cycle) => Decision::Forbidden(suspects.in_whole_history(cycle)),
+                    other => other,
+                })
+            } else {
+                Some(decide(transactions, &observed, rules, budget, work))
+            }
         }
     };
 
@@ -85,7 +93,8 @@ pub(super) fn find_violations(
     };
 
     let is_cheap = observed.violations.is_empty() || transactions.list.len() <= WHOLE_MAX;
-    let cycles = if is_cheap { certain_cycles(transactions, &observed, level, budget) } else { Vec::new() };
+    let cycles =
+        if is_cheap { certain_cycles(&suspects, level, work(budget, transactions)) } else { Vec::new() };
     let direct = listed(&observed.violations, |violation| violation.kind)
         .map(|violation| explainer.violation(violation));
     let all = direct.chain(cycles.iter().map(|cycle| explainer.cycle(&cycle.edges)));
@@ -99,13 +108,7 @@ pub(super) fn find_violations(
 
 /// Returns the cycles that need no order of unread appends. If a component contains a cycle that was already
 /// found, its other cycles are left out, because they usually show the same problem.
-fn certain_cycles(
-    transactions: &Transactions,
-    observed: &Observations,
-    level: Level,
-    budget: Budget,
-) -> Vec<Cycle> {
-    let mut work = work(budget, transactions);
+fn certain_cycles(suspects: &Suspects, level: Level, mut work: u64) -> Vec<Cycle> {
     let mut found: Vec<Cycle> = Vec::new();
     for order in [Order::None, Order::Session, Order::RealTime] {
         for &isolation in REPORTED {
@@ -115,7 +118,7 @@ fn certain_cycles(
             }
 
             let rules = LevelRules::from_level(weaker);
-            for cycle in forbidden(transactions, observed, &[], rules, &mut work) {
+            for cycle in forbidden(&suspects.transactions, &suspects.observed, &[], rules, &mut work) {
                 let is_known = |other: &Cycle| {
                     let mut members = other.edges.iter().map(|edge| edge.from);
                     members.all(|member| cycle.component.binary_search(&member).is_ok())
@@ -127,5 +130,5 @@ fn certain_cycles(
             }
         }
     }
-    found
+    found.into_iter().map(|cycle| suspects.in_whole_history(cycle)).collect()
 }

@@ -10,7 +10,7 @@ use evidence::history::Time;
 use rustc_hash::FxHashMap;
 
 use super::observed::{Observations, VersionId};
-use super::transaction::{Key, Transaction, TransactionId, Transactions, TxnMicroOp};
+use super::transaction::{Key, TransactionId, Transactions};
 use crate::finding::Budget;
 
 /// The result of the search.
@@ -161,11 +161,8 @@ pub(super) fn excerpt(
     }
 
     let keep = |id: TransactionId| {
-        let mut transaction: Transaction = transactions.list[id].clone();
-        transaction
-            .micro_ops
-            .retain(|micro_op| is_whole[id] || matches!(micro_op, TxnMicroOp::Append { .. }));
-        transaction
+        let transaction = &transactions.list[id];
+        if is_whole[id] { transaction.clone() } else { transaction.without_reads() }
     };
     let kept: Vec<TransactionId> = (0..is_kept.len()).filter(|&id| is_kept[id]).collect();
     (2 * kept.len() < is_kept.len())

@@ -62,6 +62,12 @@ impl Transaction {
         self.micro_ops.iter().any(|micro_op| matches!(micro_op, TxnMicroOp::Append { .. }))
     }
 
+    /// Returns a copy that has only the appends.
+    pub(super) fn without_reads(&self) -> Transaction {
+        let appends = self.micro_ops.iter().filter(|micro_op| matches!(micro_op, TxnMicroOp::Append { .. }));
+        Transaction { micro_ops: appends.cloned().collect(), ..*self }
+    }
+
     /// Returns the time after which the transaction has no further effect. `None` if its outcome is unknown,
     /// because it can then take effect at any later time.
     pub(super) fn returned(&self) -> Option<Time> {

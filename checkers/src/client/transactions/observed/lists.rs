@@ -13,11 +13,14 @@ use super::{
 };
 use crate::client::transactions::transaction::{Key, TransactionId, Transactions, TxnMicroOp, Value};
 
+/// The result of a read. It is a copy only if elements were left out.
+type Elements<'a> = Cow<'a, [Value]>;
+
 /// A read of a list that agrees with the transaction's own earlier appends.
 struct ListRead<'a> {
     reader: TransactionId,
     micro_op: usize,
-    seen: Cow<'a, [Value]>,
+    seen: Elements<'a>,
     /// The number of elements that other transactions appended. The transaction's own elements come after
     /// them.
     external: usize,
@@ -82,13 +85,13 @@ impl<'a> Lists<'a> {
     ) {
         // For each list, the result of the last read without the transaction's own appends, and the own
         // appends.
-        let mut known: BTreeMap<Key, (Option<Vec<Value>>, Vec<Value>)> = BTreeMap::new();
+        let mut known: BTreeMap<Key, (Option<Elements<'a>>, Vec<Value>)> = BTreeMap::new();
         for (position, micro_op) in self.transactions.list[reader].micro_ops.iter().enumerate() {
             match micro_op {
                 TxnMicroOp::Append { key, value } => known.entry(*key).or_default().1.push(*value),
                 TxnMicroOp::ReadList { key, elements: Some(elements) } if !repeated.contains(key) => {
                     let (before, own) = known.entry(*key).or_default();
-                    let seen: Cow<'a, [Value]> = if self.rules.dirty {
+                    let seen: Elements<'a> = if self.rules.dirty {
                         elements.iter().copied().filter(|&element| self.is_committed(*key, element)).collect()
                     } else {
                         elements.into()
@@ -112,16 +115,19 @@ impl<'a> Lists<'a> {
                     }
 
                     let external = seen.len() - own.len();
-                    let is_same = before.as_ref().is_some_and(|before| *before == seen[..external]);
+                    let is_same = before.as_ref().is_some_and(|before| **before == seen[..external]);
                     // The read shows nothing new, unless the transaction has appended in the meantime.
                     if is_same && own.is_empty() && self.rules.repeatable {
                         continue;
                     }
                     if let (Some(before), false, true) = (&before, is_same, self.rules.repeatable) {
-                        internal(None, [before.as_slice(), own].concat());
+                        internal(None, [&**before, own].concat());
                     }
 
-                    *before = Some(seen[..external].to_vec());
+                    *before = Some(match &seen {
+                        Cow::Borrowed(all) => all[..external].into(),
+                        Cow::Owned(all) => all[..external].to_vec().into(),
+                    });
                     reads.entry(*key).or_default().push(ListRead {
                         reader,
                         micro_op: position,

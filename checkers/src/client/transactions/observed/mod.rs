@@ -120,8 +120,8 @@ impl Observations {
 }
 
 /// The rules for single reads, which depend on the isolation level.
-#[derive(Clone, Copy)]
-struct ReadRules {
+#[derive(Clone, Copy, PartialEq, Eq, Hash)]
+pub(super) struct ReadRules {
     /// Whether reads may return writes of aborted transactions and intermediate states.
     dirty: bool,
     /// Whether two reads of a key in the same transaction must return the same version.
@@ -129,7 +129,7 @@ struct ReadRules {
 }
 
 impl ReadRules {
-    fn from_isolation(isolation: Isolation) -> ReadRules {
+    pub(super) fn from_isolation(isolation: Isolation) -> ReadRules {
         let dirty = isolation == Isolation::ReadUncommitted;
         let is_weak = matches!(isolation, Isolation::ReadCommitted | Isolation::MonotonicAtomicView);
         ReadRules { dirty, repeatable: !dirty && !is_weak }
