@@ -16,7 +16,7 @@ use crate::check::limits::{self, CheckLimits};
 use crate::check::{Check, Judged, Progress, watch};
 use crate::exit::Exit;
 use crate::os::output::{Syntax, write_named};
-use crate::report::{self, JudgedRun};
+use crate::report::{self, JudgedRun, live};
 use crate::results::argument::LATEST;
 use crate::results::history_source::STDIN;
 use crate::results::judgement::unfinished;
@@ -109,7 +109,7 @@ pub(super) fn run(args: &Args) -> Result<ExitCode> {
             level: args.consistency,
             limits: CheckLimits { time: args.max_time.map(Into::into), memory: args.max_memory },
             allows_programs: args.allow_programs,
-            abort: &|limit| abort(limit, path, args),
+            abort: &|limit| live::before_exit(|| abort(limit, path, args)),
         };
 
         // An error in one run must not prevent the verdicts of the others.
@@ -136,7 +136,13 @@ pub(super) fn run(args: &Args) -> Result<ExitCode> {
 
 /// Judges a run or file in this process. A panic becomes an error, so that the next file is still judged.
 fn judge_here(check: &Check<'_>, args: &Args) -> Result<Judged> {
-    let judge = || if args.watch { watch(check, show_progress) } else { check.judge() };
+    let judge = || {
+        if args.watch {
+            watch(check, show_progress)
+        } else {
+            live::while_busy("check", check.path, || check.judge())
+        }
+    };
     catch_unwind(AssertUnwindSafe(judge)).unwrap_or_else(|_| {
         let path = check.path.display();
         Err(Error::harness(format!("{path}: the check panicked; this is a bug in harness, please report it")))

@@ -4,15 +4,15 @@ use std::num::NonZeroUsize;
 use std::path::PathBuf;
 use std::process::ExitCode;
 
-use checkers::Budget;
 use checkers::explain::{explain, narrative};
+use checkers::{Budget, Verdict};
 use evidence::text::plain::one_line;
 use import::CheckOptions;
 use systems::error::{Error, Result};
 
 use crate::os::wrap;
 use crate::plan::Plan;
-use crate::report::WITHOUT_LOGS;
+use crate::report::{WITHOUT_LOGS, live};
 use crate::results::argument::{LATEST, Record};
 use crate::results::locate::{locate, series_at};
 use crate::results::run_dir::RunDir;
@@ -42,6 +42,12 @@ pub(super) fn run(args: &ExplainArgs) -> Result<ExitCode> {
         super::print("\n")?;
     }
 
+    let (verdict, text) = live::while_busy("explain", &args.run, || explanation(args))?;
+    super::conclude(verdict, super::print(&text))
+}
+
+/// Judges a run or history, and returns the verdict and the page.
+fn explanation(args: &ExplainArgs) -> Result<(Verdict, String)> {
     let record = Record::open(&args.run, &CheckOptions::default())?;
     let judgement = record.judge(Budget::default());
 
@@ -91,7 +97,7 @@ pub(super) fn run(args: &ExplainArgs) -> Result<ExitCode> {
     }
 
     let text = wrap::prose_for_stream(&text, std::io::stdout());
-    super::conclude(judgement.verdict, super::print(&(opened + &text)))
+    Ok((judgement.verdict, opened + &text))
 }
 
 fn both_sides(comparison: &ComparedSides) -> String {

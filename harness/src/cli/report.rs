@@ -7,7 +7,7 @@ use import::CheckOptions;
 use systems::error::{Error, Result};
 
 use crate::report::files::write_page;
-use crate::report::index;
+use crate::report::{index, live};
 use crate::reproduce::saved;
 use crate::results::argument::Record;
 use crate::results::history_source::HistorySource;
@@ -48,7 +48,8 @@ pub(super) fn run(args: &ReportArgs) -> Result<ExitCode> {
     let has_journal = directories.iter().any(|path| path.join(JOURNAL).exists());
     if has_journal && args.save.is_none() {
         ignore_in_git(results);
-        let merged = series::write_report(&directories, None, results, &args.nightly)?;
+        let merge = || series::write_report(&directories, None, results, &args.nightly);
+        let merged = live::while_busy("report", &directories[0], merge)?;
         return super::series::print(&merged, args.json, args.verbose);
     }
 
@@ -75,9 +76,12 @@ pub(super) fn run(args: &ReportArgs) -> Result<ExitCode> {
             let saved = super::path_argument(&saved::save(&run, results, name)?);
             super::print(&format!("  saved    {saved}\n  check    {} check {saved}\n", super::program()))?;
         }
-        (paths, None) => paths
-            .iter()
-            .try_for_each(|path| super::print(&format!("{}\n", super::short_path(&write(path)?))))?,
+        (paths, None) => {
+            for path in paths {
+                let page = live::while_busy("report", path, || write(path))?;
+                super::print(&format!("{}\n", super::short_path(&page)))?;
+            }
+        }
         _ => return Err(Error::usage("--save takes one directory")),
     }
     Ok(ExitCode::SUCCESS)

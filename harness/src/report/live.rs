@@ -2,7 +2,7 @@
 //!
 //! Results scroll by, one line each. On a terminal, a few lines below them are redrawn: one for each
 //! [`Task`], and one for each run in a child process; or, if this process performs a run itself, one for each
-//! node.
+//! node. A command that only reads and computes has one line, once it [takes long](while_busy).
 //!
 //! ```text
 //!   nightly  ██████░░░░░░░░░░ 14 runs done · 1 failed · up to 2 min left
@@ -13,7 +13,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{IsTerminal, stderr};
+use std::path::Path;
 use std::sync::LazyLock;
+use std::sync::mpsc::{self, RecvTimeoutError};
+use std::thread;
 use std::time::{Duration, SystemTime};
 
 use evidence::text::plain::one_line;
@@ -21,6 +24,7 @@ use evidence::text::{count, identity, joined};
 use parking_lot::Mutex;
 
 use crate::os::wrap;
+use crate::results::history_source;
 use crate::run::event::{DriveState, Leader, RunEvent, Stage};
 
 /// Without a terminal, a single run prints its stage after this long a silence, and a command with many runs
@@ -29,6 +33,9 @@ const SILENCE_MAX: [Duration; 2] = [Duration::from_secs(5), Duration::from_secs(
 /// The maximum number of redrawn lines, which must fit on the screen.
 const LINES_MAX: usize = 16;
 const BAR_COLUMNS: usize = 16;
+/// The time after which work without runs is displayed, and the time between two updates of its line.
+const BUSY_DELAY: Duration = Duration::from_secs(2);
+const BUSY_INTERVAL: Duration = Duration::from_millis(250);
 
 static DISPLAY: LazyLock<Mutex<Display>> = LazyLock::new(Mutex::default);
 
@@ -45,6 +52,8 @@ struct Display {
     warnings: BTreeSet<String>,
     /// The stage of the run of this process.
     own: Option<Stage>,
+    /// The line of [`while_busy`].
+    busy: Option<String>,
 }
 
 struct TaskState {
@@ -89,6 +98,46 @@ impl Drop for Task {
         display.tasks.truncate(self.0);
         display.redraw();
     }
+}
+
+/// Does work on a path. If that takes long, a terminal shows the time so far, and how much of a history file
+/// has been read. `work` must print nothing.
+pub(crate) fn while_busy<T>(label: &str, path: &Path, work: impl FnOnce() -> T) -> T {
+    if !is_live() {
+        return work();
+    }
+
+    let began = SystemTime::now();
+    let read_before = history_source::bytes_read();
+    let line = move || {
+        let seconds = began.elapsed().unwrap_or_default().as_secs();
+        let read = match (history_source::bytes_read() - read_before) / 1_000_000 {
+            0 => String::new(),
+            megabytes => format!(" · {megabytes} MB read"),
+        };
+        format!("{label:<8} {seconds} s{read} · {}", path.display())
+    };
+
+    thread::scope(|scope| {
+        // The channel closes when the work ends, even by a panic.
+        let (_working, ended) = mpsc::channel::<()>();
+        scope.spawn(move || {
+            let mut wait = BUSY_DELAY;
+            while ended.recv_timeout(wait) == Err(RecvTimeoutError::Timeout) {
+                DISPLAY.lock().set_busy(Some(line()));
+                wait = BUSY_INTERVAL;
+            }
+            DISPLAY.lock().set_busy(None);
+        });
+        work()
+    })
+}
+
+/// Clears the display, and keeps it clear while `exit` prints a result and ends the process.
+pub(crate) fn before_exit(exit: impl FnOnce()) {
+    let mut display = DISPLAY.lock();
+    display.set_busy(None);
+    exit();
 }
 
 /// Prints a line above the display.
@@ -144,6 +193,11 @@ pub(crate) fn show(event: RunEvent) {
 }
 
 impl Display {
+    fn set_busy(&mut self, line: Option<String>) {
+        self.busy = line;
+        self.redraw();
+    }
+
     fn print(&mut self, text: &str) {
         self.printed_at = Some(SystemTime::now());
         self.write(&wrap::for_stream(&format!("  {}\n", one_line(text)), stderr()), self.area.clone());
@@ -165,6 +219,7 @@ impl Display {
     fn redraw(&mut self) {
         let mut lines: Vec<_> =
             self.tasks.iter().map(TaskState::line).chain(self.jobs.values().cloned()).collect();
+        lines.extend(self.busy.clone());
         lines.extend(self.own.iter().flat_map(describe).map(|(label, text)| format!("{label:<8} {text}")));
         if !is_live() {
             let silence = self.printed_at.get_or_insert_with(SystemTime::now).elapsed().unwrap_or_default();

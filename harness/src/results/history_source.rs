@@ -5,6 +5,7 @@ use std::fs::File;
 use std::io::{self, ErrorKind, Read};
 use std::os::unix::fs::FileTypeExt;
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 use systems::compression::decompressed;
 use systems::error::{Error, Result};
@@ -17,6 +18,13 @@ pub(crate) const STDIN: &str = "-";
 /// The files of a directory that contain a history, the most complete first. Jepsen writes `history.txt` and
 /// `jepsen.log` also if a test is interrupted.
 const NAMES: [&str; 4] = ["history.jsonl", "history.edn", "history.txt", "jepsen.log"];
+
+static BYTES_READ: AtomicUsize = AtomicUsize::new(0);
+
+/// Returns how much this process has read from such histories, after decompression.
+pub(crate) fn bytes_read() -> usize {
+    BYTES_READ.load(Ordering::Relaxed)
+}
 
 /// A history to judge.
 pub(crate) struct HistorySource {
@@ -85,7 +93,11 @@ impl Read for HistoryInput {
                 self.content = Box::new(io::empty());
                 Ok(0)
             }
-            read => read,
+            Ok(bytes) => {
+                BYTES_READ.fetch_add(bytes, Ordering::Relaxed);
+                Ok(bytes)
+            }
+            error => error,
         }
     }
 }

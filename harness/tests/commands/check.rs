@@ -71,6 +71,31 @@ fn an_incomplete_compressed_history_is_not_valid() {
     expect(&check(&["-"], &compressed[..compressed.len() - 4]), 2, &["the end of the history is missing"]);
 }
 
+/// Runs `harness check -` with a terminal, and sends the history only after the command has shown a line.
+const ON_TERMINAL: &str = r#"
+import os, subprocess, sys
+harness, history = sys.argv[1:]
+screen, terminal = os.openpty()
+child = subprocess.Popen([harness, "check", "-"], stdin=subprocess.PIPE, stderr=terminal, env={"TERM": "xterm"})
+os.close(terminal)
+shown = b""
+while b"\n" not in shown:
+    shown += os.read(screen, 1)
+child.communicate(history.encode())
+while not shown.endswith(b"\x1b[J"):
+    shown += os.read(screen, 1)
+print(shown)
+sys.exit(child.returncode)
+"#;
+
+#[apply(case)]
+fn a_long_check_shows_its_progress_on_a_terminal_and_erases_it() {
+    let checkout = Checkout::with_python();
+    let mut python = Command::new("python3");
+    python.current_dir(checkout.root()).args(["-c", ON_TERMINAL]).arg(harness_path()).arg(STALE);
+    expect(&python.output().expect("Python starts"), 1, &["  check    ", " s ", "stale read"]);
+}
+
 #[apply(case)]
 fn standard_input_and_unreadable_files_do_not_stop_the_others() {
     expect(&check(&["-"], STALE.as_bytes()), 1, &["stale read"]);
