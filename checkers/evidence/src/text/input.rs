@@ -13,6 +13,8 @@ pub const EVENT_BYTES_MAX: usize = 32 << 20;
 /// Reads a text in parts, because it may be larger than the memory.
 pub struct TextReader<'a> {
     input: Box<dyn BufRead + 'a>,
+    /// The bytes of the last part, whose memory is used again.
+    part: Vec<u8>,
     /// The line that the next part begins in.
     line: usize,
     first_invalid_line: Option<usize>,
@@ -22,7 +24,7 @@ impl<'a> TextReader<'a> {
     /// Creates a reader of these bytes.
     pub fn new(bytes: impl Read + 'a) -> Self {
         let decoded = DecodeReaderBytesBuilder::new().utf8_passthru(true).strip_bom(true).build(bytes);
-        Self { input: Box::new(BufReader::new(decoded)), line: 1, first_invalid_line: None }
+        Self { input: Box::new(BufReader::new(decoded)), part: Vec::new(), line: 1, first_invalid_line: None }
     }
 
     /// Appends about this number of bytes to `text`, and returns whether that was the end of the input.
@@ -31,8 +33,10 @@ impl<'a> TextReader<'a> {
     ///
     /// Fails if the input cannot be read.
     pub fn append_to(&mut self, text: &mut String, bytes: usize) -> io::Result<bool> {
-        let mut part = Vec::new();
-        self.input.by_ref().take(bytes as u64).read_to_end(&mut part)?;
+        let part = &mut self.part;
+        part.clear();
+        part.shrink_to(bytes.saturating_mul(2));
+        self.input.by_ref().take(bytes as u64).read_to_end(part)?;
         // A character has up to three more bytes after its first one.
         for _ in 0..3 {
             let [byte @ 0x80..=0xbf, ..] = *self.input.fill_buf()? else { break };
@@ -40,14 +44,14 @@ impl<'a> TextReader<'a> {
             self.input.consume(1);
         }
 
-        match str::from_utf8(&part) {
+        match str::from_utf8(part) {
             Ok(valid) => text.push_str(valid),
             Err(error) => {
                 self.first_invalid_line.get_or_insert(self.line + count_lines(&part[..error.valid_up_to()]));
-                text.push_str(&String::from_utf8_lossy(&part));
+                text.push_str(&String::from_utf8_lossy(part));
             }
         }
-        self.line += count_lines(&part);
+        self.line += count_lines(part);
         Ok(self.input.fill_buf()?.is_empty())
     }
 

@@ -20,7 +20,7 @@ use crate::read::{Form, RecordedOperation, RecordedOutcome, Recording};
 use foreign::{ForeignWorkload, REGISTER_TRANSACTIONS};
 use model::ModelName;
 use stats::{OperationStats, RecordedAction, Shape, accesses};
-use strings::Splitter;
+use strings::{Split, Splitter};
 
 /// The error in exported histories that marks a compare-and-set that did not find the expected value.
 pub(crate) const NOT_SWAPPED: &str = "not-swapped";
@@ -289,12 +289,7 @@ impl<'a> Converter<'a> {
         let is_nil = reply.is_nil();
         Some(match (object, op) {
             (Object::List, Op::Read { .. }) if reply.text().is_some() => {
-                // A store without lists appends to strings.
-                let written = || self.stats.pieces.get(&operation.key).map_or(&[][..], Vec::as_slice);
-                let splitter =
-                    self.splitters.entry(operation.key).or_insert_with(|| Splitter::new(written()));
-                let pieces = splitter.split(reply)?;
-                Reply::ReadList { values: pieces.iter().map(|&piece| self.number(piece)).collect() }
+                Reply::ReadList { values: self.pieces(operation.key, reply)? }
             }
             (Object::List | Object::Set, Op::Read { .. }) | (_, Op::Drain { .. }) => {
                 Reply::ReadList { values: self.elements(reply)? }
@@ -362,6 +357,23 @@ impl<'a> Converter<'a> {
             without_reply(operation.outcome)
         };
         Some((Op::Txn { ops: request }, completion))
+    }
+
+    /// Returns the pieces of a string that was read. A store without lists appends to strings.
+    fn pieces(&mut self, key: Option<Form<'a>>, string: Form<'a>) -> Option<Vec<Value>> {
+        if !self.splitters.contains_key(&key) {
+            let written = self.stats.pieces.get(&key).into_iter().flatten();
+            let pieces = written.filter_map(|&piece| Some((piece.text()?.as_bytes(), self.number(piece))));
+            let splitter = Splitter::new(pieces.collect());
+            self.splitters.insert(key, splitter);
+        }
+
+        match self.splitters.get_mut(&key)?.split(string.text()?.as_bytes()) {
+            Split::Unique(pieces) => Some(pieces),
+            // No client wrote the whole string either, so the read remains a violation.
+            Split::Impossible => Some(vec![self.number(string)]),
+            Split::Ambiguous => None,
+        }
     }
 
     /// Returns the elements of a list or set. Some systems return nil for an empty one.

@@ -8,35 +8,41 @@
 //! Each read repeats most of the previous one. The splits of a prefix do not depend on the rest of the
 //! string, so only the new part of a read is searched.
 
+use evidence::history::Value;
 use rustc_hash::FxHashMap;
 
-use crate::read::Form;
+/// The ways to split a string.
+pub(super) enum Split {
+    /// The string contains something that no client wrote.
+    Impossible,
+    /// There is one way, whose pieces have these numbers.
+    Unique(Vec<Value>),
+    Ambiguous,
+}
 
 /// Splits the results of the reads of one key.
 pub(super) struct Splitter<'a> {
-    pieces: FxHashMap<&'a [u8], Form<'a>>,
+    pieces: FxHashMap<&'a [u8], Value>,
     /// The lengths of the pieces, the shortest first.
     lengths: Vec<usize>,
     /// The string that was searched last.
     known: &'a [u8],
     /// The prefixes of `known` that consist of pieces, the shortest first.
-    prefixes: Vec<Prefix<'a>>,
+    prefixes: Vec<Prefix>,
 }
 
 #[derive(Clone, Copy)]
-struct Prefix<'a> {
+struct Prefix {
     length: usize,
     /// The position of the prefix before the last piece, and this piece. `None` for the empty prefix.
-    last: Option<(usize, Form<'a>)>,
+    last: Option<(usize, Value)>,
     /// Whether there are several ways to split the prefix.
     is_ambiguous: bool,
 }
 
 impl<'a> Splitter<'a> {
-    /// `pieces` are the strings that were put and appended to the key.
-    pub(super) fn new(pieces: &[Form<'a>]) -> Splitter<'a> {
-        let pieces: FxHashMap<_, _> =
-            pieces.iter().filter_map(|&piece| Some((piece.text()?.as_bytes(), piece))).collect();
+    /// `pieces` has the strings that were put and appended to the key, with their numbers.
+    pub(super) fn new(pieces: FxHashMap<&'a [u8], Value>) -> Splitter<'a> {
         let mut lengths: Vec<usize> = pieces.keys().map(|piece| piece.len()).collect();
         lengths.sort_unstable();
         lengths.dedup();
@@ -45,22 +51,18 @@ impl<'a> Splitter<'a> {
         Splitter { pieces, lengths, known: &[], prefixes: vec![empty] }
     }
 
-    /// Splits a string into pieces. A string that cannot be split contains something that no client wrote,
-    /// and is returned as a whole, so that the read remains a violation. Returns `None` if there are several
-    /// ways.
-    pub(super) fn split(&mut self, string: Form<'a>) -> Option<Vec<Form<'a>>> {
+    pub(super) fn split(&mut self, text: &'a [u8]) -> Split {
         // A read does not show an empty piece, so no result can be split.
         if self.lengths.first() == Some(&0) {
-            return None;
+            return Split::Ambiguous;
         }
 
-        let text = string.text()?.as_bytes();
         if !self.known.starts_with(text) {
             self.search(text);
         }
-        let Ok(mut position) = self.find(text.len()) else { return Some(vec![string]) };
+        let Ok(mut position) = self.find(text.len()) else { return Split::Impossible };
         if self.prefixes[position].is_ambiguous {
-            return None;
+            return Split::Ambiguous;
         }
 
         let mut pieces = Vec::with_capacity(position);
@@ -69,7 +71,7 @@ impl<'a> Splitter<'a> {
             position = previous;
         }
         pieces.reverse();
-        Some(pieces)
+        Split::Unique(pieces)
     }
 
     fn find(&self, length: usize) -> Result<usize, usize> {

@@ -123,7 +123,7 @@ impl OperationList {
 
 fn add_rows(mut operations: Vec<Operation>, mut rows: RowList) -> Result<RowList, Malformed> {
     let malformed = |line, problem| Malformed { file: rows.file.clone(), line, field: None, problem };
-    operations.sort_by_key(|operation| operation.call);
+    operations.sort_by_cached_key(|operation| operation.call);
     let origin = operations.first().map_or(0, |first| first.call);
     let is_too_late =
         |operation: &&Operation| operation.returned.unwrap_or(operation.call).checked_sub(origin).is_none();
@@ -147,7 +147,7 @@ fn add_rows(mut operations: Vec<Operation>, mut rows: RowList) -> Result<RowList
     }
 
     // The period of an operation includes both ends, so at equal times the invocations come first.
-    events.sort_unstable();
+    events.sort();
     rows.rows.reserve(events.len());
     for (time, is_return, number) in events {
         let Operation { line, client, function, key, request, reply, error, .. } = operations[number];
@@ -221,13 +221,15 @@ impl Fields {
         let [function, key, request] = self.input.ok_or("`Input` is nil, not an object")?;
         let [reply, err, error] = self.output;
 
-        let function = forms.get(function);
-        let Some(function) = function.text().map(str::to_ascii_lowercase) else {
+        let Node::Text(mut function) = function else {
             return Err(format!(
                 "`Op` is {}, but only a name such as \"get\" says what the operation does",
-                function.shown()
+                forms.get(function).shown()
             ));
         };
+        if forms.word(function).bytes().any(|byte| byte.is_ascii_uppercase()) {
+            function = forms.add_word(&forms.word(function).to_ascii_lowercase());
+        }
 
         let call = self.call.ok_or("`Call` is not a whole number")?;
         let returned = self.returned.map(|time| time.ok_or("`Return` is not a whole number")).transpose()?;
@@ -239,7 +241,7 @@ impl Fields {
 
         // Go writes an unset string as "", which is also the content of a key that was never written.
         let set = |node| if forms.get(node).word() == Some("") { Node::Nil } else { node };
-        let is_read = matches!(function.as_str(), "get" | "read");
+        let is_read = matches!(forms.word(function), "get" | "read");
         let request = if is_read { Node::Nil } else { set(request) };
         let reply = set(reply);
         let error = [err, error].into_iter().find(|&error| is_error(forms.get(error), is_read));
@@ -247,7 +249,7 @@ impl Fields {
         Ok(Operation {
             line,
             client: self.client.unwrap_or(0),
-            function: forms.add_word(&function),
+            function,
             key,
             request,
             call,
@@ -284,7 +286,8 @@ fn next_field(
 ) -> Result<Option<usize>, OperationError> {
     let Some(name) = reader.key()? else { return Ok(None) };
     let find = |name: &str| names.iter().position(|known| known.eq_ignore_ascii_case(name));
-    match find(&name).or_else(|| find(&name.replace('_', ""))) {
+    let exact = names.iter().position(|known| *known == name);
+    match exact.or_else(|| find(&name.replace('_', ""))) {
         None => {
             let name = Edn::Text(name.into_owned()).shown();
             Err(OperationError::Content(format!("{what} has the unknown field {name}")))
