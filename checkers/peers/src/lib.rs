@@ -1,5 +1,5 @@
-//! Code that the fuzzer and the benchmark share: the random histories from the tests of `checkers`, and a
-//! common interface to other linearizability checkers.
+//! Code that the fuzzer and the benchmark share: the random histories from the tests of `checkers`, and the
+//! interfaces to other linearizability checkers.
 
 pub mod compare;
 #[path = "../../tests/suite/histories/mod.rs"]

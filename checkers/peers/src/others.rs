@@ -1,16 +1,13 @@
-//! Runs the linearizability checkers `porcupine-rs` and `todc-utils` on the same calls as our checker.
+//! Runs the linearizability checker `porcupine-rs` on the same calls as our checker.
 //!
-//! The two checkers do not support operations that never return. As in Porcupine, an operation that never
+//! It does not support operations that never return. As in Porcupine, an operation that never
 //! returned gets a return time after the end of the history. Reads that never returned are left out, because
-//! they returned no value. The type [`Step`] is small and can be copied, so that our types do not slow the
-//! two checkers down.
+//! they returned no value. The type [`Step`] is small and can be copied, so that our types do not slow
+//! it down.
 
 use checkers::linearizable::ModelCall;
 use checkers::model::Register;
 use evidence::history::{Op, Reply};
-use todc_utils::linearizability::WGLChecker;
-use todc_utils::linearizability::history::{Action, History};
-use todc_utils::specifications::Specification;
 
 /// An operation on a register, with its outcome.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -117,36 +114,4 @@ pub fn porcupine(calls: &[Returning]) -> bool {
         })
         .collect();
     porcupine_rs::check_operations(&operations)
-}
-
-struct TodcRegister;
-
-impl Specification for TodcRegister {
-    type State = Option<u64>;
-    type Operation = Step;
-
-    fn init() -> Option<u64> {
-        None
-    }
-
-    fn apply(step: &Step, state: &Option<u64>) -> (bool, Option<u64>) {
-        step.apply(*state).map_or((false, *state), |after| (true, after))
-    }
-}
-
-/// Returns true if `todc-utils` finds the calls linearizable.
-pub fn todc(calls: &[Returning]) -> bool {
-    let mut events: Vec<(u64, bool, usize)> = Vec::new();
-    for (position, call) in calls.iter().enumerate() {
-        events.push((call.invoked, false, position));
-        events.push((call.returned, true, position));
-    }
-    events.sort_unstable();
-    let action = |(_, returns, position): (u64, bool, usize)| {
-        let step = calls[position].step;
-        (position, if returns { Action::Response(step) } else { Action::Call(step) })
-    };
-    WGLChecker::<TodcRegister>::is_linearizable(History::from_actions(
-        events.into_iter().map(action).collect(),
-    ))
 }
