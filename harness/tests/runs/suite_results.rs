@@ -125,6 +125,18 @@ const NEVER_STAGED: &str =
     "opening; write 1 at n1; deliver n1<->n2 until commit; elect n3 by n2; heal; until served";
 const A_RULE: &str = "rule = 'a rule'\nchecks = ['linearizable']\nnodes = [3]";
 
+#[apply(case)]
+fn a_user_s_test_is_skipped_if_an_option_rules_it_out_but_a_mistake_in_it_is_an_error() {
+    let checkout = Checkout::new();
+    checkout.write_test("stepped", A_RULE, "opening");
+    checkout.write_test("plain", "rule = 'a rule'\nchecks = ['recovery']\nnodes = [1]", "wait 1");
+    let suite = "suite ./mine --mode real-time --election-timeout 300ms --jobs 1";
+    assert_contains(&checkout.run(0, suite), &["1 test passed, 1 skipped", "needs a stepped run"]);
+
+    checkout.write_test("stepped", A_RULE, "kill n4");
+    assert_contains(&checkout.run(254, suite), &["entry stepped", "n4"]);
+}
+
 /// Runs the `rerun` command of a report, and requires that its run has the plan that the command names.
 #[track_caller]
 fn rerun(checkout: &Checkout, report: &str, status: i32) -> serde_json::Value {

@@ -239,3 +239,23 @@ impl NightlyState {
         chosen.into_iter().map(|occurrence| &occurrence.id).collect()
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn coverage_under_the_former_name_of_a_scenario_counts_for_its_test() {
+        let night = |name: &str| {
+            let visits = json!({ "attempts": 2, "occurred": 1, "covered": 1, "cpu_ms": 9 });
+            let covered = serde_json::from_value(json!({ "combinations": { name: visits } })).expect("valid");
+            Night { coverage: [("guided".to_owned(), covered)].into(), ..Night::default() }
+        };
+        let state =
+            NightlyState { nights: vec![night("two-of-four"), night("raft/half")], ..Default::default() };
+        let sum = state.coverage("guided").combinations;
+        assert_eq!((sum.len(), sum["raft/half"].attempts), (1, 4));
+    }
+}

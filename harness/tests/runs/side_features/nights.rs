@@ -111,6 +111,28 @@ fn a_complete_run_counts_although_its_night_was_killed_before_recording_it() {
     assert_contains(&checkout.night(1, "none", "--budget 0", 1), &["commit <= last_index", "  example  "]);
 }
 
+#[apply(case)]
+#[each(["lenient", "a", "renamed"])]
+fn an_unrecorded_run_is_judged_by_its_own_case_or_else_by_the_strictest(case: &str) {
+    let checkout = with_night();
+    let lenient = checkout.edited("nightly.toml", "'a'", "'lenient'") + "expect.allowed = ['any']";
+    checkout.append("nightly.toml", &lenient);
+
+    checkout.write("flaws", "assert-commit");
+    let runs = "results/nightly/2027-01-01-1of1/runs";
+    let options = "--system store.toml --scenario one-kill.toml --mode stepped --rate 10";
+    checkout.run(1, &format!("test {options} --results {runs}"));
+    checkout.edit(
+        &format!("{runs}/latest/plan.json"),
+        "\"seed\":",
+        &format!("\"case\": \"{case}\", \"seed\":"),
+    );
+
+    let is_failure = case != "lenient";
+    let text = checkout.night(1, "none", "--budget 0", if is_failure { 1 } else { 2 });
+    assert_eq!(text.contains("commit <= last_index"), is_failure, "{text}");
+}
+
 /// The second night is continued on its own date, and replaced on the next.
 #[apply(case)]
 #[each(["2", "3"])]

@@ -80,6 +80,7 @@ fn a_comparison_is_interrupted_resumed_sharded_and_merged_and_its_runs_are_clean
         let mut plan = checkout.read_json(&format!("{run}/plan.json"));
         // The limits of the checkers depend on PreVote.
         plan["expectations"].take();
+        assert_eq!(plan["case"].take(), summary["cases"][side]["name"]);
         format!("{plan:#}")
     };
     assert_eq!(

@@ -28,7 +28,7 @@ impl Questions for Test {
             priority: Priority::High,
             test: Some(self.test.clone()),
             reports_skips: true,
-            tolerates_refusal: self.is_built_in,
+            tolerates_refusal: self.is_built_in || self.suits_raft_kv(),
             measures_timers: true,
             allows_kills: self.allows_kills(),
             retries: true,

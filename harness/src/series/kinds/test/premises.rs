@@ -6,13 +6,15 @@ use evidence::{Expectations, Observable};
 use nemesis::faults::{CLOCK_RATE, Needs};
 use systems::Reads;
 
+use crate::plan::consent::Admitted;
 use crate::plan::{Plan, Trial};
+use crate::search;
 use crate::series::journal::test_result::Feature;
 use crate::series::kinds::skip::{self, Skip};
 use crate::series::suite::{Case, Test};
-use crate::spec::RunSpec;
 use crate::spec::faults::machine;
 use crate::spec::test_file::{Rule, StoreFeature};
+use crate::spec::{RunSpec, Searching};
 
 impl Test {
     pub(super) fn needs_lease(&self) -> bool {
@@ -22,6 +24,16 @@ impl Test {
     /// Whether it still tests something if kills replace its power losses.
     pub(super) fn allows_kills(&self) -> bool {
         self.rules.iter().all(|rule| rule.without_syncs.is_some())
+    }
+
+    /// Whether the planner accepts it on the default system and a machine with all faults. If so, a refusal
+    /// elsewhere is due to the system, an option or the machine, and is no mistake in its file.
+    pub(super) fn suits_raft_kv(&self) -> bool {
+        let plan = || {
+            let spec = Admitted::spec(self.requires.clone(), false)?;
+            search::planner(&spec, &spec.kind(Searching::Never)?, |_, _| Ok(()))?.plan(1)
+        };
+        plan().is_ok()
     }
 
     /// Fails if an option overrides a setting or the size for which the test is written.
