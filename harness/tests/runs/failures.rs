@@ -145,7 +145,7 @@ fn a_regression_scenario_gets_new_seeds_and_only_a_rule_that_names_it_accepts_it
     assert_eq!(seeds.len(), 3, "the recorded seed, and a new one in each night");
 
     checkout.nightly(4, "loss-at-restart", ONE_RUN, 1, &["open", "accepted", "closed"]);
-    checkout.reports(4, "its `regressions` do not list");
+    checkout.reports(4, r"its \`regressions\` do not list");
     checkout.commit(4, "accept");
     checkout.nightly(5, "loss-at-restart", ONE_RUN, 0, &["accepted", "accepted", "closed"]);
 }
