@@ -65,7 +65,7 @@ enum Command {
     Test(Box<test::TestArgs>),
     /// Run two configurations with the same seeds and report the differences
     Compare(Box<compare::CompareArgs>),
-    /// Test the rules of Raft (`raft`) or of PreVote (`pre-vote`), or run the entries of a file
+    /// Test the rules of Raft (`raft`) or of PreVote (`pre-vote`), or run a folder of tests or a suite file
     Suite(Box<suite::SuiteArgs>),
     /// Test a system with new seeds, and fail until a commit accepts or closes each failure
     Nightly(Box<suite::NightlyArgs>),
