@@ -35,6 +35,7 @@ pub const CHECKERS: &[&Checker] = &[
     &raft::log_matching::CHECKER,
     &raft::state_machine_safety::CHECKER,
     &raft::snapshot_matches_log::CHECKER,
+    &raft::lasting_members::CHECKER,
     &raft::same_configuration::CHECKER,
     &raft::same_states::CHECKER,
     // How nodes execute requests.

@@ -163,6 +163,7 @@ fn reporters(kind: ViolationKind) -> &'static [&'static Checker] {
         | DifferentEntriesWithTheSameIndexAndTerm
         | LogsDifferBeforeACommonEntry => &[&raft::log_matching::CHECKER],
         LeaderWithoutACommittedEntry => &[&raft::leader_completeness::CHECKER],
+        MembershipChangeUndone => &[&raft::lasting_members::CHECKER],
         DifferentMembers | WrongMembers | DifferentSettings => &[&raft::same_configuration::CHECKER],
         NewLeaderAppendedNoNoOp
         | ReadBeforeAnEntryOfTheTermWasCommitted

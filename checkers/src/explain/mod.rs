@@ -234,6 +234,7 @@ impl<'a> ViolationCase<'a> {
         });
         let incidents = incidents.collect::<Vec<_>>();
         times.extend(incidents.iter().map(|incident| incident.at));
+        times.extend(violation.at);
         let stall = violation.stall;
         times.extend(stall.iter().flat_map(|stall| [stall.from, stall.until]));
 

@@ -150,6 +150,7 @@ impl ViolationKind {
             Self::DifferentEntriesAppliedAtTheSameIndex
             | Self::EntriesOfDifferentTermsCommittedAtTheSameIndex
             | Self::CommittedEntryRemoved
+            | Self::MembershipChangeUndone
             | Self::LeaderWithoutACommittedEntry => (DamageKind::State, Harm::LostCommits),
             Self::TwoLeadersInOneTerm => (DamageKind::State, Harm::TwoLeaders),
             Self::LostWrite | Self::LostUpdate | Self::LostElement | Self::LostAddition => {

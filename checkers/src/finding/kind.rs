@@ -52,6 +52,7 @@ pub enum ViolationKind {
     DifferentEntriesWithTheSameIndexAndTerm,
     LogsDifferBeforeACommonEntry,
     LeaderWithoutACommittedEntry,
+    MembershipChangeUndone,
     DifferentMembers,
     WrongMembers,
     DifferentSettings,

@@ -122,7 +122,7 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
             // too often.
             let events = exceeding_events(evidence, bound, earlier);
             broken.push(Violation {
-                title: format!("{name} out of bounds"),
+                title: title(bound),
                 identity: name.clone(),
                 ..Violation::new(ViolationKind::OutOfBounds, vec![text], events)
             });
@@ -148,6 +148,24 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
         finding = finding.without(&format!("the bound on {name}"), NO_LOGS);
     }
     finding
+}
+
+/// Says what has happened if a run is outside of this bound.
+fn title(bound: &Bound) -> String {
+    let words = bound.counter.replace('_', " ");
+    match (&*bound.counter, bound.is_upper) {
+        ("term_rise" | "terms_ahead", true) => "needless rise of the term".to_owned(),
+        ("quorumless_terms", true) => "term begun without a majority".to_owned(),
+        ("leader_changes", true) => "needless election".to_owned(),
+        ("leader_changes", false) => "missing election".to_owned(),
+        ("successor_writes", false) => "no write by a new leader".to_owned(),
+        (_, is_upper) => match (words.strip_suffix(" ms"), is_upper) {
+            (Some(state), true) => format!("{state} for too long"),
+            (Some(state), false) => format!("{state} too briefly"),
+            (None, true) => format!("too many {words}"),
+            (None, false) => format!("too few {words}"),
+        },
+    }
 }
 
 /// For a bound that begins after the election that a step command has brought about, returns the term of that

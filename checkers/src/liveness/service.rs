@@ -92,9 +92,14 @@ impl<'a> Service<'a> {
         let healed = history.stage_start(RunStage::Recovery).unwrap_or(Time::MAX);
         let written = self.served(|operation| is_update(operation) && is_write(operation));
 
+        let plain = match &self.evidence.expectations.majority_service {
+            MajorityService::Required(times) => times.plain_limit.as_ref(),
+            MajorityService::NotJudged(_) => None,
+        };
+
         let mut opportunities = 0;
         // A period that is no longer than the planned limit cannot contain a violation.
-        for period in &self.health.periods(planned.total()) {
+        for period in &self.health.periods(plain.unwrap_or(planned).total()) {
             // While a fault is being injected or healed, the state of nodes and links is uncertain.
             if !period.settled || period.from < began || period.until > healed {
                 continue;
@@ -106,11 +111,17 @@ impl<'a> Service<'a> {
             let updates = self.late.iter().copied().filter(|operation| demand.includes(operation));
             let gap = self.times.longest_gap(updates, &written, (period.from, period.until));
 
+            // After an election without a winner, a node may back off for any time.
+            let failed_elections = gap.as_ref().map_or(0, |gap| self.failed_elections(&demand, gap));
+            let is_plain = failed_elections == 0 && self.is_plain(period);
+            let planned = plain.filter(|_| is_plain).unwrap_or(planned);
+            if period.until - period.from <= planned.total() {
+                continue;
+            }
+
             let mut limit = self.extended_limit(planned, &demand);
             let without_elections = limit.total();
-            if let Some(gap) = &gap {
-                limit.add("elections that no node won", self.failed_elections(&demand, gap));
-            }
+            limit.add("elections that no node won", failed_elections);
 
             match gap {
                 Some(gap) if gap.length() > limit.total() => {
@@ -140,6 +151,21 @@ impl<'a> Service<'a> {
         let mut limit = planned.in_period(demand.period, demand.majority.as_ref(), &self.faults, boot);
         limit.add("the transfer of a snapshot", self.snapshot_transfer(demand));
         limit
+    }
+
+    /// Whether the first fault of the run has stopped or isolated one node, and no other fault has followed.
+    /// No node then waits for the back-off of a connection, or has to catch up first.
+    fn is_plain(&self, period: &StablePeriod) -> bool {
+        let mut so_far = self.faults.iter().filter(|fault| fault.began < period.until);
+        let (Some(fault), None) = (so_far.next(), so_far.next()) else { return false };
+        let effect = &fault.effect;
+        let stops_a_node = !effect.down.is_empty() || !effect.stopped.is_empty() || !effect.cut.is_empty();
+        let others = period.connected_majority().map_or(0, |nodes| nodes.len());
+
+        stops_a_node
+            && fault.ended.is_none_or(|ended| ended >= period.until)
+            && others + 1 == period.topology.all().len()
+            && !period.is_partially_partitioned()
     }
 
     /// Returns the time for the elections of an outage that no node has won, as far as the plan allows for

@@ -55,8 +55,13 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
         let end = evidence.history.stage_start(RunStage::End).unwrap_or(Time::MAX);
         let ended = tenure.ended.filter(|event| event.at < end).map(|event| event.place);
         text.extend(ended.map(|ended| format!("{} no longer led", when(evidence, ended))));
-        let places: Vec<_> = [elected].into_iter().chain(ended).collect();
-        violations.add_text(ViolationKind::LeaderWithoutAQuorum, Some(period.until), &places, text);
+        // No event marks the moment at which it should have stepped down.
+        let late = Some(period.until);
+        if let Some(violation) =
+            violations.add_text(ViolationKind::LeaderWithoutAQuorum, late, &[elected], text)
+        {
+            violation.at = late;
+        }
     }
 
     let excused = run.leaders_that_stay(limit(run) + run.election).saturating_sub(violations.found);

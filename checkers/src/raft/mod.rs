@@ -19,6 +19,7 @@ pub(crate) mod durable_votes;
 pub mod election_safety;
 pub(crate) mod elections;
 mod events;
+pub(crate) mod lasting_members;
 pub(crate) mod leader_append_only;
 pub(crate) mod leader_completeness;
 mod leader_logs;

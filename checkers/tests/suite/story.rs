@@ -16,6 +16,7 @@
 //! expect consistency sequential (or: exclusive, at-least-once, or stale-ms=500)
 //! expect raft 100 1000 pre-vote check-quorum   (heartbeat and election timeout in ms, and what is on)
 //! expect client-timeout 1000    (in milliseconds; default: 2000)
+//! expect plain-failover 5000    (the shorter limit after a single fault, in milliseconds; default: none)
 //! expect failed-elections 4000  (what they may add to `majority-serves`, in milliseconds; default: 0)
 //! expect ending 2               (the number of its first injection)
 //! expect step-down 5000         (the time that the description allows for it)
@@ -265,6 +266,7 @@ impl<'a> StoryLine<'a> {
                     expectations.unavailable_max_ms.or((what == "unavailable").then_some(limit_ms));
                 let times = ServiceTimes {
                     limit: evidence::TimeLimit::stated(limit_ms),
+                    plain_limit: None,
                     failed_elections_ms: 0,
                     answer_ms: 1000,
                     operation_timeout_ms: 2000,
@@ -276,6 +278,12 @@ impl<'a> StoryLine<'a> {
                     panic!("`expect majority-serves` must come first");
                 };
                 times.failed_elections_ms = self.number();
+            }
+            "plain-failover" => {
+                let MajorityService::Required(times) = &mut expectations.majority_service else {
+                    panic!("`expect majority-serves` must come first");
+                };
+                times.plain_limit = Some(evidence::TimeLimit::stated(self.number()));
             }
             "client-timeout" => {
                 let MajorityService::Required(times) = &mut expectations.majority_service else {

@@ -78,9 +78,9 @@ fn check(words: &[&str]) -> Result<()> {
         Command::Test(args) => args.suite(),
         Command::Compare(args) => args.suite(),
         Command::Suite(_) if words.get(1).is_some_and(|file| is_ours(file)) => {
-            let mut suite = Suite::find(&in_repository(words[1]))?;
             let entries = words[2..].iter().take_while(|word| !word.starts_with("--"));
-            return suite.select(&entries.map(ToString::to_string).collect::<Vec<_>>());
+            let entries: Vec<_> = entries.map(ToString::to_string).collect();
+            return Suite::find_entries(&in_repository(words[1]), &entries).map(drop);
         }
         Command::Suite(_) if words.iter().any(|word| word.ends_with(".toml") || word.starts_with("./")) => {
             return Ok(());

@@ -225,7 +225,9 @@ fn tests() -> Vec<(String, String)> {
     let mut rows = Vec::new();
     for suite in test_file::built_in_folders().flat_map(Suite::find) {
         rows.push(item(&format!("{}:", suite.name), ""));
-        for test in suite.entries.iter().filter_map(Entry::test) {
+        let mut tests: Vec<_> = suite.entries.iter().filter_map(Entry::test).collect();
+        tests.dedup_by_key(|test| &test.test);
+        for test in tests {
             let names = std::iter::once(&*test.test).chain(std::iter::repeat(""));
             rows.extend(names.zip(&test.rules).map(|(name, rule)| item(name, &rule.statement)));
         }

@@ -115,8 +115,7 @@ impl NightlyArgs {
 impl CommonArgs {
     /// Reads a suite, and applies the options to it.
     fn suite(&self, name: &str) -> Result<Suite> {
-        let mut suite = Suite::find(name)?;
-        suite.select(&self.entries)?;
+        let mut suite = Suite::find_entries(name, &self.entries)?;
         suite.vary(&self.vary);
         suite.set_options(&self.given());
         Ok(suite)

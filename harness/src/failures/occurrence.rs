@@ -150,6 +150,16 @@ pub(crate) struct Shrunk {
     pub is_finished: bool,
 }
 
+impl SavedViolation {
+    /// Its kind in words. The kind of a failed assertion says nothing, so its title takes that place.
+    pub(crate) fn kind_in_words(&self) -> String {
+        match self.symptom.kind.parse() {
+            Ok(ViolationKind::OutOfBounds) => self.title.clone(),
+            _ => self.symptom.title(),
+        }
+    }
+}
+
 impl Occurrence {
     /// The violation after which it is named. Occurrences without one are refused when they are read.
     pub(crate) fn lead(&self) -> &SavedViolation {
@@ -169,21 +179,26 @@ impl Occurrence {
 
     /// Its kinds of violation in words, the most harmful first.
     pub(crate) fn harms(&self) -> Vec<String> {
-        let mut symptoms: Vec<_> = self.violations.iter().map(|violation| &violation.symptom).collect();
-        symptoms.sort_by_key(|symptom| symptom.kind.parse().map_or(Harm::Doubt, ViolationKind::harm));
+        let mut violations: Vec<_> = self.violations.iter().collect();
+        violations
+            .sort_by_key(|violation| violation.symptom.kind.parse().map_or(Harm::Doubt, ViolationKind::harm));
         let mut seen = BTreeSet::new();
-        symptoms.iter().map(|symptom| symptom.title()).filter(|title| seen.insert(title.clone())).collect()
+        violations
+            .iter()
+            .map(|violation| violation.kind_in_words())
+            .filter(|title| seen.insert(title.clone()))
+            .collect()
     }
 
     /// The symptom at which `explain` and the page of its example open, and then the worst other one.
     pub(crate) fn headline(&self, nodes: &str) -> String {
         let lead = self.lead();
-        let first = if lead.is_panic { ViolationKind::NodePanicked.title() } else { lead.symptom.title() };
+        let first = if lead.is_panic { ViolationKind::NodePanicked.title() } else { lead.kind_in_words() };
         let mut others = self.harms();
         // Beside a lost write or a stale read, the undecided form of either says nothing new.
         let undecided = self.violations.iter().flat_map(|violation| violation.symptom.forms().split_off(1));
         let implied: Vec<_> =
-            undecided.chain([lead.symptom.clone()]).map(|symptom| symptom.title()).collect();
+            undecided.map(|symptom| symptom.title()).chain([lead.kind_in_words()]).collect();
         others.retain(|title| !implied.contains(title));
         match &others[..] {
             [] => format!("{first}{nodes}"),

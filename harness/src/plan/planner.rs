@@ -156,6 +156,15 @@ impl Planner {
     /// It uses the defaults of the description, so that one stored result serves all commands. It takes only
     /// those of the user's options that identify the system, its timers and its guarantees.
     pub(crate) fn trial(&self, trial: Trial, mode: Mode) -> Result<Admitted<Plan>> {
+        self.trial_plan(trial, mode, true)
+    }
+
+    /// Returns the plan of [`Trial::Stepping`] without the measurement of the timers.
+    pub(crate) fn unmeasured_trial(&self) -> Result<Admitted<Plan>> {
+        self.trial_plan(Trial::Stepping, Mode::Stepped, false)
+    }
+
+    fn trial_plan(&self, trial: Trial, mode: Mode, may_measure: bool) -> Result<Admitted<Plan>> {
         let system = self.base.system();
         let mut spec = RunSpec::with(|spec| {
             spec.cluster.system.clone_from(&self.given.cluster.system);
@@ -184,7 +193,7 @@ impl Planner {
                 self.supports(Needs::Steps)?;
                 system.defaults.not_stepped.as_ref().map_or(Ok(()), |reason| Err(Error::usage(reason)))?;
                 spec.mode = Some(Mode::Stepped);
-                measuring = self.measuring_plan(&programs, &spec);
+                measuring = self.measuring_plan(&programs, &spec).filter(|_| may_measure);
 
                 let length_ms = STEPPED_TRIAL_TIMEOUTS * spec.cluster.settings(system).election_ms;
                 spec.rate = Some((RATE_PER_ELECTION * TRIAL_MS).div_ceil(length_ms) as u32);

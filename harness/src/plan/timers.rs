@@ -7,8 +7,8 @@
 use std::fmt;
 use std::time::Duration;
 
-use evidence::history::{History, Source};
-use evidence::{Consistency, LEASE_RATE_PERCENT, Observable, receipts};
+use evidence::history::{History, MILLISECOND, Source};
+use evidence::{Consistency, LEASE_RATE_PERCENT, Observable, TimeLimit, receipts};
 use nemesis::Timers;
 use serde::{Deserialize, Serialize};
 use systems::error::{Error, Result};
@@ -188,6 +188,19 @@ impl Plan {
     pub(crate) fn failover_ms(&self) -> Option<u64> {
         let timeouts = self.system().failover_timeouts();
         (self.knows_election_timeout() && timeouts > 0).then(|| self.timers().limit_ms(timeouts))
+    }
+
+    /// The limit of a failover after a single fault, in a stepped run with measured timers, unless the
+    /// description states one.
+    ///
+    /// A follower times out, may be refused by one that has heard from the leader later, and times out again.
+    /// A request that was passed to the old leader just before may still take the timeout of its client.
+    pub(super) fn plain_failover_limit(&self) -> Option<TimeLimit> {
+        let is_derived = self.stepped && self.system().settings.failover_timeouts.is_none();
+        let Timers { shortest_ms, longest_ms, .. } = self.measured().filter(|_| is_derived)?.timers;
+        let mut limit = TimeLimit::stated(2 * longest_ms + shortest_ms);
+        limit.add("the timeout of the clients", self.write_timeout_ms().saturating_mul(MILLISECOND));
+        Some(limit)
     }
 
     /// Returns a default limit of a boot or a recovery, or more if elections take long.

@@ -218,7 +218,7 @@ fn violations(
     backgrounds: &BTreeMap<Symptom, Background>,
 ) -> Vec<SavedViolation> {
     let mut violations = Vec::<SavedViolation>::new();
-    for Sighting { symptom, text, nodes, period } in symptoms {
+    for Sighting { symptom, title, text, nodes, period } in symptoms {
         let saved = SymptomKey::from_symptom(&symptom);
         let faults = faults_before(evidence, period.map_or(Time::MAX, |(_, proof)| proof));
 
@@ -236,7 +236,7 @@ fn violations(
             is_named_by_message: is_named_by_message(&symptom, evidence),
             faults,
             is_panic: symptom.kind == SymptomKind::Violation(ViolationKind::NodePanicked),
-            title: symptom.phrase(),
+            title,
             summary: text,
             story,
             circumstances,

@@ -92,6 +92,8 @@ pub(crate) fn symptoms(findings: &[Finding]) -> Vec<(Symptom, String)> {
 #[derive(Clone, Debug)]
 pub(crate) struct Sighting {
     pub symptom: Symptom,
+    /// What has happened, in a few words.
+    pub title: String,
     /// One line about its earliest instance.
     pub text: String,
     /// The affected nodes; all nodes for an outage.
@@ -105,9 +107,14 @@ pub(crate) struct Sighting {
 pub(crate) fn consequence_groups(findings: &[Finding]) -> Vec<Vec<Sighting>> {
     let owned = |found: checkers::finding::ViolationGroup<'_>| Sighting {
         symptom: Symptom::new(found.finding, found.violation),
+        title: match found.violation.kind {
+            ViolationKind::OutOfBounds => found.violation.title.clone(),
+            _ => Symptom::new(found.finding, found.violation).phrase(),
+        },
         // Reports put this line under a heading that names its kind.
-        text: match found.violation.text.first() {
-            Some(line) if found.violation.title == found.violation.kind.title() => line.clone(),
+        text: match (found.violation.text.first(), found.violation.kind) {
+            (Some(line), ViolationKind::OutOfBounds) => line.clone(),
+            (Some(line), kind) if found.violation.title == kind.title() => line.clone(),
             _ => found.violation.headline(),
         },
         period: found.period(),
@@ -120,7 +127,8 @@ pub(crate) fn consequence_groups(findings: &[Finding]) -> Vec<Vec<Sighting>> {
     // Doubts have no time, so each stands alone.
     for (symptom, text) in symptoms(findings) {
         if !symptom.is_noise() && all.iter().flatten().all(|known| known.symptom != symptom) {
-            all.push(vec![Sighting { symptom, text, nodes: Vec::new(), period: None }]);
+            let title = symptom.phrase();
+            all.push(vec![Sighting { symptom, title, text, nodes: Vec::new(), period: None }]);
         }
     }
     all

@@ -126,7 +126,12 @@ impl<'a> Calibrator<'a> {
                     continue;
                 }
             };
-            let result = self.result(trial, &plan, &mut all.failures)?;
+            let mut result = self.result(trial, &plan, &mut all.failures)?;
+            // The measurement has many elections. A store with a bug may never settle after one, which must
+            // not rule out the very tests that would find it.
+            if result.obstacle.is_some() && plan.schedule.measures_timers() && all.failures.is_empty() {
+                result = self.result(trial, &planner.unmeasured_trial()?, &mut all.failures)?;
+            }
             if trial == Trial::RealTime {
                 all.demand = result.demand;
             }

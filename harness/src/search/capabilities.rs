@@ -336,6 +336,8 @@ impl Space {
             let (kind, name) = match combination.fault() {
                 _ if !has_row => (Omitted::Scenario, &*combination.row),
                 Some(fault) if !self.has_fault_of(combination) => (Omitted::Fault, fault.name),
+                // The faults that a part of a test's combinations lack are named for the phases.
+                _ if combination.is_test() => continue,
                 _ => (Omitted::Scenario, &*combination.name),
             };
             if named.insert(name) {

@@ -34,6 +34,9 @@ pub(crate) struct Row {
     pub lacks: Option<String>,
     /// Empty for a scenario.
     faults: Vec<String>,
+    /// The cells of a test with alternatives, each without the name of the test.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    alternatives: Vec<String>,
 }
 
 impl Row {
@@ -46,7 +49,7 @@ impl Row {
                 .map_or(&**name, |(_, about)| about)
                 .to_owned(),
 
-            RowKind::Scenario => format!("the scenario {name} runs"),
+            RowKind::Scenario | RowKind::Alternatives => format!("the scenario {name} runs"),
         }
     }
 
@@ -56,9 +59,12 @@ impl Row {
     }
 
     /// The names of its cells, such as `installing+power-loss`.
-    fn combinations(&self) -> Vec<String> {
+    pub(crate) fn combinations(&self) -> Vec<String> {
         match self.kind {
             RowKind::Scenario => vec![self.name.clone()],
+            RowKind::Alternatives => {
+                self.alternatives.iter().map(|values| format!("{}/{values}", self.name)).collect()
+            }
             RowKind::Phase => self.faults.iter().filter_map(|fault| self.combination(fault)).collect(),
         }
     }
@@ -80,6 +86,12 @@ impl Grid {
             faults: same
                 .iter()
                 .filter_map(|(combination, _)| Some(combination.fault()?.name.to_owned()))
+                .collect(),
+            alternatives: same
+                .iter()
+                .filter_map(|(cell, _)| {
+                    Some(cell.name.strip_prefix(&cell.row)?.strip_prefix('/')?.to_owned())
+                })
                 .collect(),
         };
         Self { rows: possible.chunk_by(|one, other| one.0.row == other.0.row).map(row).collect() }

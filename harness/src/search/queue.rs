@@ -22,6 +22,9 @@
 //! from 0 to 1, comes from the order of the rows and families in `search.toml`, and only orders the visits
 //! within a round.
 //!
+//! The tests of the suites have rounds of their own, and get every fourth run after the basics. A night has
+//! just run most of them, and each can find only the bugs that it aims at.
+//!
 //! The queue stores no list of pending work: the due times follow from the number of visits whose script has
 //! begun. So if a failure, the end of a budget or a lost shard prevents a visit, it stays due and runs first
 //! next time.
@@ -39,6 +42,9 @@ use crate::spec::scenario::Scenario;
 
 /// The rounds by which a visit is postponed if no load level has provoked its phase.
 const GIVEN_UP_ROUNDS: f64 = 2.0;
+
+/// After the basics, one of this many runs is for the tests.
+const RUNS_PER_TEST_RUN: u64 = 4;
 
 /// One script that the search wants to run.
 #[derive(Clone, Debug)]
@@ -164,7 +170,10 @@ impl Queue {
                 });
             }
         }
-        limit_backlog(&mut entries);
+        entries.sort_by_key(|entry| entry.combination.is_test());
+        entries
+            .chunk_by_mut(|one, other| one.combination.is_test() == other.combination.is_test())
+            .for_each(limit_backlog);
 
         // Divide the combinations among the shards round-robin. Shards do not communicate and their machines
         // may support different faults, so the division uses `all` and not `possible`. The combinations that
@@ -198,7 +207,27 @@ impl Queue {
         rounds: f64,
         requirements: &dyn Fn(&Visit) -> Option<RunRequirements<T>>,
     ) -> Batch {
-        let mut waiting: Vec<_> = self.entries.iter().map(|entry| self.visit(entry, 0)).collect();
+        let waiting: Vec<_> = self.entries.iter().map(|entry| self.visit(entry, 0)).collect();
+        let (tests, others): (Vec<_>, Vec<_>) =
+            waiting.into_iter().partition(|(_, entry, _)| entry.combination.is_test());
+
+        let usual = self.batch(others, rounds, requirements);
+        let has_basics = usual.first().is_some_and(|visit| visit.is_basic);
+        let are_tests_due =
+            usual.is_empty() || (!has_basics && (self.runs + 1).is_multiple_of(RUNS_PER_TEST_RUN));
+        let of_tests = if are_tests_due { self.batch(tests, rounds, requirements) } else { Vec::new() };
+
+        let visits = if of_tests.is_empty() { usual } else { of_tests };
+        Batch { visits, ends_with_crash: is_drawn_in_pair(self.seed, self.runs) }
+    }
+
+    /// Fills a run from the `waiting` visits.
+    fn batch<'a, T: PartialEq>(
+        &'a self,
+        mut waiting: Vec<(f64, &'a Entry, Visit)>,
+        rounds: f64,
+        requirements: &dyn Fn(&Visit) -> Option<RunRequirements<T>>,
+    ) -> Vec<Visit> {
         let mut batch = Vec::<Visit>::new();
         // The first visit of the batch fixes the setup of the run, and the round before which all others must
         // be due.
@@ -262,8 +291,7 @@ impl Queue {
             let again = self.visit(entry, taken as u64);
             waiting.insert(waiting.partition_point(|other| other.0 > again.0), again);
         }
-
-        Batch { visits: batch, ends_with_crash: is_drawn_in_pair(self.seed, self.runs) }
+        batch
     }
 
     /// Returns the next visit of an entry with the round in which it is due. `ahead` of its visits are

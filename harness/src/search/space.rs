@@ -30,13 +30,17 @@ const OVERLAPPING_TURNS: f64 = 12.0;
 /// A named scenario gets one visit per round of the queue for each of its repetitions, but at most this many.
 const SCENARIO_TURNS_MAX: u64 = 3;
 
+/// The combinations of one test get at most this many visits per round together.
+const TEST_TURNS_MAX: f64 = 100.0;
+
 static SPACE: LazyLock<SearchFile> = LazyLock::new(|| {
     toml::from_str(include_str!("../../suites/scenarios/search.toml")).expect("a test generates every script")
 });
 
-/// The steps of the `tests` in `search.toml`.
-static TESTS: LazyLock<Vec<Arc<Scenario>>> =
-    LazyLock::new(|| scenario::select(&SPACE.tests.join(",")).expect("they are built in"));
+/// The steps of each of the `tests` in `search.toml`, once for each combination of its alternatives.
+static TESTS: LazyLock<Vec<Vec<Arc<Scenario>>>> = LazyLock::new(|| {
+    SPACE.tests.iter().map(|name| scenario::select(name).expect("it is built in")).collect()
+});
 
 /// The content of `search.toml`, whose comments explain the fields.
 #[derive(Deserialize)]
@@ -131,6 +135,8 @@ pub(crate) enum RowKind {
     Phase,
     /// A row with a single cell.
     Scenario,
+    /// A test with a cell for each combination of its alternatives.
+    Alternatives,
 }
 
 /// One cell of the grid: a phase with a fault, a named scenario, or random faults.
@@ -149,6 +155,11 @@ pub(crate) struct Combination {
 #[derive(Clone, Debug)]
 enum Source {
     Named(Arc<Scenario>),
+    /// The steps of a test that is part of every search, with their visits per round.
+    Test {
+        scenario: Arc<Scenario>,
+        turns: f64,
+    },
     /// These faults, one or two at a time.
     Random(Arc<[Choice]>),
     Generated {
@@ -201,8 +212,14 @@ fn all(has_groups: bool) -> Vec<Combination> {
         let scenario = scenario::select(name).expect("it is built in").remove(0);
         all.push(named(scenario, fraction(nth, SPACE.scenarios.len())));
     }
-    for (nth, scenario) in TESTS.iter().enumerate() {
-        all.push(named(Arc::clone(scenario), fraction(nth, TESTS.len())));
+    for (nth, (test, scenarios)) in SPACE.tests.iter().zip(&*TESTS).enumerate() {
+        let turns = (TEST_TURNS_MAX / scenarios.len() as f64).min(1.0);
+        for (own, scenario) in scenarios.iter().enumerate() {
+            // Neighbouring combinations differ in one value. Multiples of the golden ratio scatter them.
+            let position = (fraction(nth, TESTS.len()) + own as f64 * 0.618_034).fract();
+            let source = Source::Test { scenario: Arc::clone(scenario), turns };
+            all.push(Combination { name: scenario.name.clone(), row: test.clone(), position, source });
+        }
     }
     all
 }
@@ -263,7 +280,8 @@ impl Combination {
 
     pub(crate) fn kind(&self) -> RowKind {
         match self.source {
-            Source::Named(_) | Source::Random(_) => RowKind::Scenario,
+            Source::Test { .. } if self.name != self.row => RowKind::Alternatives,
+            Source::Named(_) | Source::Test { .. } | Source::Random(_) => RowKind::Scenario,
             Source::Generated { .. } => RowKind::Phase,
         }
     }
@@ -274,7 +292,15 @@ impl Combination {
 
     /// The scenario, unless it is generated.
     pub(crate) fn named(&self) -> Option<&Arc<Scenario>> {
-        if let Source::Named(scenario) = &self.source { Some(scenario) } else { None }
+        match &self.source {
+            Source::Named(scenario) | Source::Test { scenario, .. } => Some(scenario),
+            Source::Random(_) | Source::Generated { .. } => None,
+        }
+    }
+
+    /// Whether it is one of the tests, which share a part of the runs.
+    pub(super) fn is_test(&self) -> bool {
+        matches!(self.source, Source::Test { .. })
     }
 
     fn phase(&self) -> Option<&'static Phase> {
@@ -284,19 +310,13 @@ impl Combination {
     /// Its index in `basics`, the few cheap combinations with which every search begins; `None` for all
     /// others.
     pub(crate) fn basic_rank(&self) -> Option<usize> {
-        // A scenario with settings of its own needs a run of its own, which would delay the search.
-        let is_plain = |scenario: &&Arc<Scenario>| {
-            let wanted = &scenario.prefers.cluster;
-            wanted.pre_vote.is_none() && wanted.snapshot_entries.is_none()
-        };
-        let tests = TESTS.iter().filter(is_plain).map(|scenario| &scenario.name);
-        SPACE.basics.iter().chain(tests).position(|name| *name == self.name)
+        SPACE.basics.iter().position(|name| *name == self.name)
     }
 
     /// The sizes of clusters for which it is written; empty for any size from three on.
     pub(crate) fn sizes(&self) -> &[u16] {
         match &self.source {
-            Source::Named(scenario) => &scenario.nodes,
+            Source::Named(scenario) | Source::Test { scenario, .. } => &scenario.nodes,
             Source::Random(_) => &[],
             Source::Generated { phase, fault, .. } if phase.nodes.is_empty() && fault.nodes_min > 3 => {
                 std::slice::from_ref(&fault.nodes_min)
@@ -323,7 +343,7 @@ impl Combination {
     /// scenario, these come from its unconditional lower bounds, as far as their counters can be read in the
     /// middle of a run.
     pub(crate) fn counters(&self) -> Vec<String> {
-        let Source::Named(scenario) = &self.source else {
+        let Some(scenario) = self.named() else {
             return self.phase().and_then(|phase| phase.counter.clone()).into_iter().collect();
         };
         let is_live = |name: &String| {
@@ -354,6 +374,7 @@ impl Combination {
             Source::Named(scenario) => {
                 ((&self.row, ""), scenario.repetitions().min(SCENARIO_TURNS_MAX) as f64)
             }
+            Source::Test { turns, .. } => ((&self.name, ""), *turns),
             Source::Random(_) => ((&self.row, ""), OVERLAPPING_TURNS),
             Source::Generated { phase, family, .. } => {
                 ((&self.row, &family.name), phase.turns.unwrap_or(1.0) * family.turns.unwrap_or(1.0))

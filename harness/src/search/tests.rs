@@ -101,6 +101,22 @@ fn a_search_begins_with_the_basics_and_soon_has_every_phase_and_every_common_fau
 }
 
 #[test]
+fn the_tests_get_a_quarter_of_the_runs_and_in_the_end_each_combination() {
+    let mut search = Search::new(&Coverage::default(), 0, 1);
+    let mut unvisited: BTreeSet<_> =
+        all().into_iter().filter(Combination::is_test).map(|test| test.name).collect();
+    let mut runs_of_tests = 0;
+    for run in 1..=400 {
+        let tests: Vec<_> = search.next().iter().map(|visit| visit.combination.is_test()).collect();
+        assert!(tests.iter().all(|&is_test| is_test == tests[0]), "run {run} mixes tests with others");
+        runs_of_tests += usize::from(tests[0]);
+        search.run(1).iter().for_each(|(name, _)| _ = unvisited.remove(name));
+        search.queue.start(&[]);
+    }
+    assert_eq!((runs_of_tests, unvisited), (100, BTreeSet::new()));
+}
+
+#[test]
 fn three_short_nights_visit_what_one_long_night_visits() {
     let mut earlier = Coverage::default();
     let mut nights = Vec::new();

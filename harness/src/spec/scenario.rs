@@ -18,7 +18,7 @@ use systems::names;
 use systems::program::sha256_of;
 use toml::Spanned;
 
-use super::test_file::{self, TestFile};
+use super::test_file::{self, TestFile, Wanted};
 use super::{RunSpec, shorthand};
 use crate::spec::Mode;
 
@@ -28,7 +28,8 @@ pub static SCENARIOS: LazyLock<Vec<Arc<Scenario>>> =
 
 /// The steps of the built-in tests.
 static TESTS: LazyLock<Vec<Arc<Scenario>>> = LazyLock::new(|| {
-    test_file::built_in_names().filter_map(|name| TestFile::built_in(name)?.steps).collect()
+    let tests = test_file::built_in_names().filter_map(|name| TestFile::built_in(name, Wanted::Sample));
+    tests.flatten().filter_map(|test| test.steps).collect()
 });
 
 /// The names that the steps of tests had as scenarios of their own, each with the name of its test. Commands
@@ -166,12 +167,23 @@ pub(crate) fn select(list: &str) -> Result<Vec<Arc<Scenario>>> {
     let mut selected = Vec::new();
     for name in list.split(',').map(str::trim) {
         let name = present_name(name);
-        if is_path(name) {
-            selected.extend(read_file(Path::new(name))?);
-        } else if let Some(test) = TestFile::built_in(name) {
-            selected.extend(test.steps.clone().map_or_else(|| select(test.scenario()), |own| Ok(vec![own]))?);
+        let (file, wanted) = test_file::split_combination(name);
+        let before = selected.len();
+        if is_path(file) {
+            selected.extend(read_file(Path::new(file), wanted)?);
+        } else if let Some(tests) = TestFile::built_in(file, wanted) {
+            for test in tests {
+                selected
+                    .extend(test.steps.clone().map_or_else(|| select(test.scenario()), |own| Ok(vec![own]))?);
+            }
         } else {
             selected.push(Arc::clone(names::find("scenario", name, all(), |scenario| &scenario.name)?));
+        }
+
+        if let (Wanted::Named(values), true) = (wanted, selected.len() == before) {
+            return Err(Error::usage(format!("{file} has no combination `{values}`")).help(
+                "join one value of each list of its `alternatives` with `+`, in the order of the lists",
+            ));
         }
     }
     Ok(selected)
@@ -184,18 +196,20 @@ pub(super) fn is_path(name: &str) -> bool {
 }
 
 /// Reads the scenarios of a file, or the steps of a test.
-fn read_file(path: &Path) -> Result<Vec<Arc<Scenario>>> {
+fn read_file(path: &Path, wanted: Wanted<'_>) -> Result<Vec<Arc<Scenario>>> {
     let text = systems::file::read(path)?;
     if !test_file::is_test(&text) {
         return read(&path.to_string_lossy(), &text);
     }
 
     // To follow the name could lead in a circle.
-    let test = TestFile::from_file(path, &text)?;
-    test.steps.clone().map(|own| vec![own]).ok_or_else(|| {
-        Error::usage(format!("{}: this test has no steps of its own", path.display()))
-            .help(format!("name its scenario instead: {}", test.scenario()))
-    })
+    let steps = |test: TestFile| {
+        test.steps.clone().ok_or_else(|| {
+            Error::usage(format!("{}: this test has no steps of its own", path.display()))
+                .help(format!("name its scenario instead: {}", test.scenario()))
+        })
+    };
+    TestFile::from_file(path, &text, wanted)?.into_iter().map(steps).collect()
 }
 
 /// Parses the text of a file. An error names the file, the line and the column.

@@ -4,6 +4,9 @@
 //! A test is named after its folder and its file, as in `raft/half`. Its steps are a [`Scenario`] of that
 //! name, so `--scenario` and the search can run them too. Whether a run has passed the test is a matter of
 //! `series`.
+//!
+//! A file with [alternatives](super::alternatives) stands for one test per combination, with a name such as
+//! `raft/in-flight/write+majority+deposed+snapshot`.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -13,9 +16,10 @@ use serde::{Deserialize, Serialize};
 use systems::error::{Error, Result};
 use systems::names;
 use toml::Spanned;
-use toml::de::DeTable;
+use toml::de::{DeTable, DeValue};
 
 use super::RunSpec;
+use super::alternatives::{Alternatives, Combination};
 use super::scenario::{Scenario, SourceFile, options};
 
 /// The files of the built-in folders of tests, each with a name such as `raft/half`.
@@ -28,6 +32,7 @@ const RULE_FIELDS: [&str; 8] =
     ["rule", "source", "checks", "needs", "measured-by", "shows", "must-stage", "rule-without-syncs"];
 const SCENARIO_FIELDS: [&str; 7] =
     ["steps", "about", "nodes", "roles", "prefers", "repeat", "each-node-leads"];
+const ALTERNATIVE_FIELDS: [&str; 2] = ["parts", "alternatives"];
 const OWN_FIELDS: [&str; 6] = ["scenario", "requires", "features", "runs", "small-limits", "also"];
 
 /// Seeds after which a test counts as not staged, unless its file sets another number.
@@ -82,6 +87,10 @@ pub(crate) enum StoreFeature {
 pub struct TestFile {
     /// Its folder and its file, as in `raft/half`.
     pub name: String,
+    /// The names of its values, if its file has alternatives.
+    pub combination: Option<String>,
+    /// Whether a suite runs it without being asked for its combination.
+    pub(crate) is_in_sample: bool,
     /// Its rule, and those of `[[also]]`, which the same runs decide.
     pub rules: Vec<Rule>,
     /// The options that a suite sets for it. They include the `--scenario` that selects its steps.
@@ -91,6 +100,17 @@ pub struct TestFile {
     pub(crate) small_limits: bool,
     /// Its steps; `None` if it names a scenario instead.
     pub(super) steps: Option<Arc<Scenario>>,
+}
+
+/// Which combinations of a file to parse.
+#[derive(Clone, Copy)]
+pub enum Wanted<'a> {
+    /// Every one.
+    All,
+    /// Those that a suite runs by default.
+    Sample,
+    /// The one with this name.
+    Named(&'a str),
 }
 
 /// The fields that belong neither to the rule nor to the scenario.
@@ -127,6 +147,16 @@ pub(crate) fn is_test(text: &str) -> bool {
     ["rule", "steps"].into_iter().any(|field| table.get(field).is_some_and(toml::Value::is_str))
 }
 
+/// Splits a name such as `raft/in-flight/write+unsent+stays+appends` into that of a file and its combination.
+pub(crate) fn split_combination(name: &str) -> (&str, Wanted<'_>) {
+    match name.rsplit_once('/') {
+        Some((file, values)) if built_in_text(file).is_some() || Path::new(file).is_file() => {
+            (file, Wanted::Named(values))
+        }
+        _ => (name, Wanted::All),
+    }
+}
+
 /// The first part of the names of the tests in a folder.
 pub(crate) fn folder_name(folder: &Path) -> String {
     // A path such as `.` has no name of its own.
@@ -147,14 +177,16 @@ impl Rule {
 }
 
 impl TestFile {
-    /// Returns the built-in test with a name such as `raft/half`.
-    pub fn built_in(name: &str) -> Option<Self> {
+    /// Returns the tests of the built-in file with a name such as `raft/half`; `None` if there is no such
+    /// file.
+    pub fn built_in(name: &str, wanted: Wanted<'_>) -> Option<Vec<Self>> {
         let text = built_in_text(name).filter(|_| built_in_names().any(|known| known == name))?;
-        Some(Self::parse(name, &SourceFile { file: name, text }).expect("a test parses the built-in files"))
+        let source = SourceFile { file: name, text };
+        Some(Self::parse(name, &source, wanted).expect("a test parses the built-in files"))
     }
 
     /// Parses the `text` of a user's file.
-    pub(crate) fn from_file(path: &Path, text: &str) -> Result<Self> {
+    pub(crate) fn from_file(path: &Path, text: &str, wanted: Wanted<'_>) -> Result<Vec<Self>> {
         let file = path.to_string_lossy();
         let stem = path.file_stem().unwrap_or_default().to_string_lossy();
         // The options of its runs name the file in a list.
@@ -164,18 +196,51 @@ impl TestFile {
         }
 
         let name = format!("{}/{stem}", folder_name(path.parent().unwrap_or(Path::new(""))));
-        Self::parse(&name, &SourceFile { file: &file, text })
+        Self::parse(&name, &SourceFile { file: &file, text }, wanted)
     }
 
-    fn parse(name: &str, source: &SourceFile<'_>) -> Result<Self> {
+    fn parse(name: &str, source: &SourceFile<'_>, wanted: Wanted<'_>) -> Result<Vec<Self>> {
         let refuse = |error: toml::de::Error| source.toml_error(&error).help(HELP);
         let mut table = DeTable::parse(source.text).map_err(refuse)?;
         check_fields(table.get_ref(), source)?;
+
+        let alternatives =
+            Alternatives::deserialize(take(&mut table, &ALTERNATIVE_FIELDS)).map_err(refuse)?;
+        let mut combinations = alternatives
+            .combinations()
+            .map_err(|message| Error::usage(format!("{}: {message}", source.file)).help(HELP))?;
+        combinations.retain(|combination| match wanted {
+            Wanted::All => true,
+            Wanted::Sample => combination.is_in_sample,
+            Wanted::Named(name) => combination.name() == name,
+        });
+
+        let parse = |combination: &Combination<'_>| {
+            Self::parse_combination(name, source, table.clone(), combination).map_err(|error| {
+                match &*combination.name() {
+                    "" => error,
+                    values => error.within(format!("the combination {values}")),
+                }
+            })
+        };
+        combinations.iter().map(parse).collect()
+    }
+
+    fn parse_combination(
+        name: &str,
+        source: &SourceFile<'_>,
+        mut table: Spanned<DeTable<'_>>,
+        combination: &Combination<'_>,
+    ) -> Result<Self> {
+        let refuse = |error: toml::de::Error| source.toml_error(&error).help(HELP);
+        fill_parts(table.get_mut(), combination, source)?;
 
         let rule = Rule::deserialize(take(&mut table, &RULE_FIELDS)).map_err(refuse)?;
         let own = OwnFields::deserialize(take(&mut table, &OWN_FIELDS)).map_err(refuse)?;
         let mut test = Self {
             name: name.to_owned(),
+            combination: Some(combination.name()).filter(|name| !name.is_empty()),
+            is_in_sample: combination.is_in_sample,
             rules: [vec![rule], own.also].concat(),
             requires: own.requires,
             features: own.features,
@@ -190,14 +255,40 @@ impl TestFile {
                 let message = format!("a test that names a `scenario` cannot have `{}`", field.get_ref());
                 return Err(source.error(field.span().start, &message).help(HELP));
             }
+            (Some(named), None) if test.combination.is_some() => {
+                let message = "a test that names a `scenario` cannot have `alternatives`";
+                return Err(source.error(named.span().start, &message).help(HELP));
+            }
             (Some(named), None) => test.requires.scenario = Some(beside(source.file, named.get_ref())),
             (None, _) => {
-                let scenario = Scenario::deserialize(toml::Deserializer::from(table)).map_err(refuse)?;
-                test.set_steps(scenario.parsed(name, source)?);
-                test.requires.scenario = Some(source.file.to_owned());
+                let mut scenario = Scenario::deserialize(toml::Deserializer::from(table)).map_err(refuse)?;
+                test.take_values(combination, &mut scenario);
+                test.set_steps(scenario.parsed(&test.with_combination(name), source)?);
+                test.requires.scenario = Some(test.with_combination(source.file));
             }
         }
         Ok(test)
+    }
+
+    /// Applies what the values of a combination change, apart from the parts.
+    fn take_values(&mut self, combination: &Combination<'_>, scenario: &mut Scenario) {
+        for value in combination.values() {
+            self.runs = value.runs.unwrap_or(self.runs);
+            self.features.extend(&value.features);
+            self.rules[0].needs.extend_from_slice(&value.needs);
+            scenario.prefers = value.prefers.over(&scenario.prefers);
+            if let Some(nodes) = &value.nodes {
+                scenario.nodes.clone_from(nodes);
+            }
+        }
+
+        let clauses = [&*scenario.about].into_iter().filter(|own| !own.is_empty()).chain(combination.about());
+        scenario.about = clauses.collect::<Vec<_>>().join("; ");
+    }
+
+    /// Appends its combination, if it has one, to a name of its file.
+    pub(crate) fn with_combination(&self, file: &str) -> String {
+        self.combination.as_ref().map_or(file.to_owned(), |values| format!("{file}/{values}"))
     }
 
     fn set_steps(&mut self, mut scenario: Scenario) {
@@ -222,7 +313,7 @@ impl TestFile {
 
 /// Refuses a field that no part of a test has.
 fn check_fields(table: &DeTable<'_>, source: &SourceFile<'_>) -> Result<()> {
-    let known = [&RULE_FIELDS[..], &SCENARIO_FIELDS, &OWN_FIELDS].concat();
+    let known = [&RULE_FIELDS[..], &SCENARIO_FIELDS, &ALTERNATIVE_FIELDS, &OWN_FIELDS].concat();
     let Some(field) = table.keys().find(|field| !known.contains(&field.get_ref().as_ref())) else {
         return Ok(());
     };
@@ -234,6 +325,24 @@ fn check_fields(table: &DeTable<'_>, source: &SourceFile<'_>) -> Result<()> {
         }
     };
     Err(source.error(field.span().start, &format!("a test has no field `{}`", field.get_ref())).help(help))
+}
+
+/// Replaces the parts in all texts of a table, which keep their positions in the file.
+fn fill_parts(table: &mut DeTable<'_>, combination: &Combination<'_>, source: &SourceFile<'_>) -> Result<()> {
+    for (_, value) in table.iter_mut() {
+        let start = value.span().start;
+        match value.get_mut() {
+            DeValue::String(text) => {
+                *text = combination
+                    .fill(text)
+                    .map_err(|message| source.error(start, &message).help(HELP))?
+                    .into();
+            }
+            DeValue::Table(inner) => fill_parts(inner, combination, source)?,
+            _ => {}
+        }
+    }
+    Ok(())
 }
 
 /// Moves some fields out of a table. They keep their positions in the file, which serde's `flatten` would

@@ -343,6 +343,10 @@ pub trait Generator: Send {
     fn write_once(&mut self) -> Option<Op> {
         None
     }
+    /// A write of a new value to this key, after which a repetition of the earlier write would show.
+    fn write_again(&mut self, _key: &str) -> Option<Op> {
+        None
+    }
     /// Receives the result of an operation. Later operations may depend on this result.
     fn completed(&mut self, _slot: ClientSlot, _op: &Op, _completion: &Completion) {}
     /// An additional pause before the next operation, during which the process sends nothing, not even

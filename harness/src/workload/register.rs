@@ -107,6 +107,11 @@ impl Generator for CasRegisters {
         Some(self.write_to_new_key())
     }
 
+    fn write_again(&mut self, key: &str) -> Option<Op> {
+        self.next_value += 1;
+        Some(Op::Write { key: key.to_owned(), value: self.next_value })
+    }
+
     fn enable_deletes(&mut self) {
         self.has_deletes = true;
     }
@@ -177,6 +182,10 @@ struct FreshRegisters {
 impl Generator for FreshRegisters {
     fn write_once(&mut self) -> Option<Op> {
         self.registers.write_once()
+    }
+
+    fn write_again(&mut self, key: &str) -> Option<Op> {
+        self.registers.write_again(key)
     }
 
     fn enable_deletes(&mut self) {

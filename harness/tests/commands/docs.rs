@@ -9,7 +9,7 @@ use evidence::level::Level;
 use evidence::timeline::COUNTERS;
 use evidence::{Exception, Quirk};
 use harness::spec::scenario::{self, by_topic};
-use harness::spec::test_file::{TestFile, built_in_names};
+use harness::spec::test_file::{TestFile, Wanted, built_in_names};
 use harness::workload::WORKLOADS;
 use import::MODELS;
 use nemesis::faults::{FAULTS, Needs};
@@ -284,7 +284,8 @@ fn the_book_lists_every_test_of_raft() {
         toml::from_str(include_str!("../../suites/raft/suite.toml")).expect("TOML");
     let order = index["order"].as_array().expect("a list");
     let of_raft = built_in_names().filter(|name| name.starts_with("raft/"));
-    let mut files: Vec<_> = of_raft.filter_map(TestFile::built_in).collect();
+    let mut files: Vec<_> =
+        of_raft.filter_map(|name| TestFile::built_in(name, Wanted::Sample)?.into_iter().next()).collect();
     files.sort_by_key(|test| order.iter().position(|name| name == test.short_name()).unwrap_or(order.len()));
 
     let mut rows = Vec::new();

@@ -6,7 +6,7 @@ use checkers::Verdict;
 use harness::os::pool::sweep;
 use harness::spec::RunSpec;
 use harness::spec::scenario;
-use harness::spec::test_file::{TestFile, built_in_names};
+use harness::spec::test_file::{TestFile, Wanted, built_in_names};
 use nemesis::faults::Needs;
 use self_test::Simulator;
 use serde_json::Value as Json;
@@ -75,7 +75,8 @@ fn failing_scenarios(suite: &str) -> Vec<String> {
 
 /// The scenarios of the built-in tests whose names begin like this.
 fn scenarios_of_tests(start: &str) -> Vec<String> {
-    let tests = built_in_names().filter(|name| name.starts_with(start)).filter_map(TestFile::built_in);
+    let tests = built_in_names().filter(|name| name.starts_with(start));
+    let tests = tests.filter_map(|name| TestFile::built_in(name, Wanted::Sample)).flatten();
     tests.map(|test| test.scenario().to_owned()).collect()
 }
 

@@ -74,7 +74,7 @@ impl<I: Injector> Nemesis<'_, I> {
     /// Executes `until served`, and returns whether a new write has succeeded.
     pub(super) fn await_write(&mut self) -> Result<bool, ScheduleAbort> {
         let now = self.faults.injector.counts().now;
-        Ok(self.await_majority_write(now)? == Some(true))
+        Ok(self.await_majority_write(now, Self::may_have_majority)? == Some(true))
     }
 
     /// Waits for a write if the active faults have disabled the leader but left a connected majority.
@@ -88,7 +88,7 @@ impl<I: Injector> Nemesis<'_, I> {
         if !is_requested && self.time_source.now() < lost_at + ELECTION_TIMEOUTS * failover.election {
             return Ok(());
         }
-        if self.await_majority_write(last_request)? == Some(false) {
+        if self.await_majority_write(last_request, Self::has_majority)? == Some(false) {
             // No line of the script requires this write, and the checker `availability` reports the outage.
             self.faults.records.waits.push(Source::Waived.saw("the remaining majority acknowledges a write"));
         }
@@ -110,7 +110,11 @@ impl<I: Injector> Nemesis<'_, I> {
     /// Waits for a write that was invoked after `last_request`, until the checker `availability` can decide.
     /// Returns whether one has succeeded, or `None` if there is no point in waiting: without a connected
     /// majority, Raft promises no progress.
-    fn await_majority_write(&mut self, last_request: Time) -> Result<Option<bool>, ScheduleAbort> {
+    fn await_majority_write(
+        &mut self,
+        last_request: Time,
+        is_worthwhile: fn(&mut Self) -> bool,
+    ) -> Result<Option<bool>, ScheduleAbort> {
         let Some(failover) = self.execution.failover else { return Ok(None) };
 
         let began = self.time_source.now();
@@ -118,10 +122,7 @@ impl<I: Injector> Nemesis<'_, I> {
         let mut limit = failover.limit;
         let mut result = None;
         let mut is_failover = false;
-        while result.is_none()
-            && self.failover_watch.expired < EXPIRED_MAX
-            && self.connectivity().spares_majority()
-        {
+        while result.is_none() && self.failover_watch.expired < EXPIRED_MAX && is_worthwhile(self) {
             // The write is recorded as a failover only if the leader was lost, and only once for each loss.
             is_failover |= self.failover_watch.loss.take().is_some();
 
@@ -175,7 +176,8 @@ impl<I: Injector> Nemesis<'_, I> {
                 return Ok(false);
             }
             let leader = self.faults.injector.leader();
-            if self.connectivity().could_lead().any(|node| Some(node) == leader) {
+            let periods = self.possible_connectivities();
+            if periods.iter().flat_map(StablePeriod::could_lead).any(|node| Some(node) == leader) {
                 self.faults.injector.write_to_leader();
             }
             let limit_ms =
@@ -188,7 +190,25 @@ impl<I: Injector> Nemesis<'_, I> {
     /// Returns which nodes run and can reach each other under the active faults, in the model that the
     /// checkers use.
     pub(super) fn connectivity(&mut self) -> StablePeriod {
+        self.connectivity_under(self.faults.effects().collect())
+    }
+
+    /// The same if the removals whose outcome is open have been committed, and if they have been lost.
+    fn possible_connectivities(&mut self) -> [StablePeriod; 2] {
         let mut effects: Vec<_> = self.faults.effects().collect();
+        effects.iter_mut().filter(|effect| effect.abandoned).for_each(|effect| effect.removed.clear());
+        [self.connectivity(), self.connectivity_under(effects)]
+    }
+
+    fn has_majority(&mut self) -> bool {
+        self.possible_connectivities().iter().all(StablePeriod::spares_majority)
+    }
+
+    fn may_have_majority(&mut self) -> bool {
+        self.possible_connectivities().iter().any(StablePeriod::spares_majority)
+    }
+
+    fn connectivity_under(&mut self, mut effects: Vec<FaultEffect>) -> StablePeriod {
         // A node may also have exited without a fault.
         effects.push(FaultEffect { down: self.faults.down(), ..FaultEffect::default() });
         StablePeriod::under(

@@ -121,6 +121,11 @@ pub trait Membership {
         Ok(())
     }
 
+    /// Whether a removed node can become a member again without a request of the harness.
+    fn readmits_by_itself(&self) -> bool {
+        false
+    }
+
     /// Promotes a learner to a voter.
     fn promote(&mut self, node: NodeId) -> Answer<()>;
 

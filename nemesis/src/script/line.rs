@@ -79,6 +79,8 @@ pub enum StepCommand {
     Lose(Target),
     /// Sends this number of writes to each of these nodes.
     Write(u64, Target),
+    /// Sends each of these nodes another write to the key of the last `write`.
+    WriteAgain(Target),
     /// Sends each of these nodes a read of the key of the last `write`.
     Read(Target),
     /// Advances only the clocks of these nodes, by this time.
@@ -119,6 +121,7 @@ impl StepCommand {
             Self::Deliver { links: target, .. }
             | Self::SameTerm(target)
             | Self::Lose(target)
+            | Self::WriteAgain(target)
             | Self::Read(target)
             | Self::Sync(target)
             | Self::Measure(_, target)
@@ -152,6 +155,7 @@ impl fmt::Display for StepCommand {
             Self::Measure(Measurement::Timeouts, nodes) => write!(f, "measure timeouts at {nodes}"),
             Self::Measure(Measurement::Start, nodes) => write!(f, "measure start at {nodes}"),
             Self::Lose(links) => write!(f, "lose {links}"),
+            Self::WriteAgain(nodes) => write!(f, "write again at {nodes}"),
             Self::Read(nodes) => write!(f, "read at {nodes}"),
             Self::Write(times, nodes) => write!(f, "write {times} at {nodes}"),
             Self::Advance(time_ms, nodes) => write!(f, "advance {time_ms}ms at {nodes}"),

@@ -7,7 +7,7 @@
 //!          ["if" SETTING {"," SETTING}] ["because" TEXT]
 //!        | ("elect" | "campaign") TARGET ["by" TARGET] | ("same-term" | "lose") TARGET
 //!        | "deliver" [amount] TARGET ["until" ("commit" | "leader" | "snapshot")]
-//!        | ("write" | "advance") amount "at" TARGET | ("read" | "sync") "at" TARGET
+//!        | ("write" | "advance") amount "at" TARGET | ("write again" | "read" | "sync") "at" TARGET
 //!        | "measure" ("timeouts" | "start") "at" TARGET
 //!        | "rounds" amount | "crash-point" TARGET | "bare-majority" | "optional" line
 //! amount = NUMBER [".." NUMBER] ["t" | "ms" | "s" | ("tmax" | "tstart") [("+" | "-") NUMBER]]
@@ -167,8 +167,12 @@ fn step_command(input: &mut &str, name: &str) -> Result<Line> {
         alt((take_until(1.., " until"), rest)).try_map(|text: &str| text.trim().parse()).parse_next(input)
     };
 
+    let is_again = name == "write" && opt("again").parse_next(input)?.is_some();
     let mut number = None;
-    if name == "write" || name == "advance" || (name == "deliver" && input.starts_with(char::is_numeric)) {
+    if (name == "write" && !is_again)
+        || name == "advance"
+        || (name == "deliver" && input.starts_with(char::is_numeric))
+    {
         number = Some(amount(input, if name == "advance" { Unit::Shortest } else { COUNT })?);
     }
 
@@ -196,6 +200,7 @@ fn step_command(input: &mut &str, name: &str) -> Result<Line> {
         _ => {
             (space0, "at ", space0).context(Label("`at` and a target")).parse_next(input)?;
             match name {
+                "write" if is_again => StepCommand::WriteAgain(nodes(input)?),
                 "write" => StepCommand::Write(0, nodes(input)?),
                 "read" => StepCommand::Read(nodes(input)?),
                 "sync" => StepCommand::Sync(nodes(input)?),

@@ -71,7 +71,7 @@ pub struct FaultEffect {
     /// Those of them that were added again as learners.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub learners: BTreeSet<NodeId>,
-    /// Whether the removal was only requested, from a leader that could not commit it.
+    /// Whether the removal was only requested, and was not seen to commit.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub abandoned: bool,
     /// Whether a former leader has a request for the removal, which it may still forward after the heal.

@@ -152,6 +152,10 @@ pub enum Source {
     MemberList,
     /// Like `MemberList`, if the system has refused the last request to make this node a voter again.
     RefusedReturn,
+    /// The leader and a majority have reported this node as a voter before a heal asked for anything.
+    FoundVoter,
+    /// The same, if they have not reported it as a member.
+    FoundRemoved,
     /// The response of a node to a request of the nemesis.
     Response,
     /// The traces of the nodes.
@@ -227,7 +231,9 @@ impl Observation {
             Source::TcpInfo => "TCP_INFO of a new connection",
             Source::Mount => "files through the mount",
             Source::DiskJournal | Source::DiskLoss | Source::TornFile | Source::UnusedDisk => "disk journal",
-            Source::MemberList | Source::RefusedReturn => "members",
+            Source::MemberList | Source::RefusedReturn | Source::FoundVoter | Source::FoundRemoved => {
+                "members"
+            }
             Source::Response => "response",
             Source::Traces => "traces",
             Source::Simulation => "simulation",

@@ -362,6 +362,9 @@ pub struct ServiceTimes {
     /// The maximum time for a connected majority to serve clients after each change of nodes, links or
     /// members.
     pub limit: TimeLimit,
+    /// A shorter limit for a failover after a single fault, if the timers were measured.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub plain_limit: Option<TimeLimit>,
     /// The most time that elections without a winner may add to the limit, in milliseconds.
     #[serde(default)]
     pub failed_elections_ms: u64,

@@ -122,7 +122,12 @@ pub(super) fn lines(
         phrase.replace("PACKETS", &packets).replace("NODES", &targets).replace("WAS", was)
     };
 
-    let mut text = fill(&injection, &|node| nodes.role_at(node, fault.began));
+    let is_learner = |node| {
+        let mut earlier = faults[..number].iter().filter(|other| other.is_in_force(*from));
+        earlier.any(|other| other.fault.effect.learners.contains(&node))
+    };
+    let role = |node| if is_learner(node) { Some("learner") } else { nodes.role_at(node, fault.began) };
+    let mut text = fill(&injection, &role);
     let delay_ms = fault.effect.sync_delay_ms.or(fault.effect.packet_delay_ms).unwrap_or(0);
     match wording.remark {
         Remark::Delay if delay_ms > 0 => text += &format!(" (up to {delay_ms} ms)"),
@@ -140,8 +145,18 @@ pub(super) fn lines(
     for &node in &fault.effect.lost_unsynced {
         lines.extend(lost_files(evidence, fault, node).map(|text| Line::new(*from, Topic::Loss, text)));
     }
+    lines.extend(end_of_removal(fault, nodes).map(|(at, text)| Line::new(at, Topic::Fault(number), text)));
     lines.extend(healed.map(|at| Line::new(at, Topic::Heal(number), fill(&heal, &|_| None))));
     lines
+}
+
+/// Says when a removal took effect, if it was still pending when the leader changed.
+fn end_of_removal(fault: &Disturbance, nodes: &Nodes<'_>) -> Option<(Time, String)> {
+    let at = fault.removed_at().filter(|_| !fault.effect.removed.is_empty())?;
+    let term_at = |at| nodes.leader_at(at).map(|leader| leader.term);
+    let removed = listed(&fault.effect.removed.iter().collect::<Vec<_>>());
+    let text = format!("a majority reported the change of {removed}, which had been pending until then");
+    (term_at(fault.began) != term_at(at)).then_some((at, text))
 }
 
 /// Names the files of a node that a power loss has reverted.
@@ -201,7 +216,9 @@ fn phrases_of_effect(
     } else if !effect.stopped.is_empty() {
         both("NODES WAS paused", "the pause of NODES ended")
     } else if !effect.removed.is_empty() && effect.abandoned {
-        both("the removal of NODES was requested", "that removal was abandoned")
+        both("the removal of NODES was requested, and stayed pending", "that removal was abandoned")
+    } else if !effect.learners.is_empty() {
+        both("the harness began to make NODES a learner", "the harness began to make NODES a voter again")
     } else if !effect.removed.is_empty() {
         both("the harness began to remove NODES from the voters", "the harness began to add NODES back")
     } else if !effect.cut.is_empty() {

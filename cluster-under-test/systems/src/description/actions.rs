@@ -53,9 +53,9 @@ impl Action {
     /// The placeholders that only this action has.
     pub(super) fn placeholders(self) -> &'static [&'static str] {
         match self {
-            Self::Add => &["target_id", "target_node", "target_address"],
+            Self::Add => &["target_id", "target_replica_id", "target_node", "target_address"],
             Self::Promote | Self::Remove | Self::Transfer => {
-                &["target_id", "target_node", "target_address", "target_member"]
+                &["target_id", "target_replica_id", "target_node", "target_address", "target_member"]
             }
             Self::Backup => &["backup"],
             Self::Digest => &["index"],
@@ -208,9 +208,19 @@ impl DescriptionFile {
         Ok(members)
     }
 
+    /// Whether a removed node returns as a new member, with an empty disk.
+    pub fn rejoins_empty(&self) -> bool {
+        self.description.node.rejoins_empty
+            || !self.has(Action::Add)
+            || self.takes(Action::Add, "target_replica_id")
+    }
+
     /// Asks a node to add, promote or remove `target`, or to transfer its leadership to it.
     pub fn change(&self, action: Action, asked: &NodeSpec, target: &NodeSpec) -> Result<(), ActionError> {
-        let mut own = of_node("target_", target.id, target.address);
+        // The node gets its next ID only when it starts again, which follows its addition.
+        let replica_id =
+            target.replica_id(target.id, u64::from(action == Action::Add && self.rejoins_empty()));
+        let mut own = of_node("target_", target.id, target.address, replica_id);
         if self.takes(action, "target_member") {
             let (_, id) = self
                 .members(asked)?

@@ -42,6 +42,7 @@ pub(super) const RESERVED: &[&str] = &[
 pub(super) const FURTHER: &[&str] = &[
     "shared",
     "joins",
+    "replica_id",
     "unsafe_no_fsync",
     "lease_reads",
     "local_reads",
@@ -174,6 +175,7 @@ impl<'a> Placeholders<'a> {
         Some(match name {
             _ if description.saves(name) => node.run.lock().saved.get(name)?.clone(),
             "id" => node.id.0.to_string(),
+            "replica_id" => node.replica_id(node.id, 0).to_string(),
             "node" => node.id.to_string(),
             "address" => current_address(node.address).to_string(),
             "nodes" => node.size().to_string(),
@@ -231,7 +233,7 @@ impl<'a> Placeholders<'a> {
             if !listed.contains(&id) {
                 continue;
             }
-            let own = [self.own, &of_node("", id, address)].concat();
+            let own = [self.own, &of_node("", id, address, self.node.replica_id(id, 0))].concat();
             let text = Placeholders { own: &own, ..*self }.fill(each);
             if !text.is_empty() {
                 texts.push(text);
@@ -241,9 +243,10 @@ impl<'a> Placeholders<'a> {
     }
 }
 
-/// The placeholders `id`, `node` and `address` of a node, each with this prefix.
-pub(super) fn of_node(prefix: &str, id: NodeId, address: Ipv4Addr) -> Vec<(String, String)> {
+/// The placeholders that name a node, each with this prefix.
+pub(super) fn of_node(prefix: &str, id: NodeId, address: Ipv4Addr, replica_id: u64) -> Vec<(String, String)> {
     let values = [
+        ("replica_id", replica_id.to_string()),
         ("id", id.0.to_string()),
         ("node", id.to_string()),
         ("address", current_address(address).to_string()),

@@ -21,6 +21,10 @@ pub mod program;
 pub(crate) mod settings;
 pub(crate) mod version;
 
+/// What each return adds to the `{replica_id}` of a node. It exceeds any number of a node, so the last digits
+/// still show the node.
+const REPLICA_ID_STEP: u64 = 100;
+
 /// One node of a run.
 #[derive(Clone, Debug)]
 pub struct NodeSpec {
@@ -65,6 +69,8 @@ pub struct RunState {
     pub(crate) outputs: BTreeMap<(NodeId, String), String>,
     /// The node of each ID that a node has logged as its own.
     pub(crate) ids: BTreeMap<String, NodeId>,
+    /// How often each node has returned as a new member.
+    returns: BTreeMap<NodeId, u64>,
     /// The Raft group in which a node first logged a role. Faults and measures use only this group.
     pub(crate) main_group: Option<String>,
     /// The number of leaders so far, in a system without terms.
@@ -127,8 +133,21 @@ impl NodeSpec {
         let logged = self.run.lock().ids.get(text).copied();
         self.members.iter().copied().find(|&(id, _)| match logged {
             Some(logged) => id == logged,
-            None => id.0.to_string() == text,
+            None => text.parse().is_ok_and(|number| {
+                [u64::from(id.0), self.replica_id(id, 0), self.replica_id(id, 1)].contains(&number)
+            }),
         })
+    }
+
+    /// Returns the `{replica_id}` of a node, after this number of `further` returns.
+    pub(crate) fn replica_id(&self, node: NodeId, further: u64) -> u64 {
+        let returns = self.run.lock().returns.get(&node).copied().unwrap_or(0);
+        u64::from(node.0) + REPLICA_ID_STEP * (returns + further)
+    }
+
+    /// Gives this node its next `{replica_id}`, because it is about to start as a new member.
+    pub fn note_return(&self) {
+        *self.run.lock().returns.entry(self.id).or_default() += 1;
     }
 
     /// Returns the directory that all nodes of the run share. No fault affects it.

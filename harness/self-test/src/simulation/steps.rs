@@ -108,7 +108,9 @@ impl StepControl for Simulated<'_> {
     fn request(&self, node: NodeId, request: Request) -> bool {
         let world = &mut *self.world.borrow_mut();
         let op = match request {
-            Request::Write => world.scripted_write(ClientSlot::probe(self.plan.concurrency, node), node),
+            Request::Write | Request::WriteAgain => {
+                world.scripted_write(ClientSlot::probe(self.plan.concurrency, node), node)
+            }
             Request::Read => world.scripted_read(),
         };
         world.add_client(self.plan, node, Job::Once(op));

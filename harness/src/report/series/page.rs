@@ -97,7 +97,7 @@ impl SearchGrid<'_> {
     fn to_html(&self) -> Markup {
         let columns = self.grid.columns();
         let (scenarios, rows): (Vec<&Row>, _) =
-            self.grid.rows.iter().partition(|row| row.kind == RowKind::Scenario);
+            self.grid.rows.iter().partition(|row| row.kind != RowKind::Phase);
         let mut legend = vec![COVERED, EARLIER, MISSED, WAITING];
         if !self.found.is_empty() {
             legend.extend([FAILED, SUSPECT]);
@@ -117,7 +117,10 @@ impl SearchGrid<'_> {
             } }
             @if !scenarios.is_empty() {
                 h3 { "Scenarios" }
-                ul.legend { @for row in scenarios { li { (self.cell(&row.name)) (one_line(&row.name)) } } }
+                ul.legend { @for row in scenarios { li.cells[row.kind == RowKind::Alternatives] {
+                    @for name in row.combinations() { (self.cell(&name)) }
+                    (one_line(&row.name))
+                } } }
             }
         } }
     }
@@ -140,7 +143,7 @@ impl SearchGrid<'_> {
             _ => WAITING,
         };
         let detail = match found.first() {
-            Some((occurrence, _)) => occurrence.lead().symptom.title(),
+            Some((occurrence, _)) => occurrence.lead().kind_in_words(),
             None => format!("{} of {} attempts", visits.covered, visits.attempts),
         };
         html! { i class=(class) role="img" title=(one_line(&format!("{name}: {state} ({detail})"))) {} }

@@ -301,7 +301,7 @@ impl<'a> Triage<'a> {
         let mut plan = nth_replay(&subject.plan, nth);
         if nth > 0 {
             // The first seed of the night keeps each night from repeating the randomness of the one before.
-            plan.seed = plan.seed.wrapping_add(first_seed(&self.worker.journal.header.label)?)
+            plan.seed = plan.seed.wrapping_add(first_seed(&self.worker.journal.header.label).unwrap_or(0))
                 & crate::plan::SEED_MAX;
         }
         let plan = subject.plan.admit(plan)?;

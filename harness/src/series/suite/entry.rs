@@ -81,7 +81,7 @@ impl<'de> Deserialize<'de> for Entry {
     fn deserialize<D: Deserializer<'de>>(stored: D) -> Result<Self, D::Error> {
         let mut fields = Map::deserialize(stored)?;
         let test = Test::deserialize(&fields).map_err(serde::de::Error::custom)?;
-        for name in ["test", "tests", "requires", "features", "is-built-in"] {
+        for name in ["test", "combination", "tests", "requires", "features", "is-built-in"] {
             fields.remove(name);
         }
 

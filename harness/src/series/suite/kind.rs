@@ -33,6 +33,10 @@ pub(crate) enum Kind {
 pub(crate) struct Test {
     /// The name by which records and acceptances know it in any suite, such as `raft/one-vote`.
     pub test: String,
+    /// The names of its values, if its file has alternatives. One bug fails many combinations, so an
+    /// acceptance does not name them.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub combination: Option<String>,
     #[serde(rename = "tests")]
     pub rules: Vec<Rule>,
     /// The options for which it is written. The command line may override them in the entry.
@@ -73,6 +77,13 @@ pub(crate) struct Comparison {
     /// Further counters that the report shows.
     #[serde(rename = "counters")]
     pub shown: Vec<String>,
+}
+
+impl Test {
+    /// Its name with its combination.
+    pub(crate) fn full_name(&self) -> String {
+        self.combination.as_ref().map_or(self.test.clone(), |values| format!("{}/{values}", self.test))
+    }
 }
 
 impl Default for Kind {

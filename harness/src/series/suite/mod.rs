@@ -20,7 +20,8 @@ use serde::{Deserialize, Serialize};
 use systems::error::Result;
 use systems::names;
 
-use crate::spec::{RunSpec, test_file};
+use crate::spec::RunSpec;
+use crate::spec::test_file::{self, Wanted};
 pub(crate) use entry::{Case, Entry, cases};
 pub(crate) use expect::Expect;
 pub(crate) use kind::{Comparison, Expectation, Kind, Measurement, Test};
@@ -71,7 +72,7 @@ impl Suite {
         }
 
         let path = Path::new(text);
-        if let Some(suite) = folder::find(text, Path::new(""))? {
+        if let Some(suite) = folder::find(text, Path::new(""), Wanted::Sample)? {
             return Ok(suite);
         } else if !text.contains(['.', '/']) {
             return Err(names::unknown("suite", text, Self::names(), "harness list suites"));
@@ -81,6 +82,25 @@ impl Suite {
         let name = if names::is_plain_name(&name) { &name } else { "suite" };
         let content = systems::file::read(path)?;
         file::parse(name, &content, &path.with_file_name("")).map_err(|error| error.within(text))
+    }
+
+    /// Like [`find`](Self::find) and then [`select`](Self::select). A name with a slash, such as
+    /// `in-flight/*`, also selects combinations that are not in the sample.
+    pub(crate) fn find_entries(text: &str, names: &[String]) -> Result<Self> {
+        let mut suite = Self::find(text)?;
+        let of_combinations: Vec<_> = names.iter().filter(|name| name.contains('/')).collect();
+        // Only a folder or a test can be read twice; another suite may come from a pipe.
+        if !of_combinations.is_empty()
+            && let Some(mut whole) = folder::find(text, Path::new(""), Wanted::All)?
+        {
+            whole.entries.retain(|entry| {
+                of_combinations.iter().any(|name| is_named(entry, name))
+                    || suite.entries.iter().any(|sampled| sampled.name == entry.name)
+            });
+            suite = whole;
+        }
+        suite.select(names)?;
+        Ok(suite)
     }
 
     /// The names of the built-in suites.
@@ -113,17 +133,13 @@ impl Suite {
 
     /// Keeps the entries that have one of these names, or have it as a part between slashes. A name may end
     /// with `*`.
-    pub(crate) fn select(&mut self, wanted: &[String]) -> Result<()> {
-        let matches = |entry: &Entry, name: &str| match name.strip_suffix('*') {
-            Some(start) => entry.name.starts_with(start),
-            None => entry.name == name || entry.name.split('/').any(|part| part == name),
-        };
-        if let Some(name) = wanted.iter().find(|name| !self.entries.iter().any(|entry| matches(entry, name)))
+    fn select(&mut self, wanted: &[String]) -> Result<()> {
+        if let Some(name) = wanted.iter().find(|name| !self.entries.iter().any(|entry| is_named(entry, name)))
         {
             let known = self.entries.iter().map(|entry| &*entry.name);
             return Err(names::unknown("entry", name, known, "--list"));
         }
-        self.entries.retain(|entry| wanted.is_empty() || wanted.iter().any(|name| matches(entry, name)));
+        self.entries.retain(|entry| wanted.is_empty() || wanted.iter().any(|name| is_named(entry, name)));
         Ok(())
     }
 
@@ -132,5 +148,13 @@ impl Suite {
         if !variations.is_empty() {
             self.entries.iter_mut().for_each(|entry| entry.vary_by(variations));
         }
+    }
+}
+
+fn is_named(entry: &Entry, name: &str) -> bool {
+    // In a night, the name of a test begins with its folder, and may end with its combination.
+    match name.strip_suffix('*') {
+        Some(start) => entry.name.starts_with(start),
+        None => format!("/{}/", entry.name).contains(&format!("/{name}/")),
     }
 }

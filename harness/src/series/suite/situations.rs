@@ -5,7 +5,9 @@
 
 use std::collections::BTreeSet;
 
-use evidence::history::{Event, FaultAction, MILLISECOND, NodeId, Operation, RunStage, Time, is_write};
+use evidence::history::{
+    Completion, Event, FaultAction, MILLISECOND, NodeId, Op, Operation, Reply, RunStage, Time, is_write,
+};
 use evidence::timeline::leadership_intervals;
 use evidence::{Evidence, LEASE_RATE_PERCENT};
 use nemesis::faults::CLOCK_RATE;
@@ -26,7 +28,7 @@ pub(crate) struct Situation {
     has_occurred: fn(&SteppedRun<'_>) -> bool,
 }
 
-pub(crate) const SITUATIONS: [Situation; 7] = [
+pub(crate) const SITUATIONS: [Situation; 8] = [
     Situation {
         name: "stored writes",
         if_absent: "no majority wrote to {data} between a write and its acknowledgement, and disk faults reach no \
@@ -79,6 +81,12 @@ pub(crate) const SITUATIONS: [Situation; 7] = [
                     before its election",
         is_lasting: false,
         has_occurred: |run| run.has_timeout_despite_requests(),
+    },
+    Situation {
+        name: "surviving writes",
+        if_absent: "the write that was waiting did not take effect, so its entry may have reached no follower",
+        is_lasting: false,
+        has_occurred: |run| run.has_surviving_write(),
     },
 ];
 
@@ -235,6 +243,29 @@ impl SteppedRun<'_> {
                         && period.contains(&self.time(step))
                 })
             })
+        })
+    }
+
+    /// Whether a read has returned the value of a write that was unanswered at an election, or when a fault
+    /// began or ended.
+    fn has_surviving_write(&self) -> bool {
+        let history = &self.evidence.history;
+        let healed = history.stage_start(RunStage::Recovery).unwrap_or(Time::MAX);
+        let changes = history.incidents().iter().filter_map(|(_, event)| match event {
+            Event::Fault { began, .. } if *began < healed => Some(*began),
+            _ => None,
+        });
+        let elections = leadership_intervals(self.evidence).into_iter().map(|leader| leader.from);
+        let changes: Vec<_> = changes.chain(elections).collect();
+
+        history.operations().iter().any(|write| {
+            let Op::Write { key, value } = &write.op else { return false };
+            let period = write.invoked_at..=write.completed_at.unwrap_or(Time::MAX);
+            changes.iter().any(|at| period.contains(at))
+                && history.operations().iter().any(|read| {
+                    read.op.key() == Some(key)
+                        && matches!(&read.completion, Some(Completion::Ok(Reply::Read { value: Some(seen) })) if seen == value)
+                })
         })
     }
 

@@ -166,6 +166,57 @@ fn a_folder_has_its_tests_in_the_order_of_its_index_and_then_by_name() {
     assert_eq!(single.entries[0].test().expect("a test").test, "other/a");
 }
 
+const ALTERNATIVES: &str = "rule = 'a rule'\nchecks = ['recovery']\nsteps = '<fault> <victim>'
+[[alternatives]]
+killed = { parts.fault = 'kill' }
+paused = { parts.fault = 'pause' }
+[[alternatives]]
+leader = { parts.victim = 'leader' }
+follower = { parts.victim = 'follower' }
+[[alternatives]]
+three = { nodes = [3] }
+five = { nodes = [5] }
+";
+
+#[test]
+fn a_test_with_alternatives_has_its_sample_and_any_combination_by_name() {
+    let directory = tempfile::tempdir().expect("a temporary directory");
+    crate::os::write(&directory.path().join("mine/a.toml"), ALTERNATIVES).expect("it is writable");
+    let folder = directory.path().join("mine").to_string_lossy().into_owned();
+    let selected = |name: &str| Suite::find_entries(&folder, &[name.to_owned()]).map(|suite| suite.entries);
+
+    let (sample, all) = (selected("a").expect("it is valid"), selected("a/*").expect("it is valid"));
+    assert!((4..8).contains(&sample.len()) && all.len() == 8, "{} of {}", sample.len(), all.len());
+    for entry in &all {
+        assert_eq!(selected(&entry.name).expect("it exists"), std::slice::from_ref(entry));
+    }
+    assert!(selected("a/killed+five").is_err());
+
+    let steps = all[7].run.scenario.as_deref().map(crate::spec::scenario::select).expect("it has steps");
+    let steps = steps.expect("they are found");
+    assert_eq!(
+        (&*steps[0].name, &*steps[0].about),
+        ("mine/a/paused+follower+five", "paused; follower; five")
+    );
+    assert_eq!((steps.len(), &steps[0].nodes[..]), (1, &[5][..]));
+}
+
+#[test]
+fn a_mistake_in_any_combination_is_named() {
+    for (from, to, message) in [
+        ("'pause'", "'puase'", "the combination paused+leader+three"),
+        ("parts.victim = 'follower'", "", "the combination killed+follower+three"),
+        ("'pause'", "'<fault><fault><fault>'", "a part contains itself"),
+        ("three =", "leader =", "`leader` needs a name of its own"),
+        ("nodes = [3]", "node = [3]", "unknown field `node`"),
+        ("nodes = [3]", "not-with = ['stopped']", "`not-with` names `stopped`"),
+        ("three = { nodes = [3] }\nfive = { nodes = [5] }", "", "has no combination"),
+    ] {
+        let error = read(&[("mine/a.toml", &ALTERNATIVES.replace(from, to))], "mine").expect_err(to).message;
+        assert!(error.contains("mine/a.toml") && error.contains(message), "{error}");
+    }
+}
+
 #[test]
 fn a_mistake_in_a_test_names_its_file() {
     for (from, to, message) in [

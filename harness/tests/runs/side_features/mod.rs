@@ -13,6 +13,7 @@ mod exact;
 mod frozen;
 mod groups;
 mod images;
+mod in_flight;
 mod inputs;
 mod languages;
 mod like_linux;

@@ -7,10 +7,11 @@
 //! that no other log contains. So a change counts as applied only when a majority of the members report the
 //! new configuration.
 
+use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use evidence::history::Source::{MemberList, RefusedReturn};
+use evidence::history::Source::{FoundRemoved, FoundVoter, MemberList, RefusedReturn};
 use evidence::history::{NodeId, Observation};
 
 use crate::cluster::{Answer, Cluster, ClusterError, Membership, Suffrage};
@@ -109,6 +110,11 @@ impl MemberSurvey {
         })
     }
 
+    /// The same, if the leader reports it too.
+    fn in_force_at(&self, leader: Option<NodeId>) -> Option<&Members> {
+        self.in_force().filter(|&members| leader.and_then(|node| self.reported.get(&node)) == Some(members))
+    }
+
     /// The reports of all nodes, for a receipt: `n1: n1 n2 n3; n2: n1 n2`.
     fn in_words(&self) -> String {
         if self.reported.is_empty() {
@@ -152,33 +158,57 @@ pub(super) enum Ask {
 
 /// Removes the node from the cluster, and verifies that a majority of the remaining members report a
 /// configuration without this node. With `is_abandoned`, verifies that this does not happen.
-pub(super) fn remove(cx: &mut FaultContext<'_>, node: NodeId, is_abandoned: bool, ask: Ask) -> FaultResult {
-    let has_asked = std::cell::Cell::new(ask == Ask::Blindly);
-    // An unanswered change would delay the survey of the members, and so this request.
-    let _pending = if has_asked.get() { Some(membership(cx.cluster)?.remove(node, true)) } else { None };
+///
+/// A request that is sent only once may commit or get lost, like a write. Both are correct, so it is enough
+/// that the leader has taken it. Returns whether the node was removed.
+pub(super) fn remove(
+    cx: &mut FaultContext<'_>,
+    node: NodeId,
+    is_abandoned: bool,
+    ask: Ask,
+) -> FaultResult<bool> {
+    let has_asked = Cell::new(false);
     let applied: Applied = |survey, node| survey.majority(|members| !members.contains_key(&node));
     let request = |membership: &mut dyn Membership, members: &Members| {
         if has_asked.replace(true) && ask != Ask::Repeatedly {
-            return Answer::known(Ok(()));
+            return None;
         }
         if members.iter().any(|(other, suffrage)| *other != node && *suffrage == Suffrage::Voter) {
-            return membership.remove(node, false);
+            return Some(membership.remove(node, false));
         }
         let reason = "it is the last voter".to_owned();
-        Answer::known(Err(ClusterError::Refused { action: "remove", node, reason }))
+        Some(Answer::known(Err(ClusterError::Refused { action: "remove", node, reason })))
     };
-    let (members, seen) = until(cx, node, APPLIED_WITHIN, applied, &request)?;
-    cx.active.stale_request |= ask == Ask::Blindly && members.is_none();
-    let is_proven = if is_abandoned { has_asked.get() && members.is_none() } else { members.is_some() };
-    cx.proof.require(is_proven, seen);
-    Ok(())
+
+    // An unanswered change would delay the survey of the members, and so this request.
+    let mut sent = None;
+    if ask == Ask::Blindly {
+        sent = Some(membership(cx.cluster)?.remove(node, true));
+        has_asked.set(true);
+    }
+    // Meanwhile, the nemesis must count on both configurations.
+    cx.active.abandoned = true;
+    let change = until(cx, node, APPLIED_WITHIN, applied, sent, &request)?;
+
+    let is_removed = change.members.is_some();
+    let is_open = !is_removed && ask != Ask::Repeatedly;
+    cx.active.abandoned = is_abandoned || is_open;
+    cx.active.stale_request |= is_open && has_asked.get();
+    let is_proven = if is_abandoned {
+        has_asked.get() && !is_removed
+    } else {
+        is_removed || (is_open && change.was_taken)
+    };
+    cx.proof.require(is_proven, change.seen);
+    Ok(is_removed)
 }
 
 /// Adds a removed node as a learner, and verifies that a majority of the members report this.
 pub(super) fn add_learner(cx: &mut FaultContext<'_>, node: NodeId) -> FaultResult {
     let applied: Applied =
         |survey, node| survey.majority(|members| members.get(&node) == Some(&Suffrage::Learner));
-    let (members, seen) = until(cx, node, APPLIED_WITHIN, applied, &|membership, _| membership.add(node))?;
+    let Change { members, seen, .. } =
+        until(cx, node, APPLIED_WITHIN, applied, None, &|membership, _| Some(membership.add(node)))?;
     if members.is_some() {
         cx.active.learners.insert(node);
     }
@@ -195,20 +225,30 @@ pub(in crate::faults) fn make_voter(
 ) -> FaultResult {
     let limit = deadline.saturating_sub(cx.cluster.now());
     let request = |membership: &mut dyn Membership, members: &Members| match members.get(&node) {
-        None => membership.add(node),
+        None => Some(membership.add(node)),
         // The system refuses a promotion until the node has caught up. A voter is not promoted again, because
         // that could hide a node that has missed the first promotion.
         Some(suffrage) => match rejoin(membership, node, members) {
-            Ok(()) if *suffrage == Suffrage::Learner => membership.promote(node),
-            rejoined => Answer::known(rejoined),
+            Ok(()) if *suffrage == Suffrage::Learner => Some(membership.promote(node)),
+            rejoined => Some(Answer::known(rejoined)),
         },
     };
 
-    let (mut members, mut seen) = until(cx, node, limit, applied, &request)?;
+    let Change { mut members, mut seen, before, .. } = until(cx, node, limit, applied, None, &request)?;
+    match before.map(|members| members.get(&node).copied()) {
+        Some(None) => cx.proof.note(FoundRemoved.saw("it was no member").on(node)),
+        Some(Some(Suffrage::Voter)) if !membership(cx.cluster)?.readmits_by_itself() => {
+            cx.proof.note(FoundVoter.saw("it was a voter already").on(node));
+        }
+        _ => {}
+    }
+
     // A member that contradicts a leader and its majority for so long is a matter for the checkers.
     if members.is_none() && cx.cluster.leader().is_some() {
-        let again = until(cx, node, APPLIED_WITHIN / 10, is_voter_for_majority, &request)?;
-        (members, seen) = if again.0.is_some() { again } else { (None, seen) };
+        let again = until(cx, node, APPLIED_WITHIN / 10, is_voter_for_majority, None, &request)?;
+        if again.members.is_some() {
+            (members, seen) = (again.members, again.seen);
+        }
     }
 
     cx.proof.require(members.is_some(), seen);
@@ -239,26 +279,44 @@ pub(in crate::faults) fn is_voter_everywhere(
 /// Finds the voters that report a change of this node as applied, and their configuration.
 type Applied = fn(&MemberSurvey, NodeId) -> Option<(Vec<NodeId>, &Members)>;
 
-/// Repeats a request until the change is applied or the limit is reached. Returns the new members, if any,
-/// and the evidence.
+/// What has come of the requests for a change.
+struct Change {
+    /// The members on which the leader and a majority agreed before the first request.
+    before: Option<Members>,
+    /// The new members, if the change was applied.
+    members: Option<Members>,
+    /// Whether a leader has acknowledged a request, or has at least not refused it at once.
+    was_taken: bool,
+    seen: Observation,
+}
+
+/// Repeats a `request` until the change is applied or the limit is reached. The first may have been `sent`
+/// already.
 fn until(
     cx: &mut FaultContext<'_>,
     node: NodeId,
     limit: Duration,
     applied: Applied,
-    request: &dyn Fn(&mut dyn Membership, &Members) -> Answer<()>,
-) -> FaultResult<(Option<Members>, Observation)> {
+    sent: Option<Answer<()>>,
+    request: &dyn Fn(&mut dyn Membership, &Members) -> Option<Answer<()>>,
+) -> FaultResult<Change> {
     let began = cx.cluster.now();
     let mut survey = MemberSurvey::default();
-    let mut requested = None::<Answer<()>>;
+    let mut asked = cx.cluster.leader().filter(|_| sent.is_some());
+    let mut requested_at = sent.as_ref().map(|_| began);
+    let mut requested = sent;
+    let mut before = None;
+    let mut was_taken = false;
     let mut refusal = None;
     let mut is_refused = false;
-    let mut asked = None;
-    let mut all_asked = BTreeSet::new();
+    let mut all_asked = BTreeSet::from_iter(asked);
     let mut again_at = began;
 
     let seen = cx.wait_for(limit, POLL, |cluster| {
         survey.poll(cluster)?;
+        if requested_at.is_none() {
+            before = survey.in_force_at(cluster.leader()).cloned();
+        }
         if let Some((by, members)) = applied(&survey, node) {
             return Ok(Some((by, members.clone())));
         }
@@ -267,6 +325,7 @@ fn until(
             Some(Ok(())) => {
                 requested = None;
                 is_refused = false;
+                was_taken = true;
                 // The reports from before a slow request would cause it to be repeated, which delays the next
                 // change.
                 if cluster.now() > again_at {
@@ -279,7 +338,7 @@ fn until(
                 refusal = Some(error.to_string());
             }
             Some(Err(error)) => return Err(error.into()),
-            None => (),
+            None => was_taken |= requested.is_some() && requested_at < Some(cluster.now()),
         }
 
         // If the leader that was asked is cut off, its answer may arrive very late. So when there is a new
@@ -294,10 +353,12 @@ fn until(
             && cluster.now() >= again_at
             && let Some(members) = survey.in_force()
         {
-            asked = leader;
-            all_asked.extend(leader);
-            requested = Some(request(membership(cluster)?, members));
+            requested = request(membership(cluster)?, members);
             again_at = cluster.now() + REQUEST_INTERVAL;
+            if requested.is_some() {
+                (asked, requested_at) = (leader, Some(cluster.now()));
+                all_asked.extend(leader);
+            }
         }
         Ok(None)
     })?;
@@ -305,7 +366,7 @@ fn until(
     // At most one of the leaders has applied the change.
     cx.active.stale_request |= all_asked.len() > usize::from(seen.is_some());
 
-    Ok(match seen {
+    let (members, seen) = match seen {
         Some((by, members)) => {
             let by = by.iter().map(ToString::to_string).collect::<Vec<_>>().join(" ");
             let seen = MemberList.saw(in_words(&members)).about(format!("reported by {by}")).on(node);
@@ -319,5 +380,6 @@ fn until(
             let source = if is_refused && !is_voter { RefusedReturn } else { MemberList };
             (None, source.saw(seen).on(node))
         }
-    })
+    };
+    Ok(Change { before, members, was_taken, seen })
 }

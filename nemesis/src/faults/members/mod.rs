@@ -26,7 +26,7 @@ const EXPECT: Param = Param::new("expect", Range::OptionalWord(&["abandoned"])).
 );
 
 const ASK: Param = Param::new("ask", Range::OptionalWord(&["once", "blindly"]))
-    .about("once: only the current leader gets the request, and no successor; blindly: the same, even while another change is pending");
+    .about("once: only the current leader gets the request, and no successor, so it may commit or get lost; blindly: the same, even while another change is pending");
 
 /// The time for which a heal tries to make a node a voter again. Other faults may prevent this while they
 /// last.
@@ -108,13 +108,9 @@ fn remove_all(cx: &mut FaultContext<'_>, injection: &InjectionParams<'_>, _rng: 
 
         cx.acts_now();
         cx.active.removed.insert(node);
-        cx.active.abandoned = is_abandoned(injection);
-        remove(cx, node, is_abandoned(injection), ask)?;
+        let is_removed = remove(cx, node, is_abandoned(injection), ask)?;
 
-        if injection.params.has_word(STAY.name, "learner")
-            && !is_abandoned(injection)
-            && !cx.proof.is_missing()
-        {
+        if is_removed && injection.params.has_word(STAY.name, "learner") && !cx.proof.is_missing() {
             add_learner(cx, node)?;
         }
     }

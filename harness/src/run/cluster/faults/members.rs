@@ -54,16 +54,16 @@ struct ChangeOrder {
 }
 
 impl ChangeOrder {
-    /// Queues a change that is sent to this leader, or without a leader, a read of the members. A change also
-    /// removes all pending changes that were sent to an earlier leader, so that no request waits for them.
-    /// They are either in the log of the new leader or lost.
-    fn new(changes: &Arc<MemberChanges>, leader: Option<NodeId>) -> Self {
+    /// Queues a read of the members, or a change that is sent to this `leader`. Either removes all pending
+    /// changes that were sent to an earlier leader, so that no request waits for them. They are either in the
+    /// log of the new leader or lost.
+    fn new(changes: &Arc<MemberChanges>, leader: Option<NodeId>, is_change: bool) -> Self {
         let mut pending = changes.pending.lock();
         pending.last += 1;
         let number = pending.last;
         if let Some(leader) = leader {
             pending.leaders.retain(|_, other| *other == leader);
-            pending.leaders.insert(number, leader);
+            pending.leaders.extend(is_change.then_some((number, leader)));
             changes.answered.notify_all();
         }
         Self { changes: Arc::clone(changes), number }
@@ -90,7 +90,7 @@ impl Membership for MemberRequests {
         }
         let api = self.api();
         let spec = self.specs.for_node(asked).clone();
-        let position = ChangeOrder::new(&self.changes, None);
+        let position = ChangeOrder::new(&self.changes, self.nodes.leader(), false);
         Answer::from_request(move || {
             position.wait();
             let refused =
@@ -124,10 +124,15 @@ impl Membership for MemberRequests {
             Err(error) => return Err(error),
         }
         self.nodes.wipe(node)?;
+        self.specs.for_node(node).note_return();
         self.next_starts.set_members(node, members);
         self.nodes.start(node)?;
         self.removals.note_rejoin(node);
         Ok(())
+    }
+
+    fn readmits_by_itself(&self) -> bool {
+        !self.api().has(Action::Add)
     }
 
     fn promote(&mut self, node: NodeId) -> Answer<()> {
@@ -139,14 +144,14 @@ impl Membership for MemberRequests {
     }
 
     fn remove(&mut self, node: NodeId, overtakes: bool) -> Answer<()> {
-        let rejoins_empty = self.api().description.node.rejoins_empty || !self.api().has(Action::Add);
         // Note this before the request is sent, because the node may end before the response arrives.
-        self.removals.note_removal(node, rejoins_empty);
+        self.removals.note_removal(node, self.api().rejoins_empty());
         self.change(Action::Remove, "remove", node, overtakes)
     }
 
     fn transfer(&mut self, to: NodeId) -> Answer<()> {
-        self.change(Action::Transfer, "transfer leadership to", to, false)
+        // A transfer changes no members, so it may come while a change is pending.
+        self.change(Action::Transfer, "transfer leadership to", to, true)
     }
 }
 
@@ -181,7 +186,7 @@ impl MemberRequests {
         let api = self.api();
         let leader_spec = self.specs.for_node(leader).clone();
         let spec = self.specs.for_node(node).clone();
-        let position = ChangeOrder::new(&self.changes, Some(leader));
+        let position = ChangeOrder::new(&self.changes, Some(leader), true);
         Answer::from_request(move || {
             if !overtakes {
                 position.wait();

@@ -154,6 +154,6 @@ impl Test {
         if !runs.header.shard.has_whole(runs.cases[side].entry) {
             return Vec::new();
         }
-        self.rules.iter().map(|rule| RuleResult::new(rule, &runs.tallies[side])).collect()
+        self.rules.iter().map(|rule| RuleResult::new(self, rule, &runs.tallies[side])).collect()
     }
 }

@@ -3,12 +3,14 @@
 //! [`crate::failures`] decides on each failure, whichever run had it. What remains is whether the tests have
 //! shown enough: each case by itself, and each system in all its tests together.
 
+use std::collections::BTreeSet;
+
 use serde::Serialize;
 
 use crate::series::journal::tally::Tally;
 use crate::series::journal::test_result::{TestResult, TestState};
 use crate::series::kinds::{CaseOutcome, Scope};
-use crate::series::suite::Case;
+use crate::series::suite::{Case, Test};
 use crate::spec::RunSpec;
 use crate::spec::test_file::Rule;
 
@@ -21,10 +23,13 @@ pub(crate) struct RuleResult {
     pub result: TestResult,
     /// Whether the assertion that measures the rule was violated.
     pub is_rule_broken: bool,
+    /// The name of its test, if it is one of several combinations.
+    #[serde(skip)]
+    pub combination_of: Option<String>,
 }
 
 impl RuleResult {
-    pub(super) fn new(rule: &Rule, tally: &Tally) -> Self {
+    pub(super) fn new(test: &Test, rule: &Rule, tally: &Tally) -> Self {
         let result = tally.test_results.get(&rule.statement).cloned();
         let result = result.unwrap_or_else(|| TestState::NotRun.because("no run of it has ended"));
 
@@ -39,7 +44,8 @@ impl RuleResult {
         let mut symptoms = tally.failures.iter().map(|group| &group.id.symptom);
         let is_rule_broken = symptoms
             .any(|symptom| symptom.is_assertion() && rule.measured_by.as_ref() == Some(&symptom.identity));
-        Self { rule: shown, result, is_rule_broken }
+        let combination_of = test.combination.as_ref().map(|_| test.test.clone());
+        Self { rule: shown, result, is_rule_broken, combination_of }
     }
 
     /// Whether the suite cannot pass, because a correct store would have reached the situation.
@@ -93,7 +99,7 @@ pub(crate) fn too_few_passes(cases: &[(&Case, &[RuleResult], u64)], scope: Scope
     let mut too_few = Vec::new();
     for system in &systems {
         let own = cases.iter().filter(|(case, ..)| case.system() == *system);
-        let results: Vec<_> = own.clone().flat_map(|(_, rows, _)| *rows).map(|row| &row.result).collect();
+        let results = one_per_test(own.clone().flat_map(|(_, rows, _)| *rows).collect());
         let passed = results.iter().filter(|result| result.state == TestState::Passed).count();
 
         // A night without any run is refused as a whole, but the runs of one system must not hide another.
@@ -105,6 +111,16 @@ pub(crate) fn too_few_passes(cases: &[(&Case, &[RuleResult], u64)], scope: Scope
         }
     }
     too_few
+}
+
+/// Keeps one result of the combinations of each test, so that they do not outweigh all others.
+fn one_per_test(mut rows: Vec<&RuleResult>) -> Vec<&TestResult> {
+    let order =
+        [TestState::Failed, TestState::Passed, TestState::NotStaged, TestState::NotRun, TestState::Skipped];
+    rows.sort_by_key(|row| order.iter().position(|state| *state == row.result.state));
+    let mut seen = BTreeSet::new();
+    rows.retain(|row| row.combination_of.as_ref().is_none_or(|test| seen.insert(test)));
+    rows.into_iter().map(|row| &row.result).collect()
 }
 
 fn needed_passes(results: &[&TestResult], scope: Scope) -> usize {
@@ -147,7 +163,7 @@ mod tests {
             _ => panic!("there is no test `{word}`"),
         };
         let rule = Rule { must_stage: word == "must-stage", ..Rule::default() };
-        RuleResult { rule, result, is_rule_broken: false }
+        RuleResult { rule, result, is_rule_broken: false, combination_of: None }
     }
 
     /// A bar separates the tests of two systems.

@@ -50,19 +50,21 @@ impl SeriesSummary {
         for case in &self.cases {
             let own = failure.occurrences().filter(|occurrence| occurrence.case == case.name);
             match own.map(|occurrence| occurrence.lead().is_in_ending).min() {
-                Some(true) if !case.report.tests.is_empty() => in_ending.push(&*case.name),
-                Some(_) => in_scenario.push(&*case.name),
+                Some(true) if !case.report.tests.is_empty() => in_ending.push(case),
+                Some(_) => in_scenario.push(case),
                 None => {}
             }
         }
 
         let mut title = failure.example.headline("");
         if !in_scenario.is_empty() {
-            title += &format!(" · in {}", in_scenario.join(", "));
+            title += &format!(" · in {}", test_names(&in_scenario).join(", "));
         }
         if !in_ending.is_empty() {
-            title +=
-                &format!(" · only in the ending, where each node leads in turn, of {}", in_ending.join(", "));
+            title += &format!(
+                " · only in the ending, where each node leads in turn, of {}",
+                test_names(&in_ending).join(", ")
+            );
         }
         title
     }
@@ -92,7 +94,7 @@ impl SeriesSummary {
         for (_, RuleResult { rule, .. }) in self.tests().filter(|(_, row)| row.is_rule_broken) {
             notices.push(("broken", rule.cited(&rule.statement)));
         }
-        let mut by_reason = BTreeMap::<_, Vec<&str>>::new();
+        let mut by_reason = BTreeMap::<_, Vec<&CaseResult>>::new();
         let mut ruled_out = BTreeSet::new();
         for (case, RuleResult { result, .. }) in self.tests() {
             let key = match result.state {
@@ -106,7 +108,7 @@ impl SeriesSummary {
                 TestState::Passed if result.is_without_syncs => ("passed", WITHOUT_SYNCS),
                 TestState::Passed | TestState::Failed | TestState::NotRun => continue,
             };
-            by_reason.entry(key).or_default().push(&case.name);
+            by_reason.entry(key).or_default().push(case);
             if result.state == TestState::Skipped && result.lacks.is_none() {
                 ruled_out.insert(key);
             }
@@ -116,15 +118,15 @@ impl SeriesSummary {
         // to explain a large count.
         if self.header.is_night() {
             let skipped = by_reason.into_iter().filter(|((label, _), _)| *label == "skipped");
-            by_reason = skipped.max_by_key(|(_, names)| names.len()).into_iter().collect();
+            by_reason = skipped.max_by_key(|(_, cases)| cases.len()).into_iter().collect();
         }
         let has_unstaged = by_reason.keys().any(|(label, _)| *label == "unstaged");
-        for ((label, reason), mut names) in by_reason {
-            let tests = count(names.len(), "test");
+        for ((label, reason), cases) in by_reason {
+            let tests = count(cases.len(), "test");
             // A test that the cluster's size or the machine rules out is a gap in the verdict, so it is
             // named.
-            let is_gap = ruled_out.contains(&(label, reason)) && names.len() < self.tests().count();
-            names.dedup();
+            let is_gap = ruled_out.contains(&(label, reason)) && cases.len() < self.tests().count();
+            let names = test_names(&cases);
             let is_named = names.len() <= TESTS_NAMED || (is_gap && !self.header.is_night());
             let subject = if is_named { names.join(", ") } else { tests };
             notices.push((label, format!("{subject}: {reason}")));
@@ -227,4 +229,18 @@ impl CaseResult {
         }
         all
     }
+}
+
+/// Names each case once, and several combinations of one test together.
+fn test_names(cases: &[&CaseResult]) -> Vec<String> {
+    let test_of = |case: &CaseResult| case.report.tests.first()?.combination_of.clone();
+    let mut names = Vec::new();
+    for same in cases.chunk_by(|one, other| test_of(one).is_some() && test_of(one) == test_of(other)) {
+        names.push(match (same, same[0].name.rsplit_once('/')) {
+            ([_, _, ..], Some((test, _))) => format!("{} combinations of {test}", same.len()),
+            _ => same[0].name.clone(),
+        });
+    }
+    names.dedup();
+    names
 }

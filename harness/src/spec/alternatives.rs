@@ -1,0 +1,229 @@
+//! The alternatives of a [test file](super::test_file), which make it stand for several tests.
+//!
+//! Each `[[alternatives]]` table is a list of values, and a *combination* takes one value of each list. The
+//! values fill the *parts* of the test, which its steps and roles name as `<part>`.
+//!
+//! The combinations multiply, but most bugs need only two things to come together (Kuhn and others, "Software
+//! Fault Interactions and Implications for Software Testing", 2004). So a suite runs a *sample* in which each
+//! pair of values occurs.
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde::Deserialize;
+use systems::names;
+use toml::Spanned;
+
+use super::RunSpec;
+use super::scenario::options;
+use super::test_file::StoreFeature;
+
+/// The limit on the combinations of one test.
+const COMBINATIONS_MAX: usize = 2_000;
+/// The limits on parts within parts, and on the text that they give. A part that contains itself reaches one.
+const DEPTH_MAX: usize = 8;
+const TEXT_BYTES_MAX: usize = 100_000;
+
+/// The fields `parts` and `alternatives` of a test.
+#[derive(Default, Deserialize)]
+#[serde(default)]
+pub(super) struct Alternatives {
+    /// The parts that no value of a combination has set.
+    parts: BTreeMap<String, String>,
+    alternatives: Vec<BTreeMap<String, Spanned<Value>>>,
+}
+
+/// What one value changes about its test.
+#[derive(Default, Deserialize)]
+#[serde(default, deny_unknown_fields, rename_all = "kebab-case")]
+pub(super) struct Value {
+    /// The value in plain words.
+    about: Option<String>,
+    parts: BTreeMap<String, String>,
+    /// The values of other lists with which it makes no sense.
+    not_with: Vec<String>,
+    pub nodes: Option<Vec<u16>>,
+    pub runs: Option<u64>,
+    #[serde(deserialize_with = "options")]
+    pub prefers: RunSpec,
+    pub needs: Vec<String>,
+    pub features: Vec<StoreFeature>,
+}
+
+/// One value of each list, with its name.
+#[derive(Clone)]
+pub(super) struct Combination<'a> {
+    values: Vec<(&'a str, &'a Value)>,
+    defaults: &'a BTreeMap<String, String>,
+    pub is_in_sample: bool,
+}
+
+impl Alternatives {
+    /// Returns all combinations. A test without alternatives has one, whose name is empty.
+    pub(super) fn combinations(&self) -> Result<Vec<Combination<'_>>, String> {
+        self.check_names()?;
+        let mut all = vec![Combination { values: Vec::new(), defaults: &self.parts, is_in_sample: false }];
+        for list in &self.alternatives {
+            let mut values: Vec<_> = list.iter().collect();
+            values.sort_by_key(|(_, value)| value.span().start);
+            if all.len() * values.len() > COMBINATIONS_MAX {
+                return Err(format!("a test can have at most {COMBINATIONS_MAX} combinations"));
+            }
+
+            let mut longer = Vec::new();
+            for start in &all {
+                for &(name, value) in &values {
+                    let mut combination = start.clone();
+                    combination.values.push((name, value.get_ref()));
+                    longer.extend(Some(combination).filter(Combination::makes_sense));
+                }
+            }
+            all = longer;
+        }
+
+        if all.is_empty() {
+            return Err(
+                "`alternatives` has no combination: a list is empty, or `not-with` excludes all".to_owned()
+            );
+        }
+        draw_sample(&mut all);
+        Ok(all)
+    }
+
+    fn check_names(&self) -> Result<(), String> {
+        let mut known = BTreeSet::new();
+        for name in self.alternatives.iter().flat_map(BTreeMap::keys) {
+            let is_usable = names::is_plain_name(name) && !name.contains(['+', '.']);
+            if !is_usable || !known.insert(name) {
+                return Err(format!(
+                    "the value `{name}` needs a name of its own, of letters, digits and `-`"
+                ));
+            }
+        }
+
+        let values = self.alternatives.iter().flat_map(BTreeMap::values);
+        match values.flat_map(|value| &value.get_ref().not_with).find(|name| !known.contains(name)) {
+            Some(name) => Err(format!("`not-with` names `{name}`, which is no value of `alternatives`")),
+            None => Ok(()),
+        }
+    }
+}
+
+/// Marks combinations until each pair of values has occurred. It always takes one with the most new pairs,
+/// and among those, one with the rarest values, so that all values get about the same share. A value also
+/// pairs with itself, which covers a test with a single list.
+fn draw_sample(all: &mut [Combination<'_>]) {
+    let mut numbers = BTreeMap::new();
+    let mut pairs = Vec::new();
+    for Combination { values, .. } in all.iter() {
+        let mut own = Vec::new();
+        for (position, (one, _)) in values.iter().enumerate() {
+            for (other, _) in &values[position..] {
+                let next = numbers.len();
+                own.push(*numbers.entry((*one, *other)).or_insert(next));
+            }
+        }
+        pairs.push(own);
+    }
+
+    let mut times = vec![0_usize; numbers.len()];
+    loop {
+        let merit = |position: &usize| {
+            let own = pairs[*position].iter().map(|&pair| times[pair]);
+            (own.clone().filter(|&earlier| earlier == 0).count(), Reverse(own.sum::<usize>()))
+        };
+        let best = (0..all.len()).rev().max_by_key(merit).expect("there is a combination");
+        all[best].is_in_sample = true;
+        pairs[best].iter().for_each(|&pair| times[pair] += 1);
+        if !times.contains(&0) {
+            return;
+        }
+    }
+}
+
+impl Combination<'_> {
+    /// The names of its values, as in `removal+unsent+restarts+appends`.
+    pub(super) fn name(&self) -> String {
+        self.values.iter().map(|(name, _)| *name).collect::<Vec<_>>().join("+")
+    }
+
+    /// Its values in plain words.
+    pub(super) fn about(&self) -> impl Iterator<Item = &str> {
+        self.values.iter().map(|(name, value)| value.about.as_deref().unwrap_or(name))
+    }
+
+    pub(super) fn values(&self) -> impl Iterator<Item = &Value> {
+        self.values.iter().map(|(_, value)| *value)
+    }
+
+    fn makes_sense(&self) -> bool {
+        let mut excluded = self.values().flat_map(|value| &value.not_with);
+        !excluded.any(|other| self.values.iter().any(|(name, _)| name == other))
+    }
+
+    /// Replaces each `<part>` in a text. If several values set a part, that of the last list counts.
+    pub(super) fn fill(&self, text: &str) -> Result<String, String> {
+        let mut parts: BTreeMap<_, _> = self.defaults.iter().collect();
+        parts.extend(self.values().flat_map(|value| &value.parts));
+
+        let mut text = text.to_owned();
+        for _ in 0..DEPTH_MAX {
+            let mut has_changed = false;
+            for (name, part) in &parts {
+                let place = format!("<{name}>");
+                if text.contains(&place) && text.len() <= TEXT_BYTES_MAX {
+                    text = text.replace(&place, part.trim());
+                    has_changed = true;
+                }
+            }
+            if !has_changed && text.len() <= TEXT_BYTES_MAX {
+                return Ok(text);
+            }
+        }
+        Err(format!("a part contains itself, or the parts add up to more than {TEXT_BYTES_MAX} bytes"))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const LISTS: &str = r#"
+        parts = { fault = "kill <victim>", victim = "leader" }
+        [[alternatives]]
+        short = {}
+        long = { not-with = ["paused"] }
+        endless = {}
+        [[alternatives]]
+        killed = {}
+        paused = { parts.fault = "pause <victim>" }
+        [[alternatives]]
+        leader = {}
+        follower = { parts.victim = "follower" }
+    "#;
+
+    #[test]
+    fn the_sample_has_each_possible_pair_and_is_smaller_than_the_whole() {
+        let alternatives: Alternatives = toml::from_str(LISTS).expect("TOML");
+        let all = alternatives.combinations().expect("they are valid");
+        let pairs = |only_sample: bool| {
+            let mut pairs = BTreeSet::new();
+            for Combination { values, .. } in all.iter().filter(|one| one.is_in_sample || !only_sample) {
+                pairs.extend([(0, 1), (0, 2), (1, 2)].map(|(one, other)| (values[one].0, values[other].0)));
+            }
+            pairs
+        };
+        assert_eq!(pairs(true), pairs(false));
+        assert!(!pairs(false).contains(&("long", "paused")));
+        assert!(all.len() == 10 && all.iter().any(|one| !one.is_in_sample));
+    }
+
+    #[test]
+    fn a_value_replaces_a_default_also_within_another_part() {
+        let alternatives: Alternatives = toml::from_str(LISTS).expect("TOML");
+        let all = alternatives.combinations().expect("they are valid");
+        let filled = |name: &str| all.iter().find(|one| one.name() == name).map(|one| one.fill("<fault>"));
+        assert_eq!(filled("short+killed+leader"), Some(Ok("kill leader".to_owned())));
+        assert_eq!(filled("endless+paused+follower"), Some(Ok("pause follower".to_owned())));
+    }
+}

@@ -1,0 +1,74 @@
+//! An entry is on its way when something happens to its leader.
+
+use nemesis::faults::Needs;
+use test_runner::require;
+
+use crate::support::{Checkout, assert_contains, require_exactness, with_bundled};
+
+/// Planted bugs of raft-kv, each with a test of `suite raft` that finds it.
+const BUGS: [(&str, &str); 11] = [
+    ("timeout-means-failure", "in-flight/write+majority+gives-up+appends"),
+    ("stop-means-failure", "in-flight/write+majority+stops+appends"),
+    ("members-not-rolled-back", "in-flight/removal+unsent+deposed+appends"),
+    ("learner-counts", "in-flight/demotion+majority+stays+appends"),
+    ("removed-leader-counts-itself", "in-flight/own-removal+majority+stays+appends"),
+    ("old-members-after-restart", "durable-members"),
+    ("learner-votes", "learner-vote"),
+    ("wall-clock-lease", "lease-time-of-day"),
+    ("two-changes-at-once", "one-change"),
+    ("change-before-commit", "change-after-commit"),
+    ("snapshot-with-latest-members", "snapshot-of-committed-members"),
+];
+
+#[apply(case)]
+#[each(BUGS.map(|(bug, _)| bug))]
+fn a_test_finds_its_bug_without_a_trace(bug: &str) {
+    require_exactness();
+    let (_, test) = BUGS.into_iter().find(|(known, _)| *known == bug).expect("it is listed");
+    let suite = format!("suite raft {test} --system black-box --bug {bug} --jobs 1 --shrink-budget 0");
+    assert_contains(&Checkout::new().run(1, &suite), &["1 test failed", &format!("suite raft {test}")]);
+}
+
+#[apply(case)]
+fn a_removal_whose_outcome_is_open_may_commit_or_get_lost() {
+    require_exactness();
+    let tests = "in-flight/removal+unsent+deposed+appends in-flight/removal+minority+deposed+appends";
+    let text = Checkout::new().run(0, &format!("suite raft {tests} --system black-box --jobs 1 --runs 1"));
+    assert_contains(&text, &["2 tests passed"]);
+}
+
+#[apply(case)]
+fn a_wait_for_a_write_goes_on_while_a_majority_may_exist() {
+    require(Needs::Steps);
+    let checkout = Checkout::new();
+    let removal = "remove-member:ask=once:expect=abandoned follower";
+    checkout.write_steps(3, &format!("cut = partition leader; {removal}; wait 0.2; until served; heal cut"));
+    checkout.run(0, "test --system black-box --scenario ./steps.toml --mode stepped --rate 5 --seed 1");
+}
+
+#[apply(case)]
+fn a_node_returns_under_a_new_replica_id() {
+    require(Needs::Steps);
+    let checkout = with_bundled("black-box");
+    // raft-kv keeps its IDs, so the commands only report the placeholders.
+    let report = |what: &str| format!("['sh', '-c', 'echo {what} >> {{shared}}/ids']");
+    let text = checkout.read("mine.toml");
+    let add = text.lines().find_map(|line| line.strip_prefix("add = ")).expect("it can add members");
+    checkout.edit(
+        "mine.toml",
+        add,
+        &format!("[{{ command = {} }}, {add}]", report("add {target_replica_id}")),
+    );
+    checkout.append(
+        "mine.toml",
+        &format!("[[steps]]\neach_start = true\ncommand = {}", report("start {replica_id}")),
+    );
+    checkout.write_steps(3, "remove-member n3; until injected; heal; until healed; until served");
+    checkout.run(
+        0,
+        "test --system mine.toml --scenario ./steps.toml --mode stepped --rate 5 --seed 1 --keep-files",
+    );
+
+    let ids = checkout.read(&checkout.find("results", "ids").remove(0));
+    assert_contains(&ids, &["add 103", "start 103"]);
+}
