@@ -7,9 +7,9 @@
 //! # File format
 //!
 //! The option `--failpoints PATH` of a node specifies the failpoint file, which need not exist. The node
-//! reads this file when it starts, and again with every tick (10 ms on the node's own clock). Failpoints can
-//! therefore be armed while the node is cut off from the network. The failpoint file contains one line for
-//! each armed failpoint:
+//! reads this file when it starts, and again before its first step in each tick (10 ms on the node's own
+//! clock). Failpoints can therefore be armed while the node is cut off from the network. The failpoint file
+//! contains one line for each armed failpoint:
 //!
 //! ```text
 //! before-append-sync=crash          crash the next time that this point is reached

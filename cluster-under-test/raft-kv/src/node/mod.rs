@@ -13,6 +13,7 @@ mod error;
 pub mod process;
 mod requests;
 mod settings;
+mod ticker;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::net::SocketAddr;
@@ -34,6 +35,7 @@ use crate::trace::boot;
 pub use self::apply::SnapshotJob;
 pub use self::error::NodeError;
 pub use self::settings::{RaftKvSettings, Tuning};
+pub use self::ticker::Ticker;
 
 /// The duration of one tick of the protocol.
 pub const TICK: Duration = Duration::from_millis(10);
@@ -200,13 +202,6 @@ impl Node {
     /// Returns the state of the protocol.
     pub fn raft(&self) -> &Raft {
         &self.raft
-    }
-
-    /// Lets ticks pass that cause no output: at most [`Raft::idle_ticks`]. The simulation uses this function
-    /// to skip idle time.
-    pub fn skip_ticks(&mut self, ticks: u32) {
-        self.ticks += u64::from(ticks);
-        self.raft.skip_ticks(ticks);
     }
 
     /// Handles the inputs in one step of the protocol, and leaves `inputs` empty.

@@ -12,15 +12,20 @@ use tokio::net::TcpListener;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::mpsc;
 use tokio::task::{JoinHandle, spawn_blocking};
-use tokio::time::{MissedTickBehavior, interval};
+use tokio::time::sleep_until;
 
-use super::{Host, Node, NodeError, RaftKvSettings, STEP_INPUTS_MAX, SnapshotJob, TICK};
+use super::{Host, Node, NodeError, RaftKvSettings, STEP_INPUTS_MAX, SnapshotJob, TICK, Ticker};
 use crate::api::{self, API_REQUESTS_MAX};
 use crate::failpoint::ArmedFailpoints;
 use crate::raft::{Envelope, Input, Members, Write};
 use crate::storage::{Files, Opened, OsDirectory, Storage, StorageError, Writer};
 use crate::trace::{TraceWriter, monotonic_ns};
 use crate::transport::Transport;
+
+/// The number of ticks through which a node may sleep. It cannot distinguish a pause from its own sleep, so
+/// a pause advances its timers by up to this many. With many more, the election timeout would expire before
+/// the node reads the messages that arrived during the pause.
+const IDLE_TICKS_MAX: u32 = 10;
 
 /// The files of a node.
 pub(crate) struct Paths {
@@ -65,21 +70,16 @@ pub(crate) async fn run(
 
     let server = api::serve(clients, settings.gateway(), api_sender, settings.request_timeout());
     tokio::pin!(server);
-    let mut ticks = interval(TICK);
-    // After a pause, the node must not receive all missed ticks at once. Otherwise, the election timeout
-    // would expire before the node reads the messages that arrived during the pause.
-    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let started = tokio::time::Instant::now();
+    let mut ticker = Ticker::new(&node, Duration::ZERO, IDLE_TICKS_MAX);
     let mut inputs = Vec::new();
     loop {
+        let mut first_request = None;
         tokio::select! {
-            _ = ticks.tick() => {
-                node.failpoints.refresh();
-                node.is_refused_by_all = process.transport.is_refused_by_all();
-                inputs.push(Input::Tick);
-            }
+            () = sleep_until(started + ticker.deadline()) => {}
             Some(envelope) = received.recv() => inputs.push(Input::Message(envelope)),
             Some(report) = reports.recv() => inputs.push(report?),
-            Some(api_request) = api_requests.recv() => inputs.extend(node.accept(api_request)),
+            Some(api_request) = api_requests.recv() => first_request = Some(api_request),
             served = &mut server => {
                 served.map_err(runtime("serve clients"))?;
                 unreachable!("the server runs until it is dropped");
@@ -87,6 +87,13 @@ pub(crate) async fn run(
             _ = terminate.recv() => break,
             _ = interrupt.recv() => break,
         }
+
+        if ticker.advance(&mut node, started.elapsed(), &mut inputs) {
+            node.failpoints.refresh();
+            node.is_refused_by_all = process.transport.is_refused_by_all();
+        }
+
+        inputs.extend(first_request.and_then(|api_request| node.accept(api_request)));
         while inputs.len() < STEP_INPUTS_MAX {
             if let Ok(api_request) = api_requests.try_recv() {
                 inputs.extend(node.accept(api_request));
@@ -99,6 +106,7 @@ pub(crate) async fn run(
             }
         }
         node.step(&mut inputs, &mut process)?;
+        ticker.after_step(&node);
     }
     tracing::info!("stopping");
     node.stop();

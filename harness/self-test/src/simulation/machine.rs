@@ -8,12 +8,13 @@ use std::cell::Cell;
 use std::collections::VecDeque;
 use std::panic::{self, AssertUnwindSafe};
 use std::sync::{Arc, Once};
+use std::time::Duration;
 
 use evidence::history::{Event, ExitIntent, MILLISECOND, Time};
 use evidence::trace::TraceEvent;
 use raft_kv::api::{ApiRequest, Gateway, Status};
 use raft_kv::failpoint::{ArmedFailpoints, Crashed};
-use raft_kv::node::{Host, Node, NodeError, RaftKvSettings, STEP_INPUTS_MAX, SnapshotJob, TICK};
+use raft_kv::node::{Host, Node, NodeError, RaftKvSettings, STEP_INPUTS_MAX, SnapshotJob, TICK, Ticker};
 use raft_kv::raft::{Envelope, Input, Members, Raft, Write};
 use raft_kv::storage::{Files, Opened, Storage};
 use rand::RngExt;
@@ -66,10 +67,7 @@ struct SimProcess {
     requests: VecDeque<ApiRequest>,
     messages: VecDeque<Envelope>,
     inputs: Vec<Input>,
-    /// The reading of the monotonic clock at which the next tick is due.
-    next_tick: Time,
-    /// The number of ticks that can be skipped before the node must step.
-    idle_ticks: u32,
+    ticker: Ticker,
     /// The end of the current step. Inputs that arrive before this time share the next step.
     busy_until: Time,
 }
@@ -135,14 +133,14 @@ impl SimMachine {
             let now = shared.agenda.stamp();
             let host = &mut StepHost { devices, shared };
             let node = Node::start(settings, (recovered, torn_bytes), now, failpoints.clone(), host)?;
+            let first_tick = devices.monotonic.read(now) + shared.rng.random_range(0..TICK_NS);
             machine.process = Some(Box::new(SimProcess {
-                idle_ticks: node.raft().idle_ticks(),
+                ticker: Ticker::new(&node, Duration::from_nanos(first_tick), u32::MAX),
                 node,
                 storage: storage.with_failpoints(failpoints.clone()),
                 requests: VecDeque::new(),
                 messages: VecDeque::new(),
                 inputs: Vec::new(),
-                next_tick: devices.monotonic.read(now) + shared.rng.random_range(0..TICK_NS),
                 busy_until: 0,
             }));
             shared.network.set_running(machine.index(), true, now);
@@ -271,8 +269,7 @@ impl SimMachine {
         if next <= now {
             self.supervise(shared, Self::step);
             let Some(process) = &self.process else { return };
-            let tick =
-                self.devices.monotonic.reaches(process.next_tick + Time::from(process.idle_ticks) * TICK_NS);
+            let tick = self.devices.monotonic.reaches(process.ticker.deadline().as_nanos() as Time);
             let is_idle = process.messages.is_empty() && process.requests.is_empty();
             next = if is_idle { tick.min(self.devices.batch.0).min(self.devices.snapshot.0) } else { now };
         }
@@ -284,8 +281,8 @@ impl SimMachine {
         let process = self.process.as_mut().expect("only a running node steps");
         let devices = &mut self.devices;
         let now = shared.agenda.now;
-        process.pass_ticks(devices.monotonic.read(now));
-        let SimProcess { node, storage, inputs, requests, messages, .. } = &mut **process;
+        let SimProcess { node, storage, inputs, requests, messages, ticker, .. } = &mut **process;
+        ticker.advance(node, Duration::from_nanos(devices.monotonic.read(now)), inputs);
         node.is_refused_by_all = is_alone;
         if devices.batch.0 <= now {
             let later = devices.writes.split_off(std::mem::replace(&mut devices.batch, (NEVER, 0)).1);
@@ -310,7 +307,7 @@ impl SimMachine {
         }
         if !inputs.is_empty() {
             node.step(inputs, &mut StepHost { devices, shared })?;
-            process.idle_ticks = node.raft().idle_ticks();
+            ticker.after_step(node);
             process.busy_until = now + Time::from(shared.environment().step_us) * MICROSECOND;
         }
         if devices.batch.1 == 0 && !devices.writes.is_empty() {
@@ -331,7 +328,7 @@ impl SimMachine {
         if (was_paused || reading != before)
             && let Some(process) = &mut self.process
         {
-            process.next_tick = process.next_tick.max(reading);
+            process.ticker.resume(Duration::from_nanos(reading));
         }
         self.run(shared);
     }
@@ -371,21 +368,6 @@ impl SimMachine {
                 devices.monotonic.change(change.unwrap_or(ClockChange::Rate { percent: 100 }), now);
             }
         });
-    }
-}
-
-impl SimProcess {
-    /// Skips the idle ticks up to this reading of the clock, and adds the first other tick to the inputs.
-    fn pass_ticks(&mut self, reading: Time) {
-        let Some(late) = reading.checked_sub(self.next_tick) else { return };
-        let due = late / TICK_NS + 1;
-        let skipped = due.min(self.idle_ticks.into()) as u32;
-        self.node.skip_ticks(skipped);
-        self.idle_ticks -= skipped;
-        self.next_tick += due * TICK_NS;
-        if due > skipped.into() {
-            self.inputs.push(Input::Tick);
-        }
     }
 }
 
