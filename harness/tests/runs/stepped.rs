@@ -72,7 +72,7 @@ fn the_clocks_of_a_system_that_rules_out_drift_advance_together() {
 #[apply(case)]
 fn moves_end_at_a_paused_leader_and_leave_the_proof_of_a_clock_fault_alone() {
     let checkout = with_moves(
-        "clock-step:clock=monotonic:offset_ms=100 n2; hold all; elect n2; pause leader; optional deliver all until commit; heal; wait 4",
+        "clock-step:clock=monotonic:offset_ms=100 n2; hold all; advance 0.1 at n2; pause leader; optional deliver all until commit; heal; wait 4",
     );
     let text = checkout.run(0, TEST);
     assert!(text.contains("optional fault or wait that did not happen"), "{text}");
