@@ -60,7 +60,8 @@ fn lack_of_opportunity(checker: &Checker, evidence: &Evidence, findings: &[Findi
         let unchecked =
             findings.iter().flat_map(|finding| &finding.not_checked).find(|item| item.checker == name);
         let reason = unchecked.map(|item| item.missing.clone()).or_else(|| checker.obstacle(evidence));
-        return Some(format!("the check {name} had no evidence: {}", reason.unwrap_or_default()));
+        let reason = reason.as_deref().unwrap_or("the run gave it no opportunity to fail");
+        return Some(format!("the check {name} had no evidence: {reason}"));
     };
     // Other quirks excuse a single event of one form, but these excuse any outage in their situation.
     let is_excused =
