@@ -86,13 +86,24 @@ fn last_change(
     heal: EventIndex,
     healed_at: Time,
 ) -> Option<(bool, (Time, EventIndex))> {
-    // With several faults on one node, a request of one can still be on its way during another.
-    let mut removals = faults.iter().filter(|fault| fault.effect.removed.contains(&node));
-    let (removal, None) = (removals.next()?, removals.next()) else { return None };
+    let mut removals =
+        faults.iter().filter(|fault| fault.effect.removed.contains(&node) && fault.began <= healed_at);
+    let removal = removals.next_back()?;
     let removed_at = removal.removed_at()?;
 
-    // Figure 8 lets a later leader replace what a majority has, if two elections came between.
+    // A request for an earlier change can still be on its way if it was sent to a leader that was replaced.
     let leaders = leadership_intervals(evidence);
+    let is_settled = |earlier: &Disturbance| {
+        let heal = earlier.certain_period().zip(earlier.ended).map(|(period, ended)| period.end..=ended);
+        heal.is_some_and(|heal| {
+            *heal.end() <= removal.began && leaders.iter().all(|leader| !heal.contains(&leader.from))
+        })
+    };
+    if !removals.all(is_settled) {
+        return None;
+    }
+
+    // Figure 8 lets a later leader replace what a majority has, if two elections came between.
     let elections = leaders.iter().filter(|leader| (removal.began..=removed_at).contains(&leader.from));
     let (is_removal, changed) = match removal.heal {
         // Some stores promote a learner by themselves.

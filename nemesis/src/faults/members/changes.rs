@@ -187,12 +187,12 @@ pub(super) fn remove(
         has_asked.set(true);
     }
     // Meanwhile, the nemesis must count on both configurations.
-    cx.active.abandoned = true;
+    let has_open_removal = std::mem::replace(&mut cx.active.abandoned, true);
     let change = until(cx, node, APPLIED_WITHIN, applied, sent, &request)?;
 
     let is_removed = change.members.is_some();
     let is_open = !is_removed && ask != Ask::Repeatedly;
-    cx.active.abandoned = is_abandoned || is_open;
+    cx.active.abandoned = has_open_removal || is_abandoned || is_open;
     cx.active.stale_request |= is_open && has_asked.get();
     let is_proven = if is_abandoned {
         has_asked.get() && !is_removed
