@@ -177,11 +177,21 @@ impl Combination<'_> {
                 }
             }
             if !has_changed && text.len() <= TEXT_BYTES_MAX {
-                return Ok(text);
+                let unknown = unfilled_part(&text).filter(|_| !parts.is_empty());
+                return unknown
+                    .map_or(Ok(text.clone()), |name| Err(format!("nothing sets the part `<{name}>`")));
             }
         }
         Err(format!("a part contains itself, or the parts add up to more than {TEXT_BYTES_MAX} bytes"))
     }
+}
+
+/// Returns the first name in angle brackets, outside of comments. The arrow of a link is none.
+fn unfilled_part(text: &str) -> Option<&str> {
+    let code = text.lines().filter_map(|line| line.split('#').next());
+    let mut bracketed =
+        code.flat_map(|line| line.split('<').skip(1)).filter_map(|rest| Some(rest.split_once('>')?.0));
+    bracketed.find(|name| name.starts_with(char::is_alphabetic) && names::is_plain_name(name))
 }
 
 #[cfg(test)]

@@ -352,7 +352,9 @@ impl Scenario {
         let steps = self.steps.get_ref().clone();
         for text in steps.lines().map(str::trim) {
             // A line with escapes is not found, and gets the position of the previous one.
-            let found = source.text[end..].find(text).map(|distance| end + distance);
+            // One from a part of a test stands elsewhere in the file, so the next may come before it.
+            let find = |from: usize| source.text[from..].find(text).map(|distance| from + distance);
+            let found = find(end).or_else(|| find(self.steps.span().start));
             let start = found.unwrap_or(end);
             end = found.map_or(end, |start| start + text.len());
             let text = text.split('#').next().unwrap_or_default().trim_end();

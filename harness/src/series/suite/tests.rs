@@ -205,7 +205,7 @@ fn a_test_with_alternatives_has_its_sample_and_any_combination_by_name() {
 fn a_mistake_in_any_combination_is_named() {
     for (from, to, message) in [
         ("'pause'", "'puase'", "the combination paused+leader+three"),
-        ("parts.victim = 'follower'", "", "the combination killed+follower+three"),
+        ("parts.victim = 'follower'", "", "nothing sets the part `<victim>`"),
         ("'pause'", "'<fault><fault><fault>'", "a part contains itself"),
         ("three =", "leader =", "`leader` needs a name of its own"),
         ("nodes = [3]", "node = [3]", "unknown field `node`"),
