@@ -150,10 +150,10 @@ fn the_tests_of_leases_are_skipped_without_a_lease_or_without_drift() {
     let checkout = with_ordinary("correct");
     checkout.edit("kv.toml", "settings = {", "settings = { lease_reads = true,");
     let suite = format!("suite raft lease-* --system kv.toml {OPTIONS}");
-    assert_contains(&checkout.run(2, &suite), &["6 tests skipped", "reads use no lease"]);
+    assert_contains(&checkout.run(2, &suite), &["7 tests skipped", "reads use no lease"]);
 
     checkout.append("kv.toml", "[opt_in_faults]\nclock-rate = 'the lease has no margin'");
-    assert_contains(&checkout.run(2, &suite), &["6 tests skipped", "[opt_in_faults]"]);
+    assert_contains(&checkout.run(2, &suite), &["7 tests skipped", "[opt_in_faults]"]);
 }
 
 #[apply(case)]

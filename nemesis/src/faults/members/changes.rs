@@ -279,6 +279,9 @@ pub(in crate::faults) fn is_voter_everywhere(
 /// Finds the voters that report a change of this node as applied, and their configuration.
 type Applied = fn(&MemberSurvey, NodeId) -> Option<(Vec<NodeId>, &Members)>;
 
+/// Sends the next request for a change, given the members in force; `None` if there is nothing to send.
+type Request<'a> = &'a dyn Fn(&mut dyn Membership, &Members) -> Option<Answer<()>>;
+
 /// What has come of the requests for a change.
 struct Change {
     /// The members on which the leader and a majority agreed before the first request.
@@ -298,7 +301,7 @@ fn until(
     limit: Duration,
     applied: Applied,
     sent: Option<Answer<()>>,
-    request: &dyn Fn(&mut dyn Membership, &Members) -> Option<Answer<()>>,
+    request: Request<'_>,
 ) -> FaultResult<Change> {
     let began = cx.cluster.now();
     let mut survey = MemberSurvey::default();
