@@ -129,6 +129,7 @@ func (t *transport) receive(w http.ResponseWriter, r *http.Request) {
 			return
 		}
 		if err := t.node.enqueue(r.Context(), func() {
+			// This holds only as long as no node passes on a message of another, as followers do for ReadIndex.
 			t.learn(message.From, b.Sender)
 			t.node.step(message)
 		}); err != nil {

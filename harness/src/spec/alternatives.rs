@@ -24,13 +24,15 @@ const COMBINATIONS_MAX: usize = 2_000;
 const DEPTH_MAX: usize = 8;
 const TEXT_BYTES_MAX: usize = 100_000;
 
-/// The fields `parts` and `alternatives` of a test.
+/// The fields of a test that concern its alternatives.
 #[derive(Default, Deserialize)]
-#[serde(default)]
+#[serde(default, rename_all = "kebab-case")]
 pub(super) struct Alternatives {
     /// The parts that no value of a combination has set.
     parts: BTreeMap<String, String>,
     alternatives: Vec<BTreeMap<String, Spanned<Value>>>,
+    /// Further combinations for the sample, for bugs that are known to need more than a pair.
+    always_run: Vec<String>,
 }
 
 /// What one value changes about its test.
@@ -87,6 +89,10 @@ impl Alternatives {
             );
         }
         draw_sample(&mut all);
+        for name in &self.always_run {
+            let named = all.iter_mut().find(|combination| combination.name() == *name);
+            named.ok_or(format!("`always-run` names `{name}`, which is no combination"))?.is_in_sample = true;
+        }
         Ok(all)
     }
 

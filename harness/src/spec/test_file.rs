@@ -32,7 +32,7 @@ const RULE_FIELDS: [&str; 8] =
     ["rule", "source", "checks", "needs", "measured-by", "shows", "must-stage", "rule-without-syncs"];
 const SCENARIO_FIELDS: [&str; 7] =
     ["steps", "about", "nodes", "roles", "prefers", "repeat", "each-node-leads"];
-const ALTERNATIVE_FIELDS: [&str; 2] = ["parts", "alternatives"];
+const ALTERNATIVE_FIELDS: [&str; 3] = ["parts", "alternatives", "always-run"];
 const OWN_FIELDS: [&str; 6] = ["scenario", "requires", "features", "runs", "small-limits", "also"];
 
 /// Seeds after which a test counts as not staged, unless its file sets another number.

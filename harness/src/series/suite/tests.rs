@@ -207,6 +207,7 @@ fn a_mistake_in_any_combination_is_named() {
         ("'pause'", "'puase'", "the combination paused+leader+three"),
         ("parts.victim = 'follower'", "", "nothing sets the part `<victim>`"),
         ("'pause'", "'<fault><fault><fault>'", "a part contains itself"),
+        ("steps =", "always-run = ['killed']\nsteps =", "`always-run` names `killed`"),
         ("three =", "leader =", "`leader` needs a name of its own"),
         ("nodes = [3]", "node = [3]", "unknown field `node`"),
         ("nodes = [3]", "not-with = ['stopped']", "`not-with` names `stopped`"),
