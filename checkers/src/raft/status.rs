@@ -6,6 +6,7 @@
 
 use evidence::Evidence;
 use evidence::disturbance::{Disturbance, disturbances};
+use evidence::history::trace::LogIndex;
 use evidence::history::{MILLISECOND, NodeId, Time, is_write};
 use evidence::text::names;
 
@@ -19,7 +20,7 @@ pub(super) fn doubt(evidence: &Evidence) -> Option<Doubt> {
     let frozen: Vec<_> = expected
         .nodes
         .iter()
-        .filter_map(|&node| Some((node, frozen_period(evidence, node, &faults)?)))
+        .filter_map(|&node| Some((node, frozen_reports(evidence, node, &faults)?)))
         .collect();
 
     // A follower learns of a commit only from the next message of its leader.
@@ -28,9 +29,12 @@ pub(super) fn doubt(evidence: &Evidence) -> Option<Doubt> {
     let nodes = writes.find_map(|write| {
         let known_at = write.completed_at?.saturating_add(delay);
         let mut nodes = Vec::new();
-        for &(node, (first, last)) in &frozen {
-            if first < write.invoked_at && known_at < last {
-                nodes.push(node);
+        for (node, reports) in &frozen {
+            // After a restart, the very first report may already contain the write.
+            let before = reports.iter().rfind(|(at, _)| *at < write.invoked_at);
+            let after = reports.iter().find(|(at, _)| known_at < *at);
+            if before.zip(after).is_some_and(|(before, after)| before.1 == after.1) {
+                nodes.push(*node);
             }
         }
         let is_healthy = || !faults.iter().any(|fault| fault.touches(write.invoked_at, known_at));
@@ -45,8 +49,12 @@ pub(super) fn doubt(evidence: &Evidence) -> Option<Doubt> {
     Some(Doubt::new(UnknownReason::MissingEvidence, text))
 }
 
-/// Returns the times of the first and the last report of a node, if only restarts have changed its index.
-fn frozen_period(evidence: &Evidence, node: NodeId, faults: &[Disturbance]) -> Option<(Time, Time)> {
+/// Returns the times and the indexes that a node has reported, if only restarts have changed its index.
+fn frozen_reports(
+    evidence: &Evidence,
+    node: NodeId,
+    faults: &[Disturbance],
+) -> Option<Vec<(Time, LogIndex)>> {
     let own = evidence.progress().filter(|(place, _)| place.node() == node);
     let reports: Vec<_> =
         own.filter_map(|(place, status)| Some((evidence.time(place), status.reached()?))).collect();
@@ -58,5 +66,5 @@ fn frozen_period(evidence: &Evidence, node: NodeId, faults: &[Disturbance]) -> O
             return None;
         }
     }
-    Some((reports.first()?.0, reports.last()?.0))
+    Some(reports)
 }
