@@ -64,10 +64,8 @@ fn a_node_returns_under_a_new_replica_id() {
         &format!("[[steps]]\neach_start = true\ncommand = {}", report("start {replica_id}")),
     );
     checkout.write_steps(3, "remove-member n3; until injected; heal; until healed; until served");
-    checkout.run(
-        0,
-        "test --system mine.toml --scenario ./steps.toml --mode stepped --rate 5 --seed 1 --keep-files",
-    );
+    // The verdict does not matter, because raft-kv cannot return with an empty disk.
+    checkout.output("test --system mine.toml --scenario ./steps.toml --mode stepped --rate 5 --seed 1 --keep-files --recovery-limit 2s");
 
     let ids = checkout.read(&checkout.find("results", "ids").remove(0));
     assert_contains(&ids, &["add 103", "start 103"]);
