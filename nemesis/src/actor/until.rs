@@ -144,7 +144,11 @@ impl<'a, I: Injector> Nemesis<'a, I> {
 
 /// Every member has reported an index, and none is behind what any had reported `before`.
 fn caught_up(faults: &mut Injections<'_, impl Injector>, before: CounterValues) -> Awaited {
-    let nodes = faults.injector.topology().members();
+    let mut nodes = faults.injector.topology().members();
+    // A removed node gets no more entries, unless it has returned as a learner.
+    for effect in faults.effects() {
+        nodes.retain(|node| !effect.removed.contains(node) || effect.learners.contains(node));
+    }
     Awaited::counters(move |now| {
         nodes.iter().all(|node| now.reached.contains_key(node) && now.has_caught_up(*node, &before))
     })
