@@ -148,7 +148,7 @@ impl Acceptance {
         occurrence: &Occurrence,
         violation: &SavedViolation,
         reason: &str,
-    ) -> Self {
+    ) -> Result<Self, regex::Error> {
         let symptom = &violation.symptom;
         let mut acceptance = Self {
             format: IgnoredAny,
@@ -165,7 +165,7 @@ impl Acceptance {
         };
 
         if !symptom.message.is_empty() {
-            acceptance.message = Pattern::try_from(format!("^{}$", regex::escape(&symptom.message))).ok();
+            acceptance.message = Some(Pattern::try_from(format!("^{}$", regex::escape(&symptom.message)))?);
         }
         // Many faults and settings can bring about the state in which a node panics, so its message suffices.
         if !violation.is_named_by_message {
@@ -180,7 +180,7 @@ impl Acceptance {
             acceptance.faults.clone_from(if were_in_effect { &occurrence.faults } else { &violation.faults });
         }
 
-        acceptance
+        Ok(acceptance)
     }
 
     /// Adds this draft to others. One with the same message, faults and settings absorbs it.

@@ -33,7 +33,10 @@ pub(crate) fn accept(
                 continue;
             }
 
-            let acceptance = Acceptance::draft(&name, occurrence, violation, reason);
+            let acceptance = Acceptance::draft(&name, occurrence, violation, reason).map_err(|error| {
+                Error::usage(format!("the message of this failure is too long for a pattern: {error}"))
+                    .help("write its [[accept]] table yourself, with a part of that text as `message`")
+            })?;
             // An accepted doubt cannot hide much: its runs stay inconclusive.
             let is_limited =
                 !acceptance.faults.is_empty() || occurrence.test().is_some() || violation.is_named_by_message;
