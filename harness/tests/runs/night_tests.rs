@@ -154,7 +154,7 @@ fn a_night_gives_the_tests_no_run_on_a_system_that_is_not_raft() {
     checkout.write("nightly.toml", &format!("include = ['raft']\n{defaults}\nentries = [{calm}]"));
 
     let text = checkout.run(0, &format!("{NIGHT} 2027-01-01"));
-    assert_contains(&text, &["no failure in 1 run; 117 tests skipped", "does not show its leader"]);
+    assert_contains(&text, &["no failure in 1 run; 127 tests skipped", "does not show its leader"]);
     assert_contains(&checkout.run(2, &format!("{NIGHT} 2027-01-02 raft")), &["all tests were skipped"]);
 }
 

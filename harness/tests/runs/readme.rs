@@ -162,7 +162,7 @@ fn in_real_time_a_command_shows_its_case(case: &str) {
 fn raft_kv_passes_the_suite_raft_as_the_readme_says() {
     require_exactness();
     require(Needs::Disks);
-    let passed = "; 114 tests passed, 3 not staged\n";
+    let passed = "; 124 tests passed, 3 not staged\n";
     assert_contains(&run_as_written(&Checkout::new(), 0, "suite raft"), &[passed]);
     assert_contains(&readme(), &[passed]);
 }

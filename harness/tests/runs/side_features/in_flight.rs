@@ -6,7 +6,7 @@ use test_runner::require;
 use crate::support::{Checkout, assert_contains, require_exactness, with_bundled};
 
 /// Planted bugs of raft-kv, each with a test of `suite raft` that finds it.
-const BUGS: [(&str, &str); 11] = [
+const BUGS: [(&str, &str); 14] = [
     ("timeout-means-failure", "in-flight/write+majority+gives-up+appends"),
     ("stop-means-failure", "in-flight/write+majority+stops+appends"),
     ("members-not-rolled-back", "in-flight/removal+unsent+deposed+appends"),
@@ -18,6 +18,9 @@ const BUGS: [(&str, &str); 11] = [
     ("two-changes-at-once", "one-change"),
     ("change-before-commit", "change-after-commit"),
     ("snapshot-with-latest-members", "snapshot-of-committed-members"),
+    ("double-count-votes", "half"),
+    ("ack-last-index", "longer-follower"),
+    ("serve-before-applied", "follower-read"),
 ];
 
 #[apply(case)]
