@@ -1,4 +1,4 @@
-//! The format numbers of the files that the harness stores. `docs/upgrading.md` has the promise to users.
+//! The format numbers of the files that the harness stores. `CHANGELOG.md` has the promise to users.
 //!
 //! A format may gain a field whose default means what its absence meant. Any other change needs a new number,
 //! and one function that migrates the old form where the file is read. The corpora in `tests/corpora` fail if

@@ -89,7 +89,7 @@ fn patterns(evidence: &Evidence, violation: &Violation) -> Option<String> {
     let is_after_fault = disturbances(evidence).iter().any(|fault| fault.began <= proven);
     (!is_after_fault).then(|| {
         "Likely cause: the log patterns that detect leaders, because no fault was injected before this. \
-         If the log contains several Raft groups, set `leader.group` (docs/description.md)."
+         If the log contains several Raft groups, set `leader.group` (`harness list docs description.md`)."
             .to_owned()
     })
 }

@@ -11,7 +11,7 @@ use evidence::text::plain::one_line;
 
 /// The end of the help for a file that users write, and that cannot be parsed.
 pub const UPGRADING: &str =
-    "if another version accepted this file, see \"Upgrading\" in the harness's CHANGELOG.md";
+    "if another version accepted this file, see \"Upgrading\" in `harness list docs CHANGELOG.md`";
 
 /// What has caused an error.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]

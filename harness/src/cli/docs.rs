@@ -140,7 +140,8 @@ fn check_spec(mut spec: RunSpec) -> Result<()> {
 
 #[test]
 fn every_command_in_the_documentation_is_valid() {
-    let directories = ["", "docs", "results", "checkers"].into_iter().chain(FINDS);
+    let directories =
+        ["", "docs", "results", "checkers", "cluster-under-test/systems/bundled"].into_iter().chain(FINDS);
     let pages = directories.flat_map(|directory| files(directory, "md"));
     let mut count = 0;
     let mut errors = Vec::new();
@@ -189,9 +190,7 @@ fn every_find_has_a_listed_page_with_the_command_of_its_suite() {
         let page = read(&format!("docs/{link}"));
         let shown = RunSpec::from_words(&commands(&page)[0][1..].join(" ")).expect(&link);
         assert_eq!(shown, RunSpec::from_settings(&entry.vary[0]).expect(&link).over(&entry.run));
-        for index in ["docs/finds.md", "docs/SUMMARY.md"] {
-            assert!(read(index).contains(&link), "{index} lacks {link}");
-        }
+        assert!(read("docs/finds.md").contains(&link), "docs/finds.md lacks {link}");
     }
 }
 

@@ -1,6 +1,6 @@
 //! `harness list`: prints the names and descriptions of faults, checkers, counters, systems, workloads,
 //! scenarios, tests, bugs, models of recorded histories, and consistency levels. It also prints the file of a
-//! built-in test.
+//! built-in test, or a page of the manual.
 
 use std::path::Path;
 use std::process::ExitCode;
@@ -20,14 +20,25 @@ use crate::spec::faults::{check_machine, check_support, machine, opt_in_reason};
 use crate::spec::{scenario, test_file};
 use crate::workload::WORKLOADS;
 
+/// A page of the manual. Messages name pages, and an installed program has no checkout to find them in.
+#[derive(Debug)]
+pub struct Page {
+    /// The file name, by which `harness list docs` selects the page.
+    pub name: &'static str,
+    /// Its subject, for the list of pages.
+    pub about: &'static str,
+    /// The content of the file.
+    pub text: &'static str,
+}
+
 #[derive(clap::Args)]
 pub(super) struct ListArgs {
     /// What to list; without it, the choices are shown
     #[arg(value_name = "KIND")]
     kind: Option<ListKind>,
-    /// For `tests`: print the file of this test, such as raft/half, to start your own from
-    #[arg(value_name = "TEST")]
-    test: Option<String>,
+    /// For `tests` and `docs`: print this test or page, such as raft/half or description.md
+    #[arg(value_name = "NAME")]
+    name: Option<String>,
     /// For `faults` and `parameters`: the system whose faults or parameters are shown
     #[arg(long, default_value = "raft-kv", value_name = "NAME", value_parser = NonEmptyStringValueParser::new())]
     system: String,
@@ -65,15 +76,19 @@ enum ListKind {
     Models,
     /// the levels of consistency and isolation
     Levels,
+    /// the pages of the manual; with a name, that page
+    Docs,
 }
 
-pub(super) fn run(args: &ListArgs) -> Result<ExitCode> {
+pub(super) fn run(args: &ListArgs, book: &[Page]) -> Result<ExitCode> {
     let (system, _) = systems::find_version(&args.system)?;
     let is_general = !matches!(args.kind, Some(ListKind::Faults | ListKind::Parameters));
     super::refuse_unused("on this list", &[("--system", is_general && args.system != "raft-kv")])?;
-    if let Some(test) = &args.test {
-        super::refuse_unused("on this list", &[(test, args.kind != Some(ListKind::Tests))])?;
-        return super::print(test_text(test)?).map(|()| ExitCode::SUCCESS);
+    if let Some(name) = &args.name {
+        let has_texts = matches!(args.kind, Some(ListKind::Tests | ListKind::Docs));
+        super::refuse_unused("on this list", &[(name, !has_texts)])?;
+        let text = if args.kind == Some(ListKind::Docs) { page_text(name, book)? } else { test_text(name)? };
+        return super::print(text).map(|()| ExitCode::SUCCESS);
     }
 
     let rows = match args.kind {
@@ -81,9 +96,9 @@ pub(super) fn run(args: &ListArgs) -> Result<ExitCode> {
             super::print(FAULTS_HELP)?;
             // A defect of the probe is an error, and no missing capability.
             machine()?;
-            items(ListKind::Faults, system)
+            items(ListKind::Faults, system, book)
         }
-        Some(kind) => items(kind, system),
+        Some(kind) => items(kind, system, book),
         None => {
             super::print("Choose a subject, as in `harness list faults`:\n\n")?;
             let kinds = ListKind::value_variants().iter().filter_map(ValueEnum::to_possible_value);
@@ -143,7 +158,7 @@ fn about(system: &System) -> String {
     }
 }
 
-fn items(kind: ListKind, system: &System) -> Vec<(String, String)> {
+fn items(kind: ListKind, system: &System, book: &[Page]) -> Vec<(String, String)> {
     match kind {
         ListKind::Faults => faults(system),
         ListKind::Groups => GROUPS.iter().map(|(name, about)| item(name, about)).collect(),
@@ -169,6 +184,7 @@ fn items(kind: ListKind, system: &System) -> Vec<(String, String)> {
             .collect(),
         ListKind::Models => MODELS.iter().map(|(_, name, _, about)| item(name, about)).collect(),
         ListKind::Levels => Level::all().map(|level| item(&level.name(), &level.about())).collect(),
+        ListKind::Docs => book.iter().map(|page| item(page.name, page.about)).collect(),
     }
 }
 
@@ -244,4 +260,12 @@ fn test_text(wanted: &str) -> Result<&'static str> {
         [one, other, ..] => Err(Error::usage(format!("several tests are named `{wanted}`"))
             .help(format!("name {one} or {other}"))),
     }
+}
+
+/// Returns a page of the manual. Its name may lack the extension, or be a path as in the links between pages.
+fn page_text(wanted: &str, book: &[Page]) -> Result<&'static str> {
+    let stem = Path::new(wanted).file_stem();
+    let page = book.iter().find(|page| Path::new(page.name).file_stem() == stem);
+    page.map(|page| page.text)
+        .ok_or_else(|| names::unknown("page", wanted, book.iter().map(|page| page.name), "harness list docs"))
 }

@@ -45,11 +45,14 @@ mod suite;
 mod test;
 mod up;
 
+pub use list::Page;
+
 /// Runs a Raft cluster as OS processes, injects faults while clients send requests, and checks the recorded
 /// history.
 ///
 /// Begin with `harness doctor --system FILE`, which tries the description of your store. Then `harness suite
-/// raft` tests each rule of Raft, and `harness nightly` searches for further bugs.
+/// raft` tests it in Raft's hard cases, and `harness nightly` searches for further bugs. `harness list docs`
+/// shows the manual.
 #[derive(Parser)]
 #[command(name = "harness", version, max_term_width = 100, after_help = EXIT_STATUS)]
 struct Cli {
@@ -87,7 +90,7 @@ enum Command {
     Up(Box<up::UpArgs>),
     /// Write a commented description of your system, and a suite for it
     Init(suite::Init),
-    /// List faults, checkers, systems, versions, workloads, scenarios, suites, bugs and more
+    /// List faults, checkers, systems, versions, workloads, scenarios, suites and more, or print the manual
     List(list::ListArgs),
     /// Check what this machine or a description supports, or download systems
     Doctor(doctor::DoctorArgs),
@@ -104,8 +107,8 @@ enum Command {
     Child(child::ChildArgs),
 }
 
-/// Runs the command line of this process.
-pub fn main() -> ExitCode {
+/// Runs the command line of this process. `book` has the pages that `harness list docs` prints.
+pub fn main(book: &[Page]) -> ExitCode {
     // Nodes of raft-kv and bully run in this executable too.
     let mut args = std::env::args_os().skip(1).peekable();
     match args.peek().and_then(|first| first.to_str()) {
@@ -134,7 +137,7 @@ pub fn main() -> ExitCode {
 
     crate::run::event::listen(live::show);
     // The panic handler has already printed the message. A panic is an internal error, never a verdict.
-    let outcome = catch_unwind(|| run(&cli.command)).unwrap_or_else(|_| {
+    let outcome = catch_unwind(|| run(&cli.command, book)).unwrap_or_else(|_| {
         Err(Error::harness("harness panicked; this is a bug in harness, please report it"))
     });
     outcome.unwrap_or_else(|error| {
@@ -144,7 +147,7 @@ pub fn main() -> ExitCode {
     })
 }
 
-fn run(command: &Command) -> Result<ExitCode> {
+fn run(command: &Command, book: &[Page]) -> Result<ExitCode> {
     sandbox::net::become_ordinary_process()
         .map_err(|error| Error::harness(format!("failed to fork: {error}")))?;
     crate::os::protect_new_files();
@@ -164,7 +167,7 @@ fn run(command: &Command) -> Result<ExitCode> {
         Command::Clean(args) => clean::run(args),
         Command::Shrink(args) => shrink::run(args),
         Command::Explain(args) => explain::run(args),
-        Command::List(args) => list::run(args),
+        Command::List(args) => list::run(args, book),
         Command::Doctor(args) => doctor::run(args),
         Command::Completions(args) => generate::completions(args),
         Command::Man(args) => generate::man(args),

@@ -119,8 +119,9 @@ impl Saved {
 impl SavedFile {
     pub(super) fn read(path: &Path) -> Result<Self> {
         let refuse = |reason: &str| {
-            Error::usage(format!("{}: {reason}", path.display()))
-                .help(format!("correct or delete it; docs/nightly.md describes the format\n{UPGRADING}"))
+            Error::usage(format!("{}: {reason}", path.display())).help(format!(
+                "correct or delete it; `harness list docs nightly.md` describes the format\n{UPGRADING}"
+            ))
         };
 
         let text = untrusted::read_text(&path.with_file_name(""), path)?;

@@ -8,7 +8,7 @@
 //! - A *phase* is something that the cluster does, such as installing a snapshot, with a script template that
 //!   provokes it.
 //! - A `Combination` is one phase with one fault, such as `installing+power-loss`. The combinations form a
-//!   *grid*, with phases as rows and faults as columns. Each hand-written scenario is another row with a
+//!   *grid*, with phases as rows and faults as columns. Each fixed scenario is another row with a
 //!   single cell, and so is `overlapping`, which has random faults.
 //! - A [`Visit`] is one script for a combination. It draws the *victim* (the target of the fault), the
 //!   settings of the fault, the instant at which it hits, what happens in the background, and its ending.

@@ -3,7 +3,7 @@
 //! The [queue](super::queue) works in *rounds*, and *turns* are the visits that a family of faults gets in
 //! one row per round.
 //!
-//! Hand-written scenarios for every phase and fault would number about a thousand. Instead, `search.toml` has
+//! Fixed scenarios for every phase and fault would number about a thousand. Instead, `search.toml` has
 //! one script template per phase, and [`Combination::scenario`] fills in the fault and its victim. The result
 //! is an ordinary scenario, which is planned, executed and shrunk like any other.
 //!

@@ -76,7 +76,7 @@ pub(crate) const REGRESSION: &str = "regression";
 /// The limit of `repeat`.
 pub(crate) const REPEAT_MAX: usize = 100;
 
-const NOTATION: &str = "docs/scenarios.md describes the notation. An example:
+const NOTATION: &str = "`harness list docs scenarios.md` describes the notation. An example:
 [returning-leader]
 steps = '''
 partition leader
@@ -247,7 +247,7 @@ impl SourceFile<'_> {
         let column = before[line - 1].chars().count() + 1;
         let quoted = self.text.lines().nth(line - 1).unwrap_or_default();
         Error::usage(format!("{}:{line}:{column}: {message}\n{quoted}\n{:>column$}", self.file, "^"))
-            .help("docs/scenarios.md describes the notation")
+            .help("`harness list docs scenarios.md` describes the notation")
     }
 }
 

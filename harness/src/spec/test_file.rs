@@ -43,7 +43,8 @@ const RATE_IN_SUITE: u32 = 1;
 /// The same elsewhere. In a search, other scripts share the run and need requests.
 const RATE_AS_SCENARIO: u32 = 5;
 
-const HELP: &str = "docs/tests.md describes the fields; `harness list tests raft/half` prints an example";
+const HELP: &str =
+    "`harness list docs tests.md` describes the fields; `harness list tests raft/half` prints an example";
 
 /// A rule of a protocol, and what a run must show to have tested it.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]

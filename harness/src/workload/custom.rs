@@ -47,7 +47,7 @@ const LINE_LIMIT: Duration = Duration::from_secs(30);
 const READS_IN_A_ROW_MAX: usize = 1000;
 const QUOTED_CHARS: usize = 1000;
 
-const HELP: &str = "docs/own-workload.md describes the lines that it must print";
+const HELP: &str = "`harness list docs own-workload.md` describes the lines that it must print";
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]

@@ -1,5 +1,5 @@
 //! Tests the documentation: the generated pages match the code, and all links lead somewhere.
-//! `released/etcd.rs` runs the tutorial.
+//! `released/book.rs` runs the commands of two pages.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -16,7 +16,7 @@ use nemesis::faults::{FAULTS, Needs};
 use raft_kv::bugs::BUGS;
 use regex::Regex;
 
-use crate::support::repository;
+use crate::support::{Checkout, assert_contains, repository};
 
 /// The width at which the prose of all pages is wrapped.
 const PROSE_COLUMNS: usize = 120;
@@ -83,7 +83,7 @@ fn reference() -> String {
     let phases = harness::search::phases().map(|(name, about)| vec![code(name), about.to_owned()]);
     text += &table(
         "Phases",
-        "A [search](search.md) combines them with faults. `--scenario PHASE+FAULT` runs one such script.",
+        "A [search](nightly.md#the-search) combines them with faults. `--scenario PHASE+FAULT` runs one such script.",
         head(&["phase", "what happens"]).chain(phases),
     );
     let workloads = WORKLOADS.iter().map(|workload| {
@@ -135,7 +135,7 @@ fn reference() -> String {
         "`harness check --consistency NAME` judges recorded transactions by one of them. `strong-session-` adds the order of each process, and `strong-` also the real-time order.",
         head(&["level", "what the system promises"]).chain(levels),
     );
-    text
+    text + &tests_of_raft() + &exceptions()
 }
 
 pub(crate) fn require_generated(page: &str, generated: &str) {
@@ -192,18 +192,13 @@ fn hidden_by_quirk(quirk: Quirk) -> &'static str {
     }
 }
 
-#[apply(case)]
-fn the_book_lists_every_exception() {
-    const PAGE: &str = "docs/exceptions.md";
-    const TITLE: &str = "What the checkers excuse";
-    let written = fs::read_to_string(repository().join(PAGE)).expect(PAGE);
-    let before = written.split(&format!("\n## {TITLE}")).next().unwrap_or_default();
+fn exceptions() -> String {
     let rows = Exception::ALL.iter().map(|exception| {
         vec![code(exception), exception.about().to_owned(), hidden_by(*exception).to_owned()]
     });
     let exceptions = table(
-        TITLE,
-        "These tables are generated from the code.",
+        "Exceptions",
+        "The checkers excuse these cases, and [count each use](run.md#exceptions).",
         head(&["exception", "what is excused", "a bug that it can hide"]).chain(rows),
     );
     let rows = Quirk::ALL
@@ -211,10 +206,10 @@ fn the_book_lists_every_exception() {
         .map(|quirk| vec![code(quirk), quirk.about().to_owned(), hidden_by_quirk(*quirk).to_owned()]);
     let quirks = table(
         "Quirks",
-        "Each holds only for a system that declares it.",
+        "Each holds only for a system that [declares it](run.md#exceptions).",
         head(&["quirk", "what is excused", "a bug that it can hide"]).chain(rows),
     );
-    require_generated(PAGE, &format!("{before}{exceptions}{quirks}"));
+    exceptions + &quirks
 }
 
 /// Returns the lines of a page that are outside of its code blocks.
@@ -232,7 +227,15 @@ fn anchor(heading: &str) -> String {
 /// Returns the book, and the pages beside the code.
 fn pages() -> Vec<PathBuf> {
     let mut pages = Vec::new();
-    for name in ["", "docs", "docs/finds", "results", "checkers", "harness/suites"] {
+    for name in [
+        "",
+        "docs",
+        "docs/finds",
+        "results",
+        "checkers",
+        "harness/suites",
+        "cluster-under-test/systems/bundled",
+    ] {
         let files = fs::read_dir(repository().join(name)).expect(name);
         let paths = files.map(|entry| entry.expect("an entry").path());
         pages.extend(paths.filter(|path| path.extension() == Some("md".as_ref())));
@@ -274,12 +277,7 @@ fn prose_is_wrapped_at_one_width() {
     assert!(too_wide.is_empty(), "wrap these lines at {PROSE_COLUMNS} columns: {too_wide:#?}");
 }
 
-#[apply(case)]
-fn the_book_lists_every_test_of_raft() {
-    const PAGE: &str = "docs/raft-rules.md";
-    const TITLE: &str = "The tests";
-    let written = fs::read_to_string(repository().join(PAGE)).expect(PAGE);
-    let before = written.split(&format!("\n## {TITLE}")).next().unwrap_or_default();
+fn tests_of_raft() -> String {
     let index: serde_json::Value =
         toml::from_str(include_str!("../../suites/raft/suite.toml")).expect("TOML");
     let order = index["order"].as_array().expect("a list");
@@ -306,10 +304,36 @@ fn the_book_lists_every_test_of_raft() {
             ]);
         }
     }
-    let tests = table(
-        TITLE,
-        "This table is generated from [the files of the tests](../harness/suites/raft). The sources are parts of the extended Raft paper, or of Ongaro's thesis.",
+    table(
+        "Tests of Raft",
+        "`harness suite raft` runs these [files](../harness/suites/raft), and `harness list tests` also shows those of PreVote. The sources are parts of the extended Raft paper, or of Ongaro's thesis.",
         head(&["test", "rule", "source", "without privileges"]).chain(rows),
-    );
-    require_generated(PAGE, &format!("{before}{tests}"));
+    )
+}
+
+#[apply(case)]
+fn the_program_prints_each_page_without_a_checkout() {
+    let checkout = Checkout::new();
+    let list = checkout.run(0, "list docs");
+    let book = repository().join("docs");
+    for page in pages().iter().filter(|page| page.parent() == Some(&*book) && !page.ends_with("SUMMARY.md")) {
+        let name = page.file_name().expect("a file").to_string_lossy();
+        assert_contains(&list, &[&format!("  {name} ")]);
+        let text = prose(page);
+        assert_contains(
+            &checkout.run(0, &format!("list docs {name}")),
+            &[text.lines().next().expect("a title")],
+        );
+    }
+    assert_contains(&checkout.run(254, "list docs descripton.md"), &["did you mean `description.md`?"]);
+}
+
+#[apply(case)]
+fn the_command_in_an_error_prints_the_page_that_explains_it() {
+    let checkout = Checkout::new();
+    checkout.write("mykv.toml", "nmae = 'mykv'");
+    let error = checkout.run(254, "doctor --system ./mykv.toml");
+    let command = Regex::new("`harness (list docs [^`]+)`").expect("a pattern");
+    let pages: String = command.captures_iter(&error).map(|found| checkout.run(0, &found[1])).collect();
+    assert_contains(&pages, &["# Description files", "# Upgrading"]);
 }

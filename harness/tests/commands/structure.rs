@@ -120,6 +120,20 @@ fn no_code_reads_a_message() {
     assert!(found.is_empty(), "give these cases a typed kind: {found:#?}");
 }
 
+/// An installed program has no checkout, so a path in the repository would lead nowhere.
+#[apply(case)]
+fn messages_name_a_page_by_the_command_that_prints_it() {
+    let path_of_page = Regex::new(r"\b(docs|checkers)/[\w-]+\.md").expect("a pattern");
+    let command = Regex::new("`harness list docs ([^`]+)`").expect("a pattern");
+    for (path, code) in CRATES.into_iter().flat_map(|member| code(&source(member))) {
+        assert!(!path_of_page.is_match(&code), "{}: write `harness list docs PAGE`", path.display());
+        for found in command.captures_iter(&code) {
+            let page = repository().join("harness/book").join(&found[1]);
+            assert!(page.exists(), "{}: {} prints nothing", path.display(), &found[0]);
+        }
+    }
+}
+
 /// The compiler does not notice if a checker is renamed, and a comparison with its old name stays behind.
 #[apply(case)]
 fn no_code_compares_a_checker_with_a_literal() {

@@ -8,7 +8,7 @@ use crate::support::{Checkout, assert_contains, copy, finish, repository, requir
 
 /// Returns a shell script with the commands of a page. Each must succeed, unless its comment names other exit
 /// statuses.
-pub(crate) fn script(page: &str) -> String {
+fn script(page: &str) -> String {
     let mut script = "set -x\n".to_owned();
     for line in page.lines().filter_map(|line| line.strip_prefix("$ ")) {
         let (command, statuses) = line.split_once("# exit status").unwrap_or((line, "0"));
@@ -22,7 +22,9 @@ pub(crate) fn script(page: &str) -> String {
 fn the_chapter_on_the_rules_finds_the_forgotten_vote_and_passes_after_the_fix() {
     let checkout = Checkout::with_python();
     copy(&repository().join("examples/ordinary"), &checkout.path("examples/ordinary"));
-    let commands = script(include_str!("../../../docs/raft-rules.md"));
+    let page = include_str!("../../../docs/raft-rules.md");
+    let commands =
+        script(page.split("\n## ").find(|part| part.starts_with("Catch a bug")).expect("a section"));
     let text = run_command(0, checkout.program("bash", "-c").arg(commands));
     assert_contains(&text, &["two leaders in one term; 1 test failed", "1 test passed"]);
 }

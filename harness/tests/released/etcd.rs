@@ -1,11 +1,9 @@
-//! Unmodified etcd, and the tutorial, which finds a bug in it.
-
-use std::fs;
+//! Unmodified etcd.
 
 use nemesis::faults::Needs;
 use test_runner::require;
 
-use crate::support::{Checkout, assert_contains, repository, run_command, with_bundled};
+use crate::support::{Checkout, assert_contains, with_bundled};
 
 #[apply(case)]
 fn etcd_survives_the_loss_of_its_leader() {
@@ -57,17 +55,4 @@ fn the_stale_read_of_etcd_is_found_through_grpc() {
         .with_file("docs/finds/etcd-stale-read.toml")
         .output("test --system ./grpc.toml --scenario docs/finds/etcd-stale-read.toml --runs 5");
     assert_contains(&text, &["INVALID", "stale read"]);
-}
-
-#[apply(case)]
-fn the_commands_of_the_tutorial_find_the_bug_and_prove_its_fix() {
-    let script = super::book::script(include_str!("../../../docs/tutorial.md"));
-    let checkout = Checkout::new().with_downloads();
-    let directory = checkout.path("examples/tutorial");
-    fs::create_dir_all(&directory).expect("a temporary directory");
-    // A reader may have left results beside these files.
-    for name in ["etcd.toml", "SHA256SUMS"] {
-        fs::copy(repository().join("examples/tutorial").join(name), directory.join(name)).expect(name);
-    }
-    run_command(0, checkout.program("bash", "-c").arg(script));
 }

@@ -114,7 +114,7 @@ fn doctor_names_what_a_description_lacks() {
         &report,
         &[
             "etcd-raft is recognized",
-            "examples/accepted/etcd.toml has acceptances",
+            "accepted-etcd.toml` has acceptances",
             "replication: needs `actions.status`",
             "NO transfer-leadership: add `actions.transfer`",
         ],

@@ -1,4 +1,4 @@
-//! The suite `pre-vote`, which has a test for each rule of PreVote and CheckQuorum.
+//! The suite `pre-vote`, which tests rules of PreVote and CheckQuorum.
 
 use nemesis::faults::Needs;
 use test_runner::require;

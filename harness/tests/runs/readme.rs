@@ -123,8 +123,8 @@ fn run_as_written(checkout: &Checkout, status: i32, start: &str) -> String {
 
 /// How the commands begin, in their order.
 const STARTS: [&str; 9] = [
-    "test --bug",
     "test",
+    "test --bug",
     "suite raft",
     "test --scenario",
     "compare",

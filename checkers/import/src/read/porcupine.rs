@@ -19,7 +19,7 @@ use super::forms::{Form, Forms, Item, Node};
 use super::recording::EventValues;
 use super::rows::{Row, RowKind, RowList, Stamp};
 
-const EXPECTED: &str = r#"expected operations such as {"ClientId":0,"Input":{"Op":"get","Key":"x"},"Call":10,"Output":{"Value":"1"},"Return":20}; convert those of other models to events, as in checkers/HISTORY.md"#;
+const EXPECTED: &str = r#"expected operations such as {"ClientId":0,"Input":{"Op":"get","Key":"x"},"Call":10,"Output":{"Value":"1"},"Return":20}; convert those of other models to events, as `harness list docs HISTORY.md` describes"#;
 
 /// An operation of the file.
 struct Operation {

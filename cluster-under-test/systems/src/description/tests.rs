@@ -50,15 +50,6 @@ fn a_description_is_the_same_after_it_was_saved_in_a_plan() {
 }
 
 #[test]
-fn the_tutorial_contains_its_description() {
-    let manual = include_str!("../../../../docs/tutorial.md");
-    let example = include_str!("../../../../examples/tutorial/etcd.toml");
-    assert!(manual.contains(example));
-    let description: Description = toml::from_str(example).expect("the example can be parsed");
-    description.check().expect("the example is valid");
-}
-
-#[test]
 fn the_description_in_the_readme_is_complete() {
     let readme = include_str!("../../../../README.md");
     let example = readme.split("```").find_map(|block| block.strip_prefix("toml")).expect("a description");
@@ -74,7 +65,7 @@ fn errors_name_the_file_and_the_field() {
         for text in expected.iter().chain(&["description.toml"]) {
             assert!(error.message.contains(text), "missing `{text}` in {error}");
         }
-        assert!(error.help.is_some_and(|help| help.contains("docs/description.md")));
+        assert!(error.help.is_some_and(|help| help.contains("list docs description.md")));
     };
     check("about =", "abuot =", &["abuot", "about"]);
     check("port = 8080", "prt = 8080", &["prt"]);

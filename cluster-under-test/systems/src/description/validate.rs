@@ -26,7 +26,7 @@ use crate::node::settings::TIMEOUT_MAX_MS;
 const LIMIT_MAX_S: u64 = 3600;
 
 pub(super) const MANUAL: &str =
-    "docs/description.md describes every field, and `harness init` writes an example";
+    "`harness list docs description.md` describes every field, and `harness init` writes an example";
 
 /// What is wrong with a field.
 #[derive(Debug)]

@@ -38,13 +38,13 @@ const OPERATIONS: [(&str, OpKind); 5] = [
 const KNOWN_FAILURES: [(&str, &str); 3] = [
     (
         "hashicorp-raft",
-        "docs/finds.md lists the known failures of this library; examples/accepted/hashicorp-raft.toml has acceptances for a night",
+        "`harness list docs finds.md` shows the known failures of this library; `harness list docs accepted-hashicorp-raft.toml` has acceptances for a night",
     ),
     (
         "etcd-raft",
-        "docs/finds.md lists the known failures of etcd; examples/accepted/etcd.toml has acceptances for a night",
+        "`harness list docs finds.md` shows the known failures of etcd; `harness list docs accepted-etcd.toml` has acceptances for a night",
     ),
-    ("openraft", "docs/finds.md lists the known failures of this library"),
+    ("openraft", "`harness list docs finds.md` shows the known failures of this library"),
 ];
 const EXAMPLE_CHARS: usize = 72;
 /// The limit of the quoted lines that have a term but no role.

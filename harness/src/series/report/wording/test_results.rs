@@ -134,7 +134,8 @@ impl SeriesSummary {
         if has_unstaged && self.failures.is_empty() {
             notices.push((
                 "see",
-                "docs/raft-rules.md, “Why a test is not staged”, for the common causes".to_owned(),
+                "“Why a test is not staged” in `harness list docs raft-rules.md` for the common causes"
+                    .to_owned(),
             ));
         }
         notices
