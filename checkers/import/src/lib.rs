@@ -22,6 +22,7 @@
 //! names another tool.
 
 mod check;
+mod consume;
 mod convert;
 mod export;
 mod read;

@@ -84,7 +84,8 @@ pub struct InvalidCheckOptions(String);
 ///
 /// Fails if an option would have no effect on the model.
 pub fn judge(mut recording: Recording, options: &CheckOptions) -> Result<CheckOutcome, InvalidCheckOptions> {
-    let stats = OperationStats::from_recording(&recording);
+    let pairs = std::mem::take(&mut recording.pairs);
+    let stats = OperationStats::new(&recording, &pairs);
     let model = options.model.unwrap_or_else(|| suggested(&recording, &stats, options));
     let foreign = ForeignWorkload::from_stats(&stats);
     if foreign.is_none() {
@@ -93,7 +94,8 @@ pub fn judge(mut recording: Recording, options: &CheckOptions) -> Result<CheckOu
     let is_strict = options.level() == Level::STRICT_SERIALIZABLE;
     let as_transactions =
         model == ModelName::ListAppend && (!is_strict || stats.has(&["txn"]) || !stats.micro_ops.is_empty());
-    let Converted { history, misfit, mut unchecked } = convert(&recording, &stats, model, as_transactions);
+    let Converted { history, misfit, mut unchecked } =
+        convert(&recording, pairs, &stats, model, as_transactions);
     if model == ModelName::Lock && stats.replies.iter().any(|shape| *shape != Shape::Nil) {
         unchecked.push("the tokens or other values of the operations");
     }

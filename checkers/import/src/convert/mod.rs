@@ -16,7 +16,8 @@ use evidence::history::{
 };
 use rustc_hash::FxHashMap;
 
-use crate::read::{Form, RecordedOperation, RecordedOutcome, Recording};
+use crate::consume::consume;
+use crate::read::{Form, Pair, RecordedOperation, RecordedOutcome, Recording};
 use foreign::{ForeignWorkload, REGISTER_TRANSACTIONS};
 use model::ModelName;
 use stats::{OperationStats, RecordedAction, Shape, accesses};
@@ -41,15 +42,17 @@ impl Recording {
     /// support becomes an [`Op::Other`]. To get a verdict, use [`judge`](crate::judge), which also looks for
     /// doubtful events.
     pub fn to_history(&self) -> History {
-        let stats = OperationStats::from_recording(self);
+        let stats = OperationStats::new(self, &self.pairs);
         let model = ModelName::from_stats(&stats, self.workload.as_deref());
-        convert(self, &stats, model, !stats.micro_ops.is_empty()).history
+        convert(self, self.pairs.clone(), &stats, model, !stats.micro_ops.is_empty()).history
     }
 }
 
-/// Converts a recording. `as_transactions` is whether reads and appends become transactions.
+/// Converts the pairs of a recording, and frees them as the history grows. `as_transactions` is whether reads
+/// and appends become transactions.
 pub(crate) fn convert<'a>(
     recording: &'a Recording,
+    pairs: Vec<Pair>,
     stats: &'a OperationStats<'a>,
     model: ModelName,
     as_transactions: bool,
@@ -61,7 +64,7 @@ pub(crate) fn convert<'a>(
         converter.values.number(&Edn::Nil);
     }
 
-    let mut builder = HistoryBuilder::new(&recording.name, recording.operation_count());
+    let mut builder = HistoryBuilder::new(&recording.name, pairs.len());
     let mut add = |event, line, is_final| {
         builder.import(event, line, is_final).expect("the events are paired and sorted");
     };
@@ -71,8 +74,8 @@ pub(crate) fn convert<'a>(
     let is_foreign = ForeignWorkload::from_stats(stats).is_some();
     // The completions of the open operations by time, with their lines.
     let mut open = BTreeMap::new();
-    for operation in recording.operations() {
-        let operation = &operation;
+    for pair in consume(pairs) {
+        let operation = &recording.operation(&pair);
         let &RecordedOperation { invoked, completed, function, is_final, .. } = operation;
         let key = operation.key.map_or_else(|| ONLY_KEY.to_owned(), |key| converter.key(key));
         let known = if is_foreign {

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use rustc_hash::FxHashMap;
 
-use crate::read::{Form, RecordedOperation, Recording};
+use crate::read::{Form, Pair, RecordedOperation, Recording};
 
 /// The result of one pass over a recording.
 #[derive(Default)]
@@ -59,9 +59,9 @@ impl Shape {
 }
 
 impl<'a> OperationStats<'a> {
-    pub(crate) fn from_recording(recording: &'a Recording) -> OperationStats<'a> {
+    pub(crate) fn new(recording: &'a Recording, pairs: &[Pair]) -> OperationStats<'a> {
         let mut stats = OperationStats::default();
-        recording.operations().for_each(|operation| stats.add(&operation));
+        pairs.iter().for_each(|pair| stats.add(&recording.operation(pair)));
         stats
     }
 

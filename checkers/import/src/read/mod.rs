@@ -14,7 +14,7 @@ use evidence::text::input::{EVENT_BYTES_MAX, TextReader, count_lines, too_long};
 use edn::{EdnReader, Notation};
 pub(crate) use forms::Form;
 pub use recording::Recording;
-pub(crate) use recording::{RecordedOperation, RecordedOutcome};
+pub(crate) use recording::{Pair, RecordedOperation, RecordedOutcome};
 use rows::RowList;
 
 /// A file format for histories.

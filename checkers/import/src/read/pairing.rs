@@ -11,6 +11,7 @@ use rustc_hash::{FxHashMap, FxHashSet};
 use super::forms::{Form, Forms};
 use super::recording::{EventPosition, Pair, Recording};
 use super::rows::{Row, RowKind, RowList, Stamp};
+use crate::consume::consume;
 
 pub(super) fn pair(rows: RowList) -> Recording {
     let RowList { file, mut rows, forms, clients, has_nemesis_results, mut warnings, .. } = rows;
@@ -19,7 +20,7 @@ pub(super) fn pair(rows: RowList) -> Recording {
     let mut pairing = Pairing::new(forms, clients);
     pairing.pairs.reserve(rows.iter().filter(|row| row.kind == RowKind::Invoke).count());
     let mut latest: Option<Time> = None;
-    for row in rows {
+    for row in consume(rows) {
         // Times must increase strictly, so a row with a missing or earlier time is placed just after the
         // previous row.
         let after = latest.map_or(0, |latest| latest + 1);

@@ -14,7 +14,7 @@ pub struct Recording {
     pub(crate) name: String,
     pub(super) forms: Forms,
     /// The operations, in the order of their invocations.
-    pub(super) pairs: Vec<Pair>,
+    pub(crate) pairs: Vec<Pair>,
     /// How often each value is wrapped in a pair with a key or a version.
     pub(super) wrappers: usize,
     /// The problems of the file that do not prevent a judgement.
@@ -38,7 +38,8 @@ pub(super) struct EventValues {
 }
 
 /// An operation whose name and values are in the [`Forms`].
-pub(super) struct Pair {
+#[derive(Clone)]
+pub(crate) struct Pair {
     pub(super) process: u32,
     pub(super) function: u32,
     pub(super) request: EventValues,
@@ -100,12 +101,8 @@ impl Recording {
         self.pairs.len()
     }
 
-    /// Returns the operations, in the order of their invocations.
-    pub(crate) fn operations(&self) -> impl Iterator<Item = RecordedOperation<'_>> {
-        self.pairs.iter().map(|pair| self.operation(pair))
-    }
-
-    fn operation(
+    /// Looks up the name and the values of one of the pairs.
+    pub(crate) fn operation(
         &self,
         &Pair { process, function, request, invoked, completion, is_final }: &Pair,
     ) -> RecordedOperation<'_> {
