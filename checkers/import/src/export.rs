@@ -90,7 +90,7 @@ fn ordered(history: &History) -> Vec<ExportedEvent<'_>> {
                     FaultAction::Inject => "start",
                     FaultAction::Heal => "stop",
                 };
-                let nodes = nodes.iter().map(|node| Edn::Text(node.to_string())).collect();
+                let nodes = nodes.iter().map(|node| Edn::Text(node.to_string().into())).collect();
                 let what =
                     RowEvent::Fault { function: format!("{verb}-{fault}"), nodes: Edn::Sequence(nodes) };
                 rows.push(ExportedEvent { time, process: None, what });
@@ -143,7 +143,7 @@ impl Renamed {
 fn key_form(key: &str) -> Edn {
     match key.parse::<u32>() {
         Ok(parsed) if parsed.to_string() == key => Edn::Integer(i128::from(parsed)),
-        _ => Edn::Text(key.to_owned()),
+        _ => Edn::Text(key.into()),
     }
 }
 
@@ -239,7 +239,9 @@ impl Exporter<'_> {
 
     fn error(&self, completion: &Completion) -> Option<Edn> {
         match completion {
-            Completion::Fail { reason } | Completion::Info { reason } => Some(Edn::Text(reason.text.clone())),
+            Completion::Fail { reason } | Completion::Info { reason } => {
+                Some(Edn::Text(reason.text.as_str().into()))
+            }
             Completion::Ok(Reply::Mismatch) => Some(keyword(NOT_SWAPPED)),
             Completion::Ok(Reply::NotSwapped { seen }) => {
                 Some(Edn::Sequence(vec![keyword(NOT_SWAPPED), self.values.form(*seen)]))

@@ -1,6 +1,7 @@
 //! The values that other tools record: EDN, the data notation of Clojure, which includes the values of JSON.
 
 use std::fmt;
+use std::sync::Arc;
 
 use serde_json::Value as Json;
 
@@ -12,8 +13,8 @@ pub enum Edn {
     Nil,
     /// An integer of 128 bits, so that an error message can show a number that does not fit into 64 bits.
     Integer(i128),
-    /// A string.
-    Text(String),
+    /// A string. It is shared, because the strings can be most of a file.
+    Text(Arc<str>),
     /// A keyword, without its colon.
     Keyword(String),
     /// A symbol, a boolean, a character or a fraction, as text.
@@ -35,7 +36,8 @@ impl Edn {
     /// Returns the text of a keyword, a string or a symbol.
     pub fn word(&self) -> Option<&str> {
         match self {
-            Edn::Keyword(word) | Edn::Text(word) | Edn::Symbol(word) => Some(word),
+            Edn::Text(text) => Some(text),
+            Edn::Keyword(word) | Edn::Symbol(word) => Some(word),
             Edn::Nil | Edn::Integer(_) | Edn::Sequence(_) | Edn::Map(_) => None,
         }
     }
@@ -136,12 +138,14 @@ impl TryFrom<Json> for Edn {
                 _ => return Err(serde::de::Error::custom("write a number beyond 64 bits as a string")),
             },
             Json::Bool(truth) => Edn::Symbol(truth.to_string()),
-            Json::String(text) => Edn::Text(text),
+            Json::String(text) => Edn::Text(text.into()),
             Json::Array(items) => {
                 Edn::Sequence(items.into_iter().map(Edn::try_from).collect::<Result<_, _>>()?)
             }
             Json::Object(fields) => {
-                let entry = |(name, value)| Edn::try_from(value).map(|value| (Edn::Text(name), value));
+                let entry = |(name, value): (String, Json)| {
+                    Edn::try_from(value).map(|value| (Edn::Text(name.into()), value))
+                };
                 let mut entries = fields.into_iter().map(entry).collect::<Result<Vec<_>, _>>()?;
                 entries.sort();
                 Edn::Map(entries)
@@ -163,7 +167,8 @@ impl serde::Serialize for Edn {
                 Ok(json) => json.serialize(serializer),
                 Err(_) => serializer.serialize_str(text),
             },
-            Edn::Text(text) | Edn::Keyword(text) => serializer.serialize_str(text),
+            Edn::Text(text) => serializer.serialize_str(text),
+            Edn::Keyword(name) => serializer.serialize_str(name),
             Edn::Sequence(forms) => serializer.collect_seq(forms),
             Edn::Map(entries) => {
                 serializer.collect_map(entries.iter().map(|(key, value)| (key.name(), value)))

@@ -39,8 +39,7 @@ impl Values {
         {
             return number;
         }
-        let position =
-            self.forms.get_index_of(form).unwrap_or_else(|| self.forms.insert_full(form.clone()).0);
+        let (position, _) = self.forms.insert_full(form.clone());
         OTHERS_FROM + position as u64
     }
 

@@ -7,6 +7,7 @@
 use std::borrow::Cow;
 use std::cmp::Ordering;
 use std::hash::{Hash, Hasher};
+use std::sync::Arc;
 
 use evidence::history::Edn;
 use indexmap::IndexSet;
@@ -55,7 +56,7 @@ impl Item<'_> {
         match self {
             Item::Nil => Edn::Nil,
             Item::Integer(number) => Edn::Integer(number),
-            Item::Text(text) => Edn::Text(text.into_owned()),
+            Item::Text(text) => Edn::Text(text.into()),
             Item::Keyword(name) => Edn::Keyword(name.to_owned()),
             Item::Symbol(name) => Edn::Symbol(name.into_owned()),
             Item::Collection(node) => forms.get(node).to_edn(),
@@ -74,17 +75,18 @@ pub(super) enum Collection {
 /// The values of a file.
 #[derive(Default)]
 pub(crate) struct Forms {
-    words: IndexSet<Box<str>, FxBuildHasher>,
+    /// The history shares the strings that it needs.
+    words: IndexSet<Arc<str>, FxBuildHasher>,
     integers: IndexSet<i128, FxBuildHasher>,
     elements: Vec<Node>,
     /// The end of each collection in `elements`.
-    ends: Vec<usize>,
+    ends: Vec<u32>,
     /// The elements of the collections that are being read, those of the innermost last.
     pub(super) unfinished: Vec<Node>,
 }
 
 fn position(index: usize) -> u32 {
-    u32::try_from(index).expect("the words and collections in memory are counted in 32 bits")
+    u32::try_from(index).expect("the words, collections and elements in memory are counted in 32 bits")
 }
 
 impl Forms {
@@ -126,7 +128,7 @@ impl Forms {
 
         self.elements.extend_from_slice(&self.unfinished[start..]);
         self.unfinished.truncate(start);
-        self.ends.push(self.elements.len());
+        self.ends.push(position(self.elements.len()));
 
         let last = position(self.ends.len() - 1);
         if kind == Collection::Map { Node::Map(last) } else { Node::Sequence(last) }
@@ -230,7 +232,7 @@ impl<'a> Form<'a> {
             Node::Nil => Edn::Nil,
             Node::Small(number) => Edn::Integer(number.into()),
             Node::Large(number) => Edn::Integer(self.forms.integers[number as usize]),
-            Node::Text(text) => Edn::Text(word(text)),
+            Node::Text(text) => Edn::Text(self.forms.words[text as usize].clone()),
             Node::Keyword(name) => Edn::Keyword(word(name)),
             Node::Symbol(name) => Edn::Symbol(word(name)),
             Node::Sequence(_) => Edn::Sequence(self.parts().map(Form::to_edn).collect()),
@@ -246,7 +248,7 @@ impl<'a> Form<'a> {
         let (Node::Sequence(index) | Node::Map(index)) = self.node else { return &[] };
         let Forms { elements, ends, .. } = self.forms;
         let start = index.checked_sub(1).map_or(0, |previous| ends[previous as usize]);
-        &elements[start..ends[index as usize]]
+        &elements[start as usize..ends[index as usize] as usize]
     }
 
     fn parts(self) -> impl ExactSizeIterator<Item = Form<'a>> + Clone {

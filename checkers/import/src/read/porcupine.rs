@@ -157,8 +157,11 @@ fn add_rows(mut operations: Vec<Operation>, mut rows: RowList) -> Result<RowList
             // Only the model of the test knows whether an error means that the operation had no effect.
             (true, _) => (RowKind::Info, reply, error),
         };
-        let process =
-            if overlaps[number] { Edn::Text(format!("operation {number}")) } else { Edn::Integer(client) };
+        let process = if overlaps[number] {
+            Edn::Text(format!("operation {number}").into())
+        } else {
+            Edn::Integer(client)
+        };
         let row = Row {
             line,
             index: None,
@@ -289,7 +292,7 @@ fn next_field(
     let exact = names.iter().position(|known| *known == name);
     match exact.or_else(|| find(&name.replace('_', ""))) {
         None => {
-            let name = Edn::Text(name.into_owned()).shown();
+            let name = Edn::Text(name.into()).shown();
             Err(OperationError::Content(format!("{what} has the unknown field {name}")))
         }
         position => Ok(position),

@@ -81,7 +81,7 @@ impl SequentialSpec for Object {
                 elements.sort_unstable();
                 elements.dedup();
             }
-            (Object::Text(text), "read") => return Edn::Text(text.clone()),
+            (Object::Text(text), "read") => return Edn::Text(text.as_str().into()),
             (Object::Text(text), _) => {
                 if function == "put" {
                     text.clear();
@@ -300,7 +300,7 @@ fn appended_strings_agree_with_the_search() {
     // One piece begins like another, and some strings can be split in two ways.
     const PIECES: [&str; 6] = ["a", "ab", "bc", "c", "é", "éé."];
     compare(ModelName::ListAppend, &Object::Text(String::new()), None, |rng, _| {
-        let piece = Edn::Text(PIECES[rng.index(PIECES.len())].to_owned());
+        let piece = Edn::Text(PIECES[rng.index(PIECES.len())].into());
         match rng.below(6) {
             0 => ("put", piece),
             1 | 2 => ("append", piece),
@@ -355,7 +355,7 @@ fn value(rng: &mut SeededRng, depth: u64) -> Edn {
         0 => Edn::Nil,
         1..=3 => integer(rng.below(4)),
         4 => Edn::Integer([i128::MIN, i128::MAX, -1, 1 << 90][rng.below(4) as usize]),
-        5 => Edn::Text(word(rng)),
+        5 => Edn::Text(word(rng).into()),
         6 => Edn::Keyword(word(rng)),
         7..=9 => Edn::Sequence((0..rng.below(4)).map(|_| value(rng, depth - 1)).collect()),
         _ => Edn::Map((0..rng.below(4)).map(|_| (value(rng, 0), value(rng, depth - 1))).collect()),
