@@ -72,6 +72,17 @@ impl Format {
     }
 }
 
+/// Returns whether the start of a file is long enough to show its format.
+fn shows_format(start: &str) -> bool {
+    match Format::from_text(start) {
+        // The first event of a log can come after a long setup.
+        Format::Edn => begins_with_map(start),
+        // Only a complete object shows that it is not an operation of Porcupine.
+        Format::Json => start.len() >= FIRST_OBJECT_BYTES_MAX || porcupine::first_object(start).is_some(),
+        Format::JsonLines | Format::Porcupine | Format::Log => true,
+    }
+}
+
 /// Returns whether a text begins with a map, or with a vector or list of maps.
 fn begins_with_map(text: &str) -> bool {
     let mut reader = EdnReader::new(text, Notation::Edn);
@@ -95,10 +106,11 @@ const LOG_LINES: usize = 1_000;
 /// promises. Other tools ignore this line, because it is a comment.
 pub(crate) const WORKLOAD: &str = "; exported by harness from a history of the workload ";
 
-/// The number of bytes that show the format.
-const START_BYTES: usize = 4 << 20;
+/// The number of bytes within which the first object of a JSON file must end to show the format. A longer one
+/// is a whole test.
+const FIRST_OBJECT_BYTES_MAX: usize = 4 << 20;
 
-/// The number of bytes that are read at a time after those. A part of this size stays in the CPU cache.
+/// The number of bytes that are read at a time. A part of this size stays in the CPU cache.
 const PART_BYTES: usize = 256 << 10;
 
 /// The events that have been read so far.
@@ -159,20 +171,18 @@ impl Recording {
             field: None,
             problem: problem.to_owned(),
         };
-        let mut read_more = |text: &mut String, bytes: usize, line| {
+        let mut read_more = |text: &mut String, line| {
             // The part grows if one event is longer than it.
-            let wanted = bytes.max(text.len());
+            let wanted = PART_BYTES.max(text.len());
             input
                 .append_to(text, wanted)
                 .map_err(|error| malformed(line, &format!("cannot be read: {error}")))
         };
 
-        // The first event of a log can come after a long setup.
         let mut text = start;
-        let mut is_last = read_more(&mut text, START_BYTES, 1)?;
-        let is_unknown = |text: &str| Format::from_text(text) == Format::Edn && !begins_with_map(text);
-        while !is_last && text.len() <= EVENT_BYTES_MAX && is_unknown(&text) {
-            is_last = read_more(&mut text, START_BYTES, 1)?;
+        let mut is_last = read_more(&mut text, 1)?;
+        while !is_last && text.len() <= EVENT_BYTES_MAX && !shows_format(&text) {
+            is_last = read_more(&mut text, 1)?;
         }
         if is_last && text.trim().is_empty() {
             return Err(malformed(
@@ -182,8 +192,9 @@ impl Recording {
         }
 
         let workload = text.strip_prefix(WORKLOAD).and_then(|rest| rest.lines().next()).map(str::to_owned);
-        let mut events = Events::new(Format::from_text(&text), name);
-        if is_unknown(&text) {
+        let format = Format::from_text(&text);
+        let mut events = Events::new(format, name);
+        if format == Format::Edn && !begins_with_map(&text) {
             // Only a history without events can still be read.
             let is_empty = is_last && events.read(&text, 1, true).is_ok();
             return if is_empty {
@@ -204,7 +215,7 @@ impl Recording {
             }
             line += count_lines(&text.as_bytes()[..used]);
             text.drain(..used);
-            is_last = read_more(&mut text, PART_BYTES, line)?;
+            is_last = read_more(&mut text, line)?;
         }
 
         drop(text);

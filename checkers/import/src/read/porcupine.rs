@@ -50,10 +50,15 @@ impl From<Unreadable> for OperationError {
 
 /// Returns whether a JSON text begins with an operation of Porcupine, and not with an event of Jepsen.
 pub(super) fn begins_with_operation(text: &str) -> bool {
-    let mut reader = EdnReader::new(text, Notation::Json);
-    let Ok(Edn::Map(entries)) = reader.open().and_then(|_| reader.inner_tree()) else { return false };
+    let Some(Edn::Map(entries)) = first_object(text) else { return false };
     let has = |wanted: &str| entries.iter().any(|(name, _)| name.name().eq_ignore_ascii_case(wanted));
     !has("type") && (has("input") || has("output") || has("call"))
+}
+
+/// Returns the first object of a JSON text, which may be an element of an array.
+pub(super) fn first_object(text: &str) -> Option<Edn> {
+    let mut reader = EdnReader::new(text, Notation::Json);
+    reader.open().and_then(|_| reader.inner_tree()).ok()
 }
 
 /// The operations of a file so far, which may be in any order.

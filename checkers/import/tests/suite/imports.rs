@@ -347,3 +347,10 @@ fn the_first_event_of_a_log_may_follow_megabytes_of_other_lines() {
     let log = setup + "INFO  jepsen.util - 0\t:invoke\t:read\tnil\n";
     assert_eq!(import::Recording::parse(&log, "jepsen.log").expect("a log").operation_count(), 1);
 }
+
+#[test]
+fn the_first_operation_of_porcupine_may_be_longer_than_a_part() {
+    let value = "x".repeat(1 << 20);
+    let text = format!(r#"[{{"Input":{{"Op":"put","Key":"k","Value":"{value}"}},"Call":1,"Return":2}}]"#);
+    assert_eq!(read(&text).operations().len(), 1);
+}
