@@ -10,8 +10,11 @@
 //! | [`lists`] | a list whose elements can be distinguished |
 //! | [`set`] | a set that only grows |
 //! | [`counter`] | a counter |
-//! | [`queue`] | a queue in which each element is enqueued once |
+//! | [`queue`] | a queue |
+//!
+//! For hard counters and queues, a [`beam`] search looks for a valid order first.
 
+mod beam;
 pub(super) mod counter;
 mod lists;
 mod overwritten;

@@ -10,6 +10,7 @@ use std::rc::Rc;
 use evidence::history::Time;
 
 use super::super::sum::{Sum, SumReply};
+use crate::linearizable::shortcuts::beam::Step;
 use crate::model::ModelCall;
 
 /// The position of a call in [`Calls::list`].
@@ -62,22 +63,20 @@ pub(super) struct Prefix {
     pub(super) last: Option<Rc<Step>>,
 }
 
-/// The calls of one step, in order. Prefixes share their common steps.
-pub(super) struct Step {
-    pub(super) calls: Vec<CallId>,
-    pub(super) previous: Option<Rc<Step>>,
-}
-
-impl Drop for Step {
-    /// A recursion over the steps of a long history would overflow the stack.
-    fn drop(&mut self) {
-        while let Some(mut step) = self.previous.take().and_then(Rc::into_inner) {
-            self.previous = step.previous.take();
+impl Prefix {
+    pub(super) fn empty(calls: &Calls) -> Prefix {
+        let used = vec![0; calls.timeouts.len()].into();
+        Prefix {
+            value: calls.initial,
+            next: 0,
+            open: Vec::new(),
+            used,
+            timeouts: 0,
+            returns: (0, 0),
+            last: None,
         }
     }
-}
 
-impl Prefix {
     /// Returns a key that is lower for more promising prefixes, and equal only for equivalent ones.
     pub(super) fn rank(&self, now: Time) -> impl Ord {
         let (count, sum) = self.returns;
@@ -126,10 +125,6 @@ impl Calls {
         Calls { initial: sign * initial.0, list, timeouts, returns, order }
     }
 
-    pub(super) fn len(&self) -> usize {
-        self.list.len()
-    }
-
     pub(super) fn observation_count(&self) -> usize {
         self.returns.len()
     }
@@ -139,30 +134,15 @@ impl Calls {
         self.returns[observations]
     }
 
-    pub(super) fn empty_prefix(&self) -> Prefix {
-        let used = vec![0; self.timeouts.len()].into();
-        Prefix {
-            value: self.initial,
-            next: 0,
-            open: Vec::new(),
-            used,
-            timeouts: 0,
-            returns: (0, 0),
-            last: None,
-        }
-    }
-
     /// Returns the order of a prefix that has all observations, followed by the remaining additions that
     /// returned. The result has positions in the input.
     pub(super) fn completed(&self, prefix: &Prefix) -> Vec<usize> {
-        let steps = std::iter::successors(prefix.last.as_deref(), |step| step.previous.as_deref());
-        let mut order: Vec<CallId> = steps.flat_map(|step| step.calls.iter().rev().copied()).collect();
-        order.reverse();
+        let mut order = Step::calls_up_to(prefix.last.as_deref());
 
         let mut open = prefix.open.clone();
         open.sort_unstable();
         order.extend(open);
-        order.extend((prefix.next..self.len()).filter(|&id| self.list[id].returned != Time::MAX));
+        order.extend((prefix.next..self.list.len()).filter(|&id| self.list[id].returned != Time::MAX));
         order.into_iter().map(|id| self.list[id].position).collect()
     }
 }

@@ -10,14 +10,12 @@ use std::rc::Rc;
 
 use evidence::history::Time;
 
-use super::prefix::{CallId, Calls, Prefix, Step};
+use super::prefix::{CallId, Calls, Prefix};
+use crate::linearizable::shortcuts::beam::{PREFIX_WORK, Step};
 
 /// The maximum number of open additions, and of groups of timeouts, from which one step chooses. It limits
 /// the depth of the recursion.
 const CHOICES_MAX: usize = 1_000;
-
-/// The work for a new prefix, in choices.
-const PREFIX_WORK: u64 = 20;
 
 /// Collects the extensions of the prefixes of one layer.
 pub(super) struct Extension<'a> {
