@@ -17,7 +17,7 @@ type shape struct {
 	keys   int     // the keys in use at one time
 	perKey int     // the operations after which a key is replaced; 0 for never
 	reads  float64 // the share of reads
-	values int     // the different values of a register; 0 for unique values
+	values int     // the different values of a register or a queue; 0 for unique values
 	bytes  int     // the length of the strings that a register holds; 0 for numbers
 
 	// Reads return all earlier updates, so the file grows with the square of the operations. Such a history
@@ -90,6 +90,8 @@ func shapes() (all []shape) {
 
 	add(shape{title: "one counter", model: "counter", keys: 1, reads: 0.5}, variants, "json", "own")
 	add(shape{title: "one queue", model: "queue", option: "fifo-queue", keys: 1, reads: 0.5}, variants, "json", "own")
+	add(shape{title: "one queue with five values", model: "queue", option: "fifo-queue", keys: 1, reads: 0.5, values: 5},
+		variants[1:3])
 
 	// Among many timeouts, one release can explain any acquisition, so such a history is never invalid.
 	add(shape{title: "locks", model: "lock", keys: 5, perKey: 200, reads: 0.5}, variants[:3])

@@ -195,6 +195,16 @@ mod fifo_queue {
         violates(MODEL, &format!("{ENQUEUE}{twice}"), "not linearizable");
     }
 
+    #[test]
+    fn a_repeated_element_does_not_hide_the_order_of_the_others() {
+        let repeated = "2 invoke enqueue 7 | 2 info enqueue 7 | 3 invoke enqueue 7 | 3 info enqueue 7 |";
+        let swapped = "1 invoke dequeue | 1 ok dequeue 2 | 1 invoke dequeue | 1 ok dequeue 1";
+        violates(MODEL, &format!("{repeated}{ENQUEUE}{swapped}"), "wrong order: 1 was enqueued before 2");
+
+        let drained = "1 invoke drain | 1 ok drain [7 2 7 1]";
+        violates(MODEL, &format!("{repeated}{ENQUEUE}{drained}"), "wrong order: 1 was enqueued before 2");
+    }
+
     /// A history in which no element came out proves nothing, so these tests begin with one that did.
     const SERVED: &str = "0 invoke enqueue -1 | 0 ok enqueue -1 | 0 invoke dequeue | 0 ok dequeue -1 |";
 

@@ -241,6 +241,8 @@ fn compare(
             ..CheckOptions::default()
         };
         let outcome = judge(recording(&operations), &options).expect("the options fit");
+        // A witness that cannot be replayed causes a panic, which would pass as an unknown verdict.
+        assert!(!outcome.findings[0].summary.contains("panicked"), "seed {seed}: {operations:#?}");
         agrees(outcome.verdict(), 1);
         let history = outcome.evidence.history;
         if model != ModelName::UnorderedQueue && *history.values() == Default::default() {
@@ -289,8 +291,14 @@ fn queues_agree_with_the_search() {
         0 => ("dequeue", Edn::Nil),
         _ => ("enqueue", integer(rng.below(2))),
     };
+    let partly_repeated = |rng: &mut SeededRng, number: u64| match rng.below(5) {
+        0 | 1 => ("dequeue", Edn::Nil),
+        2 => ("enqueue", integer(100)),
+        _ => ("enqueue", integer(number)),
+    };
     compare(ModelName::FifoQueue, &Object::Fifo(Vec::new()), None, unique);
     compare(ModelName::FifoQueue, &Object::Fifo(Vec::new()), None, repeated);
+    compare(ModelName::FifoQueue, &Object::Fifo(Vec::new()), None, partly_repeated);
     compare(ModelName::UnorderedQueue, &Object::Bag(Vec::new()), None, unique);
     compare(ModelName::UnorderedQueue, &Object::Bag(Vec::new()), None, repeated);
 }
@@ -345,6 +353,18 @@ fn long_queues_with_timeouts_get_a_verdict() {
             _ => ("enqueue", integer(number)),
         }
     });
+}
+
+#[test]
+fn long_queues_with_timeouts_and_repeated_elements_get_a_verdict() {
+    for elements in [2, 5, 100] {
+        accepts_long_histories(ModelName::FifoQueue, &Object::Fifo(Vec::new()), |rng, _| {
+            match rng.below(2) {
+                0 => ("dequeue", Edn::Nil),
+                _ => ("enqueue", integer(rng.below(elements))),
+            }
+        });
+    }
 }
 
 /// Generates a value of any shape.

@@ -19,40 +19,46 @@
 //! An element that never came out can have been taken by a dequeue or a drain with an unknown outcome. No
 //! search is needed to decide by which one: see [`stays`].
 //!
-//! If an element was enqueued several times, the search of [`crate::LINEARIZABLE`] decides.
+//! If an element was enqueued several times, a reply does not show which enqueue it belongs to. The rules
+//! still hold for the other elements, because a valid order stays valid without the calls of one element. If
+//! they find no violation, a quick search looks for a [`witness`]. If that fails too, the search of
+//! [`crate::LINEARIZABLE`] decides.
 
 mod elements;
+mod witness;
 
 use evidence::history::{Op, Operation, Reply, Time};
 
 use crate::finding::{Budget, FindingBuilder, ViolationKind};
-use crate::model;
+use crate::linearizable::objects::{calls, judge_key};
+use crate::model::Queue;
 pub(crate) use elements::{Duplicates, QueueCalls, QueueElement};
 use std::collections::HashMap;
 
 /// Checks the operations of one queue.
 pub(crate) fn check(operations: &[&Operation], budget: Budget, report: &mut FindingBuilder<'_>) {
-    let queue = QueueCalls::from_operations(operations);
+    let mut queue = QueueCalls::from_operations(operations);
     let before = report.total();
     queue.check_sources(Duplicates::Forbidden, report);
     if report.total() > before {
         return;
     }
 
-    if queue.elements.iter().all(|element| element.enqueues.len() <= 1) {
-        let stays = stays(&queue);
-        check_order(&queue, &stays, report);
-        check_drains(&queue, &queue.drains, report);
-        check_empty(&stays, &queue.empty, report);
-        check_empty(&stays, &queue.drains, report);
-    } else if let Some(drain) = operations.iter().find(|operation| matches!(operation.op, Op::Drain { .. })) {
+    let has_repeats = queue.elements.iter().any(|element| element.enqueues.len() > 1);
+    queue.elements.retain(|element| element.enqueues.len() <= 1);
+    let stays = stays(&queue);
+    check_order(&queue, &stays, report);
+    check_drains(&queue, &queue.drains, report);
+    check_empty(&stays, &queue.empty, report);
+    check_empty(&stays, &queue.drains, report);
+    if !has_repeats || report.total() > before {
+        return;
+    }
+
+    if let Some(drain) = operations.iter().find(|operation| matches!(operation.op, Op::Drain { .. })) {
         report.undecided_at(drain, "this queue needs the search, which does not support `drain`");
-    } else {
-        report.add(crate::linearizable::objects::judge_key::<model::Queue>(
-            report.history,
-            operations,
-            budget,
-        ));
+    } else if !witness::exists(&calls(operations), budget) {
+        report.add(judge_key::<Queue>(report.history, operations, budget));
     }
 }
 
@@ -131,8 +137,7 @@ fn check_drains(queue: &QueueCalls<'_>, drains: &[&Operation], report: &mut Find
     for &drain in drains {
         let mut latest: Option<&QueueElement<'_>> = None;
         let Some(Reply::ReadList { values }) = drain.reply() else { continue };
-        for value in values {
-            let element = elements[value];
+        for &element in values.iter().filter_map(|value| elements.get(value)) {
             match latest {
                 Some(other) if enqueued(element).is_some_and(|time| time < began(other)) => {
                     overtaken(element, other, Some(drain), report);
