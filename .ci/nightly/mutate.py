@@ -36,7 +36,7 @@ SHIFTS = {
     ast.Eq: [ast.LtE, ast.GtE],
     ast.NotEq: [ast.Lt, ast.Gt],
 }
-# The sample in docs/measurements.md has a quarter of this.
+# A few mutants do no harm that a test could see, such as a follower that is stuck until the next election.
 MISSED_SHARE_MAX = 0.1
 INVALID = 1
 BOOT_FAILED = 255
