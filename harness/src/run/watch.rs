@@ -9,6 +9,7 @@
 //! other.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use checkers::{BOUNDS, Budget, CHECKERS, COVERAGE, Checker, Finding, Verdict};
@@ -81,7 +82,12 @@ impl Until {
 }
 
 /// Watches a run until the returned value is dropped.
-pub(super) fn start(run: RunDir, until: Until, recorder: Arc<Recorder>) -> Result<Periodic> {
+pub(super) fn start(
+    run: RunDir,
+    until: Until,
+    recorder: Arc<Recorder>,
+    has_waiting_injection: Arc<AtomicBool>,
+) -> Result<Periodic> {
     let mut checkers = CHECKERS.to_vec();
     checkers.retain(|checker| until.needs(checker));
 
@@ -90,6 +96,11 @@ pub(super) fn start(run: RunDir, until: Until, recorder: Arc<Recorder>) -> Resul
     let check = move |is_last: bool| {
         let now = recorder.now();
         if is_last || now < due || recorder.is_abandoned() {
+            return;
+        }
+        // A fault that has no record yet may explain what looks like a violation. After a removal, for
+        // example, a leader needs fewer votes.
+        if has_waiting_injection.load(Ordering::SeqCst) {
             return;
         }
 

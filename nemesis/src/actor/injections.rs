@@ -419,6 +419,9 @@ impl<'a, I: Injector> Injections<'a, I> {
 
     fn keep(&mut self, open: OpenFault<'a, I>, stage: Stage<I>) {
         self.open.insert(open.number, (open, stage));
+
+        let is_waiting = self.open.values().any(|(_, stage)| matches!(stage, Stage::Injecting(_)));
+        self.injector.note_waiting_injection(is_waiting);
     }
 
     /// The period of a periodic fault counts from the end of its last action, so that there is a pause even

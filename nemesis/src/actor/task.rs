@@ -156,6 +156,10 @@ impl<'e> Injector for TaskRunner<'_, 'e> {
         self.cluster().between_scripts();
     }
 
+    fn note_waiting_injection(&mut self, is_waiting: bool) {
+        self.cluster().note_waiting_injection(is_waiting);
+    }
+
     fn write_to_leader(&mut self) {
         self.cluster().write_to_leader();
     }

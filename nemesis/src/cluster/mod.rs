@@ -302,6 +302,9 @@ pub trait Cluster {
     /// Examines the nodes when they have recovered from one script, before the next one can repair its
     /// damage.
     fn between_scripts(&mut self) {}
+    /// Tells the cluster whether an injection is waiting. It may have changed the cluster already, but gets
+    /// its record only when it ends.
+    fn note_waiting_injection(&mut self, _is_waiting: bool) {}
     /// Makes a client send a write now, because a fault is about to hit. Does not wait for it.
     fn send_write(&mut self) {}
     /// Makes a client send a write to the leader now, because a script waits for one. Does not wait for it.

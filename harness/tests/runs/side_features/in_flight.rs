@@ -73,3 +73,15 @@ fn a_node_returns_under_a_new_replica_id() {
     let ids = checkout.read(&checkout.find("results", "ids").remove(0));
     assert_contains(&ids, &["add 103", "start 103"]);
 }
+
+#[apply(case)]
+fn an_election_by_the_remaining_voters_ends_no_run_while_the_removal_is_unconfirmed() {
+    require(Needs::Steps);
+    let checkout = Checkout::new();
+    let fields = "rule = 'a removed node does not count'\nchecks = ['elections']\nnodes = [4]\nruns = 1";
+    // Behind the partition, the harness gets no report of the removal, which has no record meanwhile.
+    let steps = "opening; remove-member:ask=blindly n4; wait 30ms; cut = partition clients<->all; heal 1; \
+        wait 1; kill n1; wait 7; heal cut; until injected; heal; until served";
+    checkout.write_test("removal", fields, steps);
+    assert_contains(&checkout.run(0, "suite ./mine --system black-box --jobs 1"), &["1 test passed"]);
+}
