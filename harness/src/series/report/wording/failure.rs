@@ -162,12 +162,12 @@ impl SeriesSummary {
             };
             item.lines.push(self.passes(failure).or(replays.last().cloned()).unwrap_or(without_replay));
         }
-        item.lines.extend(
-            failure
-                .new
-                .iter()
-                .filter_map(|occurrence| self.observations.comparisons.get(&occurrence.id).cloned()),
-        );
+        for occurrence in &failure.new {
+            let Some(comparison) = self.observations.comparisons.get(&occurrence.id) else { continue };
+            // The commands of the report name the example, which can be a run in real time.
+            let subject = if occurrence.id == failure.example.id { "" } else { "another run had it too; " };
+            item.lines.push(format!("{subject}{comparison}"));
+        }
         item.more.extend(replays.into_iter().filter(|line| !item.lines.contains(line)));
         item.lines.extend(self.near_misses(failure));
 
