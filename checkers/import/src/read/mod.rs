@@ -60,11 +60,9 @@ impl Format {
         } else if begins_with_map(start) || is_binary(text) {
             Format::Edn
         } else if !start.starts_with(['{', '[', '(', '#', ';']) && text.lines().any(rows::is_log_line)
-            || text
-                .lines()
-                .take(LOG_LINES)
-                .any(|line| !line.starts_with(['{', ' ']) && rows::is_log_line(line))
+            || text.lines().any(|line| !line.starts_with(['{', ' ']) && rows::is_log_line(line))
         {
+            // The lines of some logs start with a bracket, like EDN.
             Format::Log
         } else {
             Format::Edn
@@ -97,10 +95,6 @@ fn is_binary(text: &str) -> bool {
 
 const UNKNOWN_FORMAT: &str = "not a history in a known format, whose events look like {:process 0, :type :invoke, …}; \
     if this is an archive, or compressed with another program than gzip or zstd, unpack it first";
-
-/// The number of lines in which a log must contain an event if it starts like EDN. The lines of some logs
-/// start with a bracket.
-const LOG_LINES: usize = 1_000;
 
 /// The start of an export of the harness. The name of the workload follows, which determines what the system
 /// promises. Other tools ignore this line, because it is a comment.

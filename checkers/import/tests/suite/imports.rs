@@ -343,9 +343,11 @@ fn a_counter_that_is_nil_after_additions_has_lost_them() {
 
 #[test]
 fn the_first_event_of_a_log_may_follow_megabytes_of_other_lines() {
-    let setup = format!("INFO {}\n", "setup ".repeat(200)).repeat(4_000);
-    let log = setup + "INFO  jepsen.util - 0\t:invoke\t:read\tnil\n";
-    assert_eq!(import::Recording::parse(&log, "jepsen.log").expect("a log").operation_count(), 1);
+    for start in ["INFO", "[main] INFO"] {
+        let setup = format!("{start} {}\n", "setup ".repeat(200)).repeat(4_000);
+        let log = setup + "INFO  jepsen.util - 0\t:invoke\t:read\tnil\n";
+        assert_eq!(import::Recording::parse(&log, "jepsen.log").expect("a log").operation_count(), 1);
+    }
 }
 
 #[test]

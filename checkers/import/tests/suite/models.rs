@@ -196,6 +196,13 @@ mod fifo_queue {
     }
 
     #[test]
+    fn a_failed_drain_does_not_prevent_a_verdict() {
+        let twice = "0 invoke enqueue 7 | 0 ok enqueue 7 | 0 invoke enqueue 7 | 0 ok enqueue 7 |";
+        let taken = "1 invoke drain | 1 fail drain | 1 invoke dequeue | 1 ok dequeue 7";
+        has_verdict(MODEL, &format!("{twice}{taken}"), Verdict::Valid);
+    }
+
+    #[test]
     fn a_repeated_element_does_not_hide_the_order_of_the_others() {
         let repeated = "2 invoke enqueue 7 | 2 info enqueue 7 | 3 invoke enqueue 7 | 3 info enqueue 7 |";
         let swapped = "1 invoke dequeue | 1 ok dequeue 2 | 1 invoke dequeue | 1 ok dequeue 1";
@@ -322,6 +329,13 @@ mod unordered_queue {
         );
         violates(MODEL, &format!("0 invoke enqueue 1 | 0 fail enqueue 1 | {DEQUEUE}"), "failed enqueue");
     }
+}
+
+#[test]
+fn even_amounts_give_a_counter_no_odd_value() {
+    let additions =
+        "2 invoke read | 2 ok read 0 | 0 invoke add 4 | 0 info add 4 | 1 invoke add 6 | 1 info add 6 |";
+    violates(ModelName::Counter, &format!("{additions}2 invoke read | 2 ok read 5"), "multiples of 2");
 }
 
 /// Each history is correct, or has a part that one of the models would accept.

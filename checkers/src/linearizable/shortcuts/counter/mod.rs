@@ -4,8 +4,8 @@
 //!
 //! 1. A read returns at least the additions that returned before it began, and at most the additions that
 //!    began before it returned. The same holds for the difference between two reads ([`bounds`]).
-//! 2. If all additions have the same amount, these bounds are also sufficient, so the counter is
-//!    linearizable.
+//! 2. A read differs from the initial value by a multiple of the amounts' greatest common divisor. If all
+//!    additions have the same amount, these two conditions are also sufficient.
 //! 3. Otherwise, a beam search looks for a valid order ([`witness`]).
 //! 4. If it finds none, the search of [`crate::linearizable`] decides.
 //!
@@ -75,14 +75,23 @@ impl<'a> CounterCalls<'a> {
         if report.total() > before {
             return;
         }
+
         let Some(amount) = self.additions.first().map(|addition| addition.amount) else { return };
-        if self.additions.iter().any(|addition| addition.amount != amount || addition.result.is_some()) {
-            return search::check(self, budget, report);
+        self.check_divisibility(report);
+        let needs_search =
+            self.additions.iter().any(|addition| addition.amount != amount || addition.result.is_some());
+        if needs_search && report.total() == before {
+            search::check(self, budget, report);
         }
-        for read in self.reads.iter().filter(|read| (read.value - self.initial) % amount != 0) {
+    }
+
+    /// Reports the reads that no sum of the amounts can give, because of a divisor that all amounts have.
+    fn check_divisibility(&self, report: &mut FindingBuilder<'_>) {
+        let step = self.additions.iter().map(|addition| addition.amount.unsigned_abs()).fold(0, gcd);
+        for read in self.reads.iter().filter(|read| !read.value.abs_diff(self.initial).is_multiple_of(step)) {
             report.violation(ViolationKind::ImpossibleValue, &[read.operation], &|| {
                 vec![format!(
-                    "{} returned {}, but the counter started at {} and changes only by {amount}",
+                    "{} returned {}, but the counter started at {} and changes only by multiples of {step}",
                     read.operation.label(),
                     read.value,
                     self.initial
@@ -90,4 +99,8 @@ impl<'a> CounterCalls<'a> {
             });
         }
     }
+}
+
+fn gcd(a: u128, b: u128) -> u128 {
+    if b == 0 { a } else { gcd(b, a % b) }
 }

@@ -55,7 +55,8 @@ pub(crate) fn check(operations: &[&Operation], budget: Budget, report: &mut Find
         return;
     }
 
-    if let Some(drain) = operations.iter().find(|operation| matches!(operation.op, Op::Drain { .. })) {
+    let mut drains = operations.iter().filter(|operation| matches!(operation.op, Op::Drain { .. }));
+    if let Some(drain) = drains.find(|drain| !drain.failed()) {
         report.undecided_at(drain, "this queue needs the search, which does not support `drain`");
     } else if !witness::exists(&calls(operations), budget) {
         report.add(judge_key::<Queue>(report.history, operations, budget));
