@@ -27,7 +27,8 @@ const ANY_TERM: &str = r"term = 'term=(\d+)'";
 #[each(["raft one-vote", "pre-vote isolated-node"])]
 fn the_term_of_a_logged_request_proves_no_violation(test: &str) {
     let text = with_logged_requests("correct", ANY_TERM).run(2, &format!("suite {test} {OPTIONS}"));
-    assert_eq!(text.matches("`leader.term`").count(), 1, "{text}");
+    // The calibration can meet the wrong pattern too. Each failure must name it.
+    assert_eq!(text.matches("`leader.term`").count(), text.matches("\n  failure ").count(), "{text}");
     assert_contains(&text, &["`vote request term="]);
 }
 

@@ -178,7 +178,11 @@ fn a_rule_that_a_bug_breaks_holds_in_no_form_of_description(bug: &str) {
     let (_, entry) = RULE_BREAKERS.iter().find(|(known, _)| *known == bug).expect(bug);
     let mut states = BTreeMap::<String, Vec<Json>>::new();
     for form in FORMS {
-        let summary = with_described_ordinary(bug, form).json(1, &format!("{SUITE} {entry}"));
+        // A node that the bug makes campaign can block its status, and the test is then not staged.
+        let checkout = with_described_ordinary(bug, form);
+        let text = checkout.output(&format!("{SUITE} {entry}"));
+        let summary = checkout.read_json("results/latest/summary.json");
+        assert_ne!(summary["verdict"], "valid", "{text}");
         for rule in summary["cases"][0]["tests"].as_array().expect("a list") {
             states.entry(rule["rule"].to_string()).or_default().push(rule["state"].clone());
         }

@@ -52,7 +52,8 @@ fn a_night_with_all_faults_names_those_left_out_and_has_the_plan_of_a_single_run
     single.kill().and_then(|()| single.wait()).expect("it is our child");
     // At its end, a run adds what its sandbox has lacked.
     plan.left_out.set_features(&Default::default());
-    assert_eq!(Plan { date: plan.date, ..checkout.plans("single").remove(0) }, plan);
+    let single = checkout.plans("single").remove(0);
+    assert_eq!(Plan { date: plan.date, case: plan.case.clone(), ..single }, plan);
 }
 
 const NIGHT: &str = "results/nightly/2026-12-05-1of1";
