@@ -139,7 +139,7 @@ fn a_search_checks_the_assertions_of_a_description() {
         "defaults.scenarios = '''\n[quiet]\nsteps = \"pause n1\\nwait 1\\nassert answers <= 1\"\n'''";
     let checkout = with_toy(scenarios, "");
     let text = checkout.run(1, "test --system mine.toml --mode stepped --nodes 3 --runs 3 --jobs 1");
-    assert!(text.contains("needless"), "{text}");
+    assert_contains(&text, &["too many answers"]);
 }
 
 #[apply(case)]
