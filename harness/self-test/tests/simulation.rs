@@ -259,7 +259,10 @@ fn check_story(evidence: &Evidence, findings: &[Finding]) {
     faults.retain(|fault| !fault.is_unexpected_exit());
     let count = |wanted: fn(Topic) -> bool| all.iter().filter(|line| wanted(line.topic)).count();
     let lasting = faults.iter().filter(|fault| fault.ended.is_some() && !fault.effect.is_empty());
-    assert_eq!(count(|topic| matches!(topic, Topic::Fault(_))), faults.len(), "{text}");
+    // A removal that stays pending has a second line.
+    let told =
+        all.iter().filter_map(|line| if let Topic::Fault(number) = line.topic { Some(number) } else { None });
+    assert_eq!(told.collect::<BTreeSet<_>>().len(), faults.len(), "{text}");
     assert_eq!(count(|topic| matches!(topic, Topic::Heal(_))), lasting.count(), "{text}");
 
     // A reader who follows the lines never sees a node act while it is down.
