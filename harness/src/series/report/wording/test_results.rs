@@ -114,11 +114,15 @@ impl SeriesSummary {
             }
         }
 
-        // The headline of a night counts these tests, which do not change its status. One reason is enough
-        // to explain a large count.
+        // The headline of a night counts these tests, which do not change its status. So it is enough to name
+        // the most common obstacle, and the feature that the most tests lack.
         if self.header.is_night() {
-            let skipped = by_reason.into_iter().filter(|((label, _), _)| *label == "skipped");
-            by_reason = skipped.max_by_key(|(_, cases)| cases.len()).into_iter().collect();
+            let most_common = [true, false].map(|is_obstacle| {
+                let skipped = by_reason.iter().filter(|((label, _), _)| *label == "skipped");
+                let of_this_kind = skipped.filter(|(key, _)| ruled_out.contains(key) == is_obstacle);
+                of_this_kind.max_by_key(|(_, cases)| cases.len()).map(|(key, _)| *key)
+            });
+            by_reason.retain(|key, _| most_common.contains(&Some(*key)));
         }
         let has_unstaged = by_reason.keys().any(|(label, _)| *label == "unstaged");
         for ((label, reason), cases) in by_reason {
