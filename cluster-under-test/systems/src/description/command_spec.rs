@@ -227,18 +227,21 @@ fn run(values: Placeholders<'_>, field: &str, command: &[CommandArgument], limit
     }
 }
 
-/// Appends an attempt to `steps.log`, unless it repeats the previous one. The trace has the results of status
-/// requests.
+/// Appends an attempt to `steps.log`, unless it repeats the previous one.
 fn log(node: &NodeSpec, field: &str, sent: &str, result: &Result<CommandOutput, String>) {
     let text = match result {
-        Ok(_) if field.ends_with(".status") => "ok".to_owned(),
         Ok(output) => format!("ok: {}", printable(output.text.trim(), LOGGED_CHARS)),
         Err(reason) => format!("failed: {}", printable(reason, LOGGED_CHARS)),
     };
     let sent = format!("{field}: {}", printable(sent, LOGGED_CHARS));
-    if node.run.lock().outputs.insert((node.id, sent.clone()), text.clone()).as_ref() == Some(&text) {
+
+    // A status changes several times per second, and the trace has its values. The first answer is enough to
+    // show the author of a description what the patterns are applied to.
+    let gist = if result.is_ok() && field.ends_with(".status") { "ok".to_owned() } else { text.clone() };
+    if node.run.lock().outputs.insert((node.id, sent.clone()), gist.clone()) == Some(gist) {
         return;
     }
+
     let line = format!("{} {sent}\n  {text}\n", humantime::format_rfc3339_millis(SystemTime::now()));
     let file = File::options().append(true).create(true).open(node.steps_log());
     if let Err(error) = file.and_then(|mut file| file.write_all(line.as_bytes())) {
