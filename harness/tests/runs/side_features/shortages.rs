@@ -34,7 +34,7 @@ fn on_small_disk(checkout: &Checkout, status: i32) -> String {
     require(Needs::Packets);
     require_program("unshare");
     let script =
-        format!("mkdir results && mount -t tmpfs -o size=48m,nr_inodes=2000 tmpfs results && {TEST}");
+        format!("mkdir results && mount -t tmpfs -o size=48m,nr_inodes=8000 tmpfs results && {TEST}");
     run_command(status, checkout.program("unshare", "--map-root-user --mount sh -c").arg(script))
 }
 
@@ -55,8 +55,16 @@ fn a_disk_that_others_fill_is_named() {
 }
 
 #[apply(case)]
+fn a_node_that_has_grown_is_not_blamed_for_what_others_have_taken() {
+    let own = "[os.mkdir(str(number)) for number in range(500)]";
+    let foreign = "[os.mkdir(f'{run}/../{number}') for number in range(9000)]";
+    let text = on_small_disk(&after_boot(&format!("{own}; {foreign}")), 2);
+    assert_contains(&text, &["UNKNOWN  the machine ran out of"]);
+}
+
+#[apply(case)]
 fn a_node_that_fills_the_disk_itself_has_crashed() {
-    for leak in ["fill('leak')", "[os.mkdir(str(number)) for number in range(3000)]"] {
+    for leak in ["fill('leak')", "[os.mkdir(str(number)) for number in range(9000)]"] {
         assert_contains(&on_small_disk(&after_boot(leak), 1), &["INVALID  node crashed"]);
     }
 }

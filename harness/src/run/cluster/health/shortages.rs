@@ -7,8 +7,8 @@
 //! - A node fails just after it was refused the resource, and a measurement shows that little is left.
 //!
 //! Neither counts if a node has *leaked*, which means that it has grown to several times its size after the
-//! boot. So a leak during the boot is mistaken for a shortage. And a shortage that lasts only milliseconds
-//! goes unnoticed.
+//! boot, and by enough to matter on this machine. So a leak during the boot is mistaken for a shortage. And a
+//! shortage that lasts only milliseconds goes unnoticed.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, LazyLock};
@@ -35,6 +35,9 @@ const PERIOD: Duration = Duration::from_millis(500);
 const LITTLE: u64 = 1024;
 /// A node that grows by more than this many times its normal size leaks.
 const GROWTH_MAX: u64 = 4;
+/// Nodes that have taken less than one in this many parts of what was free have not caused a shortage. It is
+/// well below a half, because several runs of a leaking system can share the machine.
+const SHARES: u64 = 10;
 /// The bytes that a node may need for one operation, apart from its value: a log entry and a few log lines.
 const OPERATION_BYTES: u64 = 1024;
 
@@ -72,6 +75,13 @@ fn smallest_node(resource: Resource) -> u64 {
     }
 }
 
+/// The amounts of one resource at the end of the boot.
+#[derive(Clone, Copy)]
+struct Baseline {
+    largest_node: u64,
+    free: u64,
+}
+
 /// Measures the machine and the nodes.
 pub(crate) struct Shortages {
     ids: Vec<NodeId>,
@@ -80,8 +90,8 @@ pub(crate) struct Shortages {
     run: RunDir,
     has_faulty_disks: bool,
     value_bytes: u64,
-    /// The size of the largest node; empty until the cluster has booted.
-    after_boot: Mutex<BTreeMap<Resource, u64>>,
+    /// Empty until the cluster has booted.
+    after_boot: Mutex<BTreeMap<Resource, Baseline>>,
     measured_at: Mutex<Option<Instant>>,
 }
 
@@ -106,8 +116,9 @@ impl Shortages {
 
     /// Notes what the nodes normally use. Call it at the end of the boot.
     pub(crate) fn measure_normal_usage(&self) {
-        let sizes = REFUSALS.map(|(resource, _)| (resource, self.largest_node(resource)));
-        *self.after_boot.lock() = sizes.into();
+        let measure =
+            |resource| Baseline { largest_node: self.largest_node(resource), free: self.free(resource) };
+        *self.after_boot.lock() = REFUSALS.map(|(resource, _)| (resource, measure(resource))).into();
     }
 
     /// Measures the machine, and records its shortages. The `failed` nodes have just exited or crashed.
@@ -157,10 +168,11 @@ impl Shortages {
         }
     }
 
-    /// Whether a node has grown by far more than the data of this number of operations explains.
+    /// Whether a node has grown by far more than the data of this number of operations explains, and by enough
+    /// to be the cause of a shortage.
     fn has_leaked(&self, resource: Resource, operations: u64) -> bool {
         let Some(booted) = self.after_boot.lock().get(&resource).copied() else { return false };
-        let mut normal = booted.max(smallest_node(resource));
+        let mut normal = booted.largest_node.max(smallest_node(resource));
         if resource.is_in_bytes() {
             normal += operations * (OPERATION_BYTES + self.value_bytes);
         }
@@ -170,7 +182,11 @@ impl Shortages {
         if !resource.is_on_disk() {
             size = size.max(self.free(resource));
         }
-        size.saturating_sub(booted) > GROWTH_MAX * normal
+        let growth = size.saturating_sub(booted.largest_node);
+
+        // Many correct stores allocate their files or their heap only after the boot.
+        let taken_at_most = growth.saturating_mul(self.ids.len() as u64);
+        growth > GROWTH_MAX * normal && taken_at_most >= booted.free / SHARES
     }
 
     fn free(&self, resource: Resource) -> u64 {
