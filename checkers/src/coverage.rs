@@ -90,7 +90,7 @@ fn doubts(evidence: &Evidence, summary: &Summary) -> Vec<Doubt> {
     if can_read_logs && let Some(gap) = gaps::in_logs(evidence) {
         // A leader that quotes a higher term seems to step down.
         let cause = logged_terms::suspicion(evidence).map(|text| format!("; {text}")).unwrap_or_default();
-        doubt(UnknownReason::MissingEvidence, "log", format!("a log is late or silent: {gap}{cause}"));
+        doubt(UnknownReason::MissingEvidence, "log", format!("{}: {gap}{cause}", gaps::LATE_OR_SILENT));
     }
     let step = failed_step(evidence).filter(|_| expected.every_step);
     for text in unexercised_parts(evidence, summary).into_iter().chain(step) {

@@ -166,7 +166,7 @@ impl Checker {
             return Some(Finding::unknown(UnknownReason::MissingEvidence, "no node left a trace"));
         }
         if self.needs_times && gaps::in_logs(evidence).is_some() {
-            return Some(Finding::skipped("a log is late or silent"));
+            return Some(Finding::skipped(gaps::LATE_OR_SILENT));
         }
         None
     }

@@ -13,7 +13,7 @@
 use evidence::history::trace::Term;
 use evidence::history::{Event, EventRef, FaultAction, Outcome, RunStage, Source};
 use evidence::timeline::{ANSWERS, Counter, Timeline, leadership_intervals};
-use evidence::{Bound, Evidence, Exception, NO_LOGS, overload, receipts};
+use evidence::{Bound, Evidence, Exception, NO_LOGS, gaps, overload, receipts};
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::client::lost_writes;
@@ -60,6 +60,13 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
     // The share of the run that counts towards time limits: 1 without overload, and 1/5 if all of it was
     // overloaded.
     let counted_share = overload::counted_between(history, from, until) as f64 / (until - from).max(1) as f64;
+    // A gap makes the run unknown by itself. A doubt for each counter would only hide that cause.
+    let without_logs = if evidence.expectations.lacks_logs {
+        Some(NO_LOGS)
+    } else {
+        gaps::in_logs(evidence).map(|_| gaps::LATE_OR_SILENT)
+    };
+
     let mut broken = Vec::new();
     let mut missed = Vec::new();
     let mut kept = Vec::new();
@@ -67,8 +74,8 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
     for bound in &evidence.expectations.bounds {
         let name = &bound.counter;
         let Some(&value) = counted.get(name) else {
-            if evidence.expectations.lacks_logs {
-                uncounted.push(name);
+            if let Some(reason) = without_logs {
+                uncounted.push((name, reason));
                 continue;
             }
             let lacking = Counter::find(name).and_then(|counter| counter.lacks(&evidence.expectations));
@@ -137,15 +144,15 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
     let mut finding = Finding::new(
         Opportunities::new(
             bounds,
-            if uncounted.is_empty() { "the scenario sets no bounds" } else { NO_LOGS },
+            uncounted.first().map_or("the scenario sets no bounds", |&(_, reason)| reason),
         ),
         broken,
         format!("within bounds: {}", kept.join(", ")),
     )
     .doubting(missed)
     .with_checked("bounds", bounds);
-    for name in uncounted {
-        finding = finding.without(&format!("the bound on {name}"), NO_LOGS);
+    for (name, reason) in uncounted {
+        finding = finding.without(&format!("the bound on {name}"), reason);
     }
     finding
 }

@@ -14,6 +14,9 @@ use crate::history::{MILLISECOND, NodeId, Operation, Time, is_write};
 use crate::text::seconds;
 use crate::timeline::{Health, LeadershipInterval, leadership_intervals};
 
+/// Why the times of logged events are not checked in a run with a gap.
+pub const LATE_OR_SILENT: &str = "a log is late or silent";
+
 /// The time within which a logger without a buffer passes on a line.
 const WRITTEN_WITHIN: Time = 250 * MILLISECOND;
 /// Raft needs two election timeouts, but some libraries wait for a lease first, or check their timers only
