@@ -168,8 +168,8 @@ impl Shortages {
         }
     }
 
-    /// Whether a node has grown by far more than the data of this number of operations explains, and by enough
-    /// to be the cause of a shortage.
+    /// Whether a node has grown by far more than the data of this number of operations explains, and by
+    /// enough to be the cause of a shortage.
     fn has_leaked(&self, resource: Resource, operations: u64) -> bool {
         let Some(booted) = self.after_boot.lock().get(&resource).copied() else { return false };
         let mut normal = booted.largest_node.max(smallest_node(resource));
