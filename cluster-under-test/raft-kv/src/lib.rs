@@ -24,3 +24,6 @@ pub mod raft;
 pub mod storage;
 pub mod trace;
 pub mod transport;
+
+/// The error of `postcard` for bytes in memory that it cannot decode.
+type PostcardError = postcard::DeserializerError<postcard::UnexpectedEnd, std::convert::Infallible>;

@@ -10,7 +10,7 @@
 //! least.
 
 use std::io::{self, Read};
-use std::process::{Command, Stdio};
+use std::process::{Command, ExitCode, Stdio};
 use std::time::Duration;
 
 use sandbox::time::{Child, Clock, ClockChange, ClockLevel, NodeClock, probe, test};
@@ -26,21 +26,18 @@ const CALLS_A_BATCH: u32 = 20_000;
 /// kernel's timer slack.
 const WAIT: Duration = Duration::from_nanos(1);
 
-fn main() -> io::Result<()> {
+fn main() -> io::Result<ExitCode> {
     match std::env::args().nth(1).as_deref() {
         Some(MEASURED) => {
             measured();
-            return Ok(());
+            return Ok(ExitCode::SUCCESS);
         }
-        Some(probe::ARGUMENT) => {
-            probe::main();
-            return Ok(());
-        }
+        Some(probe::ARGUMENT) => return Ok(probe::main()),
         _ => {}
     }
     if let Err(reason) = test(ClockLevel::Waits) {
         println!("skipped: {reason}; {}", reason.help());
-        return Ok(());
+        return Ok(ExitCode::SUCCESS);
     }
     let kinds = [
         ("native", None, false),
@@ -64,7 +61,7 @@ fn main() -> io::Result<()> {
         }
         println!();
     }
-    Ok(())
+    Ok(ExitCode::SUCCESS)
 }
 
 fn run(level: Option<ClockLevel>, is_skewed: bool) -> io::Result<[f64; 3]> {

@@ -42,6 +42,8 @@ use nemesis::capability::Capabilities;
 use nemesis::faults::Needs;
 use sandbox::net::{Request, Sandbox, enter};
 use sandbox::time::probe;
+// `Cargo.toml` says why this crate depends on them.
+use {goldenscript as _, proptest as _};
 
 #[doc(hidden)]
 pub use inventory;

@@ -352,7 +352,7 @@ impl<'d, 'a, M: Model> Delayed<'d, 'a, M> {
     /// Estimates the remaining work of a configuration: the number of open calls that must be added to the
     /// order, and the number of open writes that can no longer be used.
     fn remaining(&self, configuration: &DelayedConfiguration) -> u32 {
-        let words = configuration.bits.chunks_exact(2).zip(&self.now.masks);
+        let words = configuration.bits.as_chunks::<2>().0.iter().zip(&self.now.masks);
         words.map(|(bits, masks)| (masks.0 & !bits[0]).count_ones() + (masks.1 & bits[0]).count_ones()).sum()
     }
 

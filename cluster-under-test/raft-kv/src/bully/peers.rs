@@ -132,7 +132,7 @@ async fn connect(address: SocketAddr) -> io::Result<TcpStream> {
 }
 
 fn encode(message: &impl Serialize) -> Vec<u8> {
-    postcard::to_stdvec(message).expect("a message encodes into memory")
+    postcard::to_vec(message).expect("a message encodes into memory")
 }
 
 async fn send(stream: &mut TcpStream, message: &[u8]) -> io::Result<()> {

@@ -156,11 +156,11 @@ impl Txn {
 
     /// Encodes the transaction as the command of a log entry.
     pub(crate) fn encode(&self) -> Vec<u8> {
-        postcard::to_stdvec(self).expect("a transaction encodes into memory")
+        postcard::to_vec(self).expect("a transaction encodes into memory")
     }
 
     /// Decodes the bytes that [`Txn::encode`] returned.
-    pub(crate) fn decode(bytes: &[u8]) -> Result<Self, postcard::Error> {
+    pub(crate) fn decode(bytes: &[u8]) -> Result<Self, crate::PostcardError> {
         postcard::from_bytes(bytes)
     }
 }

@@ -75,7 +75,7 @@ impl Default for Kv {
 pub enum DecodeError {
     /// The bytes are incomplete or malformed.
     #[error("unreadable state: {0}")]
-    Unreadable(#[from] postcard::Error),
+    Unreadable(#[from] crate::PostcardError),
     /// Another version of this program encoded the state.
     #[error("state of format version {0}, this program reads version {FORMAT}")]
     Version(u8),
@@ -164,8 +164,8 @@ impl Kv {
         let state = (FORMAT, self.revision, &self.keys);
         // Only nodes that retry writes have a session table.
         let encoded = match self.sessions.is_empty() {
-            true => postcard::to_stdvec(&state),
-            false => postcard::to_stdvec(&(state, &self.sessions)),
+            true => postcard::to_vec(&state),
+            false => postcard::to_vec(&(state, &self.sessions)),
         };
         encoded.expect("a state encodes into memory")
     }

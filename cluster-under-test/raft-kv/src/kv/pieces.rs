@@ -154,7 +154,7 @@ mod tests {
                 }
             }
             prop_assert!(pieces.iter().eq(map.iter()));
-            prop_assert_eq!(postcard::to_stdvec(&pieces), postcard::to_stdvec(&map));
+            prop_assert_eq!(postcard::to_vec(&pieces), postcard::to_vec(&map));
             let (first, last) = (key(first), key(first + length));
             for upper in [Bound::Unbounded, Bound::Included(&last[..]), Bound::Excluded(&last[..])] {
                 let expected = map.range::<[u8], _>((Bound::Included(&first[..]), upper));

@@ -57,7 +57,7 @@ pub(super) fn encode(batch_start: u64, changes: &[StoredChange], buffer: &mut Ve
     let frame = buffer.len();
     buffer.extend_from_slice(&[0; FRAME_BYTES]);
     buffer.extend_from_slice(&batch_start.to_le_bytes());
-    *buffer = postcard::to_extend(changes, std::mem::take(buffer)).expect("changes encode into memory");
+    postcard::to_extend(changes, buffer).expect("changes encode into memory");
     let payload = &buffer[frame + FRAME_BYTES..];
     let length = u32::try_from(payload.len()).expect("a write is far smaller than 4 GiB");
     let checksum = crc32fast::hash(payload);
@@ -88,7 +88,7 @@ pub(super) enum Damage {
     #[error("checksum {actual:08x} instead of {stored:08x}")]
     Checksum { actual: u32, stored: u32 },
     #[error("unreadable record: {0}")]
-    Unreadable(postcard::Error),
+    Unreadable(crate::PostcardError),
 }
 
 /// Reads the record at `offset`.

@@ -51,7 +51,7 @@ pub(super) fn write(files: &Files, snapshot: &Snapshot) -> Result<(), StorageErr
 
 fn write_beside(files: &Files, snapshot: &Snapshot, extension: &str) -> Result<(), StorageError> {
     let name = name(snapshot.index, snapshot.term);
-    let members = postcard::to_stdvec(&snapshot.members).expect("members encode into memory");
+    let members = postcard::to_vec(&snapshot.members).expect("members encode into memory");
     let mut checked = Vec::with_capacity(HEADER_BYTES - CHECKED_FROM + members.len() + snapshot.data.len());
     checked.extend_from_slice(&snapshot.index.to_le_bytes());
     checked.extend_from_slice(&snapshot.term.to_le_bytes());

@@ -79,7 +79,7 @@ impl Encoder {
 fn encode<T: Serialize>(value: &T, buffer: &mut Vec<u8>) {
     let frame = buffer.len();
     buffer.extend_from_slice(&[0; HEADER_BYTES]);
-    *buffer = postcard::to_extend(value, std::mem::take(buffer)).expect("messages encode into memory");
+    postcard::to_extend(value, buffer).expect("messages encode into memory");
     let (header, body) = buffer[frame..].split_at_mut(HEADER_BYTES);
     let length = u32::try_from(body.len()).expect("a message is far smaller than 4 GiB");
     header[..4].copy_from_slice(&length.to_le_bytes());

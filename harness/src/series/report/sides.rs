@@ -39,7 +39,8 @@ impl ComparedSides {
             return None;
         }
         let summary =
-            SeriesSummary::new(&[directory.to_owned()], false, directory, &NightlyOptions::default()).ok()?;
+            SeriesSummary::new(std::slice::from_ref(directory), false, directory, &NightlyOptions::default())
+                .ok()?;
         let answer = summary.entry_reports[0].answer.clone()?;
         let mut sides = Vec::new();
         for case in &summary.cases {

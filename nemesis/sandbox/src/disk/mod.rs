@@ -21,7 +21,6 @@ mod journal;
 mod mount;
 mod power;
 mod probe;
-mod relay;
 mod rules;
 mod self_test;
 mod serve;

@@ -17,9 +17,10 @@ use std::ops::Range;
 use std::os::fd::{AsRawFd, OwnedFd};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::thread::{Builder, JoinHandle};
 use std::time::{Duration, Instant};
 
-use fuser::{BackgroundSession, Config, Session, SessionACL};
+use fuser::{Config, Session, SessionACL};
 use nix::errno::Errno;
 use nix::mount::{MntFlags, MsFlags, mount, umount2};
 use nix::unistd::{getegid, geteuid};
@@ -31,9 +32,8 @@ use super::delay::{DelayEnd, Delays};
 use super::journal::Counts;
 use super::power::{Losses, Mode, Unsynced};
 use super::probe::{self, FileState, ProbeResults};
-use super::relay::{self, TRANSFER_BYTES_MAX};
 use super::rules::{DiskOperation, DiskRule, Pattern, RuleId};
-use super::serve::FuseServer;
+use super::serve::{FuseServer, TRANSFER_BYTES_MAX};
 use super::state::{DATA, EVERYTHING, PROBES, SharedDisk};
 use super::tree::{FileId, InodeContent, InodeType, ROOT, Tree};
 
@@ -44,7 +44,7 @@ const SERVER_EXIT_LIMIT: Duration = Duration::from_secs(2);
 pub struct Disk {
     root: PathBuf,
     shared: Arc<SharedDisk>,
-    session: Option<BackgroundSession>,
+    session: Option<JoinHandle<io::Result<()>>>,
 }
 
 /// The error if a disk cannot be mounted.
@@ -99,10 +99,9 @@ impl Disk {
         let started = delays.and_then(|delays| {
             let shared = Arc::new(SharedDisk::new(formatted(capacity_bytes), delays));
             let server = FuseServer::new(Arc::clone(&shared));
-            let session =
-                Session::from_fd(server, relay::start(opened)?, SessionACL::All, Config::default())?
-                    .spawn()?;
-            Ok((shared, session))
+            let session = Session::from_fd(server, opened, SessionACL::All, Config::default())?;
+            // Unlike the handle from `Session::spawn`, that of a thread can be awaited with a time limit.
+            Ok((shared, Builder::new().name("fuser-session".into()).spawn(|| session.run())?))
         });
         match started {
             Ok((shared, session)) => Ok(Self { root: at.to_owned(), shared, session: Some(session) }),
@@ -366,11 +365,11 @@ impl Drop for Disk {
         self.shared.delays.close();
         let session = self.session.take().expect("only `drop` takes it");
         let deadline = Instant::now() + SERVER_EXIT_LIMIT;
-        while !session.guard.is_finished() && Instant::now() < deadline {
+        while !session.is_finished() && Instant::now() < deadline {
             std::thread::sleep(Duration::from_millis(1));
         }
-        if session.guard.is_finished()
-            && let Err(error) = session.join()
+        if session.is_finished()
+            && let Ok(Err(error)) = session.join()
         {
             tracing::error!("the FUSE server of {} failed: {error}", self.root.display());
         }

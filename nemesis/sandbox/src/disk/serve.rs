@@ -12,12 +12,13 @@
 use std::ffi::OsStr;
 use std::io::Write;
 use std::sync::Arc;
-use std::time::{Duration, Instant, SystemTime};
+use std::time::{Duration, Instant};
 
 use fuser::{
-    BsdFileFlags, FileAttr, FileHandle, FileType, Filesystem, FopenFlags, Generation, INodeNo, IoctlFlags,
-    KernelConfig, LockOwner, OpenFlags, RenameFlags, ReplyAttr, ReplyCreate, ReplyData, ReplyDirectory,
-    ReplyEmpty, ReplyEntry, ReplyIoctl, ReplyStatfs, ReplyWrite, ReplyXattr, Request, TimeOrNow, WriteFlags,
+    FallocateFlags, FileAttr, FileHandle, FileType, Filesystem, FopenFlags, Generation, INodeNo, InitFlags,
+    IoctlFlags, KernelConfig, LockOwner, Mode, OpenFlags, Owner, RenameFlags, ReplyAttr, ReplyCreate,
+    ReplyData, ReplyDirectory, ReplyEmpty, ReplyEntry, ReplyIoctl, ReplyStatfs, ReplyWrite, ReplyXattr,
+    Request, SecurityContext, SetAttr, TimeOrNow, WriteFlags, XattrFlags,
 };
 use nix::errno::Errno;
 use rand::RngExt;
@@ -25,7 +26,6 @@ use rand::RngExt;
 use super::content::{PAGE_BYTES, SECTOR_BYTES};
 use super::delay::DelayEnd;
 use super::journal::OperationResult;
-use super::relay::{TRANSFER_BYTES_MAX, UNNAMED};
 use super::rules::{DiskAction, DiskOperation};
 use super::state::{DiskState, EVERYTHING, NotExecuted, PROBES, SharedDisk};
 use super::tree::{Inode, InodeContent, InodeType, NAME_BYTES_MAX, Tree};
@@ -33,6 +33,10 @@ use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 
+/// The maximum size of a read or a write. The kernel splits larger ones, so a fault can hit between the parts.
+pub(super) const TRANSFER_BYTES_MAX: u32 = 128 << 10;
+/// The name that the kernel gives to a file that is opened with `O_TMPFILE`. No other file can have it.
+const UNNAMED: &str = "/";
 const NO_CACHING: Duration = Duration::ZERO;
 /// The generation of every inode. The generation is constant, because inode numbers are never reused.
 const GENERATION: Generation = Generation(0);
@@ -46,18 +50,19 @@ impl FuseServer {
         Self { shared }
     }
 
-    /// Creates an inode for the user of a request.
+    /// Creates an inode.
     fn make(
         &self,
-        request: &Request,
+        creator: Owner,
         (parent, name): (INodeNo, &OsStr),
-        (new, mut mode): (InodeType, u32),
+        (new, mode): (InodeType, Mode),
         answer: impl FnOnce(Result<FileAttr, Errno>) + Send + 'static,
     ) {
+        let mut mode = u32::from(mode.bits());
         let make = |tree: &mut Tree| {
             let directory = tree.get(parent.0)?;
             let inherits = u32::from(directory.mode) & libc::S_ISGID;
-            let owner = (request.uid(), if inherits == 0 { request.gid() } else { directory.owner.1 });
+            let owner = (creator.uid, if inherits == 0 { creator.gid } else { directory.owner.1 });
             mode |= if new == InodeType::Directory { inherits } else { 0 };
             let number = match name == UNNAMED {
                 true => tree.create_unnamed(parent.0, new, mode)?,
@@ -245,6 +250,15 @@ fn entry(reply: ReplyEntry) -> impl FnOnce(Result<FileAttr, Errno>) + Send + 'st
     }
 }
 
+fn created(reply: ReplyCreate) -> impl FnOnce(Result<FileAttr, Errno>) + Send + 'static {
+    move |result| match result {
+        Ok(attributes) => {
+            reply.created(&NO_CACHING, &attributes, GENERATION, FileHandle(0), FopenFlags::empty());
+        }
+        Err(errno) => reply.error(to_fuse(errno)),
+    }
+}
+
 fn attributes(reply: ReplyAttr) -> impl FnOnce(Result<FileAttr, Errno>) + Send + 'static {
     move |result| match result {
         Ok(attributes) => reply.attr(&NO_CACHING, &attributes),
@@ -257,7 +271,10 @@ impl Filesystem for FuseServer {
         config.set_max_write(TRANSFER_BYTES_MAX).expect("fuser accepts much longer writes");
         // Otherwise the kernel asks for the attribute `security.capability` before each write. The server
         // must then clear the setuid bits itself. Kernels before 5.11 refuse this.
-        let _ = config.add_capabilities(fuser::InitFlags::FUSE_HANDLE_KILLPRIV_V2);
+        let _ = config.add_capabilities(InitFlags::FUSE_HANDLE_KILLPRIV_V2);
+        // Otherwise the parts of a direct write arrive in any order, and later parts are written although an
+        // earlier one has failed.
+        config.remove_capabilities(InitFlags::FUSE_ASYNC_DIO);
         Ok(())
     }
 
@@ -279,22 +296,14 @@ impl Filesystem for FuseServer {
 
     fn setattr(
         &self,
-        request: &Request,
+        _: &Request,
         number: INodeNo,
-        mode: Option<u32>,
-        uid: Option<u32>,
-        gid: Option<u32>,
-        size: Option<u64>,
-        accessed: Option<TimeOrNow>,
-        modified: Option<TimeOrNow>,
-        _changed: Option<SystemTime>,
+        changes: SetAttr,
         _: Option<FileHandle>,
-        _created: Option<SystemTime>,
-        _changed_at: Option<SystemTime>,
-        _backed_up: Option<SystemTime>,
-        _: Option<BsdFileFlags>,
+        drops_privileges: bool,
         reply: ReplyAttr,
     ) {
+        let SetAttr { mode, uid, gid, size, atime, mtime, .. } = changes;
         self.handle(attributes(reply), |state| {
             if let Some(size) = size {
                 let path = Arc::clone(&state.tree.get(number.0)?.path);
@@ -305,12 +314,12 @@ impl Filesystem for FuseServer {
             }
 
             let inode = state.tree.touch(number.0)?;
-            if uid.is_some() || gid.is_some() || (size.is_some() && request.uid() != 0) {
+            if drops_privileges {
                 inode.drop_privileges();
             }
-            inode.mode = mode.map_or(inode.mode, |mode| (mode & 0o7777) as u16);
+            inode.mode = mode.map_or(inode.mode, |mode| mode.bits());
             inode.owner = (uid.unwrap_or(inode.owner.0), gid.unwrap_or(inode.owner.1));
-            for (time, new) in [(&mut inode.accessed, accessed), (&mut inode.modified, modified)] {
+            for (time, new) in [(&mut inode.accessed, atime), (&mut inode.modified, mtime)] {
                 match new {
                     Some(TimeOrNow::SpecificTime(new)) => *time = new,
                     Some(TimeOrNow::Now) => *time = inode.changed,
@@ -321,36 +330,53 @@ impl Filesystem for FuseServer {
         });
     }
 
-    fn mkdir(&self, request: &Request, parent: INodeNo, name: &OsStr, mode: u32, _: u32, reply: ReplyEntry) {
-        self.make(request, (parent, name), (InodeType::Directory, mode), entry(reply));
+    fn mkdir(
+        &self,
+        _: &Request,
+        parent: INodeNo,
+        name: &OsStr,
+        mode: Mode,
+        _: Mode,
+        creator: Owner,
+        _: &[SecurityContext<'_>],
+        reply: ReplyEntry,
+    ) {
+        self.make(creator, (parent, name), (InodeType::Directory, mode), entry(reply));
     }
 
     fn mknod(
         &self,
-        request: &Request,
+        _: &Request,
         parent: INodeNo,
         name: &OsStr,
-        mode: u32,
+        kind: FileType,
+        mode: Mode,
+        _: Mode,
         _: u32,
-        _: u32,
+        creator: Owner,
+        _: &[SecurityContext<'_>],
         reply: ReplyEntry,
     ) {
-        let new = match mode & libc::S_IFMT {
-            libc::S_IFREG => InodeType::File,
-            libc::S_IFIFO => InodeType::Special(FileType::NamedPipe, "".into()),
-            libc::S_IFSOCK => InodeType::Special(FileType::Socket, "".into()),
+        let new = match kind {
+            FileType::RegularFile => InodeType::File,
+            FileType::NamedPipe | FileType::Socket => InodeType::Special(kind, "".into()),
             _ => return reply.error(self.unsupported("mknod of a device", Errno::EPERM)),
         };
-        self.make(request, (parent, name), (new, mode), entry(reply));
+        self.make(creator, (parent, name), (new, mode), entry(reply));
     }
 
-    fn symlink(&self, request: &Request, parent: INodeNo, name: &OsStr, target: &Path, reply: ReplyEntry) {
-        self.make(
-            request,
-            (parent, name),
-            (InodeType::Special(FileType::Symlink, target.into()), 0o777),
-            entry(reply),
-        );
+    fn symlink(
+        &self,
+        _: &Request,
+        parent: INodeNo,
+        name: &OsStr,
+        target: &Path,
+        creator: Owner,
+        _: &[SecurityContext<'_>],
+        reply: ReplyEntry,
+    ) {
+        let link = InodeType::Special(FileType::Symlink, target.into());
+        self.make(creator, (parent, name), (link, Mode::from_bits_truncate(0o777)), entry(reply));
     }
 
     fn readlink(&self, _: &Request, number: INodeNo, reply: ReplyData) {
@@ -372,8 +398,9 @@ impl Filesystem for FuseServer {
         number: INodeNo,
         name: &OsStr,
         value: &[u8],
-        flags: i32,
+        flags: XattrFlags,
         _: u32,
+        _: bool,
         reply: ReplyEmpty,
     ) {
         if name.as_bytes().starts_with(b"system.") {
@@ -389,8 +416,8 @@ impl Filesystem for FuseServer {
         self.handle(empty(reply), |state| {
             let attributes = state.tree.attributes_mut(number.0)?;
             match (attributes.contains_key(name), flags) {
-                (true, libc::XATTR_CREATE) => return Err(Errno::EEXIST.into()),
-                (false, libc::XATTR_REPLACE) => return Err(Errno::ENODATA.into()),
+                (true, XattrFlags::XATTR_CREATE) => return Err(Errno::EEXIST.into()),
+                (false, XattrFlags::XATTR_REPLACE) => return Err(Errno::ENODATA.into()),
                 _ => attributes.insert(name.to_owned(), value.to_vec()),
             };
             Ok(())
@@ -439,20 +466,33 @@ impl Filesystem for FuseServer {
 
     fn create(
         &self,
-        request: &Request,
+        _: &Request,
         parent: INodeNo,
         name: &OsStr,
-        mode: u32,
-        _: u32,
-        _: i32,
+        mode: Mode,
+        _: Mode,
+        _: OpenFlags,
+        _: bool,
+        creator: Owner,
+        _: &[SecurityContext<'_>],
         reply: ReplyCreate,
     ) {
-        self.make(request, (parent, name), (InodeType::File, mode), |result| match result {
-            Ok(attributes) => {
-                reply.created(&NO_CACHING, &attributes, GENERATION, FileHandle(0), FopenFlags::empty());
-            }
-            Err(errno) => reply.error(to_fuse(errno)),
-        });
+        self.make(creator, (parent, name), (InodeType::File, mode), created(reply));
+    }
+
+    fn tmpfile(
+        &self,
+        _: &Request,
+        parent: INodeNo,
+        mode: Mode,
+        _: Mode,
+        _: OpenFlags,
+        _: bool,
+        creator: Owner,
+        _: &[SecurityContext<'_>],
+        reply: ReplyCreate,
+    ) {
+        self.make(creator, (parent, OsStr::new(UNNAMED)), (InodeType::File, mode), created(reply));
     }
 
     fn unlink(&self, _: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEmpty) {
@@ -473,6 +513,7 @@ impl Filesystem for FuseServer {
         new_parent: INodeNo,
         new_name: &OsStr,
         flags: RenameFlags,
+        _: Option<Owner>,
         reply: ReplyEmpty,
     ) {
         if flags.contains(RenameFlags::RENAME_WHITEOUT) {
@@ -554,11 +595,12 @@ impl Filesystem for FuseServer {
         _: FileHandle,
         offset: u64,
         length: u64,
-        mode: i32,
+        mode: FallocateFlags,
         reply: ReplyEmpty,
     ) {
         // The kernel refuses the other modes by itself.
-        let zeroes = mode & (libc::FALLOC_FL_PUNCH_HOLE | libc::FALLOC_FL_ZERO_RANGE) != 0;
+        let zeroes =
+            mode.intersects(FallocateFlags::FALLOC_FL_PUNCH_HOLE | FallocateFlags::FALLOC_FL_ZERO_RANGE);
         self.handle(empty(reply), |state| {
             let Inode { path, kind: InodeContent::File { volatile, .. }, .. } = state.tree.get(number.0)?
             else {
@@ -566,7 +608,8 @@ impl Filesystem for FuseServer {
             };
 
             // Pages that were never written use no memory, so no space has to be reserved.
-            let grows = mode & libc::FALLOC_FL_KEEP_SIZE == 0 && offset + length > volatile.size();
+            let grows =
+                !mode.contains(FallocateFlags::FALLOC_FL_KEEP_SIZE) && offset + length > volatile.size();
             let path = Arc::clone(path);
             self.shared.admit(state, DiskOperation::Write, &path)?;
 

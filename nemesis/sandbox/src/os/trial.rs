@@ -97,7 +97,7 @@ pub(crate) fn in_child<T: Serialize + DeserializeOwned>(test: impl FnOnce() -> T
     // SAFETY: the process has only one thread, so the child may run any code.
     let ForkResult::Parent { child } = unsafe { fork() }? else {
         drop(reader);
-        if let Ok(Ok(result)) = catch_unwind(AssertUnwindSafe(|| postcard::to_stdvec(&test()))) {
+        if let Ok(Ok(result)) = catch_unwind(AssertUnwindSafe(|| postcard::to_vec(&test()))) {
             let _ = writer.write_all(&result);
         }
         // SAFETY: `_exit` ends the child without running the exit handlers of the parent.

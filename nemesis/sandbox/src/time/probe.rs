@@ -45,7 +45,7 @@ pub fn main() -> ExitCode {
         let result = self_test(level).map_err(|error| {
             error.downcast().map_or_else(|error| missing(level, &error), ProbeError::Defect)
         });
-        let result = postcard::to_stdvec(&result).expect("a result encodes into memory");
+        let result = postcard::to_vec(&result).expect("a result encodes into memory");
         return ExitCode::from(u8::from(io::stdout().write_all(&result).is_err()));
     }
     match respond(io::stdin().lock(), io::stdout().lock()) {

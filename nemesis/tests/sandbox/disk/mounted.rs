@@ -212,7 +212,7 @@ fn a_slow_sync_shows_the_names_that_the_stepper_assumes(_: &Sandbox) {
     };
     eventually("the wait for the reply", || shows("/proc", "wchan", "request_wait_answer"));
     eventually("the wait for a request", || shows("/proc/self/task", "wchan", "fuse_dev"));
-    for name in ["fuser-", "disk-requests", "disk-replies", "disk-delay"] {
+    for name in ["fuser-0", "disk-delay"] {
         eventually(name, || shows("/proc/self/task", "comm", name));
     }
     mounted.disk.disarm(id);

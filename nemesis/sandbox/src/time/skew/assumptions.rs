@@ -52,11 +52,11 @@ pub(crate) fn woken_by(wchan: &str) -> Option<WokenBy> {
 }
 
 /// The prefixes of the names of the threads that serve a faulty disk. The crate `fuser` chooses the first,
-/// and `disk/` the others. With a wrong name, stepped time could pass while such a thread waits for the
+/// and `disk/` the second. With a wrong name, stepped time could pass while such a thread waits for the
 /// host's disk.
 ///
 /// Test: `a_slow_sync_shows_the_names_that_the_stepper_assumes` in `nemesis/tests/sandbox/disk/mounted.rs`.
-pub(crate) const DISK_THREADS: [&str; 4] = ["fuser-", "disk-requests", "disk-replies", "disk-delay"];
+pub(crate) const DISK_THREADS: [&str; 2] = ["fuser-", "disk-delay"];
 
 // The next three values are results of interrupted system calls, from the kernel's internal
 // `include/linux/errno.h`. A tracer sees them in a register, but the kernel replaces them before the program

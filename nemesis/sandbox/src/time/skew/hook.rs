@@ -28,8 +28,8 @@ pub(super) fn code(addresses: &[u64]) -> Vec<u8> {
     // written.
     let mut code =
         unsafe { std::slice::from_raw_parts(nemesis_clock_hook_start as *const u8, length) }.to_vec();
-    for (slot, address) in code.chunks_exact_mut(8).zip(addresses) {
-        slot.copy_from_slice(&address.to_le_bytes());
+    for (slot, address) in code.as_chunks_mut().0.iter_mut().zip(addresses) {
+        *slot = address.to_le_bytes();
     }
     code
 }

@@ -159,7 +159,7 @@ impl Page {
     /// Reports to the harness what a tracer has seen. A notice is dropped if the queue is full. That takes
     /// hundreds of earlier notices, which already decide the verdict.
     pub(crate) fn notify(&self, notice: &Notice) {
-        let _ = self.notices.0.send(&postcard::to_stdvec(notice).expect("a notice encodes into memory"));
+        let _ = self.notices.0.send(&postcard::to_vec(notice).expect("a notice encodes into memory"));
     }
 
     pub(crate) fn next_notice(&self) -> Option<Notice> {
