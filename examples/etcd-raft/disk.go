@@ -12,6 +12,7 @@ import (
 	bolt "go.etcd.io/bbolt"
 	"go.etcd.io/raft/v3"
 	"go.etcd.io/raft/v3/raftpb"
+	"google.golang.org/protobuf/proto"
 )
 
 var (
@@ -32,7 +33,7 @@ type image struct {
 type disk struct {
 	db        *bolt.DB
 	memory    *raft.MemoryStorage
-	hardState raftpb.HardState
+	hardState *raftpb.HardState
 }
 
 func databasePath(o options) string {
@@ -58,12 +59,13 @@ func founding(o options) raft.Ready {
 	for id, address := range o.peers {
 		members[id] = member{ID: id, Address: address}
 	}
-	voters := raftpb.ConfState{Voters: slices.Sorted(maps.Keys(members))}
+	voters := &raftpb.ConfState{Voters: slices.Sorted(maps.Keys(members))}
+	first := new(uint64(1))
 	return raft.Ready{
-		HardState: raftpb.HardState{Term: 1, Commit: 1},
-		Snapshot: raftpb.Snapshot{
+		HardState: &raftpb.HardState{Term: first, Commit: first},
+		Snapshot: &raftpb.Snapshot{
 			Data:     encode(image{emptyState(), members}),
-			Metadata: raftpb.SnapshotMetadata{Index: 1, Term: 1, ConfState: voters},
+			Metadata: &raftpb.SnapshotMetadata{Index: first, Term: first, ConfState: voters},
 		},
 	}
 }
@@ -84,24 +86,24 @@ func create(o options, first raft.Ready) {
 func openDatabase(path string) *disk {
 	db, err := bolt.Open(path, 0o600, nil)
 	check(err)
-	d := &disk{db: db, memory: raft.NewMemoryStorage()}
+	d := &disk{db: db, memory: raft.NewMemoryStorage(), hardState: &raftpb.HardState{}}
 	// A write transaction, so that whatever a killed process left in the page cache is synced.
 	check(db.Update(func(tx *bolt.Tx) error {
 		meta, err := tx.CreateBucketIfNotExists(metaBucket)
 		check(err)
 		log, err := tx.CreateBucketIfNotExists(logBucket)
 		check(err)
-		check(d.hardState.Unmarshal(meta.Get(hardStateKey)))
+		check(proto.Unmarshal(meta.Get(hardStateKey), d.hardState))
 		check(d.memory.SetHardState(d.hardState))
-		var snapshot raftpb.Snapshot
-		check(snapshot.Unmarshal(meta.Get(snapshotKey)))
+		snapshot := &raftpb.Snapshot{}
+		check(proto.Unmarshal(meta.Get(snapshotKey), snapshot))
 		if !raft.IsEmptySnap(snapshot) {
 			check(d.memory.ApplySnapshot(snapshot))
 		}
 		return log.ForEach(func(_, data []byte) error {
-			var entry raftpb.Entry
-			check(entry.Unmarshal(data))
-			return d.memory.Append([]raftpb.Entry{entry})
+			entry := &raftpb.Entry{}
+			check(proto.Unmarshal(data, entry))
+			return d.memory.Append([]*raftpb.Entry{entry})
 		})
 	}))
 	return d
@@ -119,15 +121,15 @@ func (d *disk) save(ready raft.Ready) {
 	}
 	d.update(func(meta, log *bolt.Bucket) {
 		if installs {
-			check(meta.Put(snapshotKey, marshal(&ready.Snapshot)))
+			check(meta.Put(snapshotKey, marshal(ready.Snapshot)))
 			deleteEntries(log, 0, math.MaxUint64)
 		}
 		if len(ready.Entries) > 0 {
 			// New entries replace the whole conflicting tail, also where that tail is longer.
-			deleteEntries(log, ready.Entries[0].Index, math.MaxUint64)
+			deleteEntries(log, ready.Entries[0].GetIndex(), math.MaxUint64)
 		}
 		for _, entry := range ready.Entries {
-			check(log.Put(indexKey(entry.Index), marshal(&entry)))
+			check(log.Put(indexKey(entry.GetIndex()), marshal(entry)))
 		}
 	})
 	if installs {
@@ -141,7 +143,7 @@ func (d *disk) compact(index uint64, members *raftpb.ConfState, data []byte, kee
 	snapshot, err := d.memory.CreateSnapshot(index, members, data)
 	check(err)
 	d.update(func(meta, log *bolt.Bucket) {
-		check(meta.Put(snapshotKey, marshal(&snapshot)))
+		check(meta.Put(snapshotKey, marshal(snapshot)))
 		deleteEntries(log, 0, index)
 	})
 	if err := d.memory.Compact(index - min(keep, index)); !errors.Is(err, raft.ErrCompacted) {
@@ -153,7 +155,7 @@ func (d *disk) compact(index uint64, members *raftpb.ConfState, data []byte, kee
 func (d *disk) update(change func(meta, log *bolt.Bucket)) {
 	check(d.db.Update(func(tx *bolt.Tx) error {
 		change(tx.Bucket(metaBucket), tx.Bucket(logBucket))
-		return tx.Bucket(metaBucket).Put(hardStateKey, marshal(&d.hardState))
+		return tx.Bucket(metaBucket).Put(hardStateKey, marshal(d.hardState))
 	}))
 }
 
@@ -179,8 +181,8 @@ func indexKey(index uint64) []byte {
 	return binary.BigEndian.AppendUint64(nil, index)
 }
 
-func marshal(message interface{ Marshal() ([]byte, error) }) []byte {
-	data, err := message.Marshal()
+func marshal(message proto.Message) []byte {
+	data, err := proto.Marshal(message)
 	check(err)
 	return data
 }

@@ -1,15 +1,11 @@
 module kv
 
-go 1.24
+go 1.27
 
 require (
-	go.etcd.io/bbolt v1.4.3
-	go.etcd.io/raft/v3 v3.6.0
+	go.etcd.io/bbolt v1.5.1
+	go.etcd.io/raft/v3 v3.7.0
+	google.golang.org/protobuf v1.36.12
 )
 
-require (
-	github.com/gogo/protobuf v1.3.2 // indirect
-	github.com/golang/protobuf v1.5.4 // indirect
-	golang.org/x/sys v0.29.0 // indirect
-	google.golang.org/protobuf v1.33.0 // indirect
-)
+require golang.org/x/sys v0.51.0 // indirect

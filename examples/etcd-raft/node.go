@@ -10,6 +10,7 @@ import (
 
 	"go.etcd.io/raft/v3"
 	"go.etcd.io/raft/v3/raftpb"
+	"google.golang.org/protobuf/proto"
 )
 
 // node drives the library, which does no I/O itself. One goroutine, run, owns all fields except
@@ -24,7 +25,7 @@ type node struct {
 	disk          *disk
 	transport     *transport
 	membership    map[uint64]member
-	confState     raftpb.ConfState
+	confState     *raftpb.ConfState
 	applied       uint64
 	snapshotIndex uint64
 	reads         []raft.ReadState // confirmed by a quorum, waiting for their index to be applied
@@ -92,10 +93,10 @@ func (n *node) run() {
 	}
 }
 
-func (n *node) step(message raftpb.Message) {
+func (n *node) step(message *raftpb.Message) {
 	// A leader that has missed the removal of this node remembers the log that it had before its
 	// disk was emptied. The library panics on a commit index beyond the log.
-	if message.Type == raftpb.MsgHeartbeat && message.Commit > 0 && n.disk.lastIndex() == 0 {
+	if message.GetType() == raftpb.MsgHeartbeat && message.GetCommit() > 0 && n.disk.lastIndex() == 0 {
 		return
 	}
 	// Step fails for messages that must be ignored, such as responses from removed members.
@@ -125,13 +126,13 @@ func (n *node) handle(ready raft.Ready) {
 	}
 }
 
-func (n *node) apply(entry raftpb.Entry) {
-	n.applied = entry.Index
+func (n *node) apply(entry *raftpb.Entry) {
+	n.applied = entry.GetIndex()
 	var p proposal
 	switch {
-	case entry.Type == raftpb.EntryConfChange:
-		var change raftpb.ConfChange
-		check(change.Unmarshal(entry.Data))
+	case entry.GetType() == raftpb.EntryConfChange:
+		change := &raftpb.ConfChange{}
+		check(proto.Unmarshal(entry.Data, change))
 		check(json.Unmarshal(change.Context, &p))
 		err := n.changeMembership(change, p.Address)
 		// A new member rejects a snapshot whose configuration does not contain it. The snapshot
@@ -140,15 +141,15 @@ func (n *node) apply(entry raftpb.Entry) {
 		n.answer(p.Request, reply{err: err})
 	case len(entry.Data) > 0: // a new leader appends an empty entry
 		check(json.Unmarshal(entry.Data, &p))
-		n.answer(p.Request, reply{outcome: n.store.apply(entry.Index, p.Command)})
+		n.answer(p.Request, reply{outcome: n.store.apply(entry.GetIndex(), p.Command)})
 	}
 }
 
 // changeMembership validates a change when it is applied, where all nodes reach the same decision.
-func (n *node) changeMembership(change raftpb.ConfChange, address string) error {
-	id := change.NodeID
+func (n *node) changeMembership(change *raftpb.ConfChange, address string) error {
+	id := change.GetNodeId()
 	m, found := n.membership[id]
-	switch change.Type {
+	switch change.GetType() {
 	case raftpb.ConfChangeAddLearnerNode:
 		if found && m.Address != address {
 			return refusal{http.StatusConflict, "already a member with another address"}
@@ -164,12 +165,12 @@ func (n *node) changeMembership(change raftpb.ConfChange, address string) error 
 		}
 		n.membership[id] = member{ID: id, Address: m.Address}
 	case raftpb.ConfChangeRemoveNode:
-		if slices.Equal(n.confState.Voters, []uint64{id}) {
+		if slices.Equal(n.confState.GetVoters(), []uint64{id}) {
 			return refusal{http.StatusConflict, "the last voter cannot be removed"}
 		}
 		delete(n.membership, id)
 	}
-	n.confState = *n.raft.ApplyConfChange(change)
+	n.confState = n.raft.ApplyConfChange(change)
 	return nil
 }
 
@@ -181,12 +182,12 @@ func (n *node) answer(request uint64, r reply) {
 
 func (n *node) takeSnapshot() {
 	if n.applied > n.snapshotIndex {
-		n.disk.compact(n.applied, &n.confState, encode(image{n.store.clone(), n.membership}), n.snapshotEntries/10)
+		n.disk.compact(n.applied, n.confState, encode(image{n.store.clone(), n.membership}), n.snapshotEntries/10)
 		n.snapshotIndex = n.applied
 	}
 }
 
-func (n *node) load(snapshot raftpb.Snapshot) {
+func (n *node) load(snapshot *raftpb.Snapshot) {
 	if raft.IsEmptySnap(snapshot) {
 		return
 	}
@@ -194,7 +195,7 @@ func (n *node) load(snapshot raftpb.Snapshot) {
 	check(json.Unmarshal(snapshot.Data, &contents))
 	n.store.replace(contents.State)
 	n.membership, n.confState = contents.Members, snapshot.Metadata.ConfState
-	n.applied, n.snapshotIndex = snapshot.Metadata.Index, snapshot.Metadata.Index
+	n.applied, n.snapshotIndex = snapshot.Metadata.GetIndex(), snapshot.Metadata.GetIndex()
 	for id, m := range n.membership {
 		n.transport.learn(id, m.Address)
 	}

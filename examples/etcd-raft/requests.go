@@ -25,7 +25,6 @@ func (n *node) write(ctx context.Context, c command) (outcome, error) {
 // linearize returns when the store contains every write that was acknowledged before the call.
 func (n *node) linearize(ctx context.Context) error {
 	_, err := n.submit(ctx, func(request uint64) error {
-		// Never repeat a ReadIndex with the same ID: a late reply to the first would confirm it.
 		n.raft.ReadIndex(binary.BigEndian.AppendUint64(nil, request))
 		return nil
 	})
@@ -34,7 +33,7 @@ func (n *node) linearize(ctx context.Context) error {
 
 func (n *node) status(ctx context.Context) (status, error) {
 	return call(ctx, n, func() status {
-		return status{Commit: n.disk.hardState.Commit, Applied: n.applied, Last: n.disk.lastIndex()}
+		return status{Commit: n.disk.hardState.GetCommit(), Applied: n.applied, Last: n.disk.lastIndex()}
 	})
 }
 
@@ -65,7 +64,7 @@ func (n *node) remove(ctx context.Context, id uint64) error {
 func (n *node) proposeChange(ctx context.Context, kind raftpb.ConfChangeType, id uint64, address string) error {
 	_, err := n.submit(ctx, func(request uint64) error {
 		p := proposal{Request: request, Address: address}
-		return n.raft.ProposeConfChange(raftpb.ConfChange{Type: kind, NodeID: id, Context: encode(p)})
+		return n.raft.ProposeConfChange(&raftpb.ConfChange{Type: &kind, NodeId: &id, Context: encode(p)})
 	})
 	return err
 }
@@ -75,7 +74,7 @@ func (n *node) transfer(ctx context.Context, id uint64) error {
 		return n.linearize(ctx)
 	}
 	_, err := n.submit(ctx, func(request uint64) error {
-		if !slices.Contains(n.confState.Voters, id) {
+		if !slices.Contains(n.confState.GetVoters(), id) {
 			return refusal{http.StatusConflict, "not a voter"}
 		}
 		n.raft.TransferLeader(id)

@@ -10,6 +10,7 @@ import (
 
 	"go.etcd.io/raft/v3"
 	"go.etcd.io/raft/v3/raftpb"
+	"google.golang.org/protobuf/proto"
 )
 
 // peerTimeout limits how long a connection that a partition has broken delays the recovery.
@@ -28,7 +29,7 @@ type transport struct {
 	node      *node
 	client    http.Client
 	addresses map[uint64]string
-	queues    map[string]chan raftpb.Message
+	queues    map[string]chan *raftpb.Message
 }
 
 func newTransport(n *node) *transport {
@@ -38,7 +39,7 @@ func newTransport(n *node) *transport {
 			DialContext: (&net.Dialer{Timeout: peerTimeout}).DialContext,
 		}},
 		addresses: map[uint64]string{},
-		queues:    map[string]chan raftpb.Message{},
+		queues:    map[string]chan *raftpb.Message{},
 	}
 }
 
@@ -47,10 +48,10 @@ func (t *transport) learn(id uint64, address string) {
 }
 
 // send never blocks. The library repeats lost messages.
-func (t *transport) send(message raftpb.Message) {
-	address, known := t.addresses[message.To]
+func (t *transport) send(message *raftpb.Message) {
+	address, known := t.addresses[message.GetTo()]
 	if known && t.queues[address] == nil {
-		t.queues[address] = make(chan raftpb.Message, 1024)
+		t.queues[address] = make(chan *raftpb.Message, 1024)
 		go t.deliver(address, t.queues[address])
 	}
 	select {
@@ -60,9 +61,9 @@ func (t *transport) send(message raftpb.Message) {
 	}
 }
 
-func (t *transport) deliver(address string, queue chan raftpb.Message) {
+func (t *transport) deliver(address string, queue chan *raftpb.Message) {
 	for first := range queue {
-		messages := []raftpb.Message{first}
+		messages := []*raftpb.Message{first}
 		for range len(queue) {
 			messages = append(messages, <-queue)
 		}
@@ -75,10 +76,10 @@ func (t *transport) deliver(address string, queue chan raftpb.Message) {
 	}
 }
 
-func (t *transport) post(address string, messages []raftpb.Message) bool {
+func (t *transport) post(address string, messages []*raftpb.Message) bool {
 	b := batch{Sender: t.node.address}
 	for _, message := range messages {
-		b.Messages = append(b.Messages, marshal(&message))
+		b.Messages = append(b.Messages, marshal(message))
 	}
 	body := encode(b)
 	// One more second for each megabyte, so that a large snapshot does not time out forever.
@@ -96,14 +97,14 @@ func (t *transport) post(address string, messages []raftpb.Message) bool {
 }
 
 // report is required for snapshots: the leader sends a follower no entries until it has the result.
-func (t *transport) report(message raftpb.Message, delivered bool) {
+func (t *transport) report(message *raftpb.Message, delivered bool) {
 	result := raft.SnapshotFinish
 	if !delivered {
 		result = raft.SnapshotFailure
-		t.node.raft.ReportUnreachable(message.To)
+		t.node.raft.ReportUnreachable(message.GetTo())
 	}
-	if message.Type == raftpb.MsgSnap {
-		t.node.raft.ReportSnapshot(message.To, result)
+	if message.GetType() == raftpb.MsgSnap {
+		t.node.raft.ReportSnapshot(message.GetTo(), result)
 	}
 }
 
@@ -123,14 +124,14 @@ func (t *transport) receive(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	for _, data := range b.Messages {
-		var message raftpb.Message
-		if message.Unmarshal(data) != nil || message.To != t.node.id {
+		message := &raftpb.Message{}
+		if proto.Unmarshal(data, message) != nil || message.GetTo() != t.node.id {
 			http.Error(w, "not a message for this node", http.StatusBadRequest)
 			return
 		}
 		if err := t.node.enqueue(r.Context(), func() {
 			// This holds only as long as no node passes on a message of another, as followers do for ReadIndex.
-			t.learn(message.From, b.Sender)
+			t.learn(message.GetFrom(), b.Sender)
 			t.node.step(message)
 		}); err != nil {
 			http.Error(w, err.Error(), http.StatusServiceUnavailable)
