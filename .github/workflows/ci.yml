@@ -9,7 +9,7 @@ on:
 permissions:
   contents: read
 env:
-  RUSTUP_TOOLCHAIN: 1.95.0
+  RUSTUP_TOOLCHAIN: 1.100.1
 jobs:
   gate:
     runs-on: ubuntu-24.04
@@ -24,6 +24,9 @@ jobs:
             ~/.cargo/registry
             target
           key: cargo-${{ runner.os }}-${{ hashFiles('Cargo.lock') }}
+      - uses: actions/setup-python@6d4fd22b20465ccc0f7354476588e8df7c9ca0e0 # v7.1.0
+        with:
+          python-version-file: .python-version
       - run: rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile minimal
       # As root: the runner's AppArmor profile denies ordinary users the namespaces that the sandbox is made of.
       - run: sudo --preserve-env="$(compgen -e | paste -sd ,)" env "PATH=$PATH" "HOME=$HOME" bash .ci/run
@@ -40,6 +43,9 @@ jobs:
       - uses: actions/checkout@3d3c42e5aac5ba805825da76410c181273ba90b1 # v7.0.1
         with:
           persist-credentials: false
+      - uses: actions/setup-python@6d4fd22b20465ccc0f7354476588e8df7c9ca0e0 # v7.1.0
+        with:
+          python-version-file: .python-version
       - run: rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile minimal
       - run: bash .ci/run
 
@@ -51,7 +57,7 @@ jobs:
         with:
           persist-credentials: false
       - run: rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile minimal
-      - run: cargo install --locked cargo-deny --version 0.19.0
+      - run: cargo install --locked cargo-deny --version 0.22.3
       - run: .ci/dependencies
       - run: .ci/packages
       - run: RUSTDOCFLAGS='--deny warnings' cargo doc --locked --workspace --no-deps --lib

@@ -68,10 +68,10 @@ jobs:
   # Clock faults and stepped runs on an emulated ARM machine. The compiler is the oldest that Cargo.toml allows.
   arm:
     runs-on: ubuntu-24.04
-    container: rust:1.94-bookworm
+    container: rust:1.100-bookworm
     timeout-minutes: 90
     env:
-      RUSTUP_TOOLCHAIN: 1.94.0
+      RUSTUP_TOOLCHAIN: 1.100.0
     steps:
       - uses: actions/checkout@3d3c42e5aac5ba805825da76410c181273ba90b1 # v7.0.1
         with:

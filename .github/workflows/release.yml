@@ -15,7 +15,7 @@ jobs:
     runs-on: ${{ matrix.runner }}
     timeout-minutes: 60
     env:
-      RUSTUP_TOOLCHAIN: 1.95.0
+      RUSTUP_TOOLCHAIN: 1.100.1
       NAME: harness-${{ matrix.machine }}-unknown-linux-gnu-${{ github.ref_name }}
       FAULTS: kill,partition,torn-write,clock-step
     steps:

@@ -3,7 +3,7 @@
 
     report.py [--screenshots DIR] [--load-ms-max 1000] RUN/report.html… SERIES/index.html…
 
-It needs Python 3.9 and `chromium`, nothing else: it speaks the DevTools protocol over a pipe. A report of hostile strings
+It needs Python 3.15 and `chromium`, nothing else: it speaks the DevTools protocol over a pipe. A report of hostile strings
 must pass the same checks as any other, because these assert that the text of a run is never markup.
 """
 
