@@ -19,3 +19,7 @@ mod simulator;
 
 pub use simulation::{Environment, SimulatedRun, Simulation};
 pub use simulator::Simulator;
+
+// Here, so that the tests have it as well as the program.
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;

@@ -16,9 +16,6 @@ use self_test::Simulator;
 use self_test::matrix::{Outcome, Row, Search};
 use systems::error::{Error, Result};
 
-#[global_allocator]
-static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
-
 /// The share of runs that may be inconclusive by chance. More suggest a defect in the plans or in a checker.
 const INCONCLUSIVE_PERCENT_MAX: usize = 1;
 

@@ -33,7 +33,7 @@ use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 
-/// The maximum size of a read or a write. The kernel splits larger ones, so a fault can hit between the parts.
+/// The maximum size of a read or a write. The kernel splits larger ones, and a fault can hit each part.
 pub(super) const TRANSFER_BYTES_MAX: u32 = 128 << 10;
 /// The name that the kernel gives to a file that is opened with `O_TMPFILE`. No other file can have it.
 const UNNAMED: &str = "/";
