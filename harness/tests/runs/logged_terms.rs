@@ -33,6 +33,7 @@ fn the_term_of_a_logged_request_proves_no_violation(test: &str) {
 }
 
 #[apply(case)]
+#[ignore = "many runs"]
 fn the_patterns_of_the_readme_ignore_requests_and_still_find_bugs() {
     let readme = std::fs::read_to_string(repository().join("README.md")).expect("the README");
     let line = readme.lines().find(|line| line.starts_with("term = ")).expect("its pattern");

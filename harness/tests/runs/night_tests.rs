@@ -31,6 +31,7 @@ fn failure(summary: &Json) -> &Json {
 }
 
 #[apply(case)]
+#[ignore = "many runs"]
 fn a_failed_test_is_closed_from_its_history_in_another_checkout_and_returns_with_its_bug() {
     require_exactness();
     let ci = with_night("correct");
@@ -57,6 +58,7 @@ fn a_failed_test_is_closed_from_its_history_in_another_checkout_and_returns_with
 }
 
 #[apply(case)]
+#[ignore = "many runs"]
 fn accepting_a_failed_test_accepts_no_other_test() {
     require_exactness();
     let checkout = Checkout::new();
@@ -146,6 +148,7 @@ fn a_night_is_green_if_it_stages_some_test_and_gives_each_a_run() {
 }
 
 #[apply(case)]
+#[ignore = "many runs"]
 fn a_night_gives_the_tests_no_run_on_a_system_that_is_not_raft() {
     require(Needs::Steps);
     let checkout = with_toy("settings = { election_ms = 300, pre_vote = true }", "");

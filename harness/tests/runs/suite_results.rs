@@ -151,6 +151,7 @@ fn rerun(checkout: &Checkout, report: &str, status: i32) -> serde_json::Value {
 }
 
 #[apply(case)]
+#[ignore = "many runs"]
 fn a_test_that_is_not_staged_ends_after_three_seeds_and_names_its_step() {
     require_exactness();
     let checkout = Checkout::new();

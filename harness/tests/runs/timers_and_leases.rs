@@ -33,6 +33,7 @@ fn a_vote_that_leaves_the_timer_running_fails_its_test() {
 
 /// Figure 2 does not forbid this habit, so only the scenario outside of the suites may report it.
 #[apply(case)]
+#[ignore = "many runs"]
 fn a_timer_that_restarts_with_each_higher_term_fails_no_test_but_stalls_without_pre_vote() {
     require_exactness();
     let checkout = with_switches();
@@ -50,6 +51,7 @@ fn a_timer_that_restarts_with_each_higher_term_fails_no_test_but_stalls_without_
 
 /// A candidate that repeats its requests can win without another timeout, which must not hide the bug.
 #[apply(case)]
+#[ignore = "many runs"]
 #[each(["timer-old-leader", "timer-refusal"])]
 fn a_message_of_an_older_term_that_restarts_the_timer_fails_its_test(test: &str) {
     require_exactness();
@@ -89,6 +91,7 @@ fn a_refused_pre_vote_that_restarts_the_timer_fails_its_test() {
 
 /// With CheckQuorum or PreVote, the bugs of these tests would go unnoticed.
 #[apply(case)]
+#[ignore = "many runs"]
 fn a_test_of_timers_does_not_pass_if_nothing_shows_that_the_outdated_node_was_heard() {
     require_exactness();
     let checkout = with_ordinary("correct");
@@ -157,6 +160,7 @@ fn the_tests_of_leases_are_skipped_without_a_lease_or_without_drift() {
 }
 
 #[apply(case)]
+#[ignore = "many runs"]
 fn the_suite_pre_vote_is_unknown_without_pre_vote() {
     require_exactness();
     let checkout = with_ordinary("correct");

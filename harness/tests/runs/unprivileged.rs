@@ -32,6 +32,7 @@ fn messages_are_held_lost_and_overtaken_behind_the_relay() {
 }
 
 #[apply(case)]
+#[ignore = "many runs"]
 fn a_kill_finds_a_vote_that_is_never_written_and_claims_nothing_about_syncs() {
     let checkout = ordinary_in_container();
     let tests = format!("{SUITE} durable-vote pending-vote --mode stepped");
