@@ -133,6 +133,11 @@ impl Disk {
         probe::sync_all(&self.root)
     }
 
+    /// Whether the FUSE server is running. If it has stopped, every call on the disk fails.
+    pub fn is_served(&self) -> bool {
+        self.session.as_ref().is_some_and(|session| !session.is_finished())
+    }
+
     /// The calls that programs have made, although the disk does not support them.
     pub fn unsupported(&self) -> Vec<String> {
         self.shared.lock().unsupported.iter().cloned().collect()

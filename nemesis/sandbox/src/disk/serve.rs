@@ -415,9 +415,9 @@ impl Filesystem for FuseServer {
 
         self.handle(empty(reply), |state| {
             let attributes = state.tree.attributes_mut(number.0)?;
-            match (attributes.contains_key(name), flags) {
-                (true, XattrFlags::XATTR_CREATE) => return Err(Errno::EEXIST.into()),
-                (false, XattrFlags::XATTR_REPLACE) => return Err(Errno::ENODATA.into()),
+            match attributes.contains_key(name) {
+                true if flags.contains(XattrFlags::XATTR_CREATE) => return Err(Errno::EEXIST.into()),
+                false if flags.contains(XattrFlags::XATTR_REPLACE) => return Err(Errno::ENODATA.into()),
                 _ => attributes.insert(name.to_owned(), value.to_vec()),
             };
             Ok(())

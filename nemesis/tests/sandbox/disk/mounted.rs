@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use nemesis::Rng;
 use nix::errno::Errno;
+use nix::mount::{MntFlags, umount2};
 use sandbox::disk::{DiskAction, DiskOperation, DiskRule, FaultyDisk, Mode, Pattern, Unsynced};
 use sandbox::net::Sandbox;
 use test_runner::{again, tests};
@@ -29,6 +30,7 @@ tests!(
     a_slow_sync_takes_the_requested_time_and_blocks_no_other_operation,
     a_process_that_waits_for_a_slow_sync_can_be_killed,
     a_slow_sync_shows_the_names_that_the_stepper_assumes,
+    a_disk_notices_that_its_server_has_ended,
     a_freeze_stops_its_operation_and_all_later_ones,
     a_flipped_bit_is_read_and_survives_a_power_loss,
     a_write_beyond_the_capacity_fails_and_is_counted,
@@ -217,6 +219,15 @@ fn a_slow_sync_shows_the_names_that_the_stepper_assumes(_: &Sandbox) {
     }
     mounted.disk.disarm(id);
     child.wait().expect("it is our child");
+}
+
+fn a_disk_notices_that_its_server_has_ended(_: &Sandbox) {
+    let mounted = Mounted::new();
+    assert!(mounted.disk.is_served());
+
+    let data = mounted.disk.data();
+    umount2(data.parent().expect("the mount point"), MntFlags::MNT_FORCE).expect("it is our mount");
+    eventually("the end of the server", || !mounted.disk.is_served());
 }
 
 fn a_freeze_stops_its_operation_and_all_later_ones(_: &Sandbox) {
