@@ -7,18 +7,18 @@
 use nemesis::script::{Schedule, Script};
 use systems::error::Result;
 
+use super::Shrinker;
 use super::edit::Edit;
 use super::trial::{Goal, Hit, Question, TestedCandidate};
-use super::{HITS_FOR_RATE, Shrinker};
 use crate::plan::Plan;
 use crate::reproduce::replay::REPLAYS;
 use crate::reproduce::scenario::Candidate;
 use crate::spec::Mode;
 
 /// A scenario is *reliable* if it reaches this goal. One that fails in 9 of 10 runs does so with a
-/// probability of 98 %, and one that fails in 1 of 4 with 4 %. The runs that select a candidate have lower
+/// probability of 96 %, and one that fails in 1 of 3 with 2 %. The runs that select a candidate have lower
 /// variations, so the two share no randomness.
-const RELIABLE: Goal = Goal { hits: HITS_FOR_RATE, tries: 6, variation: 1000 };
+const RELIABLE: Goal = Goal { hits: 6, tries: 8, variation: 1000 };
 /// How often a scenario is repeated within a run, if once is not reliable.
 const REPETITIONS: [usize; 2] = [4, 16];
 
