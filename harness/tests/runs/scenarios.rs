@@ -123,13 +123,8 @@ fn a_scenario_is_valid_on_a_store_whose_followers_refuse_clients(name: &str) {
 }
 
 /// These need a line in the log that this store lacks, or a file of raft-kv. So their runs are unknown.
-const NEED_MORE_EVIDENCE: [&str; 5] = [
-    "pre-vote/split-vote",
-    "damaged-first-segment",
-    "snapshot-arrives-twice",
-    "pre-vote/recent-leader",
-    "voter-restarts-after-an-election",
-];
+const NEED_MORE_EVIDENCE: [&str; 4] =
+    ["pre-vote/split-vote", "damaged-first-segment", "snapshot-arrives-twice", "pre-vote/recent-leader"];
 
 #[apply(case)]
 #[ignore = "a sweep over scenarios"]

@@ -15,7 +15,8 @@ fn a_log_that_falls_silent_passes_no_scenario() {
     let checkout = Checkout::new();
     let text = checkout.run(2, "test --system log-falls-silent.toml --scenario highest-node-flaps.toml --pre-vote on --election-timeout 600ms --seed 1 --rate 50");
     assert!(text.contains("a log is late or silent"), "{text}");
-    assert_eq!(checkout.finding("bounds")["verdict"], "unknown");
+    assert_eq!(checkout.finding("coverage")["verdict"], "unknown");
+    assert_ne!(checkout.finding("bounds")["verdict"], "valid");
 }
 
 #[apply(case)]
