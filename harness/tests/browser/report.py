@@ -226,8 +226,10 @@ def check_run(browser, links):
     yield "opens within the run", 0 <= start < min(end, last), f"{start:.0f} to {end:.0f} of {last:.0f} ms"
     if browser.evaluate("Boolean(selected)"):
         yield "opens at the failure", browser.evaluate("isVisible(selected)"), browser.evaluate("selected.title")
+        # The cause can follow the first mark, which may be the last progress of a node.
+        end = browser.evaluate("Math.max(selected.from, ...main.marks.map(mark => mark.from))")
         before = browser.evaluate(
-            "main.faults.filter(f => f.outcome == 'took effect' && f.from < selected.from).map(isVisible)"
+            f"main.faults.filter(f => f.outcome == 'took effect' && f.from < {end}).map(isVisible)"
         )
         yield "and at the fault before it", not before or any(before), f"{sum(before)} of {len(before)} faults"
     shown = browser.evaluate("[...document.querySelectorAll('#findings tr.valid')].filter(e => e.checkVisibility()).length")
