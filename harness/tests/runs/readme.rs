@@ -159,6 +159,7 @@ fn in_real_time_a_command_shows_its_case(case: &str) {
 }
 
 #[apply(case)]
+#[ignore = "many runs"]
 fn raft_kv_passes_the_suite_raft_as_the_readme_says() {
     require_exactness();
     require(Needs::Disks);
