@@ -15,8 +15,11 @@ use test_runner::require;
 
 use crate::support::{Checkout, assert_contains, repository, run_command};
 
-const OLDER: &str = "76f5c101";
-const NEWER: &str = "45f5f576";
+/// The corpora, by the format of their journals.
+const JOURNAL_5: &str = "76f5c101";
+const JOURNAL_6: &str = "45f5f576";
+const JOURNAL_7: &str = "97dedfba";
+const CORPORA: [&str; 3] = [JOURNAL_5, JOURNAL_6, JOURNAL_7];
 const SHARDS: &str = "results/nightly/2027-01-02-1of2 results/nightly/2027-01-02-2of2";
 /// A night in which nothing fails.
 const QUIET: &str =
@@ -79,7 +82,7 @@ fn contents(directory: &Path) -> BTreeMap<std::path::PathBuf, Vec<u8>> {
 }
 
 #[apply(case)]
-#[each([OLDER, NEWER])]
+#[each(CORPORA)]
 fn runs_and_histories_keep_their_verdicts_and_names(revision: &str) {
     let checkout = unpack(revision);
     for file in checkout.find(".", "plan.json") {
@@ -111,12 +114,16 @@ fn runs_and_histories_keep_their_verdicts_and_names(revision: &str) {
     checkout.remove("results/saved/lost-write/report.html");
     assert!(contents(&checkout.path("results/saved")) == saved, "a committed file was changed");
 
-    let name = if revision == OLDER { "lost-write-c93409" } else { "lost-write-62c448" };
+    let name = match revision {
+        JOURNAL_5 => "lost-write-c93409",
+        JOURNAL_6 => "lost-write-62c448",
+        _ => "lost-write-ec6911",
+    };
     assert_contains(&checkout.run(0, "close bug.jsonl fixed"), &[&format!("closed-{name}.toml")]);
 }
 
 #[apply(case)]
-#[each([OLDER, NEWER])]
+#[each(CORPORA)]
 fn a_history_replays_from_the_file_alone(revision: &str) {
     require(Needs::Steps);
     let alone = Checkout::new();
@@ -125,7 +132,7 @@ fn a_history_replays_from_the_file_alone(revision: &str) {
 }
 
 #[apply(case)]
-#[each([OLDER, NEWER])]
+#[each(CORPORA)]
 fn each_series_gives_its_report_again(revision: &str) {
     let checkout = unpack(revision);
     let mut series = vec![(SHARDS.to_owned(), "results/nightly/2027-01-02".to_owned())];
@@ -144,7 +151,7 @@ fn each_series_gives_its_report_again(revision: &str) {
         let now = checkout.json(status, &format!("report {shards}"));
         assert_eq!(states(&now), states(&stored));
         // Of several failed tests, the older build has chosen another one as the example.
-        if revision != OLDER || shards == SHARDS {
+        if revision != JOURNAL_5 || shards == SHARDS {
             for field in ["failures", "acceptances", "regressions"] {
                 require_fields(&stored[field], &now[field], true, field);
             }
@@ -165,7 +172,7 @@ fn each_series_gives_its_report_again(revision: &str) {
 }
 
 #[apply(case)]
-#[each([OLDER, NEWER])]
+#[each(CORPORA)]
 fn the_next_night_knows_what_is_open_accepted_and_closed(revision: &str) {
     require(Needs::Steps);
     let checkout = unpack(revision);
@@ -183,7 +190,7 @@ fn the_next_night_knows_what_is_open_accepted_and_closed(revision: &str) {
 }
 
 #[apply(case)]
-#[each([OLDER, NEWER])]
+#[each(CORPORA)]
 fn closing_the_shrunk_file_of_one_failure_leaves_another_with_its_symptom_open(revision: &str) {
     let checkout = unpack(revision);
     let report = format!("report {SHARDS}");
@@ -203,11 +210,30 @@ fn closing_the_shrunk_file_of_one_failure_leaves_another_with_its_symptom_open(r
 }
 
 #[apply(case)]
+fn a_folder_of_tests_still_runs_and_its_failures_keep_their_names() {
+    require(Needs::Steps);
+    let checkout = unpack(JOURNAL_7);
+    let listed = checkout.run(0, "suite ./my-tests --system ./mykv.toml --list");
+    assert_contains(&listed, &["only-copy", "lonely-write/leader+returns", "lonely-write/follower+restarts"]);
+
+    let stored = checkout.read_json("own-tests/results/nightly/2027-01-01/summary.json");
+    let mut night =
+        checkout.command("nightly --night 2027-01-02 --jobs 1 --shrink-budget 0 --allow-programs");
+    run_command(1, night.current_dir(checkout.path("own-tests")));
+    let tonight = states(&checkout.read_json("own-tests/results/nightly/2027-01-02/summary.json"));
+    assert!(!states(&stored).is_empty());
+    for name in states(&stored).keys() {
+        assert_eq!(tonight.get(name), Some(&json!("open")), "{name}");
+    }
+}
+
+#[apply(case)]
 fn the_file_of_init_runs_after_the_steps_in_the_changelog() {
     const LIST: &str = "nightly init/nightly.toml --list";
-    unpack(NEWER).run(0, LIST);
+    unpack(JOURNAL_6).run(0, LIST);
+    unpack(JOURNAL_7).run(0, LIST);
 
-    let checkout = unpack(OLDER);
+    let checkout = unpack(JOURNAL_5);
     assert_contains(&checkout.run(254, LIST), &["`if-supported`", "\"Upgrading\"", "CHANGELOG.md"]);
     let changelog = fs::read_to_string(repository().join("CHANGELOG.md")).expect("a committed file");
     assert_contains(changelog.split_once("# Upgrading").expect("it has that section").1, &["`if-supported`"]);
@@ -217,7 +243,7 @@ fn the_file_of_init_runs_after_the_steps_in_the_changelog() {
 
 #[apply(case)]
 fn a_record_is_judged_even_if_this_version_cannot_run_its_plan() {
-    let checkout = unpack(NEWER);
+    let checkout = unpack(JOURNAL_6);
     let files = ["failure/plan.json", "bug.jsonl"].map(|file| (file, checkout.read(file)));
     for (known, renamed) in
         [("partition @old", "split @old"), ("\"boot_limit_s\"", "\"start_s\""), ("\"rate\"", "\"hertz\"")]
@@ -237,7 +263,7 @@ fn a_record_is_judged_even_if_this_version_cannot_run_its_plan() {
 
 #[apply(case)]
 fn a_file_of_a_newer_version_is_refused_and_nothing_changes() {
-    let checkout = unpack(NEWER);
+    let checkout = unpack(JOURNAL_6);
     let open = name_in_state(&checkout.read_json("results/nightly/2027-01-02/summary.json"), "open");
     let example = format!("results/nightly/2027-01-02/examples/{open}");
     let first_in = |directory: &str, prefix: &str| {
