@@ -32,8 +32,8 @@ static TESTS: LazyLock<Vec<Arc<Scenario>>> = LazyLock::new(|| {
     tests.flatten().filter_map(|test| test.steps).collect()
 });
 
-/// The names that the steps of tests had as scenarios of their own, each with the name of its test. Commands
-/// and the coverage of earlier nights contain them.
+/// The names that the steps of tests had as scenarios of their own, each with the name of its test. The
+/// coverage of earlier nights contains them.
 static FORMER_NAMES: LazyLock<BTreeMap<String, String>> = LazyLock::new(|| {
     toml::from_str(include_str!("../../suites/scenarios/former-names.toml"))
         .expect("a test resolves them all")
@@ -166,7 +166,6 @@ pub(crate) fn options<'de, D: serde::Deserializer<'de>>(text: D) -> Result<RunSp
 pub(crate) fn select(list: &str) -> Result<Vec<Arc<Scenario>>> {
     let mut selected = Vec::new();
     for name in list.split(',').map(str::trim) {
-        let name = present_name(name);
         let (file, wanted) = test_file::split_combination(name);
         let before = selected.len();
         if is_path(file) {
@@ -176,6 +175,9 @@ pub(crate) fn select(list: &str) -> Result<Vec<Arc<Scenario>>> {
                 selected
                     .extend(test.steps.clone().map_or_else(|| select(test.scenario()), |own| Ok(vec![own]))?);
             }
+        } else if let Some(test) = FORMER_NAMES.get(name) {
+            return Err(Error::usage(format!("the scenario `{name}` is now the test `{test}`"))
+                .help(format!("write `{test}` instead")));
         } else {
             selected.push(Arc::clone(names::find("scenario", name, all(), |scenario| &scenario.name)?));
         }
@@ -498,10 +500,11 @@ mod tests {
     }
 
     #[test]
-    fn each_former_name_selects_the_steps_of_its_test() {
+    fn each_former_name_is_refused_with_the_name_of_its_test() {
         assert_eq!(present_name("two-of-four"), "raft/half");
         for (former, test) in &*FORMER_NAMES {
-            assert_eq!(select(former).expect(former)[0].name, *test);
+            assert!(select(former).expect_err(former).message.contains(test), "{former}");
+            assert_eq!(select(test).expect(test)[0].name, *test);
         }
     }
 

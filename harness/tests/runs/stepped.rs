@@ -52,7 +52,6 @@ fn a_node_crashes_at_its_next_sync() {
 }
 
 #[apply(case)]
-#[ignore = "long runs"]
 fn the_clocks_of_a_system_that_rules_out_drift_advance_together() {
     require(Needs::Steps);
     let checkout = with_bundled("black-box");
@@ -82,7 +81,11 @@ fn moves_end_at_a_paused_leader_and_leave_the_proof_of_a_clock_fault_alone() {
 fn a_move_needs_a_hold_and_a_stepped_run() {
     let checkout = with_moves("hold all; heal; elect n1");
     assert!(checkout.run(254, "test --scenario steps.toml").contains("`elect n1`: no `hold` is in force"));
-    assert!(checkout.run(254, "test --scenario figure-8 --mode real-time").contains("needs a stepped run"));
+    assert!(
+        checkout
+            .run(254, "test --scenario raft/own-term-commit --mode real-time")
+            .contains("needs a stepped run")
+    );
     assert!(checkout.run(254, "test --faults loss --mode stepped").contains("TCP's timers"));
 }
 
