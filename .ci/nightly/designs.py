@@ -71,7 +71,7 @@ def run_suite(bug, column, options):
         description = re.sub(f"(?m)^{field} = .*\n", "", description)
     (directory / "kv.toml").write_text(description.replace("./tinykv", "../../tinykv"))
 
-    tests = [] if bug == CORRECT else MATRIX["bugs"][bug]["test"].split()
+    tests = [] if bug == CORRECT else (options.test or MATRIX["bugs"][bug]["test"]).split()
     command = ["harness", "suite", "raft", *tests, "--system", "./kv.toml", "--seed", str(options.seed)]
     command += ["--jobs", "1", "--shrink-budget", "0"]
     with open(directory / "output.txt", "w") as output:
@@ -107,6 +107,7 @@ def main():
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("bugs", nargs="*", help=f"only these bugs; `{CORRECT}` is the correct store")
     parser.add_argument("--design", action="append", choices=COLUMNS, help="only this design or variant")
+    parser.add_argument("--test", help="this test instead of the bug's own")
     parser.add_argument("--jobs", type=int, default=os.cpu_count(), help="the number of cells at once")
     parser.add_argument("--seed", type=int, default=1, help="the first seed of each test")
     parser.add_argument("--results", type=Path, default=Path("results/designs"))

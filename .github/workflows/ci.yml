@@ -28,6 +28,7 @@ jobs:
         with:
           python-version-file: .python-version
       - run: rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile minimal
+      # The runner's Go downloads the version that the modules require.
       # As root: the runner's AppArmor profile denies ordinary users the namespaces that the sandbox is made of.
       - run: sudo --preserve-env="$(compgen -e | paste -sd ,)" env "PATH=$PATH" "HOME=$HOME" bash .ci/run
         env:

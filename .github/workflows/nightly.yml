@@ -15,7 +15,7 @@ jobs:
         include:
           - { name: runs, script: .ci/nightly/runs }
           - { name: tests, script: .ci/nightly/tests }
-          - { name: released, script: cargo test --release --locked --test released }
+          - { name: released, script: .ci/tier download --release }
           - { name: finds, script: .ci/nightly/finds }
           - { name: conformance, script: .ci/nightly/conformance }
           - { name: simulation, script: .ci/nightly/simulation }

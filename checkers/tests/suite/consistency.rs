@@ -412,7 +412,6 @@ fn the_reported_age_of_a_read_never_exceeds_the_lag_of_the_store() {
 /// The history has 100,000 transactions in sequence, and a last transaction that does not observe the first
 /// one.
 #[test]
-#[ignore = "too slow for the gate"]
 fn a_long_history_is_judged_without_recursion() {
     let mut events = Vec::new();
     let mut perform = |time: u64, request: Vec<MicroOp>, response: Vec<MicroOp>| {

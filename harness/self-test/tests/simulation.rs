@@ -3,6 +3,9 @@
 //!
 //! `.ci/nightly/simulation` runs the whole matrix and thousands of seeds, which need a release build.
 
+#[macro_use]
+extern crate test_runner;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::process::Command;
@@ -23,6 +26,10 @@ use nemesis::script::Instruction;
 use raft_kv::bugs::{self, BUGS, Bug};
 use self_test::matrix::{self, Row, Search, is_alarm};
 use self_test::{Environment, Simulation, Simulator};
+
+fn main() -> std::process::ExitCode {
+    test_runner::main(|role, _| panic!("there is no role {role}"))
+}
 
 fn draw(options: &str, seed: u64) -> Simulation {
     Simulator::from_words(options).and_then(|simulator| simulator.draw(seed)).expect(options)
@@ -55,14 +62,13 @@ fn search_without_alarm(seeds: Range<u64>) -> BTreeMap<u64, BTreeMap<String, u64
     })
 }
 
-#[test]
+#[apply(case)]
 fn correct_raft_is_valid_in_a_search() {
     search_without_alarm(1..6);
 }
 
 /// Valid runs are meaningful only if they reach difficult states.
-#[test]
-#[ignore = "a sweep over seeds"]
+#[apply(case)]
 fn a_longer_search_is_valid_and_reaches_every_counter_of_events() {
     let reached = search_without_alarm(1..41);
     // The first two serve only `until`. A jump of the term is a gap in a log, and traces have none.
@@ -77,7 +83,7 @@ fn a_longer_search_is_valid_and_reaches_every_counter_of_events() {
 }
 
 /// The checker `coverage` fails if the fault was not installed or not healed.
-#[test]
+#[apply(case)]
 fn every_fault_can_be_simulated() {
     // `hold` makes sense only with step commands, which have their own test.
     for fault in FAULTS.iter().filter(|fault| fault.is_simulated() && fault.needs != Needs::Steps) {
@@ -88,7 +94,7 @@ fn every_fault_can_be_simulated() {
     }
 }
 
-#[test]
+#[apply(case)]
 fn ramps_and_single_links_are_simulated() {
     let elections = |ramp_ms| {
         let delay = format!("delay:followers->leader:delay_ms=2500:jitter_ms=0:ramp_ms={ramp_ms}");
@@ -101,28 +107,28 @@ fn ramps_and_single_links_are_simulated() {
     assert!(elections(0) > elections(3000), "only a sudden delay makes the leader step down");
 }
 
-#[test]
+#[apply(case)]
 fn what_cannot_be_simulated_is_refused() {
     for options in ["--faults new-address", "--tcp congestion=reno", "--system etcd"] {
         assert!(command(254, &format!("simulate {options}")).contains("cannot be simulated"), "{options}");
     }
 }
 
-#[test]
+#[apply(case)]
 fn step_commands_stage_figure_8() {
     assert_eq!(findings(&draw("--scenario raft/own-term-commit", 1)), []);
     assert_ne!(findings(&draw("--scenario raft/own-term-commit --bug commit-old-term", 1)), []);
 }
 
 /// A follower used to start again with each new snapshot of its leader.
-#[test]
+#[apply(case)]
 fn a_follower_catches_up_although_snapshots_are_faster_than_their_transfer() {
     let options = "--faults kill:follower --workload set --rate 50 --time-limit 10 --snapshot-entries 2 --param snapshot_chunk_bytes=8";
     let environment = Environment { latency_us: 3000, ..Environment::default() };
     assert_eq!(findings(&Simulation { environment, ..draw(options, 1) }), []);
 }
 
-#[test]
+#[apply(case)]
 fn packets_that_arrive_long_after_the_heal_of_a_delay_cause_no_alarm() {
     for seed in 1..=3 {
         let simulation = draw("--faults delay:leader:delay_ms=5000,kill --rate 30", seed);
@@ -132,7 +138,7 @@ fn packets_that_arrive_long_after_the_heal_of_a_delay_cause_no_alarm() {
 
 /// Lease reads are correct only if clock drift is bounded. Reads that contact a majority (ReadIndex) are
 /// correct with any clock drift.
-#[test]
+#[apply(case)]
 fn only_lease_reads_are_stale_with_skewed_clocks() {
     let checkers = |reads: &str| {
         let options = format!("--reads {reads} --scenario slow-leader-is-cut-off --rate 50");
@@ -143,7 +149,7 @@ fn only_lease_reads_are_stale_with_skewed_clocks() {
     assert_eq!(checkers("read-index"), [].into());
 }
 
-#[test]
+#[apply(case)]
 fn events_and_files_give_the_same_findings_and_a_seed_always_gives_the_same_files() {
     let directory = tempfile::tempdir().expect("a temporary directory");
     for (seed, bug) in (0..).zip(BUGS.iter().step_by(20)) {
@@ -166,7 +172,7 @@ fn events_and_files_give_the_same_findings_and_a_seed_always_gives_the_same_file
     }
 }
 
-#[test]
+#[apply(case)]
 fn the_command_saves_one_example_of_a_failure() {
     let words = "simulate --faults kill:all --nodes 3 --time-limit 5 --rate 30 --runs 3";
     assert!(command(0, words).contains("3 runs: 3 valid"));
@@ -174,14 +180,13 @@ fn the_command_saves_one_example_of_a_failure() {
     assert!(text.contains("durable-votes") && text.matches("saved in").count() == 1, "{text}");
 }
 
-#[test]
+#[apply(case)]
 fn the_matrix_finds_the_named_bugs() {
     assert!(command(0, "matrix forget-vote stale-read").contains("2 of 2 bugs found"));
     assert!(command(254, "matrix stale-red").contains("stale-read"));
 }
 
-#[test]
-#[ignore = "a miss takes all seeds"]
+#[apply(case)]
 fn the_matrix_distinguishes_misses_and_false_alarms() {
     let under = |exposed_by| {
         let bug = Box::leak(Box::new(Bug { exposed_by, ..*bugs::find("forget-vote").expect("it exists") }));
@@ -192,7 +197,7 @@ fn the_matrix_distinguishes_misses_and_false_alarms() {
     assert!(matches!(unsafe_reads, matrix::Outcome::FalseAlarm { .. }), "{unsafe_reads:?}");
 }
 
-#[test]
+#[apply(case)]
 fn the_exposing_options_of_every_bug_give_a_plan() {
     for &bug in &*BUGS {
         Simulator::new(&Row { bug, search: Search::Exposing }.options())
@@ -201,16 +206,14 @@ fn the_exposing_options_of_every_bug_give_a_plan() {
     }
 }
 
-#[test]
-#[ignore = "a sweep over bugs"]
+#[apply(case)]
 fn the_search_finds_bugs_in_voting_from_the_log_alone() {
     // `no-leader-stickiness` is a known miss; see docs/measurements.md.
     let bugs = "forget-vote unchecked-vote-term double-count-votes pre-vote-despite-leader stale-read";
     command(0, &format!("matrix --search black-box {bugs}"));
 }
 
-#[test]
-#[ignore = "a sweep over scenarios"]
+#[apply(case)]
 fn the_search_causes_no_alarm_and_covers_every_phase_and_aim() {
     let simulator = Simulator::from_words("--system black-box").expect("it is bundled");
     let reached = sweep(1..101, |seed| {
@@ -293,7 +296,7 @@ fn check_story(evidence: &Evidence, findings: &[Finding]) {
     }
 }
 
-#[test]
+#[apply(case)]
 fn the_lines_about_a_run_agree_with_its_record() {
     let seeds = if std::env::var_os("THOROUGH").is_some() { 100 } else { 3 };
     for options in ["--rate 10 --faults all", "--rate 10 --faults kill,partition --nodes 3 --bug stale-read"]

@@ -117,6 +117,17 @@ impl Search {
         )
     }
 
+    /// Returns the plans of one shard in a first night of this many runs, with the seeds that a series gives
+    /// it, if no run had ended yet. `shard` counts from 0.
+    pub fn first_plans(&self, shard: usize, shards: usize, runs: u64) -> impl Iterator<Item = Result<Plan>> {
+        let mut queue = self.queue(&Coverage::default(), shard, shards, 1);
+        (1..=runs).skip(shard).step_by(shards).map(move |seed| {
+            let plan = self.plan_batch(&self.next_batch(&queue), seed)?;
+            queue.start(&plan.search);
+            Ok(plan)
+        })
+    }
+
     /// Returns the visits of the next run of a queue.
     pub(crate) fn next_batch(&self, queue: &Queue) -> Batch {
         let requirements = |visit: &Visit| {

@@ -38,9 +38,9 @@ mod coverage;
 mod endings;
 mod grid;
 mod options;
-#[cfg(test)]
-mod pairs;
 mod queue;
+#[cfg(test)]
+mod released_tests;
 pub(crate) mod selection;
 mod space;
 #[cfg(test)]

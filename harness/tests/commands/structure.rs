@@ -176,23 +176,30 @@ fn rust_files(path: &Path) -> Vec<PathBuf> {
 }
 
 #[apply(case)]
-fn no_test_of_this_program_has_the_attribute_of_libtest_which_would_never_run() {
-    for (path, code) in code(&source("harness").join("../tests")) {
-        assert!(code.lines().all(|line| line.trim() != "#[test]"), "{}: use #[apply(case)]", path.display());
-    }
-}
+fn only_the_file_of_tiers_leaves_a_test_out() {
+    // Our own runner would never run a test with the attribute of libtest.
+    let with_own_runner = [
+        "harness/tests",
+        "harness/self-test/tests",
+        "nemesis/tests/sandbox",
+        "cluster-under-test/raft-kv/tests",
+    ];
 
-#[apply(case)]
-fn ci_runs_every_test_program_that_cargo_test_leaves_out() {
-    let read = |path: &str| fs::read_to_string(repository().join(path)).expect(path);
-    let scripts = [".ci/run", ".ci/nightly/checkers", ".github/workflows/nightly.yml"].map(read).concat();
-    for member in CRATES {
-        let manifest: Json = toml::from_str(&read(&format!("{member}/Cargo.toml"))).expect(member);
-        for program in manifest["test"].as_array().into_iter().flatten() {
-            if program["test"] == false {
-                let option = format!("--test {}", program["name"].as_str().expect("a name"));
-                assert!(scripts.contains(&option), "add `{option}` to .ci/run");
+    for folder in ["checkers", "cluster-under-test", "harness", "nemesis"] {
+        for path in rust_files(&repository().join(folder)) {
+            let has_own_runner =
+                with_own_runner.iter().any(|tests| path.starts_with(repository().join(tests)));
+            for line in fs::read_to_string(&path).expect("a source file").lines().map(str::trim) {
+                assert!(!line.starts_with("#[ignore"), "{}: use .ci/tiers.toml", path.display());
+                assert!(!has_own_runner || line != "#[test]", "{}: use #[apply(case)]", path.display());
             }
+        }
+    }
+    for member in CRATES {
+        let text = fs::read_to_string(repository().join(member).join("Cargo.toml")).expect(member);
+        let manifest: Json = toml::from_str(&text).expect(member);
+        for program in manifest["test"].as_array().into_iter().flatten() {
+            assert!(program["test"] != false, "{member}: use .ci/tiers.toml for {}", program["name"]);
         }
     }
 }

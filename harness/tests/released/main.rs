@@ -1,7 +1,6 @@
 //! Tests of released systems, which they download with Go, Maven, pip, conda and apt into the user's cache.
 //!
-//! The gate only compiles this program. Run it with `cargo test --release --test released`, or add a filter,
-//! such as `etcd::` or `kafka`.
+//! Run them with `.ci/tier download --release`, or add a filter, such as `etcd::` or `kafka`.
 
 #[macro_use]
 extern crate test_runner;
@@ -11,10 +10,11 @@ mod support;
 
 mod book;
 mod etcd;
+mod porcupine;
 mod redis;
 mod releases;
 mod zookeeper;
 
 fn main() -> std::process::ExitCode {
-    test_runner::main_for_large_systems(support::run_role)
+    test_runner::main(support::run_role)
 }

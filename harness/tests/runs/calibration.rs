@@ -6,7 +6,6 @@ use test_runner::require;
 use crate::support::{Checkout, run_command, with_toy};
 
 #[apply(case)]
-#[ignore = "needs enough CPU within a limit in real time"]
 fn a_slow_first_start_is_calibrated_on_the_faulty_disk_and_outside_of_the_budget() {
     require(Needs::Disks);
     let checkout = with_toy("settings.election_ms = 2000", "time.sleep(1.5)");
@@ -16,7 +15,6 @@ fn a_slow_first_start_is_calibrated_on_the_faulty_disk_and_outside_of_the_budget
 }
 
 #[apply(case)]
-#[ignore = "needs enough CPU within a limit in real time"]
 fn a_boot_that_hangs_in_a_calibration_is_reported_and_not_stored() {
     require(Needs::Steps);
     let script = "if os.path.exists(sys.path[0] + '/hangs'): time.sleep(100000)";
@@ -31,7 +29,6 @@ fn a_boot_that_hangs_in_a_calibration_is_reported_and_not_stored() {
 }
 
 #[apply(case)]
-#[ignore = "needs enough CPU within a limit in real time"]
 fn doctor_shows_the_line_that_a_preset_almost_matches_and_the_timer_that_cannot_be_stepped() {
     require(Needs::Steps);
     let script = "import signal\nsignal.setitimer(signal.ITIMER_REAL, 100000)\nprint('became leader at term 2', flush=True)";
@@ -60,7 +57,6 @@ fn a_crash_in_a_trial_is_reported_and_not_stored() {
 }
 
 #[apply(case)]
-#[ignore = "many runs"]
 fn a_search_skips_a_size_that_a_system_refuses_but_not_one_at_which_it_crashes() {
     let fields = r"leader = { term = 'term (\d+)', leader = 'leads', follower = 'follows' }";
     let script = "if nodes == 1: sys.exit('give at least one peer')\nprint('follows' if node > 1 else 'leads', 'term 1', flush=True)";

@@ -19,7 +19,6 @@ fn correct_raft_is_valid_under_clock_faults() {
 }
 
 #[apply(case)]
-#[ignore = "long runs"]
 fn election_timeouts_follow_the_clock_of_the_node() {
     require(Needs::Steps);
     let checkout = Checkout::new();
@@ -34,7 +33,6 @@ fn election_timeouts_follow_the_clock_of_the_node() {
 }
 
 #[apply(case)]
-#[ignore = "many runs"]
 fn an_election_timer_on_the_time_of_day_is_a_violation_unless_it_is_declared() {
     let checkout = with_ordinary("wall-clock");
     let test = "test --system kv.toml --nodes 3 --scenario time-steps-back --mode stepped --rate 5 --seed 1 \

@@ -15,7 +15,6 @@ fn sides_in_different_modes_are_refused() {
 }
 
 #[apply(case)]
-#[ignore = "many runs"]
 fn sides_with_different_timeouts_get_one_rate() {
     let checkout = Checkout::new();
     let sides = "--a election-timeout=300ms --b election-timeout=2s";
@@ -27,7 +26,6 @@ fn sides_with_different_timeouts_get_one_rate() {
 }
 
 #[apply(case)]
-#[ignore = "many runs"]
 fn both_sides_of_a_comparison_get_the_same_faults() {
     require(Needs::Steps);
     let checkout = Checkout::new();
@@ -39,7 +37,6 @@ fn both_sides_of_a_comparison_get_the_same_faults() {
 }
 
 #[apply(case)]
-#[ignore = "many runs"]
 fn a_pair_that_misses_its_aim_is_replaced_and_counted() {
     require(Needs::Steps);
     let checkout = Checkout::new();
@@ -85,7 +82,6 @@ fn each_side_of_a_comparison_runs_its_own_scenario() {
 }
 
 #[apply(case)]
-#[ignore = "many runs"]
 fn a_comparison_ends_when_it_has_its_answer_and_its_report_fits_the_terminal() {
     require(Needs::Steps);
     let checkout = Checkout::new();
@@ -104,7 +100,6 @@ fn a_comparison_ends_when_it_has_its_answer_and_its_report_fits_the_terminal() {
 /// An isolated follower of Raft has no majority. With the Bully algorithm, it considers all others dead and
 /// becomes leader.
 #[apply(case)]
-#[ignore = "needs enough CPU within a limit in real time"]
 fn only_bully_has_two_leaders_at_once() {
     let checkout = Checkout::new();
     checkout.write_suite("scenario = 'isolated-follower-returns', rate = 100");

@@ -101,7 +101,6 @@ fn init_writes_a_description_and_a_suite_and_overwrites_nothing() {
 }
 
 #[apply(case)]
-#[ignore = "needs enough CPU within a limit in real time"]
 fn doctor_names_what_a_description_lacks() {
     let checkout = Checkout::new();
     checkout.edit("node.toml", "library = \"etcd-raft\"", "");
@@ -122,7 +121,6 @@ fn doctor_names_what_a_description_lacks() {
 }
 
 #[apply(case)]
-#[ignore = "needs enough CPU within a limit in real time"]
 fn doctor_lists_all_missing_fields_in_one_run() {
     let text = with_ordinary("correct").run(0, "doctor --system kv.toml");
     let missing = text.split_once("  missing ").expect(&text).1;

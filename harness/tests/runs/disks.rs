@@ -17,7 +17,6 @@ fn require_stepped_disks() {
 }
 
 #[apply(case)]
-#[ignore = "long runs"]
 fn correct_raft_survives_all_disk_faults() {
     require(Needs::Disks);
     let checkout = Checkout::new();
@@ -58,7 +57,6 @@ fn a_disk_hangs_until_the_heal_under_large_values() {
 }
 
 #[apply(case)]
-#[ignore = "long runs"]
 fn overlapping_faults_on_one_disk_are_healed_without_a_doubt() {
     require_stepped_disks();
     let checkout = Checkout::new();

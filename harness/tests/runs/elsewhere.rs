@@ -40,7 +40,6 @@ fn the_failure_of_a_privileged_night_is_replayed_closed_and_tested_in_a_containe
 }
 
 #[apply(case)]
-#[ignore = "many runs in real time"]
 fn a_replay_in_real_time_can_only_confirm_a_stepped_failure() {
     let (checkout, name) = after_a_red_night(RESTART, "loss-at-restart");
     refuse(&[libc::SYS_ptrace]);
@@ -58,7 +57,6 @@ fn a_replay_in_real_time_can_only_confirm_a_stepped_failure() {
 }
 
 #[apply(case)]
-#[ignore = "many runs in real time"]
 fn a_stepped_failure_is_shrunk_in_real_time() {
     let (checkout, name) = after_a_red_night(RESTART, "loss-at-restart");
     refuse(&[libc::SYS_ptrace]);
@@ -108,7 +106,6 @@ fn nodes_see_the_same_paths_in_every_checkout(kind: &str) {
 }
 
 #[apply(case)]
-#[ignore = "many runs"]
 fn a_replay_does_not_call_an_edited_module_the_same() {
     require_exactness();
     let checkout = with_ordinary("correct");
@@ -122,7 +119,6 @@ fn a_replay_does_not_call_an_edited_module_the_same() {
 }
 
 #[apply(case)]
-#[ignore = "many runs"]
 #[each(["interrupted", "killed"])]
 fn a_series_starts_over_after_the_fix_of_a_module(end: &str) {
     let checkout = with_journal(RESTART);

@@ -24,7 +24,6 @@ fn observations(checkout: &Checkout, source: &str) -> Vec<Json> {
 }
 
 #[apply(case)]
-#[ignore = "long runs"]
 fn the_tour_shows_that_each_node_has_rejoined_and_reads_each_replica() {
     let checkout = with_ordinary("correct");
     let text = checkout.run(0, TEST);
@@ -47,7 +46,6 @@ const STUCK: [&str; 3] =
     ["gives-up-after-silence three-patterns", "gives-up-after-refusal three-patterns", "uncounted full"];
 
 #[apply(case)]
-#[ignore = "a sweep over bugs"]
 #[each(STUCK)]
 fn a_later_election_does_not_hide_a_node_that_is_stuck(case: &str) {
     require_exactness();
@@ -72,7 +70,6 @@ fn a_node_may_reconnect_with_a_back_off_of_many_election_timeouts() {
 }
 
 #[apply(case)]
-#[ignore = "long runs"]
 fn at_a_low_rate_the_test_for_a_rejoin_causes_no_election() {
     require_exactness();
     let checkout = with_ordinary("correct");
@@ -83,7 +80,6 @@ fn at_a_low_rate_the_test_for_a_rejoin_causes_no_election() {
 }
 
 #[apply(case)]
-#[ignore = "long runs"]
 fn the_tour_reads_a_damaged_replica_and_a_healthy_one_after_it() {
     require_exactness();
     let checkout = with_ordinary("applies-tail");
@@ -93,7 +89,6 @@ fn the_tour_reads_a_damaged_replica_and_a_healthy_one_after_it() {
 }
 
 #[apply(case)]
-#[ignore = "long runs"]
 fn a_slow_store_is_read_completely() {
     require_exactness();
     let checkout = with_ordinary("unhurried");
@@ -122,7 +117,6 @@ fn a_scripted_write_has_a_key_of_its_own() {
 }
 
 #[apply(case)]
-#[ignore = "long runs"]
 fn a_takeover_is_unknown_unless_the_log_shows_transfers() {
     require_exactness();
     let options = format!("{TEST} --scenario returning-leader");
@@ -132,7 +126,6 @@ fn a_takeover_is_unknown_unless_the_log_shows_transfers() {
 }
 
 #[apply(case)]
-#[ignore = "long runs"]
 fn a_run_ends_after_the_boot_if_no_log_shows_a_leader() {
     let buffered = with_ordinary("buffered");
     assert_contains(&buffered.run(2, TEST), &["logs are empty", "buffered"]);
@@ -144,7 +137,6 @@ fn a_run_ends_after_the_boot_if_no_log_shows_a_leader() {
 }
 
 #[apply(case)]
-#[ignore = "a sweep over workloads"]
 #[each(["append", "txn", "writes"])]
 fn the_old_leader_returns_with_a_workload_that_reads_first_or_never(workload: &str) {
     test_runner::require(nemesis::faults::Needs::Steps);
@@ -166,7 +158,6 @@ const CORRECT: [&str; 9] = [
 ];
 
 #[apply(case)]
-#[ignore = "a sweep over variants"]
 #[each(CORRECT)]
 fn a_correct_variant_passes(case: &str) {
     require_exactness();

@@ -81,7 +81,6 @@ fn a_failure_is_red_until_a_commit_accepts_or_closes_it_and_again_when_it_return
 }
 
 #[apply(case)]
-#[ignore = "several nights, with 15 s of CPU time"]
 fn a_failure_that_recurs_on_the_day_of_its_fix_stays_open() {
     let checkout = with_journal("kill n1");
     checkout.nightly(1, "loss-at-restart", ONE_RUN, 1, &["open"]);
@@ -94,7 +93,6 @@ fn a_failure_that_recurs_on_the_day_of_its_fix_stays_open() {
 }
 
 #[apply(case)]
-#[ignore = "several nights, with 15 s of CPU time"]
 fn a_downloaded_failure_is_closed_by_a_fix_that_waits_for_its_review() {
     let ci = with_journal("kill n1");
     let laptop = Checkout::new();
@@ -130,7 +128,6 @@ fn no_option_or_file_name_hides_an_open_failure_and_a_suite_tracks_none() {
 }
 
 #[apply(case)]
-#[ignore = "many runs"]
 fn a_regression_scenario_gets_new_seeds_and_only_a_rule_that_names_it_accepts_its_failure() {
     let checkout = with_journal("kill n1");
     checkout.nightly(1, "loss-at-restart", ONE_RUN, 1, &["open"]);
@@ -224,7 +221,6 @@ fn ctrl_c_says_interrupted_unless_a_violation_is_already_recorded() {
 }
 
 #[apply(case)]
-#[ignore = "several nights, with 15 s of CPU time"]
 fn passed_replays_are_only_advice_and_a_regression_scenario_must_take_effect() {
     let checkout = with_journal("kill n1");
     checkout.nightly(1, "loss-at-restart", ONE_RUN, 1, &["open"]);
@@ -243,7 +239,6 @@ fn passed_replays_are_only_advice_and_a_regression_scenario_must_take_effect() {
 }
 
 #[apply(case)]
-#[ignore = "many runs"]
 fn a_replay_finds_a_crash_point_that_a_harmless_sync_has_moved() {
     require(Needs::Disks);
     let crash =

@@ -92,7 +92,6 @@ fn a_night_names_the_faults_that_the_machine_lacks_at_its_start_and_in_its_repor
 }
 
 #[apply(case)]
-#[ignore = "needs enough CPU within a limit in real time"]
 fn without_seccomp_and_ptrace_a_stale_read_is_found_and_other_systems_get_one_error() {
     refuse(&[libc::SYS_unshare, libc::SYS_seccomp, libc::SYS_ptrace]);
     let checkout = Checkout::new();
@@ -105,7 +104,6 @@ fn without_seccomp_and_ptrace_a_stale_read_is_found_and_other_systems_get_one_er
 }
 
 #[apply(case)]
-#[ignore = "long runs"]
 fn daemons_get_partitions_delays_resets_kills_and_pauses() {
     let checkout = in_container();
     let all = "delay,kill,partition-clients,partition-one-way,partition-refuse,pause,reset-connections";
@@ -122,7 +120,6 @@ fn the_relay_applies_faults_to_one_port() {
 }
 
 #[apply(case)]
-#[ignore = "many runs"]
 fn a_partition_that_datagrams_or_unix_sockets_bypass_is_not_installed() {
     let checkout = in_container();
     for (mode, means) in [("udp", "UDP"), ("connected-udp", "UDP"), ("unix", "Unix sockets")] {

@@ -102,7 +102,6 @@ fn a_violation_that_only_the_logs_prove_is_unknown_and_a_replay_looks_for_it() {
 }
 
 #[apply(case)]
-#[ignore = "many runs"]
 fn a_violation_that_only_the_logs_prove_is_shrunk_from_the_history() {
     require(Needs::Steps);
     let checkout = Checkout::with_python();
@@ -166,7 +165,6 @@ fn missing_logs_cause_neither_an_alarm_nor_a_claim() {
 }
 
 #[apply(case)]
-#[ignore = "many runs"]
 fn a_lone_history_is_valid_if_and_only_if_its_run_is() {
     let checkout = Checkout::new();
     for options in [

@@ -117,7 +117,6 @@ fn nodes_of_harness_up_are_reachable_from_outside_the_sandbox() {
 }
 
 #[apply(case)]
-#[ignore = "long runs"]
 fn an_unprivileged_user_with_a_tun_device_can_run_a_test() {
     use std::os::unix::fs::{PermissionsExt, chown};
     use std::os::unix::process::CommandExt;

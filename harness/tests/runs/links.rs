@@ -58,7 +58,6 @@ fn faults_on_a_port_and_on_its_whole_link_overlap_in_real_time() {
 }
 
 #[apply(case)]
-#[ignore = "needs enough CPU within a limit in real time"]
 fn a_cut_of_one_of_two_ports_leaves_the_other_open() {
     require(Needs::Packets);
     require_program("python3");
@@ -74,7 +73,6 @@ fn a_cut_of_one_of_two_ports_leaves_the_other_open() {
 }
 
 #[apply(case)]
-#[ignore = "long runs"]
 fn a_bad_link_to_the_clients_is_no_outage() {
     let checkout = survives(
         "wait 1; reset-connections n1<->clients; heal; \

@@ -23,7 +23,6 @@ fn with_logged_requests(variant: &str, pattern: &str) -> Checkout {
 const ANY_TERM: &str = r"term = 'term=(\d+)'";
 
 #[apply(case)]
-#[ignore = "many runs"]
 #[each(["raft one-vote", "pre-vote isolated-node"])]
 fn the_term_of_a_logged_request_proves_no_violation(test: &str) {
     let text = with_logged_requests("correct", ANY_TERM).run(2, &format!("suite {test} {OPTIONS}"));
@@ -33,7 +32,6 @@ fn the_term_of_a_logged_request_proves_no_violation(test: &str) {
 }
 
 #[apply(case)]
-#[ignore = "many runs"]
 fn the_patterns_of_the_readme_ignore_requests_and_still_find_bugs() {
     let readme = std::fs::read_to_string(repository().join("README.md")).expect("the README");
     let line = readme.lines().find(|line| line.starts_with("term = ")).expect("its pattern");
@@ -52,7 +50,6 @@ fn the_patterns_of_the_readme_ignore_requests_and_still_find_bugs() {
 }
 
 #[apply(case)]
-#[ignore = "needs enough CPU within a limit in real time"]
 fn doctor_quotes_a_term_without_a_role_and_accepts_a_node_that_cannot_lead_alone() {
     let checkout = with_logged_requests("correct", r"term = 'became \S+ term=(\d+)'");
     checkout.edit("kv.toml", "requires.", "# requires.");

@@ -1,8 +1,7 @@
 //! Tests that run the harness program, mostly on real processes. Each module has one subject.
 //!
-//! Together they take many minutes, so plain `cargo test` leaves them to the gate. Run one module with
-//! `cargo test --test runs failures::`. `CONTRIBUTING.md` says which kind of run a test should use, and when
-//! it belongs to the nightly jobs.
+//! Run one module with `cargo test --test runs failures::`. `CONTRIBUTING.md` says which kind of run a test
+//! should use.
 
 #[macro_use]
 extern crate test_runner;
@@ -14,21 +13,34 @@ mod story;
 mod support;
 
 // A run from its start to its end.
+mod boots;
+mod designs;
+mod exact;
 mod fallback;
+mod frozen;
 mod habits;
+mod in_flight;
 mod lifecycle;
+mod like_linux;
+mod measured_timers;
+mod processes;
 mod published;
 mod raft_rules;
 mod readme;
 mod scenarios;
+mod spins;
 mod stepped;
 mod timers_and_leases;
 mod unprivileged;
 
 // Faults.
+mod addresses;
 mod clocks;
 mod disks;
 mod links;
+mod members;
+mod threads;
+mod timers;
 
 // Verdicts.
 mod corpora;
@@ -38,17 +50,32 @@ mod evidence;
 mod liveness;
 mod log_streams;
 mod logged_terms;
+mod logs;
+mod mutants;
+mod shortages;
+mod states;
 mod unearned;
 
 // Systems and their descriptions.
+mod bully;
 mod calibration;
+mod clients;
 mod descriptions;
+mod downloads;
+mod groups;
+mod images;
+mod languages;
 mod ordinary;
+mod own_workloads;
+mod quorum;
 mod replies;
+mod stores;
+mod workloads;
 
 // The record of a run.
 mod elsewhere;
 mod histories;
+mod pages;
 mod records;
 mod reproduce;
 
@@ -56,17 +83,21 @@ mod reproduce;
 mod comparisons;
 mod failures;
 mod night_tests;
+mod nights;
 mod pre_vote;
 mod random_faults;
 mod search;
+mod search_pairs;
+mod series;
 mod set_up;
+mod shards;
 mod suite_results;
+mod suites;
 
 // The command line.
+mod callers;
+mod inputs;
 mod runner;
-
-// What the gate leaves to the nightly jobs.
-mod side_features;
 
 fn main() -> std::process::ExitCode {
     test_runner::main(support::run_role)

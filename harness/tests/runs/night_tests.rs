@@ -31,7 +31,6 @@ fn failure(summary: &Json) -> &Json {
 }
 
 #[apply(case)]
-#[ignore = "many runs"]
 fn a_failed_test_is_closed_from_its_history_in_another_checkout_and_returns_with_its_bug() {
     require_exactness();
     let ci = with_night("correct");
@@ -58,7 +57,6 @@ fn a_failed_test_is_closed_from_its_history_in_another_checkout_and_returns_with
 }
 
 #[apply(case)]
-#[ignore = "many runs"]
 fn accepting_a_failed_test_accepts_no_other_test() {
     require_exactness();
     let checkout = Checkout::new();
@@ -77,7 +75,6 @@ fn accepting_a_failed_test_accepts_no_other_test() {
 }
 
 #[apply(case)]
-#[ignore = "it shrinks"]
 fn the_history_of_a_shrunk_test_accepts_that_test() {
     require_exactness();
     let ci = Checkout::new();
@@ -91,7 +88,6 @@ fn the_history_of_a_shrunk_test_accepts_that_test() {
 }
 
 #[apply(case)]
-#[ignore = "many runs"]
 fn a_violated_assertion_can_be_replayed_shrunk_accepted_and_closed() {
     require_exactness();
     let checkout = with_night("leader-grants");
@@ -148,7 +144,6 @@ fn a_night_is_green_if_it_stages_some_test_and_gives_each_a_run() {
 }
 
 #[apply(case)]
-#[ignore = "many runs"]
 fn a_night_gives_the_tests_no_run_on_a_system_that_is_not_raft() {
     require(Needs::Steps);
     let checkout = with_toy("settings = { election_ms = 300, pre_vote = true }", "");

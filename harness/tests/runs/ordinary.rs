@@ -51,7 +51,6 @@ fn the_harm_of_a_bug_is_reported(bug: &str) {
 }
 
 #[apply(case)]
-#[ignore = "a sweep over bugs"]
 #[each(BUGS[IN_THE_GATE..].iter().map(|(bug, ..)| *bug))]
 fn the_harm_of_a_further_bug_is_reported(bug: &str) {
     assert_harm_is_reported(bug);
@@ -97,7 +96,6 @@ fn the_store_survives_a_failed_sync_and_a_power_loss() {
 }
 
 #[apply(case)]
-#[ignore = "long runs"]
 fn the_store_survives_a_write_with_a_hole() {
     let checkout = with_ordinary("correct");
     let torn = "torn-write:mode=ext4:nth=1:survive_percent=50:unit=sector n1";
@@ -153,7 +151,6 @@ const FORMS: [&str; 4] = ["status", "three-patterns", "four-patterns", "five-pat
 
 /// `pre_vote.rs` runs the suite with three patterns, on a store that costs less.
 #[apply(case)]
-#[ignore = "many runs"]
 #[each(["status", "five-patterns"])]
 fn the_correct_store_passes_the_suite(form: &str) {
     with_described_ordinary("correct", form).run(0, SUITE);
@@ -172,7 +169,6 @@ const RULE_BREAKERS: [(&str, &str); 8] = [
 ];
 
 #[apply(case)]
-#[ignore = "a sweep over bugs"]
 #[each(RULE_BREAKERS.map(|(bug, _)| bug))]
 fn a_rule_that_a_bug_breaks_holds_in_no_form_of_description(bug: &str) {
     let (_, entry) = RULE_BREAKERS.iter().find(|(known, _)| *known == bug).expect(bug);

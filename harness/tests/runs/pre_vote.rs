@@ -32,7 +32,6 @@ node.command = ["harness", "raft-kv", "--id={id}", "--peers={members}", "--liste
 }
 
 #[apply(case)]
-#[ignore = "many runs"]
 fn all_tests_are_decided_before_a_failure_is_shrunk() {
     require(Needs::Steps);
     let checkout = Checkout::new();
@@ -62,7 +61,6 @@ fn with_leader_table(table: &str) -> Checkout {
 const ON_MINE: &str = "--system mine.toml --mode stepped --jobs 1 --shrink-budget 0";
 
 #[apply(case)]
-#[ignore = "many runs"]
 fn a_status_shows_outcomes_and_a_test_about_messages_is_skipped() {
     require(Needs::Steps);
     let checkout = with_leader_table(STATUS);
@@ -93,7 +91,6 @@ fn a_test_is_not_staged_if_all_its_runs_miss_their_aim() {
 }
 
 #[apply(case)]
-#[ignore = "many runs"]
 fn the_suite_does_not_pass_without_the_rules_on_outcomes() {
     require(Needs::Steps);
     let checkout = with_leader_table(THREE_PATTERNS);
@@ -124,21 +121,18 @@ const VISIBLE_BUGS: [(&str, &str); 13] = [
 ];
 
 #[apply(case)]
-#[ignore = "many runs"]
 fn a_correct_store_passes_the_whole_suite_with_three_patterns() {
     require(Needs::Steps);
     with_leader_table(THREE_PATTERNS).run(0, &format!("suite pre-vote {ON_MINE}"));
 }
 
 #[apply(case)]
-#[ignore = "a sweep over bugs"]
 #[each(VISIBLE_BUGS.map(|(_, bug)| bug))]
 fn a_bug_fails_a_test_with_three_patterns(bug: &str) {
     assert_fails_a_test(THREE_PATTERNS, bug);
 }
 
 #[apply(case)]
-#[ignore = "a sweep over bugs"]
 #[each(VISIBLE_BUGS.map(|(_, bug)| bug))]
 fn a_bug_fails_a_test_with_a_status(bug: &str) {
     assert_fails_a_test(STATUS, bug);

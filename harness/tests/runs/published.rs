@@ -72,7 +72,6 @@ fn no_published_file_has_a_secret_and_a_replay_takes_the_description_from_the_ch
 }
 
 #[apply(case)]
-#[ignore = "many runs"]
 fn a_night_keeps_about_ten_runs_of_a_failure_and_counts_all() {
     let checkout = with_short_partition();
     checkout.write_suite(&format!("bug = 'ack-before-commit', {CUT}"));

@@ -12,34 +12,14 @@ use crate::support::{
 const SUITE: &str =
     "suite raft --system kv.toml --mode stepped --election-timeout 500ms --jobs 1 --shrink-budget 0";
 
-/// An entry of the suite, a text of `kv.py`, and a replacement that breaks the rule of that entry. The matrix
-/// of `.ci/nightly/designs` has a bug for every entry.
-const MUTATIONS: [(&str, &str, &str); 2] = [
-    ("one-vote", "self.storage.vote in (None, peer) and ", ""),
-    ("durable-vote", "self.storage.save_term(self.term, peer)", "self.storage.vote = peer"),
-];
-
-fn assert_variant_fails_its_test(variant: &str, entry: &str) {
-    require_exactness();
-    require(Needs::Disks);
-    let (_, old, new) = MUTATIONS.iter().find(|(known, ..)| *known == entry).expect(entry);
-    let checkout = with_ordinary(variant);
-    checkout.edit("kv.py", old, new);
-    let summary = checkout.json(1, &format!("{SUITE} {entry}"));
-    assert_eq!(summary["cases"][0]["tests"][0]["state"], "failed", "{}", summary["cases"][0]["tests"]);
-}
-
-#[apply(case)]
-#[each(MUTATIONS.iter().map(|(entry, ..)| *entry))]
-fn a_mutant_fails_its_test(entry: &str) {
-    assert_variant_fails_its_test("correct", entry);
-}
+/// A text of `kv.py`, and a replacement with which a node does not save its vote.
+const UNSAVED_VOTE: (&str, &str) = ("self.storage.save_term(self.term, peer)", "self.storage.vote = peer");
 
 #[apply(case)]
 fn three_nodes_find_a_forgotten_vote_and_name_the_tests_that_need_more() {
     require_exactness();
     let checkout = with_ordinary("correct");
-    let (_, old, new) = MUTATIONS[1];
+    let (old, new) = UNSAVED_VOTE;
     checkout.edit("kv.py", old, new);
 
     let larger =
@@ -51,7 +31,6 @@ fn three_nodes_find_a_forgotten_vote_and_name_the_tests_that_need_more() {
 }
 
 #[apply(case)]
-#[ignore = "long runs"]
 fn a_failed_test_comes_with_its_steps_and_says_if_it_needs_the_strict_disk() {
     require_exactness();
     require(Needs::Disks);
@@ -63,7 +42,6 @@ fn a_failed_test_comes_with_its_steps_and_says_if_it_needs_the_strict_disk() {
 }
 
 #[apply(case)]
-#[ignore = "a sweep over stores"]
 #[each(["calls", "handshake", "time-of-day"])]
 fn two_candidates_meet_in_one_term_with_any_transport_and_any_clock(variant: &str) {
     require_exactness();
@@ -72,7 +50,6 @@ fn two_candidates_meet_in_one_term_with_any_transport_and_any_clock(variant: &st
 }
 
 #[apply(case)]
-#[ignore = "a sweep over variants"]
 #[each(["waits-for-commit", "fails-before-commit"])]
 fn a_test_does_not_pass_if_the_leader_has_refused_the_writes_that_it_is_about(variant: &str) {
     require_exactness();
@@ -87,13 +64,12 @@ fn a_test_does_not_pass_if_the_leader_has_refused_the_writes_that_it_is_about(va
 /// A voter that refuses for another reason, or whose answer is dropped, would hide that it has forgotten its
 /// vote.
 #[apply(case)]
-#[ignore = "a sweep over stores"]
 #[each(["wary-at-start", "channel", "calls"])]
 fn the_habits_of_a_store_do_not_hide_a_forgotten_vote(variant: &str) {
     require_exactness();
     require(Needs::Disks);
     let checkout = with_ordinary(variant);
-    let (_, old, new) = MUTATIONS[1];
+    let (old, new) = UNSAVED_VOTE;
     checkout.edit("kv.py", old, new);
 
     let text = checkout.run(1, &format!("{SUITE} durable-vote durable-vote-with-pre-vote"));
@@ -102,7 +78,6 @@ fn the_habits_of_a_store_do_not_hide_a_forgotten_vote(variant: &str) {
 
 /// Without PreVote, nothing shows that a voter still believes in its leader, and so refuses every candidate.
 #[apply(case)]
-#[ignore = "long runs"]
 fn a_voter_that_keeps_its_leader_until_it_times_out_does_not_hide_that_half_of_the_votes_win() {
     require_exactness();
     let checkout = with_ordinary("correct");
@@ -122,13 +97,12 @@ fn a_voter_that_keeps_its_leader_until_it_times_out_does_not_hide_that_half_of_t
 /// Without PreVote, each timeout begins a term, and a node in another term refuses even if it has forgotten
 /// its vote. That happens with some of these seeds.
 #[apply(case)]
-#[ignore = "a sweep over seeds"]
 #[each(["durable-vote", "own-durable-vote"])]
 fn a_timeout_by_chance_does_not_hide_a_forgotten_vote(entry: &str) {
     require_exactness();
     let checkout = with_ordinary("correct");
     add_switches(&checkout);
-    let (_, old, new) = MUTATIONS[1];
+    let (old, new) = UNSAVED_VOTE;
     checkout.edit("kv.py", old, new);
     let mut states = Vec::new();
     for seed in 1..=8 {
@@ -156,7 +130,6 @@ fn a_failed_step_says_what_it_saw() {
 }
 
 #[apply(case)]
-#[ignore = "many runs"]
 fn the_correct_store_passes() {
     require_exactness();
     with_ordinary("correct").run(0, SUITE);
@@ -164,7 +137,6 @@ fn the_correct_store_passes() {
 
 /// The old leader drops its entries and answers their clients in one step.
 #[apply(case)]
-#[ignore = "long runs"]
 fn a_story_has_the_cause_before_the_effect_and_names_pre_vote_if_it_was_off() {
     require_exactness();
     let checkout = with_ordinary("ack-by-index");
@@ -185,19 +157,10 @@ fn a_story_has_the_cause_before_the_effect_and_names_pre_vote_if_it_was_off() {
 }
 
 #[apply(case)]
-fn a_voter_that_leaves_its_leader_fails_its_test_of_pre_vote() {
-    require_exactness();
-    let command = "suite pre-vote stickiness --bug no-leader-stickiness --jobs 1 --shrink-budget 0";
-    assert_eq!(Checkout::new().json(1, command)["cases"][0]["tests"][0]["state"], "failed");
-}
-
-#[apply(case)]
-#[ignore = "long runs"]
 fn figure_8_passes_only_if_the_old_entries_have_travelled_alone() {
     require_exactness();
     let checkout = Checkout::new();
     let suite = "suite raft own-term-commit --jobs 1 --shrink-budget 0";
-    assert_contains(&checkout.run(0, suite), &["1 test passed"]);
     checkout.run(1, &format!("{suite} --bug commit-old-term"));
     let text = checkout.run(2, &format!("{suite} --bug commit-old-term --param append_entries_max=1000"));
     assert_contains(&text, &["1 test not staged", "Why a test is not staged"]);

@@ -24,7 +24,6 @@ fn a_night_installs_partitions_kills_and_clock_skew_and_reports_them() {
 }
 
 #[apply(case)]
-#[ignore = "long runs"]
 fn a_night_with_all_faults_names_those_left_out_and_has_the_plan_of_a_single_run() {
     let checkout = Checkout::new();
     checkout.write_suite("faults = 'all', time-limit = 15, rate = 20");

@@ -1,5 +1,5 @@
-//! What the README promises: its commands on raft-kv as they are written, and both suites. The stories of its
-//! cases are also read from simulated runs, which can be checked in more detail.
+//! What the README promises: its commands on raft-kv as they are written. The stories of its cases are also
+//! read from simulated runs, which can be checked in more detail. [`super::suites`] runs `suite raft`.
 
 use std::process::Stdio;
 
@@ -35,7 +35,6 @@ const TWO_LEADERS: &str =
     "--bug half-quorum --nodes 3 --faults partition-no-majority --time-limit 4 --recovery-limit 3s";
 
 #[apply(case)]
-#[ignore = "a whole tour of five nodes"]
 fn the_story_of_the_tour_is_complete_and_names_its_parts() {
     require(Needs::Steps);
     let checkout = Checkout::new();
@@ -141,7 +140,6 @@ fn each_command_of_the_readme_has_a_test() {
     assert!(commands.iter().zip(STARTS).all(|(command, start)| command.starts_with(start)), "{commands:?}");
 }
 
-/// These runs have time limits, so the gate gives them a step of their own.
 #[apply(case)]
 #[each(["tour", "old-leader", "pre-vote", "stale-read"])]
 fn in_real_time_a_command_shows_its_case(case: &str) {
@@ -156,22 +154,6 @@ fn in_real_time_a_command_shows_its_case(case: &str) {
         _ => (1, "test --bug", &["was cut off", "INVALID", "read"]),
     };
     assert_in_order(&run_as_written(&checkout, status, start), parts);
-}
-
-#[apply(case)]
-#[ignore = "many runs"]
-fn raft_kv_passes_the_suite_raft_as_the_readme_says() {
-    require_exactness();
-    require(Needs::Disks);
-    let passed = "; 124 tests passed, 3 not staged\n";
-    assert_contains(&run_as_written(&Checkout::new(), 0, "suite raft"), &[passed]);
-    assert_contains(&readme(), &[passed]);
-}
-
-#[apply(case)]
-fn raft_kv_passes_every_test_of_the_suite_pre_vote() {
-    require_exactness();
-    assert_contains(&Checkout::new().run(0, "suite pre-vote"), &["; 28 tests passed\n"]);
 }
 
 /// Root has recorded it, and `.ci/unprivileged` repeats this test as an ordinary user.
@@ -192,7 +174,6 @@ fn the_recorded_failure_shrinks_to_one_partition() {
 }
 
 #[apply(case)]
-#[ignore = "needs enough CPU within a limit in real time"]
 fn a_slow_clock_breaks_a_lease_and_half_a_quorum_elects_two_leaders() {
     require(Needs::Clocks);
     let checkout = Checkout::new();
@@ -203,7 +184,6 @@ fn a_slow_clock_breaks_a_lease_and_half_a_quorum_elects_two_leaders() {
 }
 
 #[apply(case)]
-#[ignore = "needs enough CPU within a limit in real time"]
 fn the_history_of_the_readme_s_failure_shrinks_to_one_partition_despite_ctrl_c() {
     use std::os::unix::process::CommandExt;
 

@@ -8,7 +8,6 @@ use crate::support::{Checkout, assert_contains, wait_for, with_journal, with_sto
 const TEST: &str = "test --system ./journal.toml --scenario ./steps.toml";
 
 #[apply(case)]
-#[ignore = "many runs"]
 fn a_shrunk_scenario_keeps_its_parameters_and_its_replay_has_the_statuses_of_git_bisect() {
     require(Needs::Disks);
     let checkout = with_journal("power-loss n1");
@@ -28,7 +27,6 @@ fn a_shrunk_scenario_keeps_its_parameters_and_its_replay_has_the_statuses_of_git
 }
 
 #[apply(case)]
-#[ignore = "many runs"]
 fn replays_find_a_bug_whose_random_numbers_have_shifted() {
     let checkout = with_journal("kill n1");
     checkout.write("build", "rare-loss");
@@ -100,7 +98,6 @@ fn a_fix_is_tested_and_closed_with_the_scenario_of_an_unfinished_shrink() {
 }
 
 #[apply(case)]
-#[ignore = "many runs"]
 fn shrinking_removes_the_limits_and_workloads_that_a_failure_does_not_need() {
     require(Needs::Steps);
     let checkout = Checkout::new();
@@ -120,7 +117,6 @@ fn shrinking_removes_the_limits_and_workloads_that_a_failure_does_not_need() {
 }
 
 #[apply(case)]
-#[ignore = "needs enough CPU within a limit in real time"]
 fn the_replay_of_a_stepped_outage_tries_real_time_too() {
     let checkout = with_store(2, "time.sleep(9999)");
     checkout.run(1, "test --system store.toml --scenario one-kill.toml --seed 1 --rate 20 --mode stepped --recovery-limit 2");
@@ -129,7 +125,6 @@ fn the_replay_of_a_stepped_outage_tries_real_time_too() {
 }
 
 #[apply(case)]
-#[ignore = "many runs"]
 fn a_replay_with_another_setting_says_whether_the_failure_depends_on_it() {
     require(Needs::Disks);
     let checkout = with_journal("power-loss n1");

@@ -3,26 +3,56 @@
 
 use std::process::Command;
 
-use crate::support::run_command;
+use crate::support::{assert_contains, repository, run_command};
+
+/// Returns the command for this program, without the selection under which this test runs.
+fn tests() -> Command {
+    let mut command = Command::new(std::env::current_exe().expect("a test knows its binary"));
+    command.env_remove("HARNESS_TESTS_TIER").env_remove("HARNESS_TESTS_PART");
+    command
+}
+
+/// Returns the names of the tests that these variables and arguments select.
+fn listed(tier: &str, part: &str, arguments: &str) -> Vec<String> {
+    let mut command = tests();
+    command.env("HARNESS_TESTS_TIER", tier).env("HARNESS_TESTS_PART", part);
+    let text = run_command(0, command.arg("--list").args(arguments.split_whitespace()));
+    text.lines().filter_map(|line| line.strip_suffix(": test")).map(str::to_owned).collect()
+}
 
 #[apply(case)]
 fn the_value_of_an_option_is_no_filter() {
-    let listed = |words: &str| {
-        let program = std::env::current_exe().expect("a test knows its binary");
-        let output =
-            Command::new(program).arg("--list").args(words.split_whitespace()).output().expect("it starts");
-        String::from_utf8_lossy(&output.stdout).matches(": test\n").count()
-    };
-    let all = listed("");
-    assert_eq!(["--color always", "--format terse", "runner::the_value"].map(listed), [all, all, 1]);
-    assert!((1..all).contains(&listed("--ignored")));
+    let count = |arguments| listed("all", "", arguments).len();
+    let all = count("");
+    assert_eq!(["--color always", "--format terse", "runner::the_value"].map(count), [all, all, 1]);
+}
+
+#[apply(case)]
+fn each_test_is_in_exactly_one_part_of_one_tier() {
+    let text = std::fs::read_to_string(repository().join(".ci/tiers.toml")).expect("a committed file");
+    let tiers: toml::Table = toml::from_str(&text).expect("TOML");
+
+    let mut selected = Vec::new();
+    for (name, tier) in &tiers {
+        for part in 1..=tier.get("parts").and_then(toml::Value::as_integer).unwrap_or(1) {
+            selected.extend(listed(name, &part.to_string(), ""));
+        }
+    }
+    selected.sort();
+    assert_eq!(selected, listed("all", "all", ""));
+    assert_eq!(listed("", "", ""), listed("quick", "", ""));
+}
+
+#[apply(case)]
+fn a_mistyped_tier_or_part_is_an_error() {
+    assert_contains(&run_command(1, tests().env("HARNESS_TESTS_TIER", "gates")), &["no tier `gates`"]);
+    assert_contains(&run_command(1, tests().env("HARNESS_TESTS_PART", "99")), &["must be 1 to"]);
 }
 
 #[apply(case)]
 fn a_missing_python_is_reported_in_the_last_line() {
-    let mut tests = Command::new(std::env::current_exe().expect("a test knows its binary"));
     let empty = tempfile::tempdir().expect("a temporary directory");
-    let text = run_command(0, tests.arg("own_workloads::a_generator").env("PATH", empty.path()));
+    let text = run_command(0, tests().arg("own_workloads::a_generator").env("PATH", empty.path()));
     assert_eq!(
         text.trim_end().lines().last(),
         Some("warning: 1 test did not run: this machine has no python3")

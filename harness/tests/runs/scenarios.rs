@@ -127,7 +127,6 @@ const NEED_MORE_EVIDENCE: [&str; 4] =
     ["pre-vote/split-vote", "damaged-first-segment", "snapshot-arrives-twice", "pre-vote/recent-leader"];
 
 #[apply(case)]
-#[ignore = "a sweep over scenarios"]
 #[each(further_scenarios())]
 fn a_further_scenario_is_valid_on_that_store_if_it_applies(name: &str) {
     require_exactness();
@@ -143,7 +142,6 @@ fn a_further_scenario_is_valid_on_that_store_if_it_applies(name: &str) {
 }
 
 #[apply(case)]
-#[ignore = "a sweep over scenarios"]
 #[each(STEPPED_FAILURES.iter().map(|(name, ..)| *name))]
 fn every_scenario_with_moves_fails_on_its_bug_and_not_without_it(name: &str) {
     require(Needs::Steps);
@@ -167,7 +165,6 @@ fn every_scenario_with_moves_fails_on_its_bug_and_not_without_it(name: &str) {
 /// Any faults would find many of these bugs with some seed. A scenario that is written for a bug must find it
 /// regularly.
 #[apply(case)]
-#[ignore = "a sweep over scenarios"]
 fn every_scenario_fails_on_its_bug_with_half_of_the_seeds_and_never_without_it() {
     const SEEDS: u64 = 10;
     let mut problems = Vec::new();

@@ -39,7 +39,6 @@ fn an_entry_without_faults_gets_the_guided_search() {
 }
 
 #[apply(case)]
-#[ignore = "many runs"]
 fn a_combination_is_covered_only_if_its_phase_and_its_fault_have_occurred() {
     require(Needs::Disks);
     let checkout = with_ordinary("other-disk");
@@ -68,7 +67,6 @@ fn a_combination_is_covered_only_if_its_phase_and_its_fault_have_occurred() {
 }
 
 #[apply(case)]
-#[ignore = "many runs"]
 fn the_page_marks_the_failed_combination_and_its_commands_work_in_another_checkout() {
     let checkout = Checkout::new();
     write_search(&checkout, "raft-kv", "leading+kill", &format!("bug = 'forget-vote', {SHORT}"));
@@ -88,7 +86,6 @@ fn the_page_marks_the_failed_combination_and_its_commands_work_in_another_checko
 }
 
 #[apply(case)]
-#[ignore = "many runs"]
 fn a_night_continues_the_visits_of_the_one_before() {
     require(Needs::Disks);
     let checkout = Checkout::new();
@@ -116,7 +113,6 @@ fn a_phase_that_no_log_shows_does_not_raise_the_load() {
 }
 
 #[apply(case)]
-#[ignore = "many runs"]
 fn an_action_that_a_healthy_cluster_always_refuses_is_reported() {
     let checkout =
         with_toy("actions.defragment.command = ['sh', '-c', 'echo no such table >&2; exit 1']", "");
@@ -132,7 +128,6 @@ fn an_action_that_a_healthy_cluster_always_refuses_is_reported() {
 }
 
 #[apply(case)]
-#[ignore = "many runs"]
 fn a_search_checks_the_assertions_of_a_description() {
     require(Needs::Steps);
     let scenarios =
@@ -143,7 +138,6 @@ fn a_search_checks_the_assertions_of_a_description() {
 }
 
 #[apply(case)]
-#[ignore = "needs enough CPU within a limit in real time"]
 fn a_search_tolerates_no_exit() {
     let checkout = Checkout::with_python();
     checkout.edit("dies-in-search.toml", "sleep 8", "sleep 3");
@@ -156,7 +150,6 @@ fn a_search_tolerates_no_exit() {
 }
 
 #[apply(case)]
-#[ignore = "many runs"]
 fn the_plans_of_a_search_do_not_depend_on_the_number_of_jobs() {
     let checkout = Checkout::new();
     checkout.write("short.toml", "[short]\nnodes = [3]\nsteps = '{kill|pause|partition} follower'");
@@ -182,7 +175,6 @@ fn the_plans_of_a_search_do_not_depend_on_the_number_of_jobs() {
 }
 
 #[apply(case)]
-#[ignore = "many runs"]
 fn a_stepped_run_asks_an_old_leader_before_it_steps_down() {
     require(Needs::Steps);
     let checkout = Checkout::new();
@@ -193,7 +185,6 @@ fn a_stepped_run_asks_an_old_leader_before_it_steps_down() {
 }
 
 #[apply(case)]
-#[ignore = "needs enough CPU within a limit in real time"]
 fn the_end_of_a_search_abandons_a_slow_boot() {
     // The first boot belongs to the calibration, which no budget limits.
     let script = "if 'calibration' not in os.path.realpath(sys.argv[1]): time.sleep(100000)";
@@ -203,7 +194,6 @@ fn the_end_of_a_search_abandons_a_slow_boot() {
 }
 
 #[apply(case)]
-#[ignore = "needs enough CPU within a limit in real time"]
 fn a_run_that_the_budget_cuts_short_counts_for_what_it_has_shown() {
     require(Needs::Steps);
     let checkout = Checkout::new();

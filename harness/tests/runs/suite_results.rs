@@ -77,7 +77,6 @@ fn an_option_that_contradicts_a_test_skips_it(arguments: &str) {
 }
 
 #[apply(case)]
-#[ignore = "many runs"]
 fn half_of_the_tests_must_pass_and_junit_lists_all() {
     require_exactness();
     let checkout = Checkout::new();
@@ -151,7 +150,6 @@ fn rerun(checkout: &Checkout, report: &str, status: i32) -> serde_json::Value {
 }
 
 #[apply(case)]
-#[ignore = "many runs"]
 fn a_test_that_is_not_staged_ends_after_three_seeds_and_names_its_step() {
     require_exactness();
     let checkout = Checkout::new();

@@ -16,24 +16,8 @@ fn with_switches() -> Checkout {
     checkout
 }
 
-#[apply(case)]
-fn a_vote_that_leaves_the_timer_running_fails_its_test() {
-    require_exactness();
-    let checkout = with_switches();
-    let suite = format!("suite raft timer-vote {TEXTBOOK} {OPTIONS}");
-    assert_contains(&checkout.run(0, &suite), &["1 test passed"]);
-
-    let vote = "self.send(peer, \"vote\")";
-    checkout.edit("kv.py", &format!("self.reset_election_timer()\n            {vote}"), vote);
-    assert_contains(
-        &checkout.run(1, &suite),
-        &["leader_changes was 1 after term", "a vote restarts the election timer"],
-    );
-}
-
 /// Figure 2 does not forbid this habit, so only the scenario outside of the suites may report it.
 #[apply(case)]
-#[ignore = "many runs"]
 fn a_timer_that_restarts_with_each_higher_term_fails_no_test_but_stalls_without_pre_vote() {
     require_exactness();
     let checkout = with_switches();
@@ -51,7 +35,6 @@ fn a_timer_that_restarts_with_each_higher_term_fails_no_test_but_stalls_without_
 
 /// A candidate that repeats its requests can win without another timeout, which must not hide the bug.
 #[apply(case)]
-#[ignore = "many runs"]
 #[each(["timer-old-leader", "timer-refusal"])]
 fn a_message_of_an_older_term_that_restarts_the_timer_fails_its_test(test: &str) {
     require_exactness();
@@ -76,22 +59,8 @@ fn a_message_of_an_older_term_that_restarts_the_timer_fails_its_test(test: &str)
     assert_contains(&checkout.run(1, &suite), &["successor_writes was 0"]);
 }
 
-#[apply(case)]
-fn a_refused_pre_vote_that_restarts_the_timer_fails_its_test() {
-    require_exactness();
-    let checkout = with_ordinary("correct");
-    let suite = format!("suite raft timer-refusal-with-pre-vote --system kv.toml {OPTIONS}");
-    assert_contains(&checkout.run(0, &suite), &["1 test passed"]);
-
-    let handler = "def on_request_pre_vote(self, peer, its_round, position):\n";
-    let restart = "        if self.role != 'leader':\n            self.reset_election_timer()\n";
-    checkout.edit("kv.py", handler, &format!("{handler}{restart}"));
-    assert_contains(&checkout.run(1, &suite), &["successor_writes was 0", "a refused PreVote restarts no"]);
-}
-
 /// With CheckQuorum or PreVote, the bugs of these tests would go unnoticed.
 #[apply(case)]
-#[ignore = "many runs"]
 fn a_test_of_timers_does_not_pass_if_nothing_shows_that_the_outdated_node_was_heard() {
     require_exactness();
     let checkout = with_ordinary("correct");
@@ -132,21 +101,6 @@ fn a_transfer_that_the_store_makes_by_itself_explains_one_election_only() {
     checkout.run(1, test);
 }
 
-/// `black-box` has no trace, so only the harm shows these bugs.
-#[apply(case)]
-#[each(["lease-from-reply", "lease-ignores-pause", "lease-after-transfer", "members-from-flags"])]
-fn a_planted_bug_fails_its_test(bug: &str) {
-    require_exactness();
-    let (test, harm) = match bug {
-        "lease-from-reply" => ("lease-late-answer", "stale read"),
-        "lease-ignores-pause" => ("lease-pause", "stale read"),
-        "lease-after-transfer" => ("lease-transfer", "stale read"),
-        _ => ("durable-members", "no service by a connected majority"),
-    };
-    let suite = format!("suite raft {test} --system black-box --bug {bug} --mode stepped --shrink-budget 0");
-    assert_contains(&Checkout::new().run(1, &suite), &[harm, "1 test failed"]);
-}
-
 #[apply(case)]
 fn the_tests_of_leases_are_skipped_without_a_lease_or_without_drift() {
     require_exactness();
@@ -160,7 +114,6 @@ fn the_tests_of_leases_are_skipped_without_a_lease_or_without_drift() {
 }
 
 #[apply(case)]
-#[ignore = "many runs"]
 fn the_suite_pre_vote_is_unknown_without_pre_vote() {
     require_exactness();
     let checkout = with_ordinary("correct");

@@ -78,7 +78,6 @@ fn with_pre_vote_bug() -> Checkout {
 }
 
 #[apply(case)]
-#[ignore = "many runs"]
 fn a_replay_without_the_checker_of_its_failure_is_inconclusive() {
     let checkout = with_pre_vote_bug();
     checkout.run(1, &format!("{TEST} --system kv.toml --scenario ./steps.toml"));
@@ -91,7 +90,6 @@ fn a_replay_without_the_checker_of_its_failure_is_inconclusive() {
 }
 
 #[apply(case)]
-#[ignore = "many runs"]
 fn a_regression_scenario_without_its_checker_keeps_the_night_from_passing() {
     let checkout = with_pre_vote_bug();
     checkout.write_suite(
@@ -118,7 +116,6 @@ fn a_test_that_cannot_pass_can_still_fail() {
 }
 
 #[apply(case)]
-#[ignore = "many runs"]
 fn a_suite_in_which_no_test_has_passed_is_unknown() {
     require_exactness();
     assert_contains(&with_ordinary("correct").run(2, SPLIT_VOTE), &["2 tests skipped"]);

@@ -32,7 +32,6 @@ fn messages_are_held_lost_and_overtaken_behind_the_relay() {
 }
 
 #[apply(case)]
-#[ignore = "many runs"]
 fn a_kill_finds_a_vote_that_is_never_written_and_claims_nothing_about_syncs() {
     let checkout = ordinary_in_container();
     let tests = format!("{SUITE} durable-vote pending-vote --mode stepped");
@@ -91,7 +90,6 @@ fn the_stepped_failure_of_a_store_with_a_timerfd_recurs_in_real_time() {
 }
 
 #[apply(case)]
-#[ignore = "many runs"]
 fn a_regression_scenario_requires_the_steps_that_its_test_required() {
     require(Needs::Steps);
     refuse(&CONTAINER);
@@ -115,7 +113,6 @@ fn a_regression_scenario_requires_the_steps_that_its_test_required() {
 }
 
 #[apply(case)]
-#[ignore = "many runs"]
 fn a_series_with_kills_does_not_continue_one_with_power_losses() {
     require(Needs::Disks);
     let checkout = with_ordinary("correct");

@@ -2,7 +2,7 @@
 //! defect.
 //!
 //! Release builds contain no mutants. The code that detects defects must not use this module.
-//! `harness/tests/runs/side_features/mutants.rs` runs each mutant, and has the result that it must cause.
+//! `harness/tests/runs/mutants.rs` runs each mutant, and has the result that it must cause.
 
 use std::sync::LazyLock;
 

@@ -8,10 +8,11 @@
 //! something. Its last lines then say what was missing, and how many tests were ignored as a result.
 //!
 //! The command line and the output are those of libtest-mimic, so `cargo test` and nextest work as usual.
+//! `.ci/tiers.toml` says which tests run when.
 //!
 //! A test program sets `harness = false` in its `Cargo.toml`, and calls [`main`]:
 //!
-//! ```standalone_crate
+//! ```no_run
 //! use std::process::ExitCode;
 //!
 //! use test_runner::{apply, case};
@@ -27,6 +28,7 @@
 //! }
 //! ```
 
+mod tiers;
 mod turns;
 
 use std::collections::BTreeMap;
@@ -39,7 +41,6 @@ use std::time::{Duration, Instant};
 
 use libtest_mimic::{Arguments, Completion, Failed, Trial};
 use nemesis::capability::Capabilities;
-use nemesis::faults::Needs;
 use sandbox::net::{Request, Sandbox, enter};
 use sandbox::time::probe;
 // `Cargo.toml` says why this crate depends on them.
@@ -48,6 +49,10 @@ use {goldenscript as _, proptest as _};
 #[doc(hidden)]
 pub use inventory;
 pub use macro_rules_attribute::apply;
+#[doc(hidden)]
+pub use nemesis::faults::Needs;
+
+use crate::tiers::Selection;
 
 /// If the first argument has this prefix, the rest of the argument is the role in which the program runs. No
 /// test name contains the prefix.
@@ -58,11 +63,6 @@ const TEST_ROLE: &str = "test";
 const IGNORED: i32 = 77;
 /// This variable lists capabilities, such as `packets disks`, whose absence makes a test fail.
 const REQUIRED: &str = "HARNESS_TESTS_REQUIRE";
-/// The time after which a test counts as hanging, and is killed.
-const LIMIT: Duration = Duration::from_secs(300);
-/// The limit for tests that download a system, and if the tests with `#[ignore]` run. In that case, even a
-/// short test may have to wait for the CPU of a long one.
-const LONG_LIMIT: Duration = Duration::from_secs(3600);
 
 /// A test, as [`case!`] and [`tests!`] define it.
 pub struct Test {
@@ -70,8 +70,6 @@ pub struct Test {
     pub path: &'static str,
     /// The capability that the machine must have.
     pub needs: Needs,
-    /// Why the test runs only with `--ignored`; empty for other tests.
-    pub ignored: &'static str,
     /// The function.
     pub body: Body,
 }
@@ -90,24 +88,20 @@ pub enum Body {
     EachOnHost(fn() -> Vec<String>, fn(&str)),
 }
 
-/// `#[apply(case)]` takes the place of `#[test]`. `#[ignore = "reason"]` may follow.
+/// `#[apply(case)]` takes the place of `#[test]`.
 ///
 /// A function with a parameter also has `#[each(values)]`, and becomes one test for each of these strings.
 /// Unlike the rounds of a loop, such tests run in parallel, fail separately, and can be selected by name.
 #[macro_export]
 macro_rules! case {
-    ($(#[doc = $doc:expr])* $(#[ignore = $reason:literal])? fn $test:ident() $body:block) => {
+    ($(#[doc = $doc:expr])* fn $test:ident() $body:block) => {
         fn $test() $body
-        $crate::tests!(@ $test, Processes, concat!($($reason)?), OnHost($test));
+        $crate::tests!(@ $test, Processes, OnHost($test));
     };
-    (
-        $(#[doc = $doc:expr])* $(#[ignore = $reason:literal])? #[each($values:expr)]
-        fn $test:ident($value:ident: &str) $body:block
-    ) => {
+    ($(#[doc = $doc:expr])* #[each($values:expr)] fn $test:ident($value:ident: &str) $body:block) => {
         fn $test($value: &str) $body
         $crate::tests!(
-            @ $test, Processes, concat!($($reason)?),
-            EachOnHost(|| $values.into_iter().map(String::from).collect(), $test)
+            @ $test, Processes, EachOnHost(|| $values.into_iter().map(String::from).collect(), $test)
         );
     };
 }
@@ -116,16 +110,15 @@ macro_rules! case {
 #[macro_export]
 macro_rules! tests {
     ($needs:ident, Each($parts:ident): $($test:ident),+ $(,)?) => {
-        $($crate::tests!(@ $test, $needs, "", Each($parts, $test));)+
+        $($crate::tests!(@ $test, $needs, Each($parts, $test));)+
     };
     ($needs:ident, $place:ident: $($test:ident),+ $(,)?) => {
-        $($crate::tests!(@ $test, $needs, "", $place($test));)+
+        $($crate::tests!(@ $test, $needs, $place($test));)+
     };
-    (@ $test:ident, $needs:ident, $ignored:expr, $($body:tt)+) => {
+    (@ $test:ident, $needs:ident, $($body:tt)+) => {
         $crate::inventory::submit!($crate::Test {
             path: concat!(module_path!(), "::", stringify!($test)),
-            needs: ::nemesis::faults::Needs::$needs,
-            ignored: $ignored,
+            needs: $crate::Needs::$needs,
             body: $crate::Body::$($body)+,
         });
     };
@@ -184,52 +177,36 @@ pub fn tun() -> PathBuf {
 
 /// The `main` function of a test program. `run_role` performs the roles of [`again`].
 pub fn main(run_role: fn(&str, &[String]) -> ExitCode) -> ExitCode {
-    dispatch(run_role, |mut arguments| {
-        // libtest reads this variable, but libtest-mimic does not.
-        arguments.test_threads =
-            arguments.test_threads.or_else(|| std::env::var("RUST_TEST_THREADS").ok()?.parse().ok());
-        let limit = if arguments.ignored || arguments.include_ignored { LONG_LIMIT } else { LIMIT };
-        run(&arguments, limit)
-    })
-}
-
-/// Like [`main`], for tests that download a system, and need two CPUs for its cluster.
-pub fn main_for_large_systems(run_role: fn(&str, &[String]) -> ExitCode) -> ExitCode {
-    dispatch(run_role, |mut arguments| {
-        let cpus = thread::available_parallelism().map_or(1, usize::from);
-        arguments.test_threads.get_or_insert(cpus.div_ceil(2));
-        run(&arguments, LONG_LIMIT)
-    })
-}
-
-/// Performs the role that the command line names. Without one, this process is the runner.
-fn dispatch(run_role: fn(&str, &[String]) -> ExitCode, run_tests: fn(Arguments) -> ExitCode) -> ExitCode {
     let arguments = std::env::args().skip(1).collect::<Vec<_>>();
     let first = arguments.first().map_or("", String::as_str);
     match first.strip_prefix(ROLE) {
         Some(TEST_ROLE) => run_in_this_process(&arguments[1]),
         Some(role) => run_role(role, &arguments[1..]),
         None if first == probe::ARGUMENT => probe::main(),
-        None => run_tests(Arguments::from_args()),
+        None => run(Arguments::from_args()).unwrap_or_else(|message| {
+            eprintln!("error: {message}");
+            ExitCode::FAILURE
+        }),
     }
 }
 
-/// Returns each test with its name in the format of libtest. A test with values occurs once for each of them.
+/// Returns each test with its path, which begins with the program. A test with values occurs once for each of
+/// them.
 fn instances() -> Vec<(String, &'static Test, String)> {
     let mut instances = Vec::new();
     for test in inventory::iter::<Test>() {
-        let (_, name) = test.path.split_once("::").expect("a path begins with the crate");
+        let path = test.path;
         let values = match test.body {
             Body::OnHost(_) | Body::InSandbox(_) => {
-                instances.push((name.to_owned(), test, String::new()));
+                instances.push((path.to_owned(), test, String::new()));
                 continue;
             }
             Body::Each(values, _) => values.iter().map(ToString::to_string).collect(),
             Body::EachOnHost(values, _) => values(),
         };
-        assert!(!values.is_empty(), "{name} has no values, so it would never run");
+        assert!(!values.is_empty(), "{path} has no values, so it would never run");
         for value in values {
-            instances.push((format!("{name}::{value}"), test, value));
+            instances.push((format!("{path}::{value}"), test, value));
         }
     }
     instances
@@ -265,33 +242,60 @@ fn path_without_python_shim() -> Option<String> {
     Some(if first == directory { path } else { format!("{}:{path}", directory.display()) })
 }
 
-/// Runs the tests that the command line selects, each for at most the time `limit`.
-fn run(arguments: &Arguments, limit: Duration) -> ExitCode {
+/// Runs the tests that the tiers and the command line select.
+fn run(mut arguments: Arguments) -> Result<ExitCode, String> {
+    let mut paths: Vec<String> = instances().into_iter().map(|(path, ..)| path).collect();
+    paths.sort();
+    let (program, _) = paths[0].split_once("::").expect("a path begins with the program");
+    tiers::check_entries(program, &paths)?;
+
+    let selection = Selection::from_environment(arguments.filter.is_some())?;
     let shows_output = arguments.nocapture;
     let mut trials = Vec::new();
-    for (name, test, _) in instances() {
-        let trial = Trial::ignorable_test(name.clone(), move || run_in_child(&name, shows_output, limit));
-        trials.push(trial.with_ignored_flag(!test.ignored.is_empty()));
+    let mut left_out = 0;
+    let mut cpus_per_test = None;
+    for path in &paths {
+        let Some(tier) = selection.tier_of(path)? else {
+            left_out += 1;
+            continue;
+        };
+        let name = &path[program.len() + "::".len()..];
+        let path = path.clone();
+        let trial = Trial::ignorable_test(name, move || run_in_child(&path, shows_output, tier.limit()));
+        if !arguments.is_filtered_out(&trial) {
+            cpus_per_test = cpus_per_test.max(tier.cpus_per_test);
+            trials.push(trial);
+        }
     }
-    trials.sort_by(|one, other| one.name().cmp(other.name()));
-    if !arguments.list {
+
+    // libtest reads this variable, but libtest-mimic does not.
+    let configured = std::env::var("RUST_TEST_THREADS").ok().and_then(|threads| threads.parse().ok());
+    let cpus = thread::available_parallelism().map_or(1, usize::from);
+    let fitting = cpus_per_test.map(|needed| cpus.div_ceil(needed));
+    arguments.test_threads = arguments.test_threads.or(fitting).or(configured);
+
+    if !arguments.list && !trials.is_empty() {
         // The probe forks, so it must run before this process starts any thread.
         LazyLock::force(&ENVIRONMENT);
     }
-    let conclusion = libtest_mimic::run(arguments, trials);
+    let conclusion = libtest_mimic::run(&arguments, trials);
+
+    if !arguments.list && left_out > 0 && arguments.filter.is_none() {
+        eprintln!("note: {left_out} tests of this program are in other tiers or parts; see .ci/tiers.toml");
+    }
     for (reason, count) in &*NOT_RUN.lock().expect("counting cannot panic") {
         let tests = if *count == 1 { "test" } else { "tests" };
         eprintln!("warning: {count} {tests} did not run: {reason}");
     }
-    conclusion.exit_code()
+    Ok(conclusion.exit_code())
 }
 
 /// Runs a test in a new process, and kills it after the time `limit`.
-fn run_in_child(name: &str, shows_output: bool, limit: Duration) -> Result<Completion, Failed> {
+fn run_in_child(path: &str, shows_output: bool, limit: Duration) -> Result<Completion, Failed> {
     // Do not use a pipe for the output: a process that the test leaves behind would keep the pipe open.
     let mut output = tempfile::tempfile()?;
     let mut command = again(TEST_ROLE);
-    command.arg(name).envs(ENVIRONMENT.clone()).stdin(Stdio::null());
+    command.arg(path).envs(ENVIRONMENT.clone()).stdin(Stdio::null());
     if !shows_output {
         command.stdout(output.try_clone()?).stderr(output.try_clone()?);
     }
@@ -320,13 +324,13 @@ fn run_in_child(name: &str, shows_output: bool, limit: Duration) -> Result<Compl
 }
 
 /// Runs a test in this process. If the test panics, this process exits with a failure status.
-fn run_in_this_process(name: &str) -> ExitCode {
+fn run_in_this_process(path: &str) -> ExitCode {
     let inside = || {
         let request = Request { tun: tun(), host_listeners: Vec::new() };
         enter(&request).unwrap_or_else(|error| panic!("{error}; {}", error.help()))
     };
     let (_, test, value) =
-        instances().into_iter().find(|(known, ..)| known == name).expect("the runner knows its tests");
+        instances().into_iter().find(|(known, ..)| known == path).expect("the runner knows its tests");
     require(test.needs);
     match test.body {
         Body::OnHost(body) => body(),

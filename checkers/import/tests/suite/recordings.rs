@@ -233,7 +233,6 @@ fn values_are_shown_as_recorded() {
 
 /// No input may cause a panic, whatever the model and the shape of the values.
 #[test]
-#[ignore = "too slow for the gate"]
 fn no_combination_of_values_and_models_panics() {
     let values = [
         "nil",

@@ -178,7 +178,6 @@ fn unusual_histories_are_judged() {
 
 /// The search for a serial order stops at the stale read, and only the transactions around it are examined.
 #[test]
-#[ignore = "too slow for the gate"]
 fn a_stale_read_in_a_long_history_is_found() {
     let transaction = |at: usize| {
         let seen = if at == 1 || at == 5_000 { "" } else { "1" };

@@ -210,7 +210,6 @@ fn a_history_satisfies_all_levels_that_a_satisfied_level_implies() {
 
 /// Each list is used only for a short time, so its last appends are often unread.
 #[test]
-#[ignore = "too slow for the gate"]
 fn a_long_history_without_final_reads_is_decided() {
     let mut rng = SeededRng(1);
     let mut transactions = Transactions { keys: vec!["x".into(); 412], ..Transactions::default() };
@@ -251,7 +250,6 @@ fn a_long_history_without_final_reads_is_decided() {
 
 /// Each broken variant of a rule must give a wrong verdict for at least one history.
 #[test]
-#[ignore = "too slow for the gate"]
 fn broken_rules_are_detected() {
     let detects = |level: &str, breaks: &dyn Fn(&mut LevelRules, &mut Isolation, &mut Observations)| {
         let level: Level = level.parse().expect("the level exists");

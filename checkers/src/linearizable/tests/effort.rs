@@ -128,7 +128,6 @@ fn a_violation_in_a_hot_key_has_a_small_core() {
 /// Depth-first search uses up its budget long before the other engines end. It once continued, and corrupted
 /// its list.
 #[test]
-#[ignore = "too slow for the gate"]
 fn an_engine_without_budget_gets_no_further_turn() {
     let mut calls = key_load(1, 3_000, 25, 2, None);
     plant_stale_read(&mut calls, 95);
@@ -142,7 +141,6 @@ fn an_engine_without_budget_gets_no_further_turn() {
 /// work. The reduction `ShortKeys` saves time and memory for each configuration, and does not change their
 /// number.
 #[test]
-#[ignore = "too slow for the gate"]
 fn every_engine_and_reduction_halves_the_work_on_some_history() {
     use crate::linearizable::search::reductions::Reduction::{
         Antichain, DeadStores, EagerPure, Identical, LastWriter, Unobservable,

@@ -21,7 +21,7 @@ fn error(node: &Node, path: &str, body: &str) -> (u16, String) {
     (status, answer["message"].as_str().unwrap().to_owned())
 }
 
-#[test]
+#[apply(case)]
 fn answers_are_those_of_etcd() {
     let cluster = Cluster::boot("etcd", 1, &[]);
     let node = &cluster.nodes[0];
@@ -65,7 +65,7 @@ fn answers_are_those_of_etcd() {
     assert_eq!(node.http("GET", "/health", "").unwrap(), (200, json!({ "health": "true" })));
 }
 
-#[test]
+#[apply(case)]
 fn invalid_requests_are_reported_and_have_no_effect() {
     let cluster = Cluster::boot("bad-requests", 1, &[]);
     let node = &cluster.nodes[0];
@@ -83,7 +83,7 @@ fn invalid_requests_are_reported_and_have_no_effect() {
     assert_eq!(ok(node, "/v3/kv/range", &json!({ "key": encode("a") })), (1, json!({})));
 }
 
-#[test]
+#[apply(case)]
 fn without_a_quorum_an_error_reports_whether_the_request_may_have_an_effect() {
     let mut cluster =
         Cluster::boot("no-quorum", 3, &["--request-timeout-ms", "700", "--check-quorum", "off"]);
@@ -113,7 +113,7 @@ fn without_a_quorum_an_error_reports_whether_the_request_may_have_an_effect() {
     until("the put that timed out", || cluster.node(others[0]).get("a").filter(|value| value == "2"));
 }
 
-#[test]
+#[apply(case)]
 fn a_node_that_knows_no_leader_rejects_requests() {
     let mut cluster = Cluster::start("no-leader", 3, &[]);
     cluster.node(2).kill();

@@ -138,7 +138,7 @@ fn crashes_at(point: &Failpoint) {
     });
 }
 
-#[test]
+#[apply(case)]
 fn a_node_dies_at_every_failpoint_and_loses_nothing() {
     // The clusters wait most of the time, so test several failpoints at once.
     for points in FAILPOINTS.chunks(5) {

@@ -49,7 +49,7 @@ fn url(cluster: &Cluster, id: u64) -> Value {
     json!({ "peerURLs": [format!("http://{}", cluster.peer(id))], "isLearner": true })
 }
 
-#[test]
+#[apply(case)]
 fn a_node_joins_gets_a_vote_and_replaces_another() {
     let mut cluster = Cluster::boot("join", 4, &["--founders", "1,2,3"]);
     cluster.node(1).put("a", "1");
@@ -92,7 +92,7 @@ fn a_node_joins_gets_a_vote_and_replaces_another() {
     assert!(trace.iter().any(|line| matches!(&line.event, TraceEvent::Members { index: 0, .. })));
 }
 
-#[test]
+#[apply(case)]
 fn leadership_is_handed_over_within_an_election_timeout_and_nothing_is_lost() {
     let mut cluster = Cluster::boot("transfer", 3, &[]);
     cluster.node(1).put("a", "1");
@@ -112,7 +112,7 @@ fn leadership_is_handed_over_within_an_election_timeout_and_nothing_is_lost() {
     assert_eq!(cluster.node(leader).get("a"), Some("1".into()));
 }
 
-#[test]
+#[apply(case)]
 fn a_wiped_node_joins_again_under_its_old_number() {
     let mut cluster = Cluster::boot("wipe", 3, &[]);
     cluster.node(1).put("a", "1");
@@ -137,7 +137,7 @@ fn a_wiped_node_joins_again_under_its_old_number() {
     assert_eq!(cluster.node(wiped).get("a"), Some("1".into()));
 }
 
-#[test]
+#[apply(case)]
 fn a_lease_serves_reads_and_the_trace_contains_its_age() {
     let mut cluster = Cluster::boot("lease", 3, &["--reads", "lease"]);
     cluster.node(1).put("a", "1");

@@ -47,7 +47,7 @@ fn end(output: &Output) -> (Option<i32>, String) {
     (output.status.code(), String::from_utf8_lossy(&output.stderr).into_owned())
 }
 
-#[test]
+#[apply(case)]
 fn a_cluster_survives_the_loss_of_its_leader() {
     let mut cluster = Cluster::boot("kill-leader", 3, &[]);
     for id in 1..=3 {
@@ -76,7 +76,7 @@ fn a_cluster_survives_the_loss_of_its_leader() {
     assert_eq!(boots(&cluster.node(old).trace()).len(), 2);
 }
 
-#[test]
+#[apply(case)]
 fn a_transaction_compares_and_sets_through_every_node() {
     let cluster = Cluster::boot("txn", 3, &[]);
     cluster.nodes[0].put("x", "0");
@@ -98,7 +98,7 @@ fn a_transaction_compares_and_sets_through_every_node() {
     check_traces(&cluster);
 }
 
-#[test]
+#[apply(case)]
 fn acknowledged_writes_survive_a_crash_of_all_nodes() {
     let mut cluster = Cluster::boot("kill-all", 3, &[]);
     for i in 0..30 {
@@ -116,7 +116,7 @@ fn acknowledged_writes_survive_a_crash_of_all_nodes() {
     check_traces(&cluster);
 }
 
-#[test]
+#[apply(case)]
 fn a_node_that_was_down_for_long_receives_a_snapshot() {
     let mut cluster = Cluster::boot("snapshot", 3, &["--snapshot-entries", "20"]);
     let away = cluster.others(cluster.leader())[0];
@@ -144,7 +144,7 @@ fn a_node_that_was_down_for_long_receives_a_snapshot() {
     assert!(*snapshot_index >= installed);
 }
 
-#[test]
+#[apply(case)]
 fn a_node_removes_an_incomplete_record_and_reports_it() {
     let mut cluster = Cluster::boot("torn", 1, &[]);
     cluster.node(1).put("k", "v");
@@ -162,7 +162,7 @@ fn a_node_removes_an_incomplete_record_and_reports_it() {
     assert!(*torn_bytes > 5, "{torn_bytes}");
 }
 
-#[test]
+#[apply(case)]
 fn sigterm_stops_a_node_cleanly() {
     let mut cluster = Cluster::boot("sigterm", 3, &[]);
     for node in &mut cluster.nodes {
@@ -170,7 +170,7 @@ fn sigterm_stops_a_node_cleanly() {
     }
 }
 
-#[test]
+#[apply(case)]
 fn an_address_in_use_is_reported() {
     let cluster = Cluster::boot("taken", 1, &[]);
     let (code, message) = end(&cluster.nodes[0].command().output().unwrap());
@@ -179,7 +179,7 @@ fn an_address_in_use_is_reported() {
     assert!(message.contains("(EADDRINUSE)") && message.contains("help: "), "{message}");
 }
 
-#[test]
+#[apply(case)]
 fn a_data_directory_in_use_is_reported() {
     let cluster = Cluster::boot("in-use", 1, &[]);
     let mut other = Cluster::start("in-use-other", 1, &[]);
@@ -190,7 +190,7 @@ fn a_data_directory_in_use_is_reported() {
     assert!(message.contains("another node is running in this data directory"), "{message}");
 }
 
-#[test]
+#[apply(case)]
 fn a_full_disk_ends_the_node_with_the_file_and_the_errno() {
     let mut cluster = Cluster::boot("full", 1, &[]);
     cluster.node(1).kill();
@@ -202,7 +202,7 @@ fn a_full_disk_ends_the_node_with_the_file_and_the_errno() {
     assert!(message.contains("trace.jsonl: no space left on device (ENOSPC)"), "{message}");
 }
 
-#[test]
+#[apply(case)]
 fn a_failed_write_of_the_log_ends_the_node_and_loses_nothing_acknowledged() {
     let mut cluster = Cluster::boot("failed-write", 1, &[]);
     let node = cluster.node(1);

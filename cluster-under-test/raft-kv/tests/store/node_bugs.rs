@@ -20,7 +20,7 @@ fn status_of_leader_without_followers(name: &str, bug: Option<&str>, path: &str,
     cluster.node(leader).post(path, body).unwrap().0
 }
 
-#[test]
+#[apply(case)]
 fn ack_before_commit_acknowledges_what_no_other_node_has() {
     let put = json!({ "key": encode("a"), "value": encode("2") });
     let ask = |name, bug| status_of_leader_without_followers(name, bug, "/v3/kv/put", &put);
@@ -28,7 +28,7 @@ fn ack_before_commit_acknowledges_what_no_other_node_has() {
     assert_eq!(ask("ack-bug", Some("ack-before-commit")), 200);
 }
 
-#[test]
+#[apply(case)]
 fn stale_read_answers_without_confirming_leadership() {
     let range = json!({ "key": encode("a") });
     let ask = |name, bug| status_of_leader_without_followers(name, bug, "/v3/kv/range", &range);
@@ -36,7 +36,7 @@ fn stale_read_answers_without_confirming_leadership() {
     assert_eq!(ask("read-bug", Some("stale-read")), 200);
 }
 
-#[test]
+#[apply(case)]
 fn clock_in_apply_makes_states_diverge_although_clients_read_equal_values() {
     let cluster = Cluster::boot("diverge", 3, &["--bug", "clock-in-apply"]);
     cluster.nodes[0].put("a", "1");

@@ -78,7 +78,7 @@ fn open(dir: &Path, segment_bytes: u64) -> Result<Opened, StorageError> {
     Storage::open(Files::new(std::sync::Arc::new(OsDirectory::lock(dir)?), &PAPER), segment_bytes)
 }
 
-#[test]
+#[apply(case)]
 fn a_new_directory_is_empty_and_what_is_written_comes_back() {
     let dir = Dir::new();
     let mut opened = dir.open().unwrap();
@@ -92,7 +92,7 @@ fn a_new_directory_is_empty_and_what_is_written_comes_back() {
     assert_eq!(opened.torn_bytes, 0);
 }
 
-#[test]
+#[apply(case)]
 fn a_tail_torn_at_any_byte_is_cut_and_reported() {
     let dir = Dir::new();
     let mut storage = dir.open().unwrap().storage;
@@ -117,7 +117,7 @@ fn a_tail_torn_at_any_byte_is_cut_and_reported() {
     assert_eq!(log(&dir.open().unwrap()), [(1, 1), (2, 1), (3, 2), (4, 2)]);
 }
 
-#[test]
+#[apply(case)]
 fn a_batch_whose_pages_reached_the_disk_out_of_order_is_a_torn_tail() {
     let dir = Dir::new();
     let mut storage = dir.open().unwrap().storage;
@@ -133,7 +133,7 @@ fn a_batch_whose_pages_reached_the_disk_out_of_order_is_a_torn_tail() {
     assert_eq!(opened.torn_bytes, (bytes.len() - begin) as u64);
 }
 
-#[test]
+#[apply(case)]
 fn a_flipped_bit_in_what_was_synced_is_refused() {
     let dir = Dir::new();
     let mut storage = dir.open().unwrap().storage;
@@ -160,7 +160,7 @@ fn a_flipped_bit_in_what_was_synced_is_refused() {
     assert_eq!(log(&dir.open().unwrap()).len(), 3);
 }
 
-#[test]
+#[apply(case)]
 fn a_bad_record_in_an_earlier_segment_is_refused_even_at_its_end() {
     let dir = Dir::new();
     let mut storage = open(&dir.path, 1).unwrap().storage;
@@ -175,7 +175,7 @@ fn a_bad_record_in_an_earlier_segment_is_refused_even_at_its_end() {
     assert!(matches!(&error, StorageError::Damaged { path, .. } if path == first), "{error}");
 }
 
-#[test]
+#[apply(case)]
 fn truncated_entries_do_not_return_after_a_restart() {
     let dir = Dir::new();
     let mut storage = dir.open().unwrap().storage;
@@ -190,7 +190,7 @@ fn truncated_entries_do_not_return_after_a_restart() {
     assert_eq!(log(&dir.open().unwrap()), [(1, 1), (2, 1), (3, 2)]);
 }
 
-#[test]
+#[apply(case)]
 fn segments_are_deleted_after_a_snapshot_and_the_vote_is_kept() {
     let dir = Dir::new();
     let mut storage = open(&dir.path, 400).unwrap().storage;
@@ -228,7 +228,7 @@ fn after_rotations(writes: &[Write], check: impl Fn(&Opened)) {
     }
 }
 
-#[test]
+#[apply(case)]
 fn a_vote_outlives_its_segment_but_not_its_term() {
     let term = || Write { hard_state: Some(HardState { term: 5, vote: None }), ..Write::default() };
     for (writes, kept) in [
@@ -242,7 +242,7 @@ fn a_vote_outlives_its_segment_but_not_its_term() {
     }
 }
 
-#[test]
+#[apply(case)]
 fn a_new_segment_continues_a_truncated_or_replaced_log() {
     let cut = Write { truncate_from: Some(1), ..Write::default() };
     for (change, next) in [(cut, 1), (installed(5, 2), 6)] {
@@ -251,12 +251,12 @@ fn a_new_segment_continues_a_truncated_or_replaced_log() {
     }
 }
 
-#[test]
+#[apply(case)]
 fn a_segment_is_kept_for_one_entry_after_the_snapshot() {
     after_rotations(&[entries(1..=3, 1), snapshot(2, 1)], |opened| assert_eq!(log(opened), [(3, 1)]));
 }
 
-#[test]
+#[apply(case)]
 fn only_the_last_segment_has_zeros_after_its_records() {
     let dir = Dir::new();
     let mut storage = open(&dir.path, 10_000).unwrap().storage;
@@ -278,7 +278,7 @@ fn only_the_last_segment_has_zeros_after_its_records() {
     assert_eq!(log(&dir.open().unwrap()).len(), 601);
 }
 
-#[test]
+#[apply(case)]
 fn a_snapshot_that_was_written_before_is_used_when_it_is_recorded() {
     let dir = Dir::new();
     let mut storage = dir.open().unwrap().storage;
@@ -294,7 +294,7 @@ fn a_snapshot_that_was_written_before_is_used_when_it_is_recorded() {
     assert_eq!(log(&opened), (6..=9).map(|index| (index, 1)).collect::<Vec<_>>());
 }
 
-#[test]
+#[apply(case)]
 fn a_missing_segment_is_refused() {
     let dir = Dir::new();
     let mut storage = open(&dir.path, 1).unwrap().storage;
@@ -315,7 +315,7 @@ fn a_missing_segment_is_refused() {
     assert_eq!(log(&dir.open().unwrap()).len(), 4);
 }
 
-#[test]
+#[apply(case)]
 fn a_deleted_segment_may_reappear_after_a_crash() {
     let dir = Dir::new();
     let mut storage = open(&dir.path, 1).unwrap().storage;
@@ -332,7 +332,7 @@ fn a_deleted_segment_may_reappear_after_a_crash() {
     assert!(!files[1].exists());
 }
 
-#[test]
+#[apply(case)]
 fn an_installed_snapshot_replaces_the_log() {
     let dir = Dir::new();
     let mut storage = dir.open().unwrap().storage;
@@ -342,7 +342,7 @@ fn an_installed_snapshot_replaces_the_log() {
     assert_eq!(log(&dir.open().unwrap()), [(21, 3), (22, 3)]);
 }
 
-#[test]
+#[apply(case)]
 fn a_crash_before_a_snapshot_is_recorded_leaves_a_matching_log() {
     for (name, logged, left) in
         [("short", 1..=5, vec![]), ("matching", 1..=9, vec![(8, 1), (9, 1)]), ("conflicting", 1..=9, vec![])]
@@ -366,7 +366,7 @@ fn a_crash_before_a_snapshot_is_recorded_leaves_a_matching_log() {
     }
 }
 
-#[test]
+#[apply(case)]
 fn temporary_files_of_a_crash_are_removed() {
     let dir = Dir::new();
     drop(dir.open().unwrap());
@@ -381,7 +381,7 @@ fn temporary_files_of_a_crash_are_removed() {
     assert!(!half.exists());
 }
 
-#[test]
+#[apply(case)]
 fn a_damaged_or_lost_snapshot_is_refused() {
     let dir = Dir::new();
     let mut storage = dir.open().unwrap().storage;
@@ -401,7 +401,7 @@ fn a_damaged_or_lost_snapshot_is_refused() {
     assert!(matches!(error, StorageError::Missing { .. }), "{error}");
 }
 
-#[test]
+#[apply(case)]
 fn an_incomplete_new_segment_is_created_again_with_the_vote() {
     let dir = Dir::new();
     let mut storage = open(&dir.path, 1).unwrap().storage;
@@ -430,7 +430,7 @@ fn an_incomplete_new_segment_is_created_again_with_the_vote() {
     }
 }
 
-#[test]
+#[apply(case)]
 fn two_nodes_cannot_share_a_directory() {
     let dir = Dir::new();
     let opened = dir.open().unwrap();
@@ -440,7 +440,7 @@ fn two_nodes_cannot_share_a_directory() {
     drop(dir.open().unwrap());
 }
 
-#[test]
+#[apply(case)]
 fn waiting_writes_share_a_sync_and_the_last_one_is_reported() {
     let dir = Dir::new();
     let (report, reports) = std::sync::mpsc::channel();

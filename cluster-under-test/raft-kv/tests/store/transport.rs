@@ -57,7 +57,8 @@ async fn arrives(sender: &mut Transport, receiver: &mut Receiver<Envelope>, enve
     timeout(DEADLINE, exchange).await.expect("a message arrives")
 }
 
-#[tokio::test]
+#[tokio::main(flavor = "current_thread")]
+#[apply(case)]
 async fn messages_arrive_in_order_over_one_connection() {
     let (mut listeners, members) = cluster(2).await;
     let (_second, mut received) = start(&members[1], listeners.pop().unwrap());
@@ -74,7 +75,8 @@ async fn messages_arrive_in_order_over_one_connection() {
     assert_eq!(terms, (1..=100).collect::<Vec<_>>());
 }
 
-#[tokio::test]
+#[tokio::main(flavor = "current_thread")]
+#[apply(case)]
 async fn a_node_reconnects_to_a_restarted_peer() {
     let (mut listeners, members) = cluster(2).await;
     let address = members[1].peers[&2];
@@ -96,7 +98,8 @@ async fn a_node_reconnects_to_a_restarted_peer() {
     arrives(&mut first, &mut received, message(1, 2, 2)).await;
 }
 
-#[tokio::test]
+#[tokio::main(flavor = "current_thread")]
+#[apply(case)]
 async fn a_node_of_another_cluster_is_rejected() {
     let (mut listeners, members) = cluster(3).await;
     let (_third, mut received) = start(&members[2], listeners.pop().unwrap());
@@ -112,7 +115,8 @@ async fn a_node_of_another_cluster_is_rejected() {
 
 /// A connection that sends nothing takes a file descriptor for a few seconds. Thousands of such connections
 /// would use all file descriptors.
-#[tokio::test]
+#[tokio::main(flavor = "current_thread")]
+#[apply(case)]
 async fn idle_connections_are_closed_when_there_are_too_many() {
     let (mut listeners, members) = cluster(1).await;
     let address = members[0].peers[&1];
@@ -129,7 +133,8 @@ async fn idle_connections_are_closed_when_there_are_too_many() {
     assert!(matches!(closed, Ok(0) | Err(_)), "{closed:?}");
 }
 
-#[tokio::test]
+#[tokio::main(flavor = "current_thread")]
+#[apply(case)]
 async fn a_full_queue_for_an_unreachable_peer_holds_up_no_other_peer() {
     let (mut listeners, members) = cluster(3).await;
     drop(listeners.pop());

@@ -75,6 +75,8 @@ pub mod stepper;
 pub use child::Child;
 pub use probe::test;
 pub use skew::NodeClock;
+#[doc(hidden)]
+pub use skew::go_calls::makes_idle_calls_of_go;
 pub use skew::timers::can_be_adjusted as can_control_timerfd;
 
 /// A clock that processes read. Each value includes all variants of the clock, for instance the coarse clock.

@@ -4,9 +4,10 @@
 use std::io::{BufRead, BufReader};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
+use std::time::Duration;
 
 use nemesis::faults::Needs;
-use sandbox::time::{Clock, ClockChange, ClockLevel, NodeClock};
+use sandbox::time::{Clock, ClockChange, ClockLevel, NodeClock, makes_idle_calls_of_go};
 use test_runner::{apply, case, ignore, require, require_program, tests};
 
 tests!(Clocks, OnHost: c_dynamic, c_static, rust_static, python);
@@ -25,14 +26,21 @@ fn rust_static() {
 
 /// On a fresh machine, Go first compiles its standard library.
 #[apply(case)]
-#[ignore = "too slow for the gate"]
 fn go_static() {
     require(Needs::Clocks);
     compiled("go_static", "clocks.go", "go", &["build", "-o"]);
 }
 
 #[apply(case)]
-#[ignore = "too slow for the gate"]
+fn an_idle_go_program_makes_the_expected_calls() {
+    require(Needs::Clocks);
+    let directory = tempfile::tempdir().expect("a temporary directory");
+    let mut program = Command::new(build("go_static", "clocks.go", "go", &["build", "-o"], directory.path()));
+    let has_calls = makes_idle_calls_of_go(program.stdout(Stdio::null()), Duration::from_secs(30));
+    assert!(has_calls.expect("the program can be traced"));
+}
+
+#[apply(case)]
 fn jvm() {
     require(Needs::Clocks);
     interpreted("java", &["-Xint", "-XX:TieredStopAtLevel=1"], "Clocks.java");
@@ -51,23 +59,28 @@ fn source(name: &str) -> PathBuf {
 }
 
 fn compiled(test: &str, name: &str, compiler: &str, arguments: &[&str]) {
-    // The emulated machine of `.ci/arm` has no compilers.
-    if let Some(directory) = std::env::var_os("HARNESS_TESTS_PROGRAMS") {
-        return run(Command::new(Path::new(&directory).join(test)));
-    }
     let directory = tempfile::tempdir().expect("a temporary directory");
-    let program = directory.path().join("clocks");
+    run(Command::new(build(test, name, compiler, arguments, directory.path())));
+}
+
+/// Compiles a program in this directory, and returns its path.
+fn build(test: &str, name: &str, compiler: &str, arguments: &[&str], directory: &Path) -> PathBuf {
+    // The emulated machine of `.ci/arm` has no compilers.
+    if let Some(prebuilt) = std::env::var_os("HARNESS_TESTS_PROGRAMS") {
+        return Path::new(&prebuilt).join(test);
+    }
+    let program = directory.join("clocks");
     let mut command = Command::new(compiler);
     command.args(arguments).arg(&program).arg(source(name)).env("CGO_ENABLED", "0");
     match command.stdin(Stdio::null()).output() {
-        Ok(output) if output.status.success() => run(Command::new(&program)),
+        Ok(output) if output.status.success() => program,
         Ok(output) => {
             let text = String::from_utf8_lossy(&output.stderr);
             ignore(&format!(
                 "{compiler} {}: {}",
                 arguments.join(" "),
                 text.lines().next().unwrap_or_default()
-            ));
+            ))
         }
         Err(error) => ignore(&format!("{compiler}: {error}")),
     }

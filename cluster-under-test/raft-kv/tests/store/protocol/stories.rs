@@ -42,7 +42,7 @@ const CAMPAIGN_TICKS_MAX: usize = 40;
 macro_rules! stories {
     ($($story:ident),* $(,)?) => {
         const STORIES: &[&str] = &[$(stringify!($story)),*];
-        $(#[test]
+        $(#[apply(case)]
         fn $story() {
             run_story(stringify!($story));
         })*
@@ -123,7 +123,7 @@ stories! {
     vote_waits_for_the_disk,
 }
 
-#[test]
+#[apply(case)]
 fn every_story_file_has_a_test() {
     let files = std::fs::read_dir("tests/stories").expect("tests/stories exists");
     let name = |file: std::io::Result<std::fs::DirEntry>| {

@@ -78,7 +78,7 @@ pub(crate) const ERESTART_RESTARTBLOCK: i64 = -516;
 /// has woken it: see `sysmon` in `runtime/proc.go`. The stepper postpones these sleeps while the runtime is
 /// idle. If Go changes them, stepped runs of Go programs only become slower.
 ///
-/// Test, at night: `an_idle_go_program_makes_the_expected_calls` below.
+/// Test: `an_idle_go_program_makes_the_expected_calls` in `nemesis/tests/sandbox/clock/programs.rs`.
 pub(crate) const GO_SYSMON_SLEEP: (i64, i64) = (libc::SYS_nanosleep, 20_000);
 
 /// The system call in which Go's scheduler waits for the network and for its next timer when it has no
@@ -90,8 +90,7 @@ mod tests {
     use std::io::{self, Read, Write};
     use std::os::fd::AsRawFd;
     use std::os::unix::net::UnixDatagram;
-    use std::process::{Command, Stdio};
-    use std::sync::{Arc, mpsc};
+    use std::sync::mpsc;
     use std::time::{Duration, Instant};
     use std::{fs, thread};
 
@@ -100,11 +99,7 @@ mod tests {
     use nix::sys::signal::SigSet;
     use nix::sys::signalfd::SignalFd;
 
-    use super::super::launch;
-    use super::super::page::Page;
-    use super::super::tracer::{Tracer, pending_events};
     use super::*;
-    use crate::time::ClockLevel;
 
     /// Long enough even on a busy machine.
     const LIMIT: Duration = Duration::from_secs(30);
@@ -165,37 +160,5 @@ mod tests {
                 }
             }
         });
-    }
-
-    #[test]
-    #[ignore = "too slow for the gate"]
-    fn an_idle_go_program_makes_the_expected_calls() {
-        let directory = tempfile::tempdir().expect("a temporary directory");
-        let program = directory.path().join("clocks");
-        let source = concat!(env!("CARGO_MANIFEST_DIR"), "/../tests/sandbox/clock/programs/clocks.go");
-        let built = Command::new("go").args(["build", "-o"]).arg(&program).arg(source).status();
-        assert!(built.expect("this test needs Go").success());
-
-        // The program sleeps for an hour. This thread is its tracer, so the kernel kills the program when the
-        // test ends.
-        let page = Arc::new(Page::new(0).expect("a memfd can be made"));
-        launch::start(Command::new(&program).stdout(Stdio::null()), ClockLevel::Waits, &page)
-            .map(drop)
-            .expect("the program can be traced");
-        let mut tracer = Tracer::new(page);
-        let mut has_slept = false;
-        let mut has_polled = false;
-        let began = Instant::now();
-        while !(has_slept && has_polled) {
-            assert!(began.elapsed() < LIMIT, "sleep of sysmon: {has_slept}, idle call: {has_polled}");
-            for (id, status) in pending_events(false).unwrap_or_default() {
-                tracer.stopped(id, libc::WSTOPSIG(status), status >> 16).expect("no thread ends");
-                if let Some(wait) = tracer.threads[&id].wait {
-                    has_slept |= wait.is_sysmon_sleep;
-                    has_polled |= wait.is_go_idle_call();
-                }
-            }
-            thread::sleep(Duration::from_millis(1));
-        }
     }
 }

@@ -11,6 +11,7 @@ pub(super) mod arguments;
 pub(super) mod assumptions;
 pub(super) mod filter;
 mod fixed_timers;
+pub(super) mod go_calls;
 mod hook;
 pub(super) mod inject;
 mod launch;

@@ -18,7 +18,6 @@ fn gateways_do_not_count_towards_a_majority() {
 }
 
 #[apply(case)]
-#[ignore = "long runs"]
 fn clients_use_only_servers_and_a_gateway_that_never_fails_over_is_an_outage() {
     require(Needs::Steps);
     let checkout = Checkout::with_python();

@@ -10,7 +10,6 @@ const RESTART: &str = "--scenario one-kill.toml --mode stepped --seed 1 --rate 2
 const ONE_NODE: &str = "--mode stepped --seed 1 --nodes 1 --faults none --time-limit 1 --rate 50";
 
 #[apply(case)]
-#[ignore = "needs enough CPU within a limit in real time"]
 fn a_log_that_falls_silent_passes_no_scenario() {
     let checkout = Checkout::new();
     let text = checkout.run(2, "test --system log-falls-silent.toml --scenario highest-node-flaps.toml --pre-vote on --election-timeout 600ms --seed 1 --rate 50");

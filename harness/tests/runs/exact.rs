@@ -214,7 +214,6 @@ fn a_night_says_whether_a_new_failure_repeats_exactly() {
 }
 
 #[apply(case)]
-#[ignore = "shrinks a failure in dozens of runs"]
 fn a_shrunk_scenario_fails_reliably_although_one_restart_rarely_does() {
     require_exactness();
     let script = "marker = sys.argv[1] + '/started'

@@ -5,33 +5,6 @@ use test_runner::require;
 
 use crate::support::{Checkout, assert_contains, require_exactness, with_bundled};
 
-/// Planted bugs of raft-kv, each with a test of `suite raft` that finds it.
-const BUGS: [(&str, &str); 14] = [
-    ("timeout-means-failure", "in-flight/write+majority+gives-up+appends"),
-    ("stop-means-failure", "in-flight/write+majority+stops+appends"),
-    ("members-not-rolled-back", "in-flight/removal+unsent+deposed+appends"),
-    ("learner-counts", "in-flight/demotion+majority+stays+appends"),
-    ("removed-leader-counts-itself", "in-flight/own-removal+majority+stays+appends"),
-    ("old-members-after-restart", "durable-members"),
-    ("learner-votes", "learner-vote"),
-    ("wall-clock-lease", "lease-time-of-day"),
-    ("two-changes-at-once", "one-change"),
-    ("change-before-commit", "change-after-commit"),
-    ("snapshot-with-latest-members", "snapshot-of-committed-members"),
-    ("double-count-votes", "half"),
-    ("ack-last-index", "longer-follower"),
-    ("serve-before-applied", "follower-read"),
-];
-
-#[apply(case)]
-#[each(BUGS.map(|(bug, _)| bug))]
-fn a_test_finds_its_bug_without_a_trace(bug: &str) {
-    require_exactness();
-    let (_, test) = BUGS.into_iter().find(|(known, _)| *known == bug).expect("it is listed");
-    let suite = format!("suite raft {test} --system black-box --bug {bug} --jobs 1 --shrink-budget 0");
-    assert_contains(&Checkout::new().run(1, &suite), &["1 test failed", &format!("suite raft {test}")]);
-}
-
 #[apply(case)]
 fn a_removal_whose_outcome_is_open_may_commit_or_get_lost() {
     require_exactness();

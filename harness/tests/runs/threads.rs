@@ -13,7 +13,6 @@ fn receipt(checkout: &Checkout) -> String {
 }
 
 #[apply(case)]
-#[ignore = "long runs"]
 fn a_thread_is_paused_in_a_function_and_a_correct_node_survives_it() {
     require(Needs::Threads);
     let checkout = Checkout::new();
@@ -70,7 +69,6 @@ for work in (store, compare): threading.Thread(target=work, daemon=True).start()
 }
 
 #[apply(case)]
-#[ignore = "long runs"]
 fn a_child_that_has_inherited_breakpoints_survives_them() {
     require(Needs::Threads);
     require_program("cc");

@@ -89,7 +89,6 @@ fn a_crash_has_its_message_and_line(tool: &str) {
 }
 
 #[apply(case)]
-#[ignore = "needs Go, Node.js and Java"]
 #[each(["go", "node", "java"])]
 fn a_crash_in_a_further_language_has_its_message_and_line(tool: &str) {
     assert_is_a_crash(tool);
@@ -106,7 +105,6 @@ fn a_crash_in_a_stepped_run_names_the_real_file() {
 
 /// Node.js seeds its random numbers from the addresses on its heap, which depend on the path of its script.
 #[apply(case)]
-#[ignore = "needs Node.js"]
 fn node_js_draws_the_same_numbers_in_every_checkout() {
     require_exactness();
     require_program("node");

@@ -31,7 +31,6 @@ fn the_old_address_of_a_node_is_dead_and_its_name_leads_to_the_new_one() {
 }
 
 #[apply(case)]
-#[ignore = "needs enough CPU within a limit in real time"]
 fn a_server_that_resolves_its_peers_only_once_does_not_recover() {
     let checkout = with_moving_replicas();
     checkout.edit(

@@ -48,7 +48,6 @@ fn interrupt_resume_shard_and_merge(checkout: &Checkout, command: &str, cases: u
 }
 
 #[apply(case)]
-#[ignore = "needs enough CPU within a limit in real time"]
 fn a_night_is_interrupted_resumed_sharded_and_merged() {
     require(Needs::Steps);
     let checkout = Checkout::new();
@@ -59,7 +58,6 @@ fn a_night_is_interrupted_resumed_sharded_and_merged() {
 }
 
 #[apply(case)]
-#[ignore = "needs enough CPU within a limit in real time"]
 fn a_comparison_is_interrupted_resumed_sharded_and_merged_and_its_runs_are_cleaned() {
     require(Needs::Steps);
     let checkout = Checkout::new();
@@ -94,7 +92,6 @@ fn a_comparison_is_interrupted_resumed_sharded_and_merged_and_its_runs_are_clean
 }
 
 #[apply(case)]
-#[ignore = "many runs"]
 fn shards_have_the_result_of_the_whole_night_and_the_next_night_knows_its_failures() {
     require(Needs::Steps);
     let checkout = Checkout::new();

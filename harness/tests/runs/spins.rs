@@ -6,7 +6,6 @@ use crate::support::{Checkout, with_store};
 const RESTART: &str = "test --system store.toml --scenario one-kill.toml --seed 1 --rate 20";
 
 #[apply(case)]
-#[ignore = "waits for a node that keeps a CPU busy"]
 fn a_spin_hides_no_earlier_panic() {
     let checkout = with_store(2, "panic(); spin()");
     checkout.run(1, &format!("{RESTART} --mode stepped --recovery-limit 2"));
@@ -15,7 +14,6 @@ fn a_spin_hides_no_earlier_panic() {
 }
 
 #[apply(case)]
-#[ignore = "waits for a node that keeps a CPU busy"]
 fn a_thread_that_spins_beside_the_service_hides_no_lost_write() {
     let checkout = with_store(2, "flaws = ['lose-data']; threading.Timer(1, spin).start()");
     checkout.run(1, &format!("{RESTART} --mode stepped --recovery-limit 2 --keep-going"));
@@ -24,7 +22,6 @@ fn a_thread_that_spins_beside_the_service_hides_no_lost_write() {
 }
 
 #[apply(case)]
-#[ignore = "waits for a node that keeps a CPU busy"]
 fn a_spin_in_real_time_is_not_blamed_on_the_machine() {
     let checkout = with_store(2, "[os.fork() for _ in range(3)]; spin()");
     checkout.run(1, &format!("{RESTART} --recovery-limit 5"));
@@ -32,7 +29,6 @@ fn a_spin_in_real_time_is_not_blamed_on_the_machine() {
 }
 
 #[apply(case)]
-#[ignore = "waits for a node that keeps a CPU busy"]
 fn a_spin_that_the_budget_cuts_short_is_not_green_and_keeps_its_record() {
     let checkout = with_store(2, "spin()");
     let text =
@@ -63,7 +59,6 @@ fn a_kill_waits_for_the_end_of_a_long_computation() {
 }
 
 #[apply(case)]
-#[ignore = "waits for a node that keeps a CPU busy"]
 fn a_kill_hides_no_spin() {
     for (line, steps, options) in [
         ("spin()", "wait 0.5s", "--mode stepped --recovery-limit 2"),
@@ -78,14 +73,12 @@ fn a_kill_hides_no_spin() {
 }
 
 #[apply(case)]
-#[ignore = "waits for a node that keeps a CPU busy"]
 fn a_long_computation_is_no_spin() {
     let checkout = with_store(2, "any(iter(lambda: time.process_time() > 12, None))");
     checkout.run(0, &format!("{RESTART} --mode stepped"));
 }
 
 #[apply(case)]
-#[ignore = "waits for a node that keeps a CPU busy"]
 fn a_server_that_polls_is_valid_in_real_time_and_cannot_be_stepped() {
     let checkout = with_store(1, "os.fork() or spin()");
     let test = "test --system store.toml --nodes 1 --faults none --time-limit 2 --rate 20";

@@ -1,5 +1,5 @@
 //! Tests the linearizability checker with histories that other projects recorded and whose verdicts are
-//! known. It downloads them with Go: `cargo test --test porcupine`.
+//! known. It downloads them with Go.
 
 mod download;
 
@@ -8,7 +8,7 @@ use evidence::history::History;
 use evidence::{Evidence, Expectations};
 use import::{Format, Recording};
 
-use crate::download::KnownHistory;
+use self::download::KnownHistory;
 
 fn verdict(history: History) -> Verdict {
     let evidence =
@@ -16,7 +16,7 @@ fn verdict(history: History) -> Verdict {
     LINEARIZABLE.check(&evidence, Budget::default()).verdict()
 }
 
-#[test]
+#[apply(case)]
 fn the_histories_of_porcupine_and_their_exports_have_their_known_verdicts() {
     let histories = download::histories();
     assert_eq!(histories.len(), 108);

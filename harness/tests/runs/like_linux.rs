@@ -41,13 +41,11 @@ fn probes_see_the_same_natively_and_stepped_on_any_date() {
 }
 
 #[apply(case)]
-#[ignore = "long runs"]
 fn nodes_that_seed_their_timeouts_from_the_clock_elect_a_leader() {
     with_ordinary("clock-seed").run(0, &format!("{ORDINARY} --scenario leader-cut-off"));
 }
 
 #[apply(case)]
-#[ignore = "needs enough CPU within a limit in real time"]
 fn a_crash_with_a_dirty_shared_mapping_does_not_freeze_the_run() {
     let checkout = with_disk_fault("mapped", "disk-crash:operation=fsync:nth=1:unsynced=lost n1");
     let began = std::time::Instant::now();
@@ -57,7 +55,6 @@ fn a_crash_with_a_dirty_shared_mapping_does_not_freeze_the_run() {
 }
 
 #[apply(case)]
-#[ignore = "long runs"]
 fn only_a_description_can_have_an_unsynced_id_saved() {
     let checkout = with_disk_fault("unsynced-id", "power-loss all");
     let test = format!("{ORDINARY} --scenario steps.toml");
@@ -132,7 +129,6 @@ fn timers_behave_the_same_natively_and_stepped() {
 }
 
 #[apply(case)]
-#[ignore = "needs enough CPU within a limit in real time"]
 fn timers_behave_the_same_natively_and_skewed() {
     require(Needs::Packets);
     require(Needs::Clocks);

@@ -77,7 +77,6 @@ fn a_missing_fsync_is_one_failure_of_which_each_symptom_can_be_shown() {
 /// In the second run, each node has a process in Go beside its server, which would not survive a request for
 /// its stacks.
 #[apply(case)]
-#[ignore = "needs Go"]
 fn an_outage_that_a_heal_ends_has_stacks_and_no_exit() {
     require(Needs::Steps);
     let checkout = Checkout::with_python();

@@ -30,7 +30,6 @@ toy.Handler.do_GET = do_GET"
 }
 
 #[apply(case)]
-#[ignore = "many runs"]
 fn a_different_state_counts_although_a_restart_repairs_it_unless_the_digest_only_lags() {
     require(Needs::Steps);
     let calm = "[first]\nnodes = [3]\nsteps = 'wait 1'";
