@@ -73,7 +73,7 @@ runs:
     # A cache cannot be changed. So each run saves a new one, and the next run restores the newest.
     - name: Restore the history from the cache
       id: cache
-      uses: actions/cache/restore@27d5ce7f107fe9357f9df03efb73ab90386fccae # v5.0.5
+      uses: actions/cache/restore@55cc8345863c7cc4c66a329aec7e433d2d1c52a9 # v6.1.0
       with:
         path: ${{ inputs.history }}
         key: harness-history-${{ github.run_id }}-${{ github.run_attempt }}
@@ -92,7 +92,7 @@ runs:
 
     - name: Download the shards
       if: inputs.merge == 'true'
-      uses: actions/download-artifact@3e5f45b2cfb9172054b4087a40e8e0b5a5461e7c # v8.0.1
+      uses: actions/download-artifact@9000827ccba6bdab643e8b6fd33ac0654aef8333 # v8.0.2
       with:
         pattern: ${{ steps.names.outputs.night }}-*of*
         path: ${{ runner.temp }}/shards/${{ steps.names.outputs.night }}
@@ -141,14 +141,14 @@ runs:
 
     - name: Save the history
       if: always() && steps.run.outcome != 'skipped' && steps.names.outputs.own == steps.names.outputs.night
-      uses: actions/cache/save@27d5ce7f107fe9357f9df03efb73ab90386fccae # v5.0.5
+      uses: actions/cache/save@55cc8345863c7cc4c66a329aec7e433d2d1c52a9 # v6.1.0
       with:
         path: ${{ inputs.history }}
         key: harness-history-${{ github.run_id }}-${{ github.run_attempt }}
 
     - name: Upload the reports
       if: always() && steps.run.outcome != 'skipped'
-      uses: actions/upload-artifact@bbbca2ddaa5d8feaa63e36b76fdaad77386f024f # v7.0.0
+      uses: actions/upload-artifact@cf430e030ddbb5b0abf93d22962f4752f3646cd9 # v7.0.2
       with:
         name: ${{ steps.names.outputs.own }}
         # A job that is run again replaces its earlier results. In a first attempt, an artifact with this name belongs

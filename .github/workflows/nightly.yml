@@ -34,7 +34,7 @@ jobs:
       # A cache cannot be changed. So each night saves a new one, and the next night restores the newest.
       - name: Restore the history of the nights
         if: matrix.name == 'runs'
-        uses: actions/cache/restore@27d5ce7f107fe9357f9df03efb73ab90386fccae # v5.0.5
+        uses: actions/cache/restore@55cc8345863c7cc4c66a329aec7e433d2d1c52a9 # v6.1.0
         with:
           path: results/nightly/history
           key: nights-${{ github.run_id }}-${{ github.run_attempt }}
@@ -49,7 +49,7 @@ jobs:
           sudo chown --recursive "$USER" results
           tar --create --gzip --file results.tgz --exclude '*-1of1/runs' results
           find results -path '*-1of1/summary.md' -exec cat {} + >> "$GITHUB_STEP_SUMMARY"
-      - uses: actions/upload-artifact@bbbca2ddaa5d8feaa63e36b76fdaad77386f024f # v7.0.0
+      - uses: actions/upload-artifact@cf430e030ddbb5b0abf93d22962f4752f3646cd9 # v7.0.2
         if: always()
         with:
           name: ${{ matrix.name }}
@@ -60,7 +60,7 @@ jobs:
           retention-days: 30
       - name: Save the history of the nights
         if: always() && matrix.name == 'runs'
-        uses: actions/cache/save@27d5ce7f107fe9357f9df03efb73ab90386fccae # v5.0.5
+        uses: actions/cache/save@55cc8345863c7cc4c66a329aec7e433d2d1c52a9 # v6.1.0
         with:
           path: results/nightly/history
           key: nights-${{ github.run_id }}-${{ github.run_attempt }}

@@ -45,7 +45,8 @@ fn artifact_of(run: &str) -> Vec<u8> {
     std::fs::read(job.path("night.zip")).expect("it was just written")
 }
 
-/// The artifact of a run has the same ID. Below 400, it has expired.
+/// The artifact of a run has the same ID. Below 400, it has expired. Run 473 belongs to another workflow, and
+/// a rate limit refuses the artifact of run 499.
 fn listed(run: u32, name: &str, branch: &str, repository: u32) -> Json {
     let origin =
         json!({ "id": run, "head_branch": branch, "head_repository_id": repository, "repository_id": 1 });
@@ -72,9 +73,17 @@ fn serve(artifacts: Option<Json>) -> String {
 
             let (status, body) = match (&parts[..], artifacts.as_ref().filter(|_| has_token)) {
                 (_, None) => (403, Vec::new()),
-                (["artifacts", _], Some(list)) => {
-                    (200, json!({ "artifacts": list }).to_string().into_bytes())
+                (["artifacts", query], Some(list)) => {
+                    let page: usize =
+                        query.rsplit('=').next().and_then(|page| page.parse().ok()).expect("a page");
+                    let all = list.as_array().expect("a list");
+                    let shown = all.chunks(100).nth(page - 1).unwrap_or_default();
+                    (200, json!({ "artifacts": shown }).to_string().into_bytes())
                 }
+                (["runs", id], _) => {
+                    (200, json!({ "workflow_id": u8::from(*id == "473") }).to_string().into_bytes())
+                }
+                (["artifacts", "499", "zip"], _) => (403, Vec::new()),
                 (["artifacts", id, "zip"], _) if *id >= "400" => (200, artifact_of(id)),
                 _ => (410, Vec::new()),
             };
@@ -90,7 +99,10 @@ fn serve(artifacts: Option<Json>) -> String {
 fn restore(nth_run: u32, cached: &[u32], artifacts: Option<Json>) -> Checkout {
     let key = cached.last().map(|run| format!("harness-history-{run}-1")).unwrap_or_default();
     let job = job().env("GITHUB_RUN_NUMBER", nth_run.to_string()).env("CACHED", key);
-    cached.iter().for_each(|run| job.write(&format!("{HISTORY}/included/{run}-nightly"), ""));
+    for run in cached {
+        job.write(&format!("{HISTORY}/included/{run}-nightly"), "");
+        job.write(&format!("{HISTORY}/included/artifact-{run}"), "");
+    }
     run_command(0, script(&job, "restore").env("GITHUB_API_URL", serve(artifacts)));
     job
 }
@@ -119,21 +131,29 @@ fn a_current_cache_and_a_first_night_need_no_artifact() {
 
 #[apply(case)]
 fn what_the_cache_lacks_comes_from_the_artifacts_of_these_nights_on_this_branch() {
-    let foreign = [
-        listed(470, "nightly", "main", 2),
-        listed(471, "nightly", "topic", 1),
-        listed(472, "nightly.b", "main", 1),
-    ];
+    let foreign = [listed(470, "nightly", "main", 2), listed(471, "nightly", "topic", 1), night(473)];
+    let first_page: Vec<_> = (600..700).map(|run| listed(run, "nightly.b", "main", 1)).collect();
     let unmerged = listed(420, "nightly-2of4", "main", 1);
     for (cached, own, expected) in [
         (&[][..], vec![night(400)], &[400][..]),
         // The cache is that of a run which has overlapped with another.
         (&[410], vec![night(400), night(410), unmerged], &[400, 420]),
     ] {
-        let job = restore(9, cached, Some([&foreign[..], &own].concat().into()));
+        let job = restore(9, cached, Some([&first_page[..], &foreign, &own].concat().into()));
         assert!(!has_lost_history(&job));
         assert_eq!(downloaded(&job), expected);
     }
+}
+
+#[apply(case)]
+fn the_artifact_of_a_repeated_job_is_included_and_a_refused_one_is_left_for_the_next_night() {
+    let mut repeated = night(410);
+    repeated["id"] = json!(411);
+    let job = restore(9, &[410], Some(json!([repeated, night(499)])));
+
+    assert_eq!(downloaded(&job), [411]);
+    assert!(has_lost_history(&job));
+    assert!(!job.path(HISTORY).join("included/artifact-499").exists());
 }
 
 #[apply(case)]
