@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 
 use checkers::Verdict;
 use evidence::text::plain::one_line;
-use maud::{Markup, html};
+use maud::{Html, html};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::Deserialize;
 use systems::error::{Error, Result};
@@ -163,7 +163,7 @@ fn verdict(entry: &IndexedRun) -> &'static str {
     }
 }
 
-fn filter(name: &str, all: &str, mut values: BTreeSet<&str>) -> Markup {
+fn filter(name: &str, all: &str, mut values: BTreeSet<&str>) -> Html {
     values.remove("");
     html! {
         select name=(name) aria-label=(name) {
@@ -173,7 +173,7 @@ fn filter(name: &str, all: &str, mut values: BTreeSet<&str>) -> Markup {
     }
 }
 
-fn row(results: &Path, entry: &IndexedRun) -> Markup {
+fn row(results: &Path, entry: &IndexedRun) -> Html {
     let run = entry.path.strip_prefix(results).unwrap_or(&entry.path);
     // A valid run has a report only on request. Its directory shows the recorded files.
     let report = if entry.path.join("report.html").is_file() { "report.html" } else { "" };

@@ -5,7 +5,7 @@ use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use checkers::explain::narrative::StoryLine;
 use evidence::text::plain::one_line;
-use maud::{DOCTYPE, Markup, PreEscaped, html};
+use maud::{DOCTYPE, Html, html};
 use sha2::{Digest, Sha256};
 
 use super::chart::Chart;
@@ -13,7 +13,7 @@ use super::chart::Chart;
 const STYLE: &str = include_str!("page.css");
 
 /// A complete page. `styles` are the contents of the style elements in its body.
-pub(crate) fn page(title: &str, styles: &[&str], script: &str, body: &Markup) -> String {
+pub(crate) fn page(title: &str, styles: &[&str], script: &str, body: &Html) -> String {
     let hash = |text: &str| format!("'sha256-{}'", BASE64_STANDARD.encode(Sha256::digest(text)));
     let styles = [STYLE].iter().chain(styles).map(|style| hash(style)).collect::<Vec<_>>().join(" ");
     let policy = format!(
@@ -29,9 +29,9 @@ pub(crate) fn page(title: &str, styles: &[&str], script: &str, body: &Markup) ->
                 meta name="viewport" content="width=device-width, initial-scale=1";
                 meta name="color-scheme" content="light dark";
                 title { (without_backticks(&one_line(title))) }
-                style { (PreEscaped(STYLE)) }
+                style { (Html::from_already_escaped_const(STYLE)) }
             }
-            body { (body) script { (PreEscaped(script)) } }
+            body { (body) script { (Html::from_already_escaped(script.to_owned())) } }
         }
     };
     page.into_string()
@@ -44,19 +44,19 @@ pub(crate) fn script(has_timeline: bool) -> String {
 }
 
 /// The section in which the script paints these runs on one time axis.
-pub(crate) fn timeline(charts: &[Chart]) -> Markup {
+pub(crate) fn timeline(charts: &[Chart]) -> Html {
     // The data must not be able to end the script element that contains it.
     let data = serde_json::json!(charts).to_string().replace('<', "\\u003c");
     html! {
         noscript { p.note { "The timeline needs JavaScript. Everything else is on this page." } }
-        section #timeline hidden { (PreEscaped(include_str!("timeline.html"))) }
-        script #charts type="application/json" { (PreEscaped(data)) }
+        section #timeline hidden { (Html::from_already_escaped_const(include_str!("timeline.html"))) }
+        script #charts type="application/json" { (Html::from_already_escaped(data)) }
     }
 }
 
 /// Commands, each given with the word that the terminal puts before it. The script adds the buttons that copy
 /// them.
-pub(crate) fn commands(commands: &[(&str, String)]) -> Markup {
+pub(crate) fn commands(commands: &[(&str, String)]) -> Html {
     let purpose = |word| match word {
         "explain" => "Explain it",
         "replay" | "run" => "Run it again",
@@ -70,12 +70,12 @@ pub(crate) fn commands(commands: &[(&str, String)]) -> Markup {
 }
 
 /// The head of a table.
-pub(crate) fn table_head(columns: &[impl AsRef<str>]) -> Markup {
+pub(crate) fn table_head(columns: &[impl AsRef<str>]) -> Html {
     html! { thead { tr { @for column in columns { th scope="col" { (one_line(column.as_ref())) } } } } }
 }
 
 /// Returns a line of text, in which each pair of backticks marks code, as it does in the terminal.
-pub(crate) fn prose(text: &str) -> Markup {
+pub(crate) fn prose(text: &str) -> Html {
     let line = one_line(text);
     html! { @for (position, part) in split_at_code(&line).iter().enumerate() {
         @if position.is_multiple_of(2) { (part) } @else { code { (part) } }
@@ -95,7 +95,7 @@ fn split_at_code(text: &str) -> Vec<&str> {
 }
 
 /// The lines of a story, with their times in a column.
-pub(crate) fn story(lines: &[StoryLine]) -> Markup {
+pub(crate) fn story(lines: &[StoryLine]) -> Html {
     // Many steps happen in one instant, so a time is shown only when it has changed.
     let mut last_time = "";
     html! { @if !lines.is_empty() {

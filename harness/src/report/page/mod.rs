@@ -16,7 +16,7 @@ use checkers::{Diagnosis, Finding, Verdict, picture};
 use evidence::Evidence;
 use evidence::text::plain::one_line;
 use evidence::text::{count, joined};
-use maud::{Markup, PreEscaped, html};
+use maud::{Html, html};
 use nemesis::script::Injection;
 use nemesis::targets::Target;
 use serde_json::Value as Json;
@@ -100,7 +100,7 @@ impl<'a> RunPage<'a> {
     }
 
     /// The steps up to the end of the violation, if the run was stepped.
-    fn steps(&self, chart: &Chart) -> Markup {
+    fn steps(&self, chart: &Chart) -> Html {
         let Record { run: Some(run), plan: Some(plan), .. } = self.record else { return html!() };
         let mut steps = match crate::results::steps::read(run) {
             Ok(steps) if steps.is_empty() => return html!(),
@@ -128,7 +128,7 @@ impl<'a> RunPage<'a> {
         }
     }
 
-    fn summary(&self, hints: &Markup) -> Markup {
+    fn summary(&self, hints: &Html) -> Html {
         let verdict = checkers::verdict(self.findings);
         let plan = self.record.plan.as_ref();
         let header = self.evidence.history.header();
@@ -184,7 +184,7 @@ impl<'a> RunPage<'a> {
         }
     }
 
-    fn findings(&self, chart: &Chart) -> Markup {
+    fn findings(&self, chart: &Chart) -> Html {
         let not_checked = checkers::finding::not_checked(self.findings);
         let has_no_symptom =
             |finding: &&Finding| finding.violations.iter().all(|violation| !violation.kind.is_symptom());
@@ -219,7 +219,7 @@ impl<'a> RunPage<'a> {
         }
     }
 
-    fn faults_and_plan(&self, chart: &Chart) -> Markup {
+    fn faults_and_plan(&self, chart: &Chart) -> Html {
         let verdict = checkers::verdict(self.findings);
         html! {
             @if !chart.faults.is_empty() {
@@ -244,7 +244,7 @@ impl<'a> RunPage<'a> {
 
     /// A page may be read on another machine. The name of a failure works there too; a path is relative to
     /// the checkout, and the script corrects it if the page has moved.
-    fn commands(&self, verdict: Verdict) -> Markup {
+    fn commands(&self, verdict: Verdict) -> Html {
         let commands: &[_] = match verdict {
             Verdict::Invalid if self.record.plan_to_run().is_err() => &["explain"],
             Verdict::Invalid => &["explain", "replay", "shrink"],
@@ -315,7 +315,7 @@ impl<'a> RunPage<'a> {
 }
 
 /// The evidence for the symptom at which the page opens, without the lines that the summary has.
-fn proof(shown: &Diagnosis, picture: Option<&str>) -> Markup {
+fn proof(shown: &Diagnosis, picture: Option<&str>) -> Html {
     let mut lines: Vec<_> = shown.violation().text.iter().skip(1).collect();
     lines.retain(|line| !shown.circumstances.contains(line));
     if lines.is_empty() && picture.is_none() {
@@ -327,13 +327,15 @@ fn proof(shown: &Diagnosis, picture: Option<&str>) -> Markup {
             pre { @for line in lines { (chart::sentence(line)) "\n" } }
         }
         @if let Some(picture) = picture {
-            figure #counterexample tabindex="0" role="group" aria-label="Picture of the counterexample" { (PreEscaped(picture)) }
+            figure #counterexample tabindex="0" role="group" aria-label="Picture of the counterexample" {
+                (Html::from_already_escaped(picture.to_owned()))
+            }
         }
     }
 }
 
 /// `place` is the number of a symptom, and what the timeline has of it.
-fn finding_row(finding: &Finding, place: Option<(usize, &Placed)>) -> Markup {
+fn finding_row(finding: &Finding, place: Option<(usize, &Placed)>) -> Html {
     html! {
         tr class=(finding.verdict()) {
             td { span.verdict { (finding.verdict()) } }
@@ -355,7 +357,7 @@ fn is_listed(fault: &ShownFault, verdict: Verdict) -> bool {
     !fault.span.text.is_empty() && (verdict != Verdict::Invalid || !fault.span.nodes.is_empty())
 }
 
-fn fault_row(number: usize, ShownFault { span, outcome, .. }: &ShownFault) -> Markup {
+fn fault_row(number: usize, ShownFault { span, outcome, .. }: &ShownFault) -> Html {
     html! {
         tr {
             th scope="row" { (span.title) }
@@ -367,7 +369,7 @@ fn fault_row(number: usize, ShownFault { span, outcome, .. }: &ShownFault) -> Ma
     }
 }
 
-fn table(caption: &str, rows: &[(String, String)]) -> Markup {
+fn table(caption: &str, rows: &[(String, String)]) -> Html {
     html! {
         table {
             caption { (caption) }

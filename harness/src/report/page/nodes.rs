@@ -10,7 +10,7 @@ use checkers::{Diagnosis, Finding, Verdict};
 use evidence::history::{NodeId, Time};
 use evidence::text::log_lines::is_logged_error;
 use evidence::text::{count, identity, seconds};
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::RunPage;
 use super::chart::{Chart, Placed, ns};
@@ -85,7 +85,7 @@ impl<'a> NodeSections<'a> {
     }
 
     /// For the top of the page: where threads wait for a lock or compute, and what the nodes kept logging.
-    pub(super) fn hints(&self) -> Markup {
+    pub(super) fn hints(&self) -> Html {
         let groups = self.nodes.iter().flat_map(|node| node.stacks.iter().map(|group| (node.id, group)));
         let repeated =
             self.nodes.iter().filter_map(|node| Some((node.is_involved, node.repeated.as_ref()?, node.id)));
@@ -100,7 +100,7 @@ impl<'a> NodeSections<'a> {
         }
     }
 
-    pub(super) fn to_html(&self) -> Markup {
+    pub(super) fn to_html(&self) -> Html {
         let run = self.run;
         html! {
             section #nodes .folded {
@@ -113,7 +113,7 @@ impl<'a> NodeSections<'a> {
         }
     }
 
-    fn section(&self, node: &NodeSection) -> Markup {
+    fn section(&self, node: &NodeSection) -> Html {
         let run = self.run;
         let further = [run.stacks(node.id), run.trace(node.id), run.disk_journal(node.id)];
         let at_onset = if self.page.diagnosis.is_some() { node.around(self.onset, ONSET_LINES) } else { &[] };
@@ -148,7 +148,7 @@ impl<'a> NodeSections<'a> {
     }
 
     /// Links to those of these files that have content.
-    fn links(&self, files: impl IntoIterator<Item = PathBuf>) -> Markup {
+    fn links(&self, files: impl IntoIterator<Item = PathBuf>) -> Html {
         html! {
             p.note {
                 @for file in files.into_iter().filter(|file| file.metadata().is_ok_and(|file| file.len() > 0)) {
@@ -182,11 +182,11 @@ fn most_repeated(lines: &[TimedLine], stall: Stall) -> Option<(usize, String)> {
     (times > 2).then(|| (times, line.clone()))
 }
 
-fn excerpt(lines: &[TimedLine]) -> Markup {
+fn excerpt(lines: &[TimedLine]) -> Html {
     html! { pre { @for (at, line) in lines { span { (format!("{:>9}", seconds(*at))) } " " (shown(line)) "\n" } } }
 }
 
-fn headline(group: &StackGroup) -> Markup {
+fn headline(group: &StackGroup) -> Html {
     html! {
         (count(group.threads, "thread"))
         @if !group.state.is_empty() { " (" (shown(&group.state)) ")" }
@@ -194,7 +194,7 @@ fn headline(group: &StackGroup) -> Markup {
     }
 }
 
-fn stack(group: &StackGroup, is_open: bool) -> Markup {
+fn stack(group: &StackGroup, is_open: bool) -> Html {
     html! {
         details open[is_open] {
             summary { (headline(group)) }

@@ -10,7 +10,7 @@ use evidence::history::NodeId;
 use evidence::history::trace::Role;
 use evidence::text::plain::one_line;
 use evidence::text::{count, seconds};
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use crate::results::steps::{Cause, StepRecord};
 
@@ -34,7 +34,7 @@ struct Row<'a> {
 }
 
 /// Draws the last steps up to a time. Both times are on the clock of the traces.
-pub(super) fn draw(steps: &[StepRecord], nodes: usize, origin_ns: u64, until_ns: u64) -> Markup {
+pub(super) fn draw(steps: &[StepRecord], nodes: usize, origin_ns: u64, until_ns: u64) -> Html {
     let all = rows(&steps[..steps.partition_point(|step| step.at_ns <= until_ns)], nodes);
 
     // Show the last rows, and the rows around any news.
@@ -120,7 +120,7 @@ fn x(node: Option<NodeId>) -> usize {
 }
 
 impl Row<'_> {
-    fn draw(&self, width: usize, origin_ns: u64) -> Markup {
+    fn draw(&self, width: usize, origin_ns: u64) -> Html {
         let step = self.step;
         let class = |role| match role {
             Role::Leader => "leads",
@@ -149,7 +149,7 @@ impl Row<'_> {
         }
     }
 
-    fn cause(&self) -> Markup {
+    fn cause(&self) -> Html {
         let to = x(Some(self.step.node));
         let sign = |class: &str, sign: &str| html! { circle cx=(to) cy=(MIDDLE) r="8" {} text class=(class) x=(to) y=(MIDDLE) { (sign) } };
         match self.step.cause {

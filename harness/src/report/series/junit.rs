@@ -3,7 +3,7 @@
 use std::cmp::Reverse;
 
 use evidence::text::plain::{self, one_line};
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::{SeriesReport, TestCase};
 use crate::failures::SeriesVerdict::{Invalid, Known, Unknown, Valid};
@@ -30,7 +30,7 @@ impl SeriesReport<'_> {
         format!("<?xml version=\"1.0\" encoding=\"UTF-8\"?>\n{}\n", plain::lines(&xml.into_string()))
     }
 
-    fn test_case(&self, test: &TestCase) -> Markup {
+    fn test_case(&self, test: &TestCase) -> Html {
         let mut lines = Vec::new();
         for item in test.failures.iter().map(|&position| &self.failures[position]) {
             let commands = item.commands.iter().map(|(_, command)| command);

@@ -2,7 +2,7 @@
 //! folded details.
 
 use evidence::text::plain::{lines, one_line};
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::{Item, SearchGrid, SeriesReport, Table};
 use crate::report::page::chart::Chart;
@@ -54,7 +54,7 @@ impl SeriesReport<'_> {
 }
 
 impl Item {
-    fn to_html(&self) -> Markup {
+    fn to_html(&self) -> Html {
         html! { article class=[self.verdict] {
             h2 { @if self.verdict.is_some() { span.verdict { (self.label()) } " " } (prose(&self.title)) }
             div {
@@ -80,7 +80,7 @@ impl Item {
 }
 
 impl Table {
-    fn to_html(&self) -> Markup {
+    fn to_html(&self) -> Html {
         html! {
             div.wide { table {
                 (table_head(&self.head))
@@ -94,7 +94,7 @@ impl Table {
 }
 
 impl SearchGrid<'_> {
-    fn to_html(&self) -> Markup {
+    fn to_html(&self) -> Html {
         let columns = self.grid.columns();
         let (scenarios, rows): (Vec<&Row>, _) =
             self.grid.rows.iter().partition(|row| row.kind != RowKind::Phase);
@@ -125,7 +125,7 @@ impl SearchGrid<'_> {
         } }
     }
 
-    fn cell(&self, name: &str) -> Markup {
+    fn cell(&self, name: &str) -> Html {
         let visits = self.covered.visits(name);
         // Each failed run, with the number of its combinations.
         let mut found = Vec::new();
