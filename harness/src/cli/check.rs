@@ -180,7 +180,9 @@ fn show(judged: &Judged, path: &Path, args: &Args) -> Result<()> {
     let short_path = super::short_path(record.run.as_ref().map_or(path, RunDir::path));
     let printed = if args.json {
         let run = record.plan.as_ref().map(|plan| JudgedRun { path: &short_path, plan });
-        super::print(&format!("{}\n", report::object(judgement, run.as_ref())))
+        let mut object = report::object(judgement, run.as_ref());
+        object["file"] = short_path.as_str().into();
+        super::print(&format!("{object}\n"))
     } else {
         let next = match &record.plan {
             // No further command can read standard input again.
@@ -230,7 +232,9 @@ fn show_progress(progress: Progress<'_>) {
 /// Prints the limit that a check has reached, and ends the process.
 fn abort(limit: Finding, path: &Path, args: &Args) {
     let text = if args.json {
-        report::object(&unfinished(limit), None).to_string()
+        let mut object = report::object(&unfinished(limit), None);
+        object["file"] = super::short_path(path).into();
+        object.to_string()
     } else {
         let path = super::short_path(path);
         format!("{}\n  UNKNOWN  {}: {}", plain::one_line(&path), limit.checker, limit.summary)

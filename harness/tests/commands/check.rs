@@ -259,3 +259,14 @@ fn an_unknown_verdict_names_the_rows_that_matter() {
         assert!(text.contains(reason), "{text}");
     }
 }
+
+#[apply(case)]
+fn json_names_its_file_and_a_number_of_any_length_is_no_panic() {
+    let checkout = Checkout::new();
+    checkout.write("first.edn", &valid());
+    assert_eq!(checkout.json(0, "check first.edn")["file"], "first.edn");
+
+    let event = format!(r#"{{"process":0,"type":"invoke","f":"write","value":0.{}1}}"#, "0".repeat(70_000));
+    let status = check(&["-"], event.as_bytes()).status.code();
+    assert!(matches!(status, Some(2 | 254)), "{status:?}");
+}

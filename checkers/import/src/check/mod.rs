@@ -142,10 +142,14 @@ pub fn judge(mut recording: Recording, options: &CheckOptions) -> Result<CheckOu
         (finding, assumed) = initial::reconsidered(model, &evidence.history, finding, other, &with_other);
         evidence.history.begin_with(&assumed);
     }
-    if matches!(model, ModelName::SetFull | ModelName::TotalQueue)
-        && warnings.iter().any(|warning| warning.lacks_end)
-    {
+    // A test that has ended completes each operation, if only as `info`.
+    let may_be_cut = warnings.iter().any(|warning| warning.lacks_end)
+        || evidence.history.operations().iter().any(|operation| operation.complete_event.is_none());
+    if matches!(model, ModelName::SetFull | ModelName::TotalQueue) && may_be_cut {
         finding = unchecked::without_unproven_losses(&evidence.history, finding);
+    }
+    if model == ModelName::UnorderedQueue && options.model.is_none() {
+        finding = unchecked::without_redeliveries(finding);
     }
     let findings = checkers::completed(&evidence, vec![finding]);
 

@@ -22,6 +22,10 @@ pub(super) fn qualified(model: ModelName, history: &History, lacking: &[&str], f
             let late = by_key(operations).values().map(|operations| late_additions(operations)).sum();
             (late > 0).then(|| format!("the loss of {} that no read followed", count(late, "addition")))
         }
+        ModelName::TotalQueue => {
+            let late = by_key(operations).values().map(|operations| late_enqueues(operations)).sum();
+            (late > 0).then(|| format!("the loss of {} that no drain followed", count(late, "enqueue")))
+        }
         ModelName::UnorderedQueue => Some("the order and the loss of elements".to_owned()),
         _ => None,
     });
@@ -54,4 +58,25 @@ fn late_additions(operations: &[&Operation]) -> usize {
     let last_read =
         returned.clone().filter(|operation| operation.op.is_read()).map(|read| read.invoke_event).max();
     returned.filter(|operation| !operation.op.is_read() && operation.complete_event > last_read).count()
+}
+
+/// Returns the number of enqueues to one queue that were acknowledged after its last successful drain began.
+fn late_enqueues(operations: &[&Operation]) -> usize {
+    let returned = operations.iter().filter(|operation| operation.reply().is_some());
+    let drains = returned.clone().filter(|operation| matches!(operation.op, Op::Drain { .. }));
+    let Some(last_drain) = drains.map(|drain| drain.invoke_event).max() else { return 0 };
+    let enqueues = returned.filter(|operation| matches!(operation.op, Op::Enqueue { .. }));
+    enqueues.filter(|enqueue| enqueue.complete_event > Some(last_drain)).count()
+}
+
+/// For a queue whose model was only inferred. A message broker may deliver an element twice, and the
+/// operations do not show whether this is one.
+pub(super) fn without_redeliveries(finding: Finding) -> Finding {
+    let has_only_duplicates =
+        finding.violations.iter().all(|violation| violation.kind == ViolationKind::DuplicateElement);
+    if finding.verdict() != Verdict::Invalid || !has_only_duplicates {
+        return finding;
+    }
+    let text = "an element was dequeued twice; `--model total-queue` allows that, and `--model unordered-queue` does not";
+    Finding::unknown(UnknownReason::Undecided, text).by(&finding.checker)
 }

@@ -488,7 +488,9 @@ fn json_number(token: &str) -> Option<Item<'static>> {
     if exponent >= 0 {
         return Some(Item::Integer(digits.checked_mul(10_i128.checked_pow(places as u32)?)?));
     }
-    let padded = format!("{:0>1$}", digits.unsigned_abs(), places + 1);
+    // The width of a format is limited to 16 bits.
+    let shown = digits.unsigned_abs().to_string();
+    let padded = "0".repeat((places + 1).saturating_sub(shown.len())) + &shown;
     let (whole, fraction) = padded.split_at(padded.len() - places);
     Some(Item::Symbol(format!("{}{whole}.{fraction}", if digits < 0 { "-" } else { "" }).into()))
 }

@@ -276,6 +276,11 @@ impl RowList {
                     Item::Nil => {}
                     mark => is_final = mark.word() == Some("true"),
                 },
+                "origin_ns" if self.events == 0 && kind.is_none() => {
+                    let problem = "this is a history of the harness, which must have one JSON object on each \
+                                   line; `jq -c '.[]'` converts an array, and `jq -c .` indented objects";
+                    return Err(RowError::Event(line, None, problem.to_owned()));
+                }
                 _ => reader.skip_item()?,
             }
         }

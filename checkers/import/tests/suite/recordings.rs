@@ -117,7 +117,8 @@ fn the_operations_determine_the_model() {
         (
             "unordered-queue",
             &[("enqueue", "1", "1"), ("dequeue", "nil", "1"), ("dequeue", "nil", "1")],
-            Verdict::Invalid,
+            // A broker may deliver an element again.
+            Verdict::Unknown,
         ),
         ("total-queue", &[("enqueue", "1", "1"), ("drain", "nil", "[1]")], Verdict::Valid),
         ("total-queue", &[("enqueue", "1", "1"), ("drain", "nil", "[]")], Verdict::Invalid),
