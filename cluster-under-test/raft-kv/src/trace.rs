@@ -2,8 +2,8 @@
 //!
 //! The first line after each start of a node is a `boot` event. Each line has the fields `format`, `node`
 //! (`"n1"`), `at` (nanoseconds of `CLOCK_MONOTONIC`) and `event`, and the fields of the [`TraceEvent`]. The
-//! node reads the clock with a raw system call. Faults that skew the node's clock through the vDSO therefore
-//! do not change the timestamps. Hashes are 16 hexadecimal digits.
+//! node reads the clock with a raw system call, which clock faults leave alone if a node writes a trace.
+//! Hashes are 16 hexadecimal digits.
 //!
 //! The node writes a line with one `write` call before it sends any message or reply that depends on the
 //! event. A SIGKILL of the node therefore never removes an event whose effects other nodes or clients have

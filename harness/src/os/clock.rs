@@ -1,8 +1,7 @@
 //! The clock that the harness uses during a run. Faults do not affect this clock.
 //!
-//! The harness reads `CLOCK_MONOTONIC` with a direct system call. Clock faults skew the clocks of nodes with
-//! a hook in the vDSO, which does not affect direct system calls. Histories and traces use the same clock, so
-//! their timestamps can be compared.
+//! The harness reads `CLOCK_MONOTONIC` with a direct system call, and so does a node for its trace. So the
+//! timestamps of histories and traces can be compared.
 
 use sandbox::time::stepper;
 

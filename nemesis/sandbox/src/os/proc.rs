@@ -99,6 +99,21 @@ pub(crate) fn mappings(pid: Pid, name: &str) -> io::Result<Vec<MemoryMap>> {
     Ok(all.filter(has_name).collect())
 }
 
+/// The addresses of a process's vDSO; empty if it has none.
+pub(crate) fn vdso(pid: Pid) -> io::Result<std::ops::Range<u64>> {
+    let Some(number) = in_proc(pid)? else { return Ok(0..0) };
+    let mut all = parse::<MemoryMaps>(format!("/proc/{number}/maps"))?.into_iter().flatten();
+    Ok(all.find(|map| map.pathname == MMapPath::Vdso).map_or(0..0, |map| map.address.0..map.address.1))
+}
+
+/// The inode of the socket behind a descriptor of a process; `None` unless it is an open socket.
+pub(crate) fn socket_inode(pid: Pid, descriptor: i32) -> io::Result<Option<u64>> {
+    let Some(number) = in_proc(pid)? else { return Ok(None) };
+    // Following the link could ask a faulty disk, which may hang.
+    let Ok(target) = fs::read_link(format!("/proc/{number}/fd/{descriptor}")) else { return Ok(None) };
+    Ok(target.to_str().and_then(|text| text.strip_prefix("socket:[")?.strip_suffix(']')?.parse().ok()))
+}
+
 /// The path of the `stat` file of a process, for receipts and messages.
 pub fn stat_path(pid: Pid) -> PathBuf {
     PathBuf::from(format!("/proc/{pid}/stat"))

@@ -20,10 +20,11 @@
 //! ```
 //! **Reads.** Programs read the time through functions of the vDSO, a small library that the kernel maps into
 //! every process. When the harness starts a program, ptrace stops the program before its first instruction.
-//! The harness then gives the program the address of a modified copy of the vDSO. The clock functions in this
-//! copy are called the *hook*. The hook reads the clocks of the machine and converts the results. The
-//! conversion rules are in the *control page*: memory that the harness writes and the process can only read.
-//! When the harness changes the control page, the next clock reading of the process already shows the change.
+//! The harness then makes the symbols of the program's vDSO lead to other clock functions, the *hook*. A
+//! tracer answers direct system calls in the same way. The hook reads the clocks of the machine and converts
+//! the results. The conversion rules are in the *control page*: memory that the harness writes and the
+//! process can only read. When the harness changes the control page, the next clock reading of the process
+//! already shows the change.
 //!
 //! **Waits.** The kernel measures timeouts and does not use the control page. If only clock readings were
 //! skewed, the timeouts of a process would not match its clock. On a real machine, timeouts always match the
@@ -44,8 +45,8 @@
 //!   contain code that runs at this time.
 //! - The level of a process is fixed when it starts, because a seccomp filter cannot be added to a running
 //!   process or removed from it.
-//! - Direct system calls for the time, the CPU's time-stamp counter and file timestamps show the real time,
-//!   and their use cannot be noticed. Whatever else does not follow the clocks must be reported by
+//! - Under a skew in real time, the CPU's time-stamp counter and file timestamps show the real time, and
+//!   their use cannot be noticed. Whatever else does not follow the clocks must be reported by
 //!   `skew/unhooked.rs`.
 //! - An assumption about undocumented behaviour of the kernel or of a runtime belongs in
 //!   `skew/assumptions.rs`, with a test.
@@ -58,7 +59,7 @@
 //! |---|---|
 //! | what a fault does to a clock | `skew/mod.rs`, then `skew/page.rs` and `mapping.rs` |
 //! | how a process gets the hook | `skew/launch.rs`, then `inject.rs`, `vdso.rs`, `tracee.rs`, `hook.rs` |
-//! | how timeouts are adjusted | `skew/tracer.rs`, then `filter.rs` and `waits.rs` |
+//! | how timeouts are adjusted | `skew/tracer.rs`, then `filter.rs`, `waits.rs` and `socket_timeouts.rs` |
 //! | how a stepped run controls all clocks | `stepper/mod.rs`, then `event_loop.rs` |
 //! | how it is verified | `probe.rs`; for real programs `nemesis/tests/sandbox/clock/` |
 

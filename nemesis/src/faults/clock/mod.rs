@@ -89,8 +89,7 @@ pub(super) fn skew(
             clocks.skew(node, clock, change)?;
         }
 
-        cx.proof
-            .note(Nemesis.saw("the time-stamp counter (rdtsc) and raw system calls are not skewed").on(node));
+        cx.proof.note(Nemesis.saw("the time-stamp counter (rdtsc) is not skewed").on(node));
         let seen = format!("{} process maps the control page", if mapped { "every" } else { "not every" });
         cx.proof.require(mapped, File.saw(seen).about("/proc/*/maps").on(node));
         for (&(clock, change), before) in changes.iter().zip(before) {

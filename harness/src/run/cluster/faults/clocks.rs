@@ -31,6 +31,9 @@ impl NodeClocks {
                 let clock = NodeClock::new(level).map_err(|error| {
                     Error::harness(format!("failed to create the shared memory of the clock hook: {error}"))
                 })?;
+                if plan.system().of_each_group().any(|group| group.passes("trace")) {
+                    clock.allow_trace();
+                }
                 clocks.insert(node, clock);
             }
         }

@@ -29,11 +29,18 @@ pub(crate) enum Timed {
     IfEqual(u32, i32),
     /// The same, with two values.
     IfEither(u32, [i32; 2]),
+    /// The system call is traced if the argument with this index has this flag.
+    IfFlag(u32, i32),
+    /// `clock_gettime` is traced unless it reads a clock of CPU time, or has the [`HOOK_MARK`].
+    IfNodeClock,
     /// The system call is not traced, and returns 0 without any effect.
     Skipped,
     /// The same for `fcntl`, but only if it sets the status flags of a file, and this flag is among them.
     SkippedIfSets(i32),
 }
+
+/// The sixth argument with which the hook of aarch64 reads the clock of the machine. One `mov` can load it.
+pub(super) const HOOK_MARK: u32 = 0x686b_0000;
 
 /// This machine, with the flags for 64 bits and little endian (`linux/audit.h`).
 const OWN_ARCHITECTURE: u32 = 0xc000_0000 | arch::ELF_MACHINE as u32;
@@ -66,8 +73,8 @@ fn jump(code: u16, k: u32, then: u8, otherwise: u8) -> libc::sock_filter {
     libc::sock_filter { code, jt: then, jf: otherwise, k }
 }
 
-/// Assembles the filter as a BPF program. It also stops the `further` calls, which a stepped run needs. Their
-/// conditions take precedence.
+/// Assembles the filter as a BPF program. It also stops the `further` calls, whose conditions take
+/// precedence.
 pub(crate) fn program(further: &[(i64, Timed)]) -> Vec<libc::sock_filter> {
     let mut program = vec![
         op(LOAD, ARCHITECTURE),
@@ -105,6 +112,23 @@ pub(crate) fn program(further: &[(i64, Timed)]) -> Vec<libc::sock_filter> {
                 op(LOAD, argument_low(nth)),
                 jump(IF_EQUAL, one.cast_unsigned(), 1, 0),
                 jump(IF_EQUAL, other.cast_unsigned(), 0, 1),
+                op(RETURN, TRACE),
+                op(RETURN, ALLOW),
+            ],
+            Timed::IfFlag(nth, flag) => vec![
+                op(LOAD, argument_low(nth)),
+                op(AND, flag.cast_unsigned()),
+                jump(IF_EQUAL, 0, 1, 0),
+                op(RETURN, TRACE),
+                op(RETURN, ALLOW),
+            ],
+            Timed::IfNodeClock => vec![
+                op(LOAD, argument_low(5)),
+                jump(IF_EQUAL, HOOK_MARK, 5, 0),
+                op(LOAD, argument_low(0)),
+                jump(IF_GREATER, libc::CLOCK_TAI.cast_unsigned(), 3, 0),
+                jump(IF_EQUAL, libc::CLOCK_PROCESS_CPUTIME_ID.cast_unsigned(), 2, 0),
+                jump(IF_EQUAL, libc::CLOCK_THREAD_CPUTIME_ID.cast_unsigned(), 1, 0),
                 op(RETURN, TRACE),
                 op(RETURN, ALLOW),
             ],

@@ -1,5 +1,5 @@
-//! Timers that only their own process can set again: those that send signals, and the timeouts of sockets and
-//! of locks with priority inheritance.
+//! Timers that only their own process can set again: those that send signals, and the timeouts of locks with
+//! priority inheritance.
 //!
 //! They do not follow a fault, because a timer that was set on a stopped clock would outlast the heal.
 //! Instead, their use is [recorded](super::unhooked).
@@ -25,10 +25,6 @@ pub(super) fn begin(tracee: Tracee, process: Pid, page: &Page, registers: Regist
             ("setitimer", read_timeval(tracee, new_value + TIME_BYTES)? > 0)
         }
         (legacy::ALARM, [seconds, ..]) => ("alarm", seconds as u32 > 0),
-        (libc::SYS_setsockopt, [_socket, level, option, value, _]) if level as i32 == libc::SOL_SOCKET => {
-            let name = if option as i32 == libc::SO_SNDTIMEO { "SO_SNDTIMEO" } else { "SO_RCVTIMEO" };
-            (name, read_timeval(tracee, value)? > 0)
-        }
         (libc::SYS_futex, [_, operation, ..]) => (
             "FUTEX_LOCK_PI",
             matches!(operation as i32 & libc::FUTEX_CMD_MASK, libc::FUTEX_LOCK_PI | libc::FUTEX_LOCK_PI2),

@@ -1,18 +1,17 @@
-//! Installs the clock hook in a process that is stopped at its first instruction, by replacing the address of
-//! the vDSO.
+//! Installs the clock hook in a process that is stopped at its first instruction, by changing the symbols of
+//! its vDSO.
 //!
 //! ```text
-//! one mapping in the process   [ copy of the vDSO | hook | thunks | thunks | control page ]
-//! initial stack                AT_SYSINFO_EHDR ───▲
+//! the vDSO        [ symbols ──▶ thunks | functions ]
+//!                                 │          ▲
+//! a new mapping                 [ hook ──────┘ | control page ]
 //! ```
-//! The kernel stores the address of the vDSO on the initial stack. The program reads this address and finds
-//! the clock functions through the symbols of the vDSO. In the copied vDSO, the symbols of the clock
-//! functions point to the hook. All other symbols of the copy point to thunks, which jump into the original
-//! vDSO. The functions in the copy are never executed. The copied functions would look for the kernel's clock
-//! data next to the copy, but the kernel maps this data only next to the original vDSO.
+//! A program finds its clock functions through these symbols, whether it has the address of the vDSO from its
+//! stack, from prctl(2) or from `/proc`. The change affects only this process, because the kernel copies a
+//! page to which a tracer writes.
 //!
-//! The hook does not patch existing code, so no thread can execute half-patched code. Programs without a C
-//! library can be hooked as well. Only the harness of a stepped run [patches](divert_own) its own vDSO.
+//! The functions themselves stay, so the hook can call them. Programs without a C library can be hooked as
+//! well. Only the harness of a stepped run [patches](divert_own) a function of its own vDSO.
 
 use std::fs::File;
 use std::io;
@@ -24,15 +23,12 @@ use nix::unistd::Pid;
 
 use super::page::{PAGE_BYTES, Page};
 use super::tracee::Tracee;
-use super::vdso::{HEADER_BYTES, InvalidImage, Vdso, length};
+use super::vdso::{HEADER_BYTES, InvalidImage, Patch, Vdso, length};
 use super::{arch, hook};
 use crate::os::Pidfd;
 
 /// The unit of the layout, so that each part can have its own protection on every kernel.
 const PAGE: u64 = arch::PAGE_BYTES_MAX;
-/// The number of memory pages after the copied vDSO: one for the hook, two for thunks, and one for the
-/// control page.
-const PAGES_BEHIND_COPY: u64 = 4;
 /// The maximum number of words that are read from the stack. The limit ends the search for the vDSO if the
 /// stack is damaged.
 const WORDS_MAX: u64 = 1 << 20;
@@ -45,15 +41,20 @@ pub(crate) fn hook(tracee: Tracee, page: &Page, once: bool) -> io::Result<()> {
     if !tracee.is_64_bit()? {
         return Err(io::Error::other("clock faults do not support 32-bit programs"));
     }
-    let (pointer_at, address) = find_auxiliary(tracee, libc::AT_SYSINFO_EHDR)?;
+    let (_, address) = find_auxiliary(tracee, libc::AT_SYSINFO_EHDR)?;
     let vdso = read_vdso(tracee, address)?;
     let layout = MemoryLayout::new(tracee, address, &vdso)?;
-    let copy = layout.build(page)?;
-    tracee.write(pointer_at, &copy.to_le_bytes()).context("replace the address of the vDSO")?;
+    let hook_at = layout.build(page)?;
     if once {
         layout
             .call(libc::SYS_close, [descriptor as u64, 0, 0, 0, 0, 0])
             .context("close the descriptor of the control page")?;
+    }
+
+    // This comes last, because a thunk may overwrite the instruction with which the process has made calls.
+    let target = |function: &str| Some(hook_at + hook::replacement(function, page.is_stepped())?);
+    for Patch { offset, bytes } in vdso.redirect(target).map_err(damaged)? {
+        tracee.patch(address + offset, &bytes).context("change the symbols of the vDSO")?;
     }
     Ok(())
 }
@@ -106,8 +107,7 @@ fn read_vdso(tracee: Tracee, address: u64) -> io::Result<Vdso> {
     Vdso::parse(image).map_err(damaged)
 }
 
-/// The memory that the harness maps into a process for the copied vDSO, the hook, the thunks and the control
-/// page.
+/// The memory that the harness maps into a process: one page for the hook, and one for the control page.
 struct MemoryLayout<'a> {
     tracee: Tracee,
     vdso: &'a Vdso,
@@ -123,7 +123,7 @@ impl<'a> MemoryLayout<'a> {
             .syscall_instruction()
             .ok_or_else(|| io::Error::other("the kernel's vDSO contains no system call instruction"))?;
         let instruction = vdso_address + instruction;
-        let length = (vdso.image.len() as u64).next_multiple_of(PAGE) + PAGES_BEHIND_COPY * PAGE;
+        let length = 2 * PAGE;
         let protection = libc::PROT_READ | libc::PROT_WRITE;
         let flags = libc::MAP_PRIVATE | libc::MAP_ANONYMOUS;
         let arguments = [0, length, protection as u64, flags as u64, u64::MAX, 0];
@@ -133,13 +133,9 @@ impl<'a> MemoryLayout<'a> {
         Ok(Self { tracee, vdso, vdso_address, instruction, base })
     }
 
-    /// Writes the copied vDSO, the hook and the thunks into the process, and maps the control page. Returns
-    /// the address of the copied vDSO.
+    /// Writes the hook into the process, and maps the control page. Returns the address of the hook.
     fn build(&self, page: &Page) -> io::Result<u64> {
-        let length = (self.vdso.image.len() as u64).next_multiple_of(PAGE);
-        let hook_at = self.base + length;
-        let thunks_at = hook_at + PAGE;
-        let page_at = self.base + length + (PAGES_BEHIND_COPY - 1) * PAGE;
+        let page_at = self.base + PAGE;
         let mut addresses = vec![page_at];
         for name in arch::ORIGINALS {
             let missing = || io::Error::other(format!("the kernel's vDSO has no {name}"));
@@ -148,30 +144,9 @@ impl<'a> MemoryLayout<'a> {
         let code = hook::code(&addresses);
         assert!(code.len() <= PAGE_BYTES, "the hook fits into one page");
 
-        let mut image = self.vdso.image.clone();
-        let mut thunks = Vec::new();
-        for symbol in &self.vdso.symbols {
-            let target = match hook::replacement(&symbol.name, page.is_stepped()) {
-                Some(offset) => hook_at + offset,
-                None => {
-                    let thunk = thunks_at + thunks.len() as u64;
-                    thunks.extend(arch::THUNK);
-                    thunks.extend((self.vdso_address + symbol.offset).to_le_bytes());
-                    thunk
-                }
-            };
-            self.vdso.redirect(&mut image, symbol, target - self.base);
-        }
-        if thunks.len() > 2 * PAGE_BYTES {
-            return Err(io::Error::other("the kernel's vDSO has too many functions"));
-        }
-        let stage = "write the hook into the process";
-        self.tracee.write(self.base, &image).context(stage)?;
-        self.tracee.write(hook_at, &code).context(stage)?;
-        self.tracee.write(thunks_at, &thunks).context(stage)?;
+        self.tracee.write(self.base, &code).context("write the hook into the process")?;
         self.map_control_page(page_at, page).context("map the control page in the process")?;
-        self.protect(self.base, length, libc::PROT_READ)?;
-        self.protect(hook_at, (PAGES_BEHIND_COPY - 1) * PAGE, libc::PROT_READ | libc::PROT_EXEC)?;
+        self.protect(self.base, PAGE, libc::PROT_READ | libc::PROT_EXEC)?;
         Ok(self.base)
     }
 

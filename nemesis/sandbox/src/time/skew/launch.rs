@@ -22,7 +22,7 @@ use nix::sys::wait::WaitStatus;
 
 use super::page::Page;
 use super::tracee::Tracee;
-use super::{filter, inject, tracer};
+use super::{filter, inject, readings, tracer};
 use crate::os::Pidfd;
 use crate::time::ClockLevel;
 use crate::time::child::{Child, SharedExitStatus, WaitRestarter, pid_of};
@@ -44,7 +44,7 @@ pub(super) fn start(
     page: &Arc<Page>,
 ) -> io::Result<std::process::Child> {
     let descriptor = page.descriptor().as_raw_fd();
-    let mut filter = (level == ClockLevel::Waits).then(|| filter::program(&[]));
+    let mut filter = (level == ClockLevel::Waits).then(|| filter::program(&readings::CALLS));
     let prepare = move || {
         // SAFETY: the call takes only integers. This process has inherited the descriptor of the control page
         // from the harness.

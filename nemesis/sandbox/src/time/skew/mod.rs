@@ -6,6 +6,7 @@
 //! its rate returns to normal, but the running process keeps the accumulated offset. The next process of the
 //! node starts without this offset.
 
+mod alarm;
 pub(super) mod arch;
 pub(super) mod arguments;
 pub(super) mod assumptions;
@@ -17,6 +18,8 @@ pub(super) mod inject;
 mod launch;
 mod mapping;
 pub(super) mod page;
+pub(super) mod readings;
+pub(super) mod socket_timeouts;
 pub(super) mod timers;
 pub(super) mod tracee;
 pub(super) mod tracer;
@@ -36,7 +39,6 @@ use nix::unistd::Pid;
 
 use super::child::{Child, WaitRestarter};
 use super::{Clock, ClockChange, ClockLevel, Notice, stepper};
-use crate::os::proc;
 use launch::launch;
 use mapping::{RATE_ONE, rate_of_percent};
 use page::Page;
@@ -68,6 +70,12 @@ impl NodeClock {
             active: Mutex::default(),
             restarters: Mutex::default(),
         })
+    }
+
+    /// Lets the node date a trace: its direct system calls for MONOTONIC get the time of the history, which
+    /// no fault changes.
+    pub fn allow_trace(&self) {
+        self.page.allow_trace();
     }
 
     pub(super) fn machine(&self) -> usize {
@@ -193,8 +201,7 @@ impl NodeClock {
     ///
     /// `/proc` cannot be read.
     pub fn is_mapped_by(&self, pid: Pid) -> io::Result<bool> {
-        let inode = self.page.inode()?;
-        Ok(proc::mappings(pid, "/memfd:clock")?.iter().any(|map| map.inode == inode))
+        Ok(self.page.address_in(pid)?.is_some())
     }
 
     /// Describes the programs and timers that do not follow a skew of MONOTONIC.

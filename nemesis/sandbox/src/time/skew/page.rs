@@ -9,7 +9,9 @@
 //!   32  busy: u64    in a stepped run, the CPU time of the node since it was last idle
 //!   40  alarm: i64   in a stepped run, the tick at which the step controller wants to wake
 //!   48  runs: u64    in a stepped run, a number that rises whenever the node has run
+//!   56  has_trace: u32    whether the node writes a trace
 //!   64  16 entries of 32 bytes, one per clock id: base_real, base_fake, rate (32.32), origin of stepped time
+//! 1024  the seccomp filter for the timeouts of sockets
 //! ```
 //! The hook reads the real time *between* its two checks of the sequence number. A writer reads the real time
 //! after it has made the sequence number odd. So the hook never converts a real time after a change with the
@@ -23,7 +25,7 @@ use std::io;
 use std::mem::offset_of;
 use std::num::NonZeroUsize;
 use std::os::fd::{AsFd, BorrowedFd, RawFd};
-use std::os::unix::fs::MetadataExt;
+use std::os::unix::fs::{FileExt, MetadataExt};
 use std::os::unix::net::UnixDatagram;
 use std::ptr::NonNull;
 use std::sync::atomic::{AtomicI64, AtomicU32, AtomicU64, Ordering, fence};
@@ -32,10 +34,12 @@ use std::time::Duration;
 
 use nix::sys::memfd::{MFdFlags, memfd_create};
 use nix::sys::mman::{MapFlags, ProtFlags, mmap};
+use nix::unistd::Pid;
 
-use super::arch;
 use super::mapping::{RATE_ONE, TimeMapping};
 use super::unhooked::UnhookedClocks;
+use super::{arch, socket_timeouts};
+use crate::os::proc;
 use crate::time::{Clock, Notice, now_ns};
 
 const CLOCKS: usize = 16;
@@ -47,9 +51,14 @@ pub(crate) const PAGE_BYTES: usize = 4096;
 pub(crate) const TICK_NS: i64 = 1_000_000;
 /// Within a tick, each reading advances the clocks of its machine, because programs use the time as a unique
 /// name, and divide by durations. The first readings, up to this number, add a microsecond each, which
-/// `gettimeofday` can show. Later ones add a nanosecond, so that no clock gets a whole tick ahead of the
+/// `gettimeofday` can show. Later ones add about 8 ns, so that no clock gets a whole tick ahead of the
 /// others.
 pub(crate) const COARSE_READINGS: i64 = 500;
+/// Each reading is up to 7 ns early, by a hash of the time with this odd factor. Entropy sources, such as
+/// that of Go's FIPS module, refuse a clock without jitter.
+pub(crate) const JITTER_FACTOR: u64 = 0x5851_f42d_4c95_7f2d;
+/// The offset of the [filter](super::socket_timeouts) for transfers on sockets.
+pub(super) const FILTER_AT: u64 = 1024;
 
 #[repr(C)]
 struct PageEntry {
@@ -69,7 +78,8 @@ struct Layout {
     busy_ns: AtomicU64,
     alarm: AtomicI64,
     runs: AtomicU64,
-    unused: [AtomicU32; 2],
+    has_trace: AtomicU32,
+    unused: AtomicU32,
     entries: [PageEntry; CLOCKS],
 }
 
@@ -79,7 +89,7 @@ const _: () = {
         offset_of!(Layout, seq) == 0 && offset_of!(Layout, mask) == 8 && offset_of!(Layout, entries) == 64
     );
     assert!(offset_of!(Layout, steps) == 24);
-    assert!(size_of::<PageEntry>() == 32 && size_of::<Layout>() <= PAGE_BYTES);
+    assert!(size_of::<PageEntry>() == 32 && size_of::<Layout>() <= FILTER_AT as usize);
 };
 
 /// A control page in shared memory.
@@ -111,6 +121,7 @@ impl Page {
         let wanted = FIRST_DESCRIPTOR + machine as RawFd;
         let file = rustix::io::fcntl_dupfd_cloexec(&file, wanted).map_or(file, File::from);
         file.set_len(PAGE_BYTES as u64)?;
+        file.write_all_at(&socket_timeouts::transfer_filter(), FILTER_AT)?;
         let length = NonZeroUsize::new(PAGE_BYTES).expect("a page is not empty");
         let protection = ProtFlags::PROT_READ | ProtFlags::PROT_WRITE;
         // SAFETY: the call maps a file of this length into unused memory, at an address that the kernel
@@ -134,9 +145,31 @@ impl Page {
         self.file.as_fd()
     }
 
-    /// The inode by which the kernel identifies the memory in `/proc/PID/maps`.
-    pub(crate) fn inode(&self) -> io::Result<u64> {
-        self.file.metadata().map(|metadata| metadata.ino())
+    /// The address at which a process has mapped it; `None` if the process has no hook.
+    pub(crate) fn address_in(&self, process: Pid) -> io::Result<Option<u64>> {
+        let inode = self.file.metadata()?.ino();
+        let mappings = proc::mappings(process, "/memfd:clock")?;
+        Ok(mappings.iter().find(|mapping| mapping.inode == inode).map(|mapping| mapping.address.0))
+    }
+
+    pub(super) fn allow_trace(&self) {
+        self.layout().has_trace.store(1, Ordering::Relaxed);
+    }
+
+    /// Whether a direct system call for this clock dates the events of a trace: see [`super::readings`].
+    pub(crate) fn dates_trace(&self, id: i32) -> bool {
+        id == libc::CLOCK_MONOTONIC && self.layout().has_trace.load(Ordering::Relaxed) == 1
+    }
+
+    /// Skews a reading of the real clock, with the mapping that was in force at that reading.
+    pub(super) fn read_consistently(&self, id: i32, read: impl Fn() -> io::Result<i64>) -> io::Result<i64> {
+        loop {
+            let mapping = self.mapping(id);
+            let real_ns = read()?;
+            if self.mapping(id) == mapping {
+                return Ok(mapping.map_or(real_ns, |mapping| mapping.fake_ns(real_ns)));
+            }
+        }
     }
 
     /// Returns the mapping from real time to fake time of the clock with this id, or `None` if the clock is
@@ -209,7 +242,19 @@ impl Page {
     /// [`COARSE_READINGS`]. The hook must compute exactly the same value.
     pub(crate) fn reading_ns(&self, id: i32) -> Option<i64> {
         let readings = self.readings();
-        Some(self.stepped_ns(id)? + (readings.min(COARSE_READINGS) * 1000 + readings).min(TICK_NS - 1))
+        let tick_ns = self.stepped_ns(id)?;
+        let mixed = (tick_ns + readings).cast_unsigned().wrapping_mul(JITTER_FACTOR);
+        let jitter_ns = ((mixed ^ mixed >> 32).wrapping_mul(JITTER_FACTOR) >> 61).cast_signed();
+
+        let added_ns = readings.min(COARSE_READINGS) * 1000 + 8 * readings - jitter_ns.min(readings);
+        Some(tick_ns + added_ns.min(TICK_NS - 1))
+    }
+
+    /// Like [`reading_ns`](Self::reading_ns), but counts the reading, as the hook does.
+    pub(super) fn take_reading_ns(&self, id: i32) -> Option<i64> {
+        let ns = self.reading_ns(id)?;
+        self.layout().steps.fetch_add(1, Ordering::Relaxed);
+        Some(ns)
     }
 
     pub(crate) fn is_stepped(&self) -> bool {
@@ -353,6 +398,21 @@ mod tests {
         assert_eq!(mapping.base_fake_ns - mapping.base_real_ns, 7, "steps add up");
         page.clear(Clock::Realtime);
         assert_eq!(page.mapping(libc::CLOCK_REALTIME), None);
+    }
+
+    #[test]
+    fn stepped_readings_rise_by_irregular_steps_within_their_tick() {
+        let page = Page::new(1).expect("a memfd can be made");
+        page.set_origin(Clock::Monotonic, 1 << 40);
+        let read = |_| page.take_reading_ns(libc::CLOCK_MONOTONIC).expect("it is stepped");
+        let readings: Vec<i64> = (0..50_000).map(read).collect();
+        assert!(readings[0] == 1 << 40 && readings[49_999] < readings[0] + TICK_NS);
+
+        let steps: Vec<i64> = readings.windows(2).map(|pair| pair[1] - pair[0]).collect();
+        assert!(steps.iter().all(|&step| step > 0));
+        for window in steps.chunks(512) {
+            assert!(window.iter().filter(|&&step| step == window[0]).count() < 128);
+        }
     }
 
     #[test]

@@ -33,6 +33,17 @@ impl Tracee {
         complete(process_vm_writev(self.0, &[IoSlice::new(bytes)], &[remote])?, remote.len)
     }
 
+    /// Writes to memory that the process cannot write, such as code. The address need not be aligned, but the
+    /// last word must be mapped whole.
+    pub(crate) fn patch(self, address: u64, bytes: &[u8]) -> io::Result<()> {
+        for (part, at) in bytes.chunks(8).zip((address..).step_by(8)) {
+            let mut word = self.read_u64(at)?.to_le_bytes();
+            word[..part.len()].copy_from_slice(part);
+            ptrace::write(self.0, at as ptrace::AddressType, i64::from_le_bytes(word))?;
+        }
+        Ok(())
+    }
+
     pub(crate) fn read_u64(self, address: u64) -> io::Result<u64> {
         let mut bytes = [0; 8];
         self.read(address, &mut bytes)?;
@@ -50,7 +61,7 @@ impl Tracee {
     /// Makes the kernel skip the system call at which seccomp has stopped the thread: see `SECCOMP_RET_TRACE`
     /// in seccomp(2). The thread gets these registers, with `result` as the result of the call.
     pub(crate) fn skip_call(self, mut registers: Registers, result: i64) -> io::Result<()> {
-        registers.cancel_call(self.0)?;
+        registers.replace_call(self.0, -1)?;
         registers.set_result(result);
         self.set_registers(registers)
     }

@@ -17,9 +17,11 @@
 //! tracer thread ends, the kernel kills the traced processes.
 
 use std::collections::{BTreeMap, HashMap};
+use std::ops::Range;
 use std::os::unix::process::ExitStatusExt;
 use std::process::ExitStatus;
 use std::sync::Arc;
+use std::time::Duration;
 use std::{io, iter};
 
 use nix::sys::ptrace;
@@ -27,14 +29,16 @@ use nix::sys::signal::{Signal, kill};
 use nix::sys::wait::{WaitPidFlag, WaitStatus, waitpid};
 use nix::unistd::Pid;
 
-use super::inject;
+use super::alarm::Alarm;
 use super::page::Page;
+use super::socket_timeouts::{self, SocketTimeouts, Unfinished};
 use super::timers::{Timer, Timers};
 use super::tracee::{Tracee, unless_ended};
 use super::unhooked::name;
 use super::waits::Wait;
-use crate::time::Notice;
+use super::{inject, readings};
 use crate::time::child::{SharedExitStatus, WaitRestarter};
+use crate::time::{Notice, now_ns};
 
 /// Takes a hooked process that is stopped at its first instruction, traces it with PTRACE_SEIZE, and
 /// continues it.
@@ -67,6 +71,7 @@ pub(crate) struct Tracer {
     pub page: Arc<Page>,
     pub threads: HashMap<Pid, TracedThread>,
     pub timers: Timers,
+    pub sockets: SocketTimeouts,
 }
 
 /// The state of a traced thread.
@@ -78,6 +83,10 @@ pub(crate) struct TracedThread {
     pub wait: Option<Wait>,
     /// During a call on a timerfd, the setting that the timer had before.
     old_timer: Option<Timer>,
+    /// What the timeouts of sockets need when the current call returns.
+    socket_call: Option<Unfinished>,
+    /// The addresses of its vDSO, once they were needed.
+    vdso: Option<Range<u64>>,
     /// Whether the thread is in an exec system call that has already loaded the new program but has not
     /// returned yet.
     in_exec: bool,
@@ -91,6 +100,7 @@ impl TracedThread {
     fn must_stop_at_syscall_exit(&self) -> bool {
         self.in_exec
             || self.old_timer.is_some()
+            || self.socket_call.is_some()
             || self.wait.is_some_and(|wait| wait.needs_end || wait.timer.is_some())
     }
 }
@@ -99,10 +109,12 @@ impl TracedThread {
 pub(crate) fn trace(leader: Pid, page: Arc<Page>, exit_status: &SharedExitStatus, restarter: &WaitRestarter) {
     let mut tracer = Tracer::new(page);
     tracer.threads.insert(leader, TracedThread::default());
+    let mut alarm = None;
     // The newest threads come first, so that a child is known when its parent ends.
     for (pid, status) in iter::from_fn(|| pending_events(true)).flat_map(|events| events.into_iter().rev()) {
         if libc::WIFSTOPPED(status) {
             let handled = tracer.stopped(pid, libc::WSTOPSIG(status), status >> 16);
+            let handled = handled.and_then(|()| tracer.set_alarm(&mut alarm, restarter));
             if let Err(error) = Tracee(pid).unless_killed(handled) {
                 // The thread stays stopped, until the harness has read this and ends the run.
                 tracer.page.notify(&Notice::TracerFailed(error.to_string()));
@@ -123,12 +135,13 @@ pub(crate) fn trace(leader: Pid, page: Arc<Page>, exit_status: &SharedExitStatus
 
 impl Tracer {
     pub(crate) fn new(page: Arc<Page>) -> Self {
-        Self { page, threads: HashMap::new(), timers: Timers::default() }
+        Self { page, threads: HashMap::new(), timers: Timers::default(), sockets: SocketTimeouts::default() }
     }
 
     /// Forgets a thread that has ended with this wait status. A fatal signal ends all threads of a process,
     /// so only the main thread causes a notice.
     pub(crate) fn ended(&mut self, pid: Pid, status: i32) {
+        self.sockets.forget(pid);
         if let Some(TracedThread { program: Some(program), .. }) = self.threads.remove(&pid)
             && let Some(signal) = ExitStatus::from_raw(status).signal()
             && signal != libc::SIGKILL
@@ -147,30 +160,22 @@ impl Tracer {
         let thread = self.threads.entry(pid).or_default();
         let mut deliver = 0;
         match (event, signal) {
-            // The filter has stopped the thread at the beginning of a wait.
-            (libc::PTRACE_EVENT_SECCOMP, _) => {
-                thread.wait = match Wait::begin(tracee, process, &self.page, thread.wait.as_ref()) {
-                    Ok(wait) => Some(wait),
-                    // A program may forbid access to its memory, or have no room on its stack.
-                    Err(error) if matches!(error.raw_os_error(), Some(libc::EPERM | libc::EFAULT)) => {
-                        self.page.unhooked.add(tracee, process, &format!("waits in real time ({error})"));
-                        None
-                    }
-                    Err(error) => return Err(error),
-                };
-                let query = thread.wait.and_then(|wait| wait.timer_query());
-                thread.old_timer = query.and_then(|(descriptor, _)| self.timers.get((process, descriptor)));
-                // An adjustment during the system call could overwrite the new setting of the timer.
-                if let Some((id, _)) = thread.wait.and_then(|wait| wait.timer) {
-                    self.timers.remove(id);
+            (libc::PTRACE_EVENT_SECCOMP, _) => match self.begin_call(tracee, process) {
+                // A program may forbid access to its memory, or have no room on its stack.
+                Err(error) if matches!(error.raw_os_error(), Some(libc::EPERM | libc::EFAULT)) => {
+                    self.page.unhooked.add(tracee, process, &format!("waits in real time ({error})"));
                 }
-            }
+                begun => begun?,
+            },
             // Install the hook only after the exec system call has returned, because the kernel writes the
             // result of the call to a register.
             (libc::PTRACE_EVENT_EXEC, _) => {
                 *thread = TracedThread { in_exec: true, ..TracedThread::default() }
             }
             (0, SYSTEM_CALL_STOP) => {
+                if let Some(unfinished) = thread.socket_call.take() {
+                    self.sockets.finish(tracee, process, &self.page, unfinished)?;
+                }
                 if std::mem::take(&mut thread.in_exec) {
                     if let Err(error) = inject::hook(tracee, &self.page, false) {
                         self.page.unhooked.add(tracee, process, &format!("reads the real time ({error})"));
@@ -226,6 +231,56 @@ impl Tracer {
         }
         self.timers.adjust(&self.page);
         self.resume(pid, deliver)
+    }
+
+    /// Handles a call at whose beginning the filter has stopped a thread.
+    fn begin_call(&mut self, tracee: Tracee, process: Pid) -> io::Result<()> {
+        let thread = self.threads.entry(tracee.0).or_default();
+        let last = thread.wait.take();
+        let call = tracee.registers()?.call();
+        if let Some(clock) = readings::clock_of(&call) {
+            return readings::answer(tracee, process, &self.page, clock, &mut thread.vdso);
+        }
+        if socket_timeouts::is_option_call(&call) {
+            thread.socket_call = self.sockets.handle_option(tracee, process, &self.page)?;
+            return Ok(());
+        }
+
+        let mut socket_ns = None;
+        if socket_timeouts::is_transfer(&call) {
+            (socket_ns, thread.socket_call) = self.sockets.begin_transfer(process, &call)?;
+            if socket_ns.is_none() {
+                return Ok(());
+            }
+        }
+        let wait = Wait::begin(tracee, process, &self.page, last.as_ref(), socket_ns)?;
+        thread.wait = Some(wait);
+
+        thread.old_timer =
+            wait.timer_query().and_then(|(descriptor, _)| self.timers.get((process, descriptor)));
+        // An adjustment during the system call could overwrite the new setting of the timer.
+        if let Some((id, _)) = wait.timer {
+            self.timers.remove(id);
+        }
+        Ok(())
+    }
+
+    /// Sets the alarm to the first timeout of a socket. Most nodes have none, and so need no alarm.
+    fn set_alarm(&self, alarm: &mut Option<Alarm>, restarter: &WaitRestarter) -> io::Result<()> {
+        if self.sockets.is_unused() {
+            return Ok(());
+        }
+        let alarm = match alarm {
+            Some(alarm) => alarm,
+            None => alarm.insert(Alarm::start(restarter.clone())?),
+        };
+
+        let first = self.threads.values().filter_map(|thread| thread.wait?.socket_deadline_ns()).min();
+        let mapping = self.page.mapping(libc::CLOCK_MONOTONIC);
+        let real = first.map(|fake_ns| mapping.map_or(fake_ns, |mapping| mapping.real_ns(fake_ns)));
+        let now = now_ns(libc::CLOCK_MONOTONIC)?;
+        alarm.set(real.map(|due| Duration::from_nanos(due.saturating_sub(now).max(0).cast_unsigned())));
+        Ok(())
     }
 
     /// Lets a stopped thread continue, with this signal or with 0.

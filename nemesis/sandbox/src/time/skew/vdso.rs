@@ -4,13 +4,14 @@
 //! program headers. Their number comes from `DT_HASH`. If the vDSO of a kernel has no `DT_HASH`, we assume
 //! that the symbol table ends where the string table begins.
 
+use std::collections::BTreeMap;
 use std::mem::offset_of;
 
 use object::elf::{self, FileHeader64, HashHeader, ProgramHeader64, Sym64};
 use object::read::elf::{Dyn, FileHeader, ProgramHeader, Sym};
 use object::{Bytes, LittleEndian};
 
-use super::arch::{ELF_MACHINE, INSTRUCTION_ALIGNMENT, SYSTEM_CALL, THUNK, VDSO_PREFIX, near_jump};
+use super::arch::{ELF_MACHINE, ENTRY, INSTRUCTION_ALIGNMENT, SYSTEM_CALL, THUNK, VDSO_PREFIX, near_jump};
 
 /// The byte order of all supported architectures.
 const ENDIAN: LittleEndian = LittleEndian;
@@ -22,8 +23,8 @@ const SYMBOLS_MAX: usize = 1024;
 /// The image of the vDSO and its symbols.
 #[derive(Debug)]
 pub(crate) struct Vdso {
-    pub(crate) image: Vec<u8>,
-    pub(crate) symbols: Vec<Symbol>,
+    image: Vec<u8>,
+    symbols: Vec<Symbol>,
     /// The difference between an address in the ELF headers and the corresponding offset in the image.
     bias: u64,
 }
@@ -106,28 +107,58 @@ impl Vdso {
         offsets.find(|&at| self.image[at..].starts_with(SYSTEM_CALL)).map(|at| at as u64)
     }
 
-    /// Makes the symbol of a copy refer to the address `distance` bytes after the beginning of this copy.
-    pub(crate) fn redirect(&self, image: &mut [u8], symbol: &Symbol, distance: u64) {
-        let value = distance.wrapping_add(self.bias).to_le_bytes();
-        image[symbol.value_at..symbol.value_at + 8].copy_from_slice(&value);
+    /// Returns the patches with which the symbols of some functions lead to other addresses. `target` gets
+    /// the name of each function.
+    ///
+    /// Some programs, such as those with rustix, refuse a symbol outside the image. So it leads to a thunk.
+    pub(crate) fn redirect(&self, target: impl Fn(&str) -> Option<u64>) -> Result<Vec<Patch>, InvalidImage> {
+        let mut thunks = Vec::new();
+        let mut positions = BTreeMap::new();
+        let mut changed = Vec::new();
+        for symbol in &self.symbols {
+            let Some(address) = target(&symbol.name) else { continue };
+            let position = *positions.entry(address).or_insert_with(|| {
+                let position = thunks.len() as u64;
+                thunks.extend([ENTRY, THUNK, &address.to_le_bytes()].concat());
+                position
+            });
+            changed.push((symbol, position));
+        }
+
+        let (thunks_at, mut patches) = self.replace_notes(thunks)?;
+        for (symbol, position) in changed {
+            let value = (thunks_at + position).wrapping_add(self.bias);
+            patches.push(Patch { offset: symbol.value_at as u64, bytes: value.to_le_bytes().to_vec() });
+        }
+        Ok(patches)
+    }
+
+    /// Returns the patches that put code in place of the ELF notes, and its offset. The notes are executable
+    /// like the whole image, and no program needs them. Their segment becomes `PT_NULL`, so that none parses
+    /// the code.
+    fn replace_notes(&self, code: Vec<u8>) -> Result<(u64, Vec<Patch>), InvalidImage> {
+        let notes = segments(&self.image)?.iter().find(|segment| {
+            segment.p_type(ENDIAN) == elf::PT_NOTE && segment.p_filesz(ENDIAN) >= code.len() as u64
+        });
+        let notes = notes.ok_or(InvalidImage::Missing("PT_NOTE with room for the jumps"))?;
+
+        let offset = notes.p_offset(ENDIAN);
+        let type_at = (std::ptr::from_ref(notes).addr() - self.image.as_ptr().addr()) as u64;
+        Ok((offset, vec![Patch { offset, bytes: code }, Patch { offset: type_at, bytes: vec![0; 4] }]))
     }
 
     /// Returns the patches with which a function jumps to `address`, for a process that has already looked up
     /// the function.
     ///
     /// A function may be a stub of one instruction, which is followed at once by the next function. So it
-    /// gets only a near jump, to a [`THUNK`] that overwrites the ELF notes. These are executable like the
-    /// whole image, and a running program does not read them.
-    pub(crate) fn divert(&self, name: &'static str, address: u64) -> Result<[Patch; 2], InvalidImage> {
+    /// gets only a near jump, to a [`THUNK`].
+    pub(crate) fn divert(&self, name: &'static str, address: u64) -> Result<Vec<Patch>, InvalidImage> {
         let function = self.symbols.iter().find(|symbol| symbol.name == name);
         let function = function.ok_or(InvalidImage::Missing(name))?;
-        let thunk = [THUNK, &address.to_le_bytes()].concat();
-        let notes = segments(&self.image)?.iter().find(|segment| {
-            segment.p_type(ENDIAN) == elf::PT_NOTE && segment.p_filesz(ENDIAN) >= thunk.len() as u64
-        });
-        let thunk_at = notes.ok_or(InvalidImage::Missing("PT_NOTE with room for a jump"))?.p_offset(ENDIAN);
+        let (thunk_at, mut patches) = self.replace_notes([THUNK, &address.to_le_bytes()].concat())?;
         let jump = near_jump(function.length, thunk_at as i32 - function.offset as i32);
-        Ok([Patch { offset: thunk_at, bytes: thunk }, Patch { offset: function.offset, bytes: jump }])
+        patches.push(Patch { offset: function.offset, bytes: jump });
+        Ok(patches)
     }
 }
 

@@ -98,6 +98,8 @@ pub(super) struct Process {
     /// Whether it has called exec itself. A child can do so before the stepper handles the fork of its
     /// parent.
     pub has_executed: bool,
+    /// Whether it has set up an io_uring, whose workers are threads that no tracer sees.
+    pub has_ring: bool,
     /// The clock that counts its CPU time.
     clock: Option<ClockId>,
     /// Its CPU time at the last measurement, and when the run was last idle.
@@ -141,27 +143,15 @@ impl ThreadTable {
             machine,
             is_program,
             has_executed: false,
+            has_ring: false,
             clock: ClockId::pid_cpu_clock_id(process).ok(),
             used: Duration::ZERO,
             used_when_idle: Duration::ZERO,
         });
 
         let stays_open = self.threads.len() < THREADS_WITH_OPEN_FILES;
-        let wchan = ProcFile::new(format!("/proc/{process}/task/{thread}/wchan"), stays_open);
-        let stat = ProcFile::new(format!("/proc/{process}/task/{thread}/stat"), stays_open);
         self.serial += 1;
-        self.threads.insert(
-            thread,
-            Thread {
-                process,
-                serial: self.serial,
-                rank: self.serial,
-                wchan,
-                stat,
-                waits_for_own_machine: false,
-                uninterruptible_since: None,
-            },
-        );
+        self.threads.insert(thread, Thread::new(process, thread, self.serial, stays_open));
         Ok(())
     }
 
@@ -324,7 +314,10 @@ impl ThreadTable {
                 self.suspects.insert(id, false);
             }
         }
-        if !self.are_suspects_blocked(|_, _| false)? || !self.measure().is_zero() {
+        if !self.are_suspects_blocked(|_, _| false)?
+            || !self.are_workers_blocked()?
+            || !self.measure().is_zero()
+        {
             return Ok(false);
         }
 
@@ -334,6 +327,37 @@ impl ThreadTable {
             process.used_when_idle = process.used;
         }
         Ok(true)
+    }
+
+    /// Whether some process may have workers of io_uring. Only a [scan](Self::scan) examines those.
+    pub(super) fn has_rings(&self) -> bool {
+        self.processes.values().any(|process| process.has_ring)
+    }
+
+    /// Whether no worker of io_uring runs, or waits for the host's disk.
+    fn are_workers_blocked(&mut self) -> io::Result<bool> {
+        let mut waits_for_kernel = false;
+        for (&id, process) in &self.processes {
+            if !process.has_ring || process.is_over_cpu_limit(&self.busy) {
+                continue;
+            }
+            // The directory is missing if the process has just ended.
+            for task in std::fs::read_dir(format!("/proc/{id}/task")).into_iter().flatten().flatten() {
+                let Ok(worker) = task.file_name().to_string_lossy().parse().map(Pid::from_raw) else {
+                    continue;
+                };
+                if self.threads.contains_key(&worker) {
+                    continue;
+                }
+                match Thread::new(id, worker, 0, false).examine()? {
+                    State::Running => return Ok(false),
+                    State::Uninterruptible => waits_for_kernel = true,
+                    State::OnFaultyDisk => self.waits_for_faulty_disk = true,
+                    State::Asleep => {}
+                }
+            }
+        }
+        Ok(!waits_for_kernel || self.waits_for_faulty_disk || self.withheld_replies > 0)
     }
 
     pub(super) fn is_over_cpu_limit(&self, thread: Pid) -> bool {
@@ -378,6 +402,19 @@ enum State {
 }
 
 impl Thread {
+    fn new(process: Pid, id: Pid, serial: u64, keeps_files_open: bool) -> Self {
+        let file = |name| ProcFile::new(format!("/proc/{process}/task/{id}/{name}"), keeps_files_open);
+        Self {
+            process,
+            serial,
+            rank: serial,
+            wchan: file("wchan"),
+            stat: file("stat"),
+            waits_for_own_machine: false,
+            uninterruptible_since: None,
+        }
+    }
+
     /// Reads the state of the thread. `wchan` comes first, because it also shows what can wake the thread.
     /// Under load it may show nothing for a sleeping thread, so no decision may rely on it alone.
     fn examine(&mut self) -> io::Result<State> {

@@ -102,6 +102,9 @@ impl Scheduler {
                 table.note(&switch);
                 continue;
             }
+            if are_blocked && table.has_rings() && !table.scan()? {
+                return Ok(false);
+            }
             if are_blocked {
                 order.count_turn();
             }
