@@ -68,6 +68,16 @@ pub(crate) fn without_visible_leader(evidence: &Evidence) -> Option<Finding> {
     })
 }
 
+/// Returns the only finding of a run in which a part of the harness has failed. A disk that has vanished can
+/// cause any violation.
+pub(crate) fn with_failed_sandbox(evidence: &Evidence) -> Option<Finding> {
+    evidence.history.incidents().iter().find_map(|(_, event)| {
+        let Event::SandboxFailed { text, .. } = event else { return None };
+        let doubt = Doubt::new(UnknownReason::Incomplete, format!("{text}; the run cannot be judged"));
+        Some(Finding::default().doubting([doubt]).by(CHECKER.name).escaped())
+    })
+}
+
 /// Returns all reasons why the run is not valid, even if no other checker finds anything.
 fn doubts(evidence: &Evidence, summary: &Summary) -> Vec<Doubt> {
     let expected = &evidence.expectations;

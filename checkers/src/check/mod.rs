@@ -84,7 +84,9 @@ const EITHER_FIRST: [[&Checker; 2]; 4] = [
 /// has no finding. The last finding, which is that of `coverage` for a run, lists its promise as not checked,
 /// and its exceptions.
 pub fn check(checkers: &[&Checker], evidence: &Evidence, budget: Budget) -> Vec<Finding> {
-    if let Some(finding) = coverage::without_visible_leader(evidence) {
+    if let Some(finding) =
+        coverage::with_failed_sandbox(evidence).or_else(|| coverage::without_visible_leader(evidence))
+    {
         return vec![finding];
     }
 

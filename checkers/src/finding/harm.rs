@@ -79,7 +79,7 @@ impl ViolationKind {
     }
 
     /// Whether it concerns when nodes act, and not what they store or answer.
-    pub(crate) fn depends_on_timers(self) -> bool {
+    pub fn depends_on_timers(self) -> bool {
         self.is_delay() || matches!(self.damage_kind(), DamageKind::Timer | DamageKind::Election)
     }
 

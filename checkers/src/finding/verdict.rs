@@ -63,6 +63,8 @@ pub enum UnknownReason {
     UnexpectedExit,
     /// The run was ended while a node seemed to spin, but before that was proven.
     PossibleSpin,
+    /// A node has grown until the machine ran out of a resource. It may leak, or need a larger machine.
+    Growth,
     /// A client could not read a response, which may contain corrupt data.
     UnreadableResponse,
     /// A log line or a response contradicts a rule, but a wrong description could explain it too.

@@ -20,8 +20,9 @@
 //! and only while the node is connected with every node that could lead. But a healthy cluster must [answer
 //! every request](super::unanswered).
 
-use evidence::history::{Event, History, MILLISECOND, Source, is_update};
+use evidence::history::{Event, History, MILLISECOND, Source, Time, is_update, is_write};
 use evidence::text::{count, seconds};
+use evidence::timeline::{Health, leadership_intervals};
 use evidence::{Evidence, MajorityService, TimeLimit};
 
 use crate::finding::{Budget, Checker, Finding, Opportunities, UnknownReason, ViolationForm};
@@ -36,6 +37,9 @@ pub const CHECKER: Checker = Checker {
 
     ..Checker::new(check)
 };
+
+/// The name of the figure in a finding's `checked`.
+const LONGEST_FAILOVER: &str = "longest failover in ms";
 
 fn check(evidence: &Evidence, _budget: Budget) -> Finding {
     if evidence.history.operations().is_empty() {
@@ -98,11 +102,17 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
         occasions.push(format!("{} of at least this length", count(periods, "period")));
     }
     let held = format!("no outage of {} in {}", seconds(limit.unwrap_or(0)), occasions.join(" and "));
+    let longest = longest_failover(main);
+    let held =
+        longest.map_or(held.clone(), |time| format!("{held}; the longest failover took {}", seconds(time)));
     let mut finding = Finding::new(Opportunities::new(opportunities, &missing), violations, held)
         .doubting(doubt)
         .with_checked("periods", periods)
         .with_checked("failovers", failovers);
     finding.limit_ns = limit.ok();
+    if let Some(time) = longest {
+        finding = finding.with_checked(LONGEST_FAILOVER, (time / MILLISECOND) as usize);
+    }
     // Even if other periods were checked, the report must show that the cluster did not serve under some
     // faults.
     if opportunities > 0 {
@@ -117,6 +127,25 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
         finding = finding.excusing(exception, times);
     }
     finding
+}
+
+/// The longest time from a fault on the leader to the next write, if a majority was left all that time.
+fn longest_failover(evidence: &Evidence) -> Option<Time> {
+    let leaders = leadership_intervals(evidence);
+    let writes = evidence.history.operations().iter().filter(|operation| is_write(operation));
+    let mut longest = None;
+    for period in Health::from_evidence(evidence).periods(0) {
+        let Some(majority) = period.connected_majority() else { continue };
+        let last_leader = leaders.iter().rfind(|leader| leader.from <= period.from);
+        if !period.settled || last_leader.is_none_or(|leader| majority.contains(&leader.node)) {
+            continue;
+        }
+
+        let later = writes.clone().filter(|write| write.invoked_at >= period.from);
+        let served = later.filter_map(|write| write.completed_at).min().filter(|&at| at <= period.until);
+        longest = longest.max(served.map(|at| at - period.from));
+    }
+    longest
 }
 
 /// Counts the failovers that the nemesis has waited for: it kept a fault on the leader in force until a write

@@ -1,9 +1,12 @@
 //! How a run is judged if the machine has run out of a resource, such as disk space.
 //!
-//! The harness records an [`Event::Shortage`] only if it has measured the shortage, and a leak in a node does
-//! not explain it. Such a run is never valid. The shortage explains the crash of an affected node at about
-//! that time, and any later delay, because a node that has died of it stays down. It never explains a
-//! violation of safety: a correct system stops before it loses a write.
+//! The harness records an [`Event::Shortage`] only if it has measured the shortage. Such a run is never
+//! valid. If a node has grown by enough to be the cause, a person must look at that; otherwise the doubt is
+//! noise.
+//!
+//! The shortage explains the crash of an affected node at about that time, and any later delay, because a
+//! node that has died of it stays down. It never explains a violation of safety: a correct system stops
+//! before it loses a write.
 
 use evidence::history::{Event, History, MILLISECOND, NodeId, Resource, Time};
 use evidence::text::seconds;
@@ -16,7 +19,9 @@ use crate::finding::{Doubt, Finding, UnknownReason, Violation};
 
 /// Returns the time of the first shortage, and a doubt that names it.
 pub(crate) fn first(history: &History) -> Option<(Time, Doubt)> {
-    history.incidents().iter().find_map(|(_, event)| {
+    let mut events = history.incidents().iter().map(|(_, event)| event);
+    let has_grown = events.clone().any(|event| matches!(event, Event::Shortage { after_growth: true, .. }));
+    events.find_map(|event| {
         let Event::Shortage { time, resource, free, .. } = *event else { return None };
         let (name, remedy) = match resource {
             Resource::DiskSpace => ("disk space", "free some space, or choose another disk with --results"),
@@ -26,8 +31,12 @@ pub(crate) fn first(history: &History) -> Option<(Time, Doubt)> {
             Resource::OpenFiles => ("open files", "raise `ulimit -n`"),
         };
         let free = if resource.is_in_bytes() { format!("{} MiB", free >> 20) } else { free.to_string() };
-        let text = format!("the machine ran out of {name} at {} ({free} available); {remedy}", seconds(time));
-        Some((time, Doubt::new(UnknownReason::Shortage, text)))
+        let text = format!("the machine ran out of {name} at {} ({free} available)", seconds(time));
+        if has_grown {
+            let text = format!("a node grew several-fold, and {text}; look for a leak, or else {remedy}");
+            return Some((time, Doubt::new(UnknownReason::Growth, text).about(name)));
+        }
+        Some((time, Doubt::new(UnknownReason::Shortage, format!("{text}; {remedy}"))))
     })
 }
 

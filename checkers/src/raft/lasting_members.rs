@@ -4,8 +4,9 @@
 //! again. No client notices that until two majorities fail to overlap.
 //!
 //! The harness asks for the members before each of its own attempts to add a node. A change counts as
-//! committed once a majority has reported it, and a later write has been acknowledged. The answer to the
-//! request does not count, because many stores send it as soon as they have proposed the change.
+//! committed once a majority has reported it, and the same leader has acknowledged a later write. The
+//! reports alone do not count, because a node may pass the question on to its leader. Nor does the answer to
+//! the request, because many stores send it as soon as they have proposed the change.
 
 use evidence::Evidence;
 use evidence::disturbance::{Disturbance, disturbances};
@@ -68,7 +69,7 @@ fn comparisons(evidence: &Evidence) -> Vec<Comparison> {
             let Some((is_removal, changed)) = last_change(evidence, &faults, node, *index, *began) else {
                 continue;
             };
-            if is_committed(evidence, changed.0, *began, *time) {
+            if is_confirmed(evidence, changed.0, *began) && is_committed(evidence, changed.0, *began, *time) {
                 let is_undone = is_removal == (report.source == Source::FoundVoter);
                 all.push(Comparison { node, is_removal, is_undone, changed, seen: (*began, *index) });
             }
@@ -119,6 +120,16 @@ fn last_change(
         other.event != removal.event && is_hit && other.touches(changed.0, healed_at)
     };
     (!faults.iter().any(explains)).then_some((is_removal, changed))
+}
+
+/// Whether a write that began after the change was acknowledged before the next election. Its leader had the
+/// change in its log, and so has committed that too.
+fn is_confirmed(evidence: &Evidence, changed_at: Time, asked_at: Time) -> bool {
+    let elections = leadership_intervals(evidence).into_iter().map(|leader| leader.from);
+    let until = elections.filter(|&at| at > changed_at).fold(asked_at, Time::min);
+    evidence.history.operations().iter().any(|write| {
+        is_write(write) && write.invoked_at >= changed_at && write.completed_at.is_some_and(|at| at <= until)
+    })
 }
 
 /// Whether the leader at the time of the report had acknowledged a write that began after the change. It has

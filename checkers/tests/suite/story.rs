@@ -396,9 +396,13 @@ impl<'a> StoryLine<'a> {
             "spin" => {
                 Event::Spin { time, node: self.node(), began: self.time(), cpu_ms: self.parse("a time") }
             }
-            "shortage" => {
-                Event::Shortage { time, resource: Resource::DiskSpace, free: 0, nodes: vec![self.node()] }
-            }
+            "shortage" => Event::Shortage {
+                time,
+                resource: Resource::DiskSpace,
+                free: 0,
+                nodes: vec![self.node()],
+                after_growth: false,
+            },
             "overload" => Event::Overload { time, began: self.time(), slowdown: self.parse("a slowdown") },
             word @ ("error" | "panic") => {
                 Event::NodeError { time, node: self.node(), panic: word == "panic", text: self.rest() }

@@ -23,8 +23,10 @@ pub enum ErrorOrigin {
     NewerVersion,
     /// A failure of the machine, or of a program other than the system under test.
     Machine,
-    /// The machine has run out of disk space, memory or processes.
+    /// The machine has run out of disk space, memory, processes or open files.
     Exhausted,
+    /// A part of the harness has failed during a run, such as its network.
+    Sandbox,
     /// The cluster did not serve within its limit, although no node ended or panicked.
     SlowBoot,
     /// A node exited during the boot, but did not crash.
@@ -42,8 +44,6 @@ pub struct Error {
     pub bare_message: Option<String>,
     /// What the user can do.
     pub help: Option<String>,
-    /// A line of help that quotes a description, and so may have a secret. Only the terminal shows it.
-    pub confidential: Option<Box<str>>,
     /// The directory of the run that has ended with this error.
     pub run: Option<PathBuf>,
 }
@@ -59,7 +59,6 @@ impl Error {
             message: message.to_string(),
             bare_message: None,
             help: None,
-            confidential: None,
             run: None,
         }
     }
@@ -71,9 +70,13 @@ impl Error {
             message: message.to_string(),
             bare_message: None,
             help: None,
-            confidential: None,
             run: None,
         }
+    }
+
+    /// Whether it is a fault of the machine or of the harness that says nothing about the system under test.
+    pub fn is_accident(&self) -> bool {
+        matches!(self.origin, ErrorOrigin::Exhausted | ErrorOrigin::Sandbox)
     }
 
     /// Adds advice for the user to the error.
@@ -118,8 +121,7 @@ impl fmt::Display for Error {
         let mut lines = self.message.lines().map(one_line);
         write!(f, "error: {}", lines.next().unwrap_or_default())?;
         lines.try_for_each(|line| write!(f, "\n       | {line}"))?;
-        let help = self.help.iter().flat_map(|help| help.lines());
-        let mut help = help.chain(self.confidential.as_deref()).map(one_line);
+        let mut help = self.help.iter().flat_map(|help| help.lines()).map(one_line);
         help.try_for_each(|line| write!(f, "\n  help: {line}"))
     }
 }

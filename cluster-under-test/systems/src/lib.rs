@@ -25,7 +25,7 @@ pub mod shell;
 mod system;
 pub mod terminal;
 
-pub use description::actions::Action;
+pub use description::actions::{Action, MemberList};
 pub use description::digests::StateComparison;
 pub use description::groups::NODES_MAX;
 pub use description::leader::PRESETS;

@@ -57,9 +57,9 @@ impl<'a> SingleRun<'a> {
         run::warn(appendix::append(&self.directory, &record.evidence, &judgement.findings));
         match (judgement.verdict, error) {
             // The recorded events prove a violation, whatever went wrong afterwards.
-            (Verdict::Invalid, Some(Error { message, help, confidential, .. })) => {
+            (Verdict::Invalid, Some(Error { message, help, .. })) => {
                 event::warn(message);
-                for line in help.unwrap_or_default().lines().chain(confidential.as_deref()) {
+                for line in help.unwrap_or_default().lines() {
                     print_labelled("", line);
                 }
             }

@@ -36,11 +36,8 @@ impl Trial {
     /// What a description can say if its system cannot even boot this way.
     pub(crate) fn way_out(self) -> &'static str {
         match self {
-            Self::RealTime => {
+            Self::RealTime | Self::Stepping => {
                 "if the system boots on an ordinary disk, raise `node.boot_limit_s`, or list the disk faults under [excluded_faults]"
-            }
-            Self::Stepping => {
-                "if the system boots with --mode real-time, but never in stepped time, write the reason as `defaults.not_stepped` in its description"
             }
             Self::OneNode | Self::TwoNodes => {
                 "if the system needs more nodes, write `\"nodes > 2\" = \"the reason\"` under [requires] in its description, or use --nodes"

@@ -223,8 +223,6 @@ impl Plan {
         let answer_ms = self.election_ms();
         // The calibration does not know yet how long a failover takes.
         let failover_ms = self.failover_ms().filter(|_| !self.schedule.measures_timers());
-        let plain_limit =
-            self.plain_failover_limit().filter(|_| self.expectations.unavailable_max_ms.is_none());
         let Self { settings, expectations: expected, .. } = self;
         expected.exceptions.extend(system.quirks());
 
@@ -259,7 +257,7 @@ impl Plan {
             None => format!("{} has no documented limit for a failover; see --unavailable-max", system.name),
             Some(limit) => {
                 let times = ServiceTimes {
-                    plain_limit: plain_limit.filter(|plain| plain.total() < limit.total()),
+                    plain_limit: None,
                     limit,
                     failed_elections_ms,
                     answer_ms,

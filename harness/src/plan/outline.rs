@@ -17,9 +17,9 @@ use systems::program::{Program, sha256_of};
 
 use super::{Plan, SettingSet};
 
-/// The length of a field's digest, in hexadecimal digits. That suffices to notice a change, and reveals
-/// little of a long secret.
-const DIGEST_DIGITS: usize = 5;
+/// The length of a field's digest, in hexadecimal digits. It shows nearly every change. But one in 256
+/// guesses at a secret has the same digest, so it confirms none.
+const DIGEST_DIGITS: usize = 2;
 
 /// What follows from a description for one plan.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -78,7 +78,11 @@ impl Plan {
             None => plan.described.as_ref().map(digests).unwrap_or_default(),
         });
         let names = own.keys().chain(others.keys());
-        names.filter(|name| own.get(*name) != others.get(*name)).cloned().collect()
+        // Some stored plans have longer digests.
+        let short = |all: &BTreeMap<String, String>, name: &str| {
+            Some(all.get(name)?.get(..DIGEST_DIGITS)?.to_owned())
+        };
+        names.filter(|name| short(&own, name) != short(&others, name)).cloned().collect()
     }
 
     /// The fields of [`settings`](Self::settings) that reach the nodes.
@@ -122,7 +126,8 @@ impl Plan {
     }
 }
 
-fn digests(file: &DescriptionFile) -> BTreeMap<String, String> {
+/// A digest of each field and table of a description, which may be published.
+pub(crate) fn digests(file: &DescriptionFile) -> BTreeMap<String, String> {
     let mut description = json!(file.description);
     remove_unset(&mut description);
 

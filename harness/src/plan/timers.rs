@@ -7,8 +7,8 @@
 use std::fmt;
 use std::time::Duration;
 
-use evidence::history::{History, MILLISECOND, Source};
-use evidence::{Consistency, LEASE_RATE_PERCENT, Observable, TimeLimit, receipts};
+use evidence::history::{History, Source};
+use evidence::{Consistency, LEASE_RATE_PERCENT, Observable, receipts};
 use nemesis::Timers;
 use serde::{Deserialize, Serialize};
 use systems::error::{Error, Result};
@@ -121,7 +121,7 @@ impl fmt::Display for TimerRemark {
                 "the shortest election timeout is about {measured_ms} ms, and not the {stated_ms} ms of `election_ms`; the measurement counts"
             ),
             Self::NoLease => {
-                f.write_str("reads use no lease, despite `settings.lease_reads`; the measurement counts")
+                f.write_str("no lease was seen, but the tests assume one because of `settings.lease_reads`")
             }
             Self::Lease => write!(
                 f,
@@ -190,19 +190,6 @@ impl Plan {
         (self.knows_election_timeout() && timeouts > 0).then(|| self.timers().limit_ms(timeouts))
     }
 
-    /// The limit of a failover after a single fault, in a stepped run with measured timers, unless the
-    /// description states one.
-    ///
-    /// A follower times out, may be refused by one that has heard from the leader later, and times out again.
-    /// A request that was passed to the old leader just before may still take the timeout of its client.
-    pub(super) fn plain_failover_limit(&self) -> Option<TimeLimit> {
-        let is_derived = self.stepped && self.system().settings.failover_timeouts.is_none();
-        let Timers { shortest_ms, longest_ms, .. } = self.measured().filter(|_| is_derived)?.timers;
-        let mut limit = TimeLimit::stated(2 * longest_ms + shortest_ms);
-        limit.add("the timeout of the clients", self.write_timeout_ms().saturating_mul(MILLISECOND));
-        Some(limit)
-    }
-
     /// Returns a default limit of a boot or a recovery, or more if elections take long.
     pub(super) fn service_limit_ms(&self, default_ms: u64) -> u64 {
         default_ms.max(self.timers().limit_ms(SERVICE_TIMEOUTS))
@@ -231,7 +218,8 @@ impl Plan {
 
     fn lease(&self) -> Lease {
         let declared = if self.settings.reads == Reads::Lease { Lease::Short } else { Lease::Absent };
-        self.measured_lease().unwrap_or(declared)
+        // A lease may exist only in situations that the measurement has not met.
+        self.measured_lease().filter(|&lease| lease != Lease::Absent).unwrap_or(declared)
     }
 
     /// Whether a leader answers reads without its followers, so that the tests of leases apply.
@@ -247,8 +235,10 @@ impl Plan {
 
     /// Whether the stepped calibration run can measure the timers of such a cluster.
     pub(super) fn is_measurable(&self) -> bool {
+        let has_status = self.system().file.description.leader.as_ref().is_some_and(|it| it.status.is_some());
+        let shown = &self.expectations.shown;
         self.nodes >= 3
-            && self.expectations.shown.contains(Observable::Role)
+            && (shown.contains(Observable::Role) || (has_status && shown.contains(Observable::Term)))
             && !self.has_members_without_clients()
     }
 

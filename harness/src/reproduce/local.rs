@@ -213,7 +213,8 @@ pub(crate) fn with_system(recorded: &Plan, system: &System) -> Plan {
     plan.described = system.recorded().cloned();
     plan.outline = None;
 
-    if !plan.changed_fields(recorded).is_empty() {
+    // The digests of an outline can miss a change.
+    if recorded.outline.is_some() || !plan.changed_fields(recorded).is_empty() {
         plan.expectations.shown = system.shown.clone();
         let former = recorded.quirks();
         plan.expectations.exceptions.retain(|exception, _| !former.contains(exception));

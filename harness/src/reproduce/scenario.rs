@@ -187,6 +187,11 @@ pub(crate) fn programs_of(plan: &Plan) -> RunSpec {
     let short =
         |path: &Path| Path::new(".").join(path.strip_prefix(&current).unwrap_or(path)).display().to_string();
     let description = plan.description_path().filter(|path| path.is_absolute());
+    // A plan from another checkout has the path that its user typed, which may lead to the same file here.
+    let typed = plan.spec.as_ref().and_then(|spec| spec.cluster.system.as_deref()).map(Path::new);
+    let typed = typed.filter(|path| path.is_relative() && path.is_file()).map(|path| current.join(path));
+    let description =
+        description.map(|path| typed.as_deref().filter(|_| !path.starts_with(&current)).unwrap_or(path));
     let mut system = description.map_or_else(|| plan.system.clone(), short);
     let mut spec = RunSpec::default();
     match &plan.program {

@@ -101,6 +101,7 @@ pub(super) fn check_belongs(plan: &Plan, history: &History) -> Result<()> {
         | Event::Overload { .. }
         | Event::NotSteppable { .. }
         | Event::NoVisibleLeader { .. }
+        | Event::SandboxFailed { .. }
         | Event::Stepped { .. }
         | Event::Stage { .. } => &[],
     });

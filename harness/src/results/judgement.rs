@@ -71,7 +71,9 @@ impl Judgement {
     /// Describes the resource that the machine has run out of, if any.
     pub(crate) fn shortage(&self) -> Option<&str> {
         let mut doubts = self.findings.iter().flat_map(|finding| &finding.doubts);
-        doubts.find(|doubt| doubt.reason == UnknownReason::Shortage).map(|doubt| &*doubt.text)
+        doubts
+            .find(|doubt| matches!(doubt.reason, UnknownReason::Shortage | UnknownReason::Growth))
+            .map(|doubt| &*doubt.text)
     }
 
     /// If the run is an example of a series, shows the symptom that it stands for.

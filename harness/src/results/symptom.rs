@@ -211,10 +211,14 @@ impl Symptom {
         self.kind == SymptomKind::Unknown(UnknownReason::Shortage)
     }
 
-    /// Whether it is a violation or an unexpected exit, as opposed to something that kept the run from being
-    /// judged.
+    /// Whether it is a violation, an unexpected exit or a node's growth, as opposed to something that kept
+    /// the run from being judged.
     pub(crate) fn is_of_system(&self) -> bool {
-        matches!(self.kind, SymptomKind::Violation(_) | SymptomKind::Unknown(UnknownReason::UnexpectedExit))
+        matches!(
+            self.kind,
+            SymptomKind::Violation(_)
+                | SymptomKind::Unknown(UnknownReason::UnexpectedExit | UnknownReason::Growth)
+        )
     }
 
     /// Whether it is a reason for an unknown verdict that counts against a case even if the run also has an
@@ -222,12 +226,17 @@ impl Symptom {
     /// evidence, or a checker that has failed.
     pub(crate) fn always_counts(&self) -> bool {
         use UnknownReason::{
-            CheckerFailed, ContraryEvidence, PossibleSpin, UnexpectedExit, UnreadableResponse,
+            CheckerFailed, ContraryEvidence, Growth, PossibleSpin, UnexpectedExit, UnreadableResponse,
         };
         matches!(
             self.kind,
             SymptomKind::Unknown(
-                UnexpectedExit | PossibleSpin | UnreadableResponse | ContraryEvidence | CheckerFailed
+                UnexpectedExit
+                    | PossibleSpin
+                    | Growth
+                    | UnreadableResponse
+                    | ContraryEvidence
+                    | CheckerFailed
             )
         )
     }
@@ -238,15 +247,16 @@ impl Symptom {
         let SymptomKind::Unknown(reason) = other.kind else { return false };
         let leaves_node_down = matches!(
             self.kind,
-            SymptomKind::Unknown(UnknownReason::UnexpectedExit | UnknownReason::Shortage)
-                | SymptomKind::Violation(
-                    ViolationKind::NodeCrashed
-                        | ViolationKind::NodeSpins
-                        | ViolationKind::NodeDidNotRecover
-                        | ViolationKind::NodeIsStuck
-                        | ViolationKind::WritesDidNotRecover
-                        | ViolationKind::FollowerDoesNotCatchUp
-                )
+            SymptomKind::Unknown(
+                UnknownReason::UnexpectedExit | UnknownReason::Shortage | UnknownReason::Growth
+            ) | SymptomKind::Violation(
+                ViolationKind::NodeCrashed
+                    | ViolationKind::NodeSpins
+                    | ViolationKind::NodeDidNotRecover
+                    | ViolationKind::NodeIsStuck
+                    | ViolationKind::WritesDidNotRecover
+                    | ViolationKind::FollowerDoesNotCatchUp
+            )
         );
 
         match reason {

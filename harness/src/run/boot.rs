@@ -6,6 +6,8 @@
 //! `Marker`. Operations during the boot are not recorded in the history and do not affect the verdict.
 
 use std::collections::BTreeMap;
+use std::fs::File;
+use std::io::Write;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -290,8 +292,8 @@ fn exit_error(cluster: &RunningCluster, exit: &UnexpectedExit, exits: usize) -> 
     let origin = if exit.crash { ErrorOrigin::Machine } else { ErrorOrigin::ExitAtBoot };
     let has_one_user = system.node.image.is_some() && cluster.network.kind() == SandboxKind::User;
     let hint = if has_one_user && system.node.user.is_none() { ONE_USER } else { "" };
-    Error { origin, confidential: command_of(cluster, exit.node), ..Error::harness(message) }
-        .help(cluster.unsupported().to_text() + hint + &log_excerpts(cluster.specs.iter(), exit.node))
+    let logs = log_excerpts(cluster.specs.iter(), exit.node) + &save_command(cluster, exit.node);
+    Error { origin, ..Error::harness(message) }.help(cluster.unsupported().to_text() + hint + &logs)
 }
 
 /// The error for a node that does not serve in time, with the possible causes.
@@ -318,7 +320,8 @@ fn timeout_error(
         help += &format!("{} ended and was restarted: {}\n", exit.node, exit.status);
     }
     help += &log_excerpts(cluster.specs.iter(), node);
-    Error { origin, confidential: command_of(cluster, node), ..Error::harness(message) }.help(help)
+    help += &save_command(cluster, node);
+    Error { origin, ..Error::harness(message) }.help(help)
 }
 
 /// Whether another node serves while the description has no `not_leader` pattern. This node is then probably
@@ -477,11 +480,18 @@ const NODES_SHOWN: usize = 5;
 const LINE_CHARS: usize = 300;
 const REASON_CHARS: usize = 1000;
 
-/// Returns the command of a node that has failed to boot. A placeholder with an unexpected value shows only
-/// there.
-fn command_of(cluster: &RunningCluster, node: NodeId) -> Option<Box<str>> {
-    let command = cluster.specs.system_of(node).command_line(cluster.specs.for_node(node))?;
-    Some(format!("{node} was started with: {}", printable(&command, REASON_CHARS)).into())
+/// Saves the command of a node that has failed to boot, and returns a line that says where. A placeholder
+/// with an unexpected value shows only there. The command may have a secret, so it goes into a file that is
+/// never published, and not into the log of a job.
+fn save_command(cluster: &RunningCluster, node: NodeId) -> String {
+    let spec = cluster.specs.for_node(node);
+    let Some(command) = cluster.specs.system_of(node).command_line(spec) else { return String::new() };
+    let path = spec.steps_log();
+    let file = File::options().append(true).create(true).open(&path);
+    match file.and_then(|mut file| writeln!(file, "node.command: {command}")) {
+        Ok(()) => format!("the command of {node} is in {}\n", path.display()),
+        Err(error) => format!("failed to save the command of {node}: {error}\n"),
+    }
 }
 
 /// Returns excerpts of the logs of the `suspect` node and of every other node that logged an error. Each

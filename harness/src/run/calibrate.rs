@@ -4,11 +4,11 @@
 //! stored as a mere limitation of the system, which would hide it from later commands. So it can end in three
 //! ways:
 //!
-//! - The system works, or has a limitation: it does not serve alone, say, or never becomes idle. The result
-//!   is stored.
+//! - The system works, or has a proven limitation: it does not serve alone, say, never becomes idle, or boots
+//!   only in real time. The result is stored.
 //! - The system fails: a node crashes, a boot hangs, or a write is lost. The caller reports that, and the
 //!   next command tries again.
-//! - The command ends first, or the machine is overloaded. Nothing is stored.
+//! - An accident, such as a signal or an overload, ends the trial or leaves a doubt. Nothing is stored.
 //!
 //! Load never rules out a mode or a size: a trial is limited by its CPU time, and one that was starved counts
 //! as passed for this command.
@@ -17,19 +17,22 @@ use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::io::Write;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use checkers::{UnknownReason, Verdict};
+use evidence::history::RunStage;
 use evidence::overload;
 use nemesis::faults::Needs;
-use nemesis::script::{Instruction, StepCommand};
+use nemesis::script::{Instruction, Schedule, StepCommand};
 use sandbox::os::resources::used_by_descendants;
 use serde::{Deserialize, Serialize};
 use systems::DescriptionFile;
-use systems::error::{ErrorOrigin, Result};
+use systems::checkout::CodeVersion;
+use systems::error::{Error, ErrorOrigin, Result};
 use systems::program::{sha256, sha256_of};
 
+use super::cached_timers;
 use super::child::{RunResult, Runner, is_interrupted};
 use crate::os::pool::cores;
 use crate::os::short_path;
@@ -44,6 +47,8 @@ use crate::spec::faults::machine;
 /// Stepping is too expensive if its calibration run needs more CPU time. Most systems need a few seconds; a
 /// JVM with frequent timers needs minutes.
 const STEPPING_CPU_MAX: Duration = Duration::from_secs(30);
+/// A stepped boot that fails with fewer seeds than this has met a race, and so a bug.
+const BOOT_SEEDS: u64 = 3;
 /// The interval at which the CPU time and the memory of a trial are measured.
 const SAMPLE_PERIOD: Duration = Duration::from_millis(250);
 
@@ -53,8 +58,12 @@ const PEAK_LOAD: f64 = 2.0;
 
 /// Performs trials, or finds their stored results.
 pub(crate) struct Calibrator<'a> {
-    /// The directory of results. The records of the trials are in its subdirectory `calibration`.
+    /// The directory of all results, whose files are no code of the system.
     results: &'a Path,
+    /// The records of the trials are in its subdirectory `calibration`.
+    directory: &'a Path,
+    /// The state of the files from which each description may load code. Reading it walks the checkout.
+    code: RefCell<BTreeMap<PathBuf, Option<CodeVersion>>>,
     /// Whether the trials are repeated, and their stored results replaced.
     ignores_cache: bool,
     /// Whether the command has no time left.
@@ -72,6 +81,8 @@ pub(crate) struct Calibrated {
     pub calibration: Calibration,
     /// The result of [`Trial::RealTime`].
     pub demand: Demand,
+    /// The error for a command that insists on stepped time, if the system boots only in real time.
+    pub stepped_boot: Option<Error>,
     /// The trials in which the system has failed, and the errors of those without a verdict.
     pub failures: Vec<Result<RunResult>>,
 }
@@ -89,13 +100,28 @@ pub(crate) struct Demand {
 #[derive(Clone, Default, Serialize, Deserialize)]
 struct TrialResult {
     obstacle: Option<String>,
+    /// Whether the obstacle is that the system boots only in real time.
+    prevents_boot: bool,
     demand: Demand,
     measured: Option<Measured>,
 }
 
 impl<'a> Calibrator<'a> {
     pub(crate) fn new(results: &'a Path, is_over: &'a (dyn Fn() -> bool + Sync)) -> Self {
-        Self { results, ignores_cache: false, is_over, limits_cpu: true, performed: RefCell::default() }
+        Self {
+            results,
+            directory: results,
+            code: RefCell::default(),
+            ignores_cache: false,
+            is_over,
+            limits_cpu: true,
+            performed: RefCell::default(),
+        }
+    }
+
+    /// Keeps the records of the trials in the directory of a series.
+    pub(crate) fn within(self, directory: &'a Path) -> Self {
+        Self { directory, ..self }
     }
 
     /// Makes it repeat the trials, and replace their stored results.
@@ -127,9 +153,13 @@ impl<'a> Calibrator<'a> {
                 }
             };
             let mut result = self.result(trial, &plan, &mut all.failures)?;
-            // The measurement has many elections. A store with a bug may never settle after one, which must
-            // not rule out the very tests that would find it.
-            if result.obstacle.is_some() && plan.schedule.measures_timers() && all.failures.is_empty() {
+            if let (Some(reason), true) = (&result.obstacle, result.prevents_boot) {
+                let message = format!("{} cannot be stepped: {reason}", plan.system_label());
+                all.stepped_boot = Some(Error::usage(message).help("use --mode real-time"));
+            } else if result.obstacle.is_some() && plan.schedule.measures_timers() && all.failures.is_empty()
+            {
+                // The measurement has many elections. A store with a bug may never settle after one, which
+                // must not rule out the very tests that would find it.
                 result = self.result(trial, &planner.unmeasured_trial()?, &mut all.failures)?;
             }
             if trial == Trial::RealTime {
@@ -141,25 +171,35 @@ impl<'a> Calibrator<'a> {
         Ok(all)
     }
 
+    /// Returns the timers that this stepped trial measures.
+    pub(super) fn measure(&self, trial: &Admitted<Plan>) -> Option<Measured> {
+        self.result(Trial::Stepping, trial, &mut Vec::new()).ok()?.measured
+    }
+
     fn result(
         &self,
         trial: Trial,
         plan: &Admitted<Plan>,
         failures: &mut Vec<Result<RunResult>>,
     ) -> Result<TrialResult> {
-        let key = key(trial, plan)?;
+        let path = plan.description_path().map(Path::to_owned).unwrap_or_default();
+        let read_code = || CodeVersion::new(&plan.code_files(self.results));
+        let key = key(trial, plan, self.code.borrow_mut().entry(path).or_insert_with(read_code).as_ref())?;
         if let Some(result) = self.performed.borrow().get(&key) {
             return Ok(result.clone());
         }
         let stored = open_stored(&key, self.is_over);
         if !self.ignores_cache
             && let Some(file) = &stored
-            && let Ok(result) = serde_json::from_reader(file)
+            && let Ok(result) = serde_json::from_reader::<_, TrialResult>(file)
         {
+            if let Some(measured) = result.measured {
+                cached_timers::note(key, plan, measured);
+            }
             return Ok(result);
         }
 
-        let (result, is_final) = self.perform(trial, plan, failures);
+        let (result, is_final) = self.perform_and_confirm(trial, plan, failures)?;
         self.performed.borrow_mut().insert(key, result.clone());
         if let Some(mut file) = stored {
             let text = if is_final { serde_json::json!(result).to_string() } else { String::new() };
@@ -167,6 +207,58 @@ impl<'a> Calibrator<'a> {
             let _ = file.set_len(0).and_then(|()| file.write_all(text.as_bytes()));
         }
         Ok(result)
+    }
+
+    /// Like [`perform`](Self::perform). But if the first boot fails with all [`BOOT_SEEDS`] when it is
+    /// stepped, and succeeds in real time, then stepping is to blame, and not the system.
+    fn perform_and_confirm(
+        &self,
+        trial: Trial,
+        plan: &Admitted<Plan>,
+        failures: &mut Vec<Result<RunResult>>,
+    ) -> Result<(TrialResult, bool)> {
+        let mut own = Vec::new();
+        let (result, is_final) = self.perform(trial, plan, &mut own);
+        let crash = own.first().and_then(failed_boot).filter(|_| trial == Trial::Stepping);
+
+        if let Some(crash) = crash
+            && !plan.system().is_built_in
+            && self.boots_only_in_real_time(plan)?
+        {
+            let obstacle = format!("it boots only in real time; when it is stepped, {crash}");
+            return Ok((
+                TrialResult { obstacle: Some(obstacle), prevents_boot: true, ..TrialResult::default() },
+                true,
+            ));
+        }
+
+        // After an earlier failure, a refusal may have the same cause, such as a missing file.
+        let is_doubtful = result.obstacle.is_some() && !failures.is_empty();
+        failures.extend(own);
+        Ok((result, is_final && !is_doubtful))
+    }
+
+    /// Real time comes first, because most failed boots are mistakes in the description.
+    fn boots_only_in_real_time(&self, stepped: &Admitted<Plan>) -> Result<bool> {
+        let plain = Plan { stepped: false, schedule: Schedule::default(), ..Plan::clone(stepped) };
+        let mut failures = Vec::new();
+        let (result, _) = self.perform(Trial::RealTime, &stepped.admit(plain)?, &mut failures);
+        if !failures.is_empty() || result.obstacle.is_some() {
+            return Ok(false);
+        }
+
+        for seed in stepped.seed + 1..stepped.seed + BOOT_SEEDS {
+            let mut failures = Vec::new();
+            self.perform(
+                Trial::Stepping,
+                &stepped.admit(Plan { seed, ..Plan::clone(stepped) })?,
+                &mut failures,
+            );
+            if failures.first().and_then(failed_boot).is_none() {
+                return Ok(false);
+            }
+        }
+        Ok(true)
     }
 
     /// Returns the result, and whether later commands can rely on it.
@@ -188,7 +280,7 @@ impl<'a> Calibrator<'a> {
             name: "calibration".to_owned(),
             keep_going: true,
             watches_programs: true,
-            ..Runner::new(self.results.join("calibration"), None)
+            ..Runner::new(self.directory.join("calibration"), None)
         };
 
         let meter = Meter::start();
@@ -206,7 +298,7 @@ impl<'a> Calibrator<'a> {
             Ok(_) => return (unfinished, false),
             // Many stores count votes only when an answer arrives, which is all that Figure 2 asks for.
             Err(error) if trial == Trial::OneNode && error.origin == ErrorOrigin::SlowBoot => {
-                return (refused("a single node does not serve, so searches use more"), failures.is_empty());
+                return (refused("a single node does not serve, so searches use more"), true);
             }
             Err(mut error) => {
                 let result = refused(&error.message);
@@ -214,15 +306,13 @@ impl<'a> Calibrator<'a> {
                 // user knows which.
                 let is_refusal = trial.nodes().is_some() && error.origin == ErrorOrigin::ExitAtBoot;
                 let is_slow = error.origin == ErrorOrigin::SlowBoot;
-                if trial == Trial::Stepping || is_slow && (trial != Trial::RealTime || plan.measures_disks) {
+                if is_slow && trial != Trial::Stepping && (trial != Trial::RealTime || plan.measures_disks) {
                     error.message += &format!("; {}", trial.way_out());
                 }
                 if !is_refusal {
                     failures.push(Err(error.within(format!("the calibration run with {trial}"))));
                 }
-                // After an earlier failure, this refusal may have the same cause, such as a missing file. It
-                // is then not stored.
-                return (result, failures.is_empty());
+                return (result, is_refusal);
             }
         };
 
@@ -235,15 +325,20 @@ impl<'a> Calibrator<'a> {
         });
 
         let history = read_plan_and_history(&ran.run).ok().map(|(_, history, _)| history);
-        let was_starved = symptoms.iter().any(|(symptom, _)| symptom.is_overload())
+        let is_proven = cause.is_none_or(|(symptom, _)| proves_limit(trial, symptom));
+        let ended_early = |symptom: &Symptom| symptom.kind == SymptomKind::Unknown(UnknownReason::Incomplete);
+        let was_disturbed = (cause.is_some_and(|(symptom, _)| ended_early(symptom))
+            && !ran.found.has_failure())
+            || symptoms.iter().any(|(symptom, _)| symptom.is_overload())
             || history.iter().any(|history| overload::occurred(history, 0, history.last_time()));
         let mut result = TrialResult {
+            prevents_boot: false,
             obstacle: cause.map(|(_, text)| text.clone()),
             demand: meter.demand(plan, ran.cpu_s),
             measured: history.and_then(|history| Measured::from_run(plan, &history)),
         };
-        if was_starved {
-            // The load explains its doubts, and it has got less CPU than it needs.
+        if was_disturbed {
+            // That explains its doubts, and it has used less CPU than it needs.
             result.obstacle = None;
             result.demand.processors = None;
         }
@@ -252,7 +347,7 @@ impl<'a> Calibrator<'a> {
         if has_failed {
             failures.push(Ok(ran));
         }
-        (result, !has_failed && !was_starved && !(self.is_over)())
+        (result, is_proven && !has_failed && !was_disturbed && !(self.is_over)())
     }
 }
 
@@ -275,6 +370,7 @@ pub(crate) fn measure_for(planner: &Planner, plan: &Plan, results: &Path) -> Res
     }
 
     let calibrated = Calibrator::new(results, &is_interrupted).calibrate(planner, &[Trial::Stepping])?;
+    calibrated.stepped_boot.map_or(Ok(()), Err)?;
     // The run itself will meet an error too, such as a failed boot.
     for failed in calibrated.failures.iter().flatten() {
         event::warn(format!("the calibration run has failed; see {}", short_path(&failed.run.report())));
@@ -292,6 +388,29 @@ fn is_obstacle(symptom: &Symptom) -> bool {
         SymptomKind::Unknown(ContraryEvidence | MissingEvidence | UnprovenHeal | UnreadableResponse)
     );
     symptom.verdict() == Verdict::Unknown && !is_of_description
+}
+
+/// Whether this obstacle is a property of the system, which would recur in every trial.
+fn proves_limit(trial: Trial, symptom: &Symptom) -> bool {
+    match symptom.kind {
+        SymptomKind::Unknown(UnknownReason::NotSteppable) => true,
+        // The whole run has passed, and a cluster of this size has not served.
+        SymptomKind::Unknown(UnknownReason::NotExercised) => trial.nodes().is_some(),
+        _ => false,
+    }
+}
+
+/// Returns how a trial has failed, if that was during its boot.
+fn failed_boot(ran: &Result<RunResult>) -> Option<String> {
+    let ran = match ran {
+        Ok(ran) => ran,
+        Err(error) if error.is_accident() || is_interrupted() => return None,
+        Err(error) => return Some(error.bare_message.clone().unwrap_or(error.message.clone())),
+    };
+    let (_, history, _) = read_plan_and_history(&ran.run).ok()?;
+    let symptoms = symptoms(&ran.found.findings);
+    let (_, text) = symptoms.iter().find(|(symptom, _)| symptom.is_of_system())?;
+    history.stage_start(RunStage::Drive).is_none().then(|| text.clone())
 }
 
 /// Measures the processes of a trial. No other run is in progress during a calibration.
@@ -332,7 +451,7 @@ impl Meter {
 
 /// A digest of all that the result of a trial depends on: the system, the build of the harness, and the
 /// machine.
-fn key(trial: Trial, plan: &Plan) -> Result<String> {
+fn key(trial: Trial, plan: &Plan, code: Option<&CodeVersion>) -> Result<String> {
     let machine = machine()?;
     let lacks = [Needs::Packets, Needs::Clocks, Needs::Steps].map(|needs| machine.missing(needs).is_some());
     // The program of a script is its interpreter, which says nothing about an edit.
@@ -340,7 +459,7 @@ fn key(trial: Trial, plan: &Plan) -> Result<String> {
     let scripts: Vec<_> = scripts.map(|path| sha256(&path).ok()).collect();
 
     let inputs = serde_json::json!([
-        scripts,
+        (scripts, code),
         (
             trial,
             &plan.system,
@@ -368,7 +487,11 @@ fn open_stored(key: &str, is_over: &dyn Fn() -> bool) -> Option<File> {
     fs::create_dir_all(&directory).ok()?;
     let file = File::options().create(true).read(true).append(true).open(directory.join(key)).ok()?;
     // Some network file systems have no locks.
+    let mut is_announced = false;
     while let Err(fs::TryLockError::WouldBlock) = file.try_lock() {
+        if !std::mem::replace(&mut is_announced, true) {
+            event::warn("waiting for another command that calibrates the same system");
+        }
         if is_over() {
             return None;
         }

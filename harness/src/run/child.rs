@@ -19,6 +19,7 @@ use std::time::{Duration, Instant};
 
 use checkers::Budget;
 use nix::sys::prctl::set_pdeathsig;
+use nix::sys::resource::{Resource, getrlimit};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use parking_lot::Mutex;
@@ -222,6 +223,9 @@ impl Runner {
             // The kernel sends SIGKILL when it has no memory left. On a full disk, a run can fail in any way.
             if status.signal() == Some(libc::SIGKILL) || crate::os::is_disk_full(&self.results) {
                 error.origin = ErrorOrigin::Exhausted;
+            } else if let Some(help) = too_few_open_files(plan) {
+                error.origin = ErrorOrigin::Exhausted;
+                error.help = Some(help + &error.help.unwrap_or_default());
             }
             error
         })?)?;
@@ -263,6 +267,17 @@ impl Runner {
             (ended, stderr.join().expect("reading does not panic"))
         })
     }
+}
+
+/// Returns a line of advice if the limit of open files may be too low for a run. Any call can then fail, and
+/// the run has closed its files before it could measure them.
+fn too_few_open_files(plan: &Plan) -> Option<String> {
+    /// The share of one node, or of the harness itself, with which a run of 15 nodes works.
+    const FILES_PER_NODE: u64 = 64;
+    let needed = FILES_PER_NODE * (plan.node_ids().len() as u64 + 1);
+    let (_, limit) = getrlimit(Resource::RLIMIT_NOFILE).ok()?;
+    (limit < needed)
+        .then(|| format!("only {limit} files can be open; raise `ulimit -n` to {needed} or more\n"))
 }
 
 /// The listener of a child process. If its parent is gone, it gets a signal anyway.

@@ -224,6 +224,11 @@ impl Recorder {
         self.is_abandoned.load(Ordering::Relaxed)
     }
 
+    /// Ends the run early.
+    pub(super) fn stop(&self) {
+        self.stop.request();
+    }
+
     /// Records an event after which the run cannot go on, and ends the run.
     pub(super) fn record_and_stop(&self, event: impl FnOnce(Time) -> Event) {
         self.record(event);

@@ -95,8 +95,7 @@ impl TimeMode {
         let [inner, outer] = [self.seen_by_nodes(run), run].map(|run| run.path().to_string_lossy());
         let translate = |text: &str| checkout::with_real_paths(&text.replace(&*inner, &outer));
         error.message = translate(&error.message);
-        error.help = error.help.as_deref().map(translate);
-        error.confidential = error.confidential.map(|line| translate(&line).into());
+        error.help = error.help.map(|help| translate(&help));
         error
     }
 

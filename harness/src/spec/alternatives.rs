@@ -20,8 +20,7 @@ use super::test_file::StoreFeature;
 
 /// The limit on the combinations of one test.
 const COMBINATIONS_MAX: usize = 2_000;
-/// The limits on parts within parts, and on the text that they give. A part that contains itself reaches one.
-const DEPTH_MAX: usize = 8;
+/// The limit on the text that parts give. A part that contains itself may reach it.
 const TEXT_BYTES_MAX: usize = 100_000;
 
 /// The fields of a test that concern its alternatives.
@@ -68,9 +67,6 @@ impl Alternatives {
         for list in &self.alternatives {
             let mut values: Vec<_> = list.iter().collect();
             values.sort_by_key(|(_, value)| value.span().start);
-            if all.len() * values.len() > COMBINATIONS_MAX {
-                return Err(format!("a test can have at most {COMBINATIONS_MAX} combinations"));
-            }
 
             let mut longer = Vec::new();
             for start in &all {
@@ -78,6 +74,9 @@ impl Alternatives {
                     let mut combination = start.clone();
                     combination.values.push((name, value.get_ref()));
                     longer.extend(Some(combination).filter(Combination::makes_sense));
+                }
+                if longer.len() > COMBINATIONS_MAX {
+                    return Err(format!("a test can have at most {COMBINATIONS_MAX} combinations"));
                 }
             }
             all = longer;
@@ -172,17 +171,23 @@ impl Combination<'_> {
         let mut parts: BTreeMap<_, _> = self.defaults.iter().collect();
         parts.extend(self.values().flat_map(|value| &value.parts));
 
+        // Each round fills at least one level, and only a part that contains itself has more levels than
+        // there are parts.
         let mut text = text.to_owned();
-        for _ in 0..DEPTH_MAX {
+        'rounds: for _ in 0..=parts.len() {
             let mut has_changed = false;
             for (name, part) in &parts {
                 let place = format!("<{name}>");
-                if text.contains(&place) && text.len() <= TEXT_BYTES_MAX {
+                let places = text.matches(&place).count();
+                if text.len() + places * part.len() > TEXT_BYTES_MAX {
+                    break 'rounds;
+                }
+                if places > 0 {
                     text = text.replace(&place, part.trim());
                     has_changed = true;
                 }
             }
-            if !has_changed && text.len() <= TEXT_BYTES_MAX {
+            if !has_changed {
                 let unknown = unfilled_part(&text).filter(|_| !parts.is_empty());
                 return unknown
                     .map_or(Ok(text.clone()), |name| Err(format!("nothing sets the part `<{name}>`")));
@@ -217,6 +222,21 @@ mod tests {
         leader = {}
         follower = { parts.victim = "follower" }
     "#;
+
+    #[test]
+    fn excluded_combinations_do_not_count_towards_the_limit() {
+        let mut first = String::new();
+        let mut second = String::new();
+        for one in 0..45 {
+            let others: Vec<_> =
+                (0..45).filter(|&other| other != one).map(|other| format!("b{other}")).collect();
+            first += &format!("a{one}.not-with = {others:?}\n");
+            second += &format!("b{one} = {{}}\n");
+        }
+        let lists = format!("[[alternatives]]\n{first}[[alternatives]]\n{second}");
+        let alternatives: Alternatives = toml::from_str(&lists).expect("TOML");
+        assert_eq!(alternatives.combinations().expect("they are few").len(), 45);
+    }
 
     #[test]
     fn the_sample_has_each_possible_pair_and_is_smaller_than_the_whole() {

@@ -85,3 +85,16 @@ fn a_search_that_cannot_step_says_so_before_its_first_run() {
     let text = checkout.run(2, "test --system mine.toml --nodes 3 --budget 0 --jobs 1");
     assert!(text.contains("real time only") && text.contains("cannot be stepped: it polls"), "{text}");
 }
+
+#[apply(case)]
+fn a_crash_in_stepped_boots_alone_is_no_violation() {
+    require(Needs::Steps);
+    // Only in real time does a sleep last as long as the machine's uptime shows.
+    let script = "
+def uptime(): return float(open('/proc/uptime').read().split()[0])
+began = uptime()
+time.sleep(4)
+assert uptime() - began > 3.9, 'no entropy'";
+    let text = with_toy("", script).output("test --system mine.toml --nodes 1 --budget 1s --jobs 1");
+    assert!(text.contains("it boots only in real time") && !text.contains("INVALID"), "{text}");
+}

@@ -123,8 +123,8 @@ fn runs_and_histories_keep_their_verdicts_and_names(revision: &str) {
 }
 
 #[apply(case)]
-#[each(CORPORA)]
-fn a_history_replays_from_the_file_alone(revision: &str) {
+#[each([JOURNAL_5, JOURNAL_6])]
+fn a_history_that_has_its_description_replays_from_the_file_alone(revision: &str) {
     require(Needs::Steps);
     let alone = Checkout::new();
     alone.write("bug.jsonl", &unpack(revision).read("bug.jsonl"));
@@ -216,11 +216,11 @@ fn a_folder_of_tests_still_runs_and_its_failures_keep_their_names() {
     let listed = checkout.run(0, "suite ./my-tests --system ./mykv.toml --list");
     assert_contains(&listed, &["only-copy", "lonely-write/leader+returns", "lonely-write/follower+restarts"]);
 
-    let stored = checkout.read_json("own-tests/results/nightly/2027-01-01/summary.json");
+    let stored = checkout.read_json("own-tests/results/nightly/2027-01-01-1of1/summary.json");
     let mut night =
         checkout.command("nightly --night 2027-01-02 --jobs 1 --shrink-budget 0 --allow-programs");
     run_command(1, night.current_dir(checkout.path("own-tests")));
-    let tonight = states(&checkout.read_json("own-tests/results/nightly/2027-01-02/summary.json"));
+    let tonight = states(&checkout.read_json("own-tests/results/nightly/2027-01-02-1of1/summary.json"));
     assert!(!states(&stored).is_empty());
     for name in states(&stored).keys() {
         assert_eq!(tonight.get(name), Some(&json!("open")), "{name}");

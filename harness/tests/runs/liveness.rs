@@ -4,7 +4,7 @@ use nemesis::faults::Needs;
 use serde_json::Value as Json;
 use test_runner::require;
 
-use crate::support::{Checkout, QUICK, assert_contains, with_store};
+use crate::support::{Checkout, QUICK, assert_contains, with_store, with_subclass};
 
 fn time(event: &Json, field: &str) -> u64 {
     event[field].as_u64().expect("a time")
@@ -132,4 +132,28 @@ fn the_boot_does_not_wait_for_a_dropped_request() {
     let checkout = crate::support::with_toy("", script);
     checkout.run(0, &format!("{} --operation-timeout 20s", crate::support::STEPPED_ALONE));
     assert!(time(&checkout.events("invoke")[0], "time") < 5_000_000_000);
+}
+
+#[apply(case)]
+fn a_failover_may_be_slow_but_must_end() {
+    for (warm_up_timeouts, status) in [(7, 0), (10_000, 1)] {
+        let checkout = with_subclass(&format!(
+            "
+def lead(self):
+    self.ready_at = monotonic() + (self.term > 1) * {warm_up_timeouts} * self.timeout
+    super().lead()
+async def execute(self, *request):
+    is_cold = self.role == 'leader' and monotonic() < self.ready_at
+    return NOT_LEADER if is_cold else await super().execute(*request)"
+        ));
+        checkout.write_steps(3, "wait 2; kill leader; wait 20");
+        let test = "test --system kv.toml --scenario ./steps.toml --mode stepped --seed 1 --rate 10";
+        checkout.run(status, &format!("{test} --election-timeout 500ms --recovery-limit 10s"));
+
+        if status == 0 {
+            assert_contains(&checkout.finding("availability").to_string(), &["the longest failover took"]);
+        } else {
+            assert_outage(&checkout);
+        }
+    }
 }

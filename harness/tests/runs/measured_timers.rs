@@ -3,7 +3,9 @@
 use nemesis::faults::Needs;
 use test_runner::require;
 
-use crate::support::{Checkout, assert_contains, require_exactness, with_ordinary};
+use crate::support::{
+    Checkout, assert_contains, require_exactness, with_described_ordinary, with_ordinary, with_subclass,
+};
 
 const OPTIONS: &str = "--system kv.toml --jobs 1 --shrink-budget 0";
 
@@ -104,4 +106,48 @@ fn a_size_that_the_description_excludes_skips_only_its_test() {
     checkout.edit("kv.toml", "nodes > 1", "nodes == 3");
     let text = checkout.run(0, &format!("suite raft minority shorter-log {OPTIONS}"));
     assert_contains(&text, &["1 test passed, 1 skipped"]);
+}
+
+#[apply(case)]
+fn an_edited_module_is_measured_again() {
+    require_exactness();
+    let checkout = with_subclass(
+        "def __init__(self, *arguments): super().__init__(*arguments[:3], __import__('timeout').MS)",
+    );
+    for ms in [300, 3000] {
+        checkout.write("timeout.py", &format!("MS = {ms}"));
+        assert_contains(&checkout.run(0, &format!("suite raft leader-cut-off {OPTIONS}")), &["calibrating"]);
+    }
+}
+
+#[apply(case)]
+fn cached_timers_convict_no_store_whose_timeout_comes_from_elsewhere() {
+    require_exactness();
+    // The results are no part of the code.
+    let checkout = with_subclass(
+        "def __init__(self, *arguments): super().__init__(*arguments[:3], open(sys.path[0] + '/results/ms').read())",
+    );
+
+    checkout.write("results/ms", "300");
+    checkout.run(0, &format!("suite raft one-vote {OPTIONS}"));
+    checkout.write("results/ms", "3000");
+    assert_contains(&checkout.run(0, &format!("suite raft leader-cut-off {OPTIONS}")), &["has changed"]);
+}
+
+#[apply(case)]
+fn roles_from_a_status_are_enough_to_measure_a_lease() {
+    require_exactness();
+    let checkout = with_described_ordinary("lease", "status");
+    let text = checkout.output(&format!("suite raft deposed-read minority {OPTIONS}"));
+    assert!(text.contains("no failure") && !text.contains("INVALID"), "{text}");
+    assert_contains(&checkout.read("results/latest/journal.jsonl"), &["lease"]);
+}
+
+#[apply(case)]
+fn a_declared_lease_counts_although_none_was_seen() {
+    require_exactness();
+    let checkout = with_ordinary("correct");
+    checkout.edit("kv.toml", "settings = {", "settings = { lease_reads = true,");
+    let text = checkout.output(&format!("suite raft lease-pause {OPTIONS} --runs 1"));
+    assert!(text.contains("in 1 run") && !text.contains("skipped"), "{text}");
 }

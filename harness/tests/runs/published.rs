@@ -87,7 +87,7 @@ fn a_night_keeps_about_ten_runs_of_a_failure_and_counts_all() {
 }
 
 #[apply(case)]
-fn the_command_of_a_failed_boot_reaches_the_terminal_but_no_report() {
+fn the_command_of_a_failed_boot_reaches_neither_the_terminal_nor_a_report() {
     let checkout = with_short_partition();
     checkout.write(
         "mykv.toml",
@@ -97,7 +97,8 @@ fn the_command_of_a_failed_boot_reaches_the_terminal_but_no_report() {
     checkout.write_suite(&format!("system = './mykv.toml', {CUT}"));
     checkout.append("nightly.toml", &format!("[[entries]]\nname = 'b'\nrun = {{ {CUT} }}"));
 
-    assert_contains(&checkout.run(255, &format!("{NIGHT} --runs 1")), &["started with: ", "SECRET-flag"]);
+    let text = checkout.run(255, &format!("{NIGHT} --runs 1"));
+    assert!(text.contains("the command of n") && !text.contains("SECRET"), "{text}");
     assert_contains(&checkout.read("results/latest/summary.md"), &["while booting"]);
     run_command(1, &mut checkout.program("grep", SEARCH));
 }

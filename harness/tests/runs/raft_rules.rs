@@ -129,10 +129,12 @@ fn a_failed_step_says_what_it_saw() {
     assert_contains(&overtaken, &["the step `same-term n1` failed", "n2 led term"]);
 }
 
+/// The whole suite would be too much for one part of the rotation.
 #[apply(case)]
-fn the_correct_store_passes() {
+#[each(["1/6", "2/6", "3/6", "4/6", "5/6", "6/6"])]
+fn the_correct_store_passes(shard: &str) {
     require_exactness();
-    with_ordinary("correct").run(0, SUITE);
+    with_ordinary("correct").run(0, &format!("{SUITE} --shard {shard}"));
 }
 
 /// The old leader drops its entries and answers their clients in one step.

@@ -28,14 +28,18 @@ fn a_missing_program_stops_only_the_tests_of_its_own_system() {
 
 #[apply(case)]
 #[each(["", "--mode stepped"])]
-fn a_first_boot_that_fails_is_the_only_run(mode: &str) {
+fn a_first_boot_that_fails_in_both_modes_ends_the_series(mode: &str) {
     let checkout = with_ordinary("correct");
+    checkout.edit("kv.toml", "[node]", "[node]\nboot_limit_s = 3");
     checkout.edit("kv.toml", "port = 8080", "port = 8081");
 
     let text = checkout.run(255, &format!("{SUITE} --system kv.toml {mode}"));
     assert_eq!(text.matches("did not serve").count(), 1, "{text}");
-    assert_eq!(text.matches("calibrating").count(), 1, "{text}");
-    assert_contains(&text, &["n1 was started with: ", "/ordinary_bugs.py correct ", "/nodes/n1/data 500"]);
+    assert_eq!(text.matches("calibrating").count(), 2, "{text}");
+    // An argument may be a password, and this text ends up in the log of a CI job.
+    assert!(!text.contains("ordinary_bugs.py"), "{text}");
+    let log = text.lines().find_map(|line| line.split_once("the command of n1 is in ")).expect(&text).1;
+    assert_contains(&checkout.read(log), &["/ordinary_bugs.py correct ", "/nodes/n1/data 500"]);
     assert!(checkout.plans("results").is_empty(), "{text}");
 }
 

@@ -63,9 +63,9 @@ fn a_node_that_has_grown_is_not_blamed_for_what_others_have_taken() {
 }
 
 #[apply(case)]
-fn a_node_that_fills_the_disk_itself_has_crashed() {
+fn a_node_that_fills_the_disk_itself_is_suspected_of_a_leak() {
     for leak in ["fill('leak')", "[os.mkdir(str(number)) for number in range(9000)]"] {
-        assert_contains(&on_small_disk(&after_boot(leak), 1), &["INVALID  node crashed"]);
+        assert_contains(&on_small_disk(&after_boot(leak), 2), &["look for a leak"]);
     }
 }
 
@@ -107,7 +107,7 @@ fn a_series_names_the_crash_that_a_shortage_has_excused() {
 fn a_full_disk_fails_the_next_night_only_if_a_node_has_filled_it() {
     require(Needs::Packets);
     require_program("unshare");
-    for (path, status) in [("run + '/../../../../../foreign'", 0), ("'leak'", 1)] {
+    for (path, status) in [("run + '/../../../../../foreign'", 0), ("'leak'", 2)] {
         let checkout = after_boot(&format!("os.path.exists(run + '/../../../../../first') and fill({path})"));
         checkout.write_suite("system = 'mine.toml', nodes = 1, faults = 'none', time-limit = 2, rate = 20");
         let night = "harness nightly --runs 1 --jobs 1 --shrink-budget 0 --allow-programs --night";

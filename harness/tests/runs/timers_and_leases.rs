@@ -105,10 +105,10 @@ fn a_transfer_that_the_store_makes_by_itself_explains_one_election_only() {
 fn the_tests_of_leases_are_skipped_without_a_lease_or_without_drift() {
     require_exactness();
     let checkout = with_ordinary("correct");
-    checkout.edit("kv.toml", "settings = {", "settings = { lease_reads = true,");
     let suite = format!("suite raft lease-* --system kv.toml {OPTIONS}");
     assert_contains(&checkout.run(2, &suite), &["7 tests skipped", "reads use no lease"]);
 
+    checkout.edit("kv.toml", "settings = {", "settings = { lease_reads = true,");
     checkout.append("kv.toml", "[opt_in_faults]\nclock-rate = 'the lease has no margin'");
     assert_contains(&checkout.run(2, &suite), &["7 tests skipped", "[opt_in_faults]"]);
 }

@@ -24,7 +24,7 @@ use test_runner::require;
 pub(crate) use self::checkout::Checkout;
 pub(crate) use self::systems::{
     QUICK, STEPPED_ALONE, add_switches, has_done_harm, with_bundled, with_described_ordinary, with_journal,
-    with_ordinary, with_script, with_store, with_toy,
+    with_ordinary, with_script, with_store, with_subclass, with_toy,
 };
 
 /// These scenarios need two versions of a system, which raft-kv does not have. `released/redis.rs`

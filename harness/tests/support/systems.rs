@@ -88,6 +88,20 @@ pub(crate) fn with_ordinary(variant: &str) -> Checkout {
     checkout
 }
 
+/// `kv.toml` is a subclass of the store of `examples/ordinary`. `methods` is its body, without the
+/// indentation. The last table is `[leader]`.
+pub(crate) fn with_subclass(methods: &str) -> Checkout {
+    require(Needs::Steps);
+    let checkout = Checkout::with_python();
+    copy(&repository().join("examples/ordinary"), checkout.root());
+    let body = methods.replace('\n', "\n    ");
+    let script =
+        format!("from kv import *\nclass Mine(Node):\n    {body}\nasyncio.run(Mine(*sys.argv[1:]).run())");
+    checkout.write("mine.py", &script);
+    checkout.edit("kv.toml", "/kv.py", "/mine.py");
+    checkout
+}
+
 /// Like [`with_ordinary`], with one of these forms of description: `status`, which has no log patterns,
 /// `three-patterns`, `four-patterns`, `five-patterns`, or `full`, which adds transfers and a status.
 pub(crate) fn with_described_ordinary(variant: &str, form: &str) -> Checkout {

@@ -150,12 +150,26 @@ impl<I: Injector> Stopwatch<'_, '_, I> {
         let Some(leader) = self.settle(10)? else { return Ok(None) };
         self.steps().request(leader, Request::Read);
         let Some(leader) = self.settle(50)? else { return Ok(None) };
+        if let Some(time_ms) = self.last_answer(leader)? {
+            return Ok(Some(time_ms));
+        }
 
+        // In some stores, only a confirmed read begins a lease, which the reads after it then use.
+        let Some(leader) = self.settle(50)? else { return Ok(None) };
+        let links = links_between(&self.members, &self.members);
+        if !self.answers_read(leader, &links)? {
+            return Ok(None);
+        }
+        self.last_answer(leader)
+    }
+
+    /// Reads from a leader that hears nothing from now on. Returns the time of the last read that succeeds.
+    fn last_answer(&mut self, leader: NodeId) -> Measured<u64> {
         let began = self.now();
         let mut answered_ms = None;
         for percent in READ_PERCENTS {
             let asked_ms = self.sleep_until(began, self.timers.shortest_ms * percent / 100)?;
-            if !self.answers_read(leader)? {
+            if !self.answers_read(leader, &[])? {
                 break;
             }
             answered_ms = Some(asked_ms);
@@ -163,12 +177,16 @@ impl<I: Injector> Stopwatch<'_, '_, I> {
         Ok(answered_ms)
     }
 
-    fn answers_read(&mut self, leader: NodeId) -> Result<bool, ScheduleAbort> {
+    /// Whether a read succeeds while these links deliver.
+    fn answers_read(&mut self, leader: NodeId, links: &[Link]) -> Result<bool, ScheduleAbort> {
         if !self.steps().request(leader, Request::Read) {
             return Ok(false);
         }
         // The handler of the read may look for its result only now and then.
         for _ in 0..10 {
+            if !links.is_empty() {
+                self.deliver(links);
+            }
             if self.steps().has_request_succeeded() || self.steps().has_request_failed() {
                 break;
             }

@@ -121,6 +121,12 @@ pub trait Membership {
         Ok(())
     }
 
+    /// Ends the return of a node that the others list as a voter again. Returns `false` while that node does
+    /// not know it, so that [`rejoin`](Self::rejoin) may still have to restart it.
+    fn complete_return(&mut self, _node: NodeId) -> bool {
+        true
+    }
+
     /// Whether a removed node can become a member again without a request of the harness.
     fn readmits_by_itself(&self) -> bool {
         false

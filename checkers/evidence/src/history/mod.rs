@@ -721,6 +721,13 @@ pub enum Event {
         /// What the logs contain instead, and what to check.
         text: String,
     },
+    /// A part of the harness has failed, such as its network or a faulty disk. The run cannot be judged.
+    SandboxFailed {
+        /// The time when the harness noticed this.
+        time: Time,
+        /// What has failed.
+        text: String,
+    },
     /// The machine was overloaded: the harness had to wait for a CPU or for the disk.
     Overload {
         /// The end of the measurement.
@@ -730,7 +737,7 @@ pub enum Event {
         /// How many times longer than usual a computation or a sync took.
         slowdown: u32,
     },
-    /// The machine ran out of a resource, and no node had leaked it. This event precedes the resulting exits.
+    /// The machine ran out of a resource. This event precedes the resulting exits.
     Shortage {
         /// The time of the measurement.
         time: Time,
@@ -740,6 +747,8 @@ pub enum Event {
         free: u64,
         /// The nodes that may have been refused the resource.
         nodes: Vec<NodeId>,
+        /// Whether a node has grown by enough to be the cause.
+        after_growth: bool,
     },
     /// A stepped run has ended.
     Stepped {

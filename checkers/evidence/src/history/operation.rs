@@ -313,6 +313,7 @@ impl Event {
             | Event::Spin { time, .. }
             | Event::NotSteppable { time, .. }
             | Event::NoVisibleLeader { time, .. }
+            | Event::SandboxFailed { time, .. }
             | Event::Stepped { time, .. }
             | Event::Shortage { time, .. }
             | Event::Overload { time, .. }

@@ -105,13 +105,15 @@ pub fn write_line(event: &Event) -> String {
             format!(r#""type":"no-visible-leader","text":{}"#, to_json(text))
         }
         Event::NotSteppable { text, .. } => format!(r#""type":"not-steppable","text":{}"#, to_json(text)),
+        Event::SandboxFailed { text, .. } => format!(r#""type":"sandbox-failed","text":{}"#, to_json(text)),
         Event::Overload { began, slowdown, .. } => {
             format!(r#""began":{began},"type":"overload","slowdown":{slowdown}"#)
         }
-        Event::Shortage { resource, free, nodes, .. } => {
+        Event::Shortage { resource, free, nodes, after_growth, .. } => {
             let resource = to_json(resource);
             let nodes = to_json(nodes);
-            format!(r#""type":"shortage","resource":{resource},"free":{free},"nodes":{nodes}"#)
+            let growth = if *after_growth { r#","after_growth":true"# } else { "" };
+            format!(r#""type":"shortage","resource":{resource},"free":{free},"nodes":{nodes}{growth}"#)
         }
         Event::Stepped { stepping, .. } => format!(r#""type":"stepped","stepping":{}"#, to_json(stepping)),
         Event::Stage { stage, .. } => format!(r#""type":"stage","stage":{}"#, to_json(stage)),
@@ -351,10 +353,12 @@ fn read_event(line: &Line<'_>, kind: &str, time: Time) -> Result<Event, Malforme
         "overload" => {
             Ok(Event::Overload { time, began: read_began(line, time)?, slowdown: line.field("slowdown")? })
         }
+        "sandbox-failed" => Ok(Event::SandboxFailed { time, text: line.field("text")? }),
         "shortage" => Ok(Event::Shortage {
             time,
             resource: line.field("resource")?,
             free: line.field("free")?,
+            after_growth: line.field::<Option<bool>>("after_growth")?.unwrap_or(false),
             nodes: line.field("nodes")?,
         }),
         "stepped" => Ok(Event::Stepped { time, stepping: line.field("stepping")? }),

@@ -362,7 +362,8 @@ pub struct ServiceTimes {
     /// The maximum time for a connected majority to serve clients after each change of nodes, links or
     /// members.
     pub limit: TimeLimit,
-    /// A shorter limit for a failover after a single fault, if the timers were measured.
+    /// A shorter limit for a failover after a single fault. Only some stored plans have one, whose runs keep
+    /// their verdicts.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub plain_limit: Option<TimeLimit>,
     /// The most time that elections without a winner may add to the limit, in milliseconds.

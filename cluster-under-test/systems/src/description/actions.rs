@@ -99,6 +99,15 @@ impl<'de> Deserialize<'de> for CommandSpecs {
     }
 }
 
+/// The answer to `actions.members`.
+#[derive(Debug)]
+pub struct MemberList {
+    /// Each member with its suffrage and its ID in the system.
+    pub members: BTreeMap<NodeId, (Suffrage, String)>,
+    /// Whether another node has answered instead of the one that was asked.
+    pub is_redirected: bool,
+}
+
 impl CommandOutput {
     pub(super) fn number(&self, name: &str) -> Result<Option<u64>, ActionError> {
         let Some((_, text)) = self.saved.iter().rfind(|(known, _)| known == name) else { return Ok(None) };
@@ -145,7 +154,7 @@ impl DescriptionFile {
         node: &NodeSpec,
         own: Vec<(String, String)>,
     ) -> Result<CommandOutput, ActionError> {
-        let mut all = CommandOutput { text: String::new(), saved: own };
+        let mut all = CommandOutput { text: String::new(), saved: own, is_redirected: false };
         for spec in self.specs(action) {
             let values = Placeholders { file: self, node, own: &all.saved };
             if spec.r#if.as_ref().is_none_or(|condition| values.holds(condition)) {
@@ -154,17 +163,17 @@ impl DescriptionFile {
                     _ if spec.command.is_some() => 10,
                     _ => 3,
                 };
-                let CommandOutput { text, saved } = spec.perform(&action.to_string(), values, limit_s)?;
-                all.text = text;
-                all.saved.extend(saved);
+                let output = spec.perform(&action.to_string(), values, limit_s)?;
+                all.saved.extend(output.saved);
+                all = CommandOutput { saved: all.saved, ..output };
             }
         }
         Ok(all)
     }
 
-    /// Returns the members that the node reports, each with its suffrage and its ID in the system.
-    pub fn members(&self, asked: &NodeSpec) -> Result<BTreeMap<NodeId, (Suffrage, String)>, ActionError> {
-        let text = self.perform(Action::Members, asked, Vec::new())?.text;
+    /// Asks a node for the members.
+    pub fn members(&self, asked: &NodeSpec) -> Result<MemberList, ActionError> {
+        let CommandOutput { text, is_redirected, .. } = self.perform(Action::Members, asked, Vec::new())?;
         let CommandSpec { list, id, learner, .. } =
             self.specs(Action::Members).last().cloned().unwrap_or_default();
 
@@ -205,7 +214,7 @@ impl DescriptionFile {
             let suffrage = if is_learner { Suffrage::Learner } else { Suffrage::Voter };
             members.insert(node, (suffrage, own.unwrap_or(node.0.to_string())));
         }
-        Ok(members)
+        Ok(MemberList { members, is_redirected })
     }
 
     /// Whether a removed node returns as a new member, with an empty disk.
@@ -224,6 +233,7 @@ impl DescriptionFile {
         if self.takes(action, "target_member") {
             let (_, id) = self
                 .members(asked)?
+                .members
                 .remove(&target.id)
                 .ok_or(ActionError::Output(format!("{} is not a member", target.id)))?;
             own.push(("target_member".to_owned(), id));

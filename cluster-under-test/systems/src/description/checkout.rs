@@ -117,8 +117,8 @@ impl DescriptionFile {
         !self.program_path().is_ok_and(|described| described == program)
     }
 
-    /// Returns the files from which the system may load code; none if the hashes of its programs cover all
-    /// its code.
+    /// Returns the files from which the system may load code. If the hashes of its programs cover all its
+    /// code, that is only the description, of which no whole digest may be published.
     ///
     /// Nobody knows which modules a script imports, or which classes are on a class path. So every file
     /// counts that is in the checkout, or beside or below a path that the description names, except in the
@@ -130,8 +130,12 @@ impl DescriptionFile {
             || program.image.is_some()
             || self.is_self_contained(&program.path)
             || (self.is_replaced_by(&program.path) && is_compiled(&program.path));
-        if self.path.is_relative() || (is_known && named.is_empty()) {
+        if self.path.is_relative() {
             return CodeFiles::new();
+        }
+        if is_known && named.is_empty() {
+            let status = self.path.metadata().ok();
+            return status.iter().map(|it| (self.path.clone(), (it.ctime(), it.ctime_nsec()))).collect();
         }
         let mut roots: Vec<_> = self.checkout().into_iter().collect();
         for path in named.iter().filter_map(|path| path.canonicalize().ok()) {

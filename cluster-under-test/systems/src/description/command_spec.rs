@@ -80,6 +80,8 @@ pub(super) struct CommandOutput {
     /// The standard output of a command, or the status and the body of a response.
     pub(super) text: String,
     pub(super) saved: Vec<(String, String)>,
+    /// Whether another node has answered instead of the one that was asked.
+    pub(super) is_redirected: bool,
 }
 
 impl CommandSpec {
@@ -112,7 +114,7 @@ impl CommandSpec {
 
         // If there is a pattern `expect`, that pattern alone decides whether the command or the request has
         // succeeded.
-        let result = result.and_then(|(is_success, text, errors)| {
+        let result = result.and_then(|Answered { is_success, text, errors, is_redirected }| {
             let subject = Subject::new(&text);
             let refusal = |reason: &str| {
                 format!("{reason}{}", printable(format!("{text} {errors}").trim(), LOGGED_CHARS))
@@ -124,7 +126,7 @@ impl CommandSpec {
                 Some(value) => Ok((name.clone(), value)),
                 None => Err(refusal(&format!("`save.{name}` does not match "))),
             });
-            Ok(CommandOutput { saved: saved.collect::<Result<_, _>>()?, text })
+            Ok(CommandOutput { saved: saved.collect::<Result<_, _>>()?, text, is_redirected })
         });
 
         log(values.node, field, &sent, &result);
@@ -164,7 +166,13 @@ impl CommandSpec {
             if keeps_connection {
                 QUERY_SESSION.set(Some(session));
             }
-            Ok((response.is_success, response.text, String::new()))
+            let is_redirected = response.from.ip() != values.node.address;
+            Ok(Answered {
+                is_success: response.is_success,
+                text: response.text,
+                errors: String::new(),
+                is_redirected,
+            })
         };
 
         // The node may have closed an idle connection, or restarted. So only a query, which can be repeated,
@@ -182,8 +190,16 @@ thread_local! {
     static QUERY_SESSION: RefCell<Option<Session>> = const { RefCell::new(None) };
 }
 
-/// Whether the status reports a success, the output, and the standard error.
-type Attempt = Result<(bool, String, String), String>;
+type Attempt = Result<Answered, String>;
+
+struct Answered {
+    /// Whether the status reports a success.
+    is_success: bool,
+    text: String,
+    /// The standard error of a command.
+    errors: String,
+    is_redirected: bool,
+}
 
 fn run(values: Placeholders<'_>, field: &str, command: &[CommandArgument], limit: Duration) -> Attempt {
     // With files instead of pipes, neither a long output nor a child in the background can block.
@@ -221,8 +237,11 @@ fn run(values: Placeholders<'_>, field: &str, command: &[CommandArgument], limit
     let [output, errors] =
         files.map(|file| String::from_utf8_lossy(&fs::read(file).unwrap_or_default()).into_owned());
     match status {
-        Ok(status) if status.success() => Ok((true, output, errors)),
-        Ok(status) => Ok((false, output, format!("{} ({status})", errors.trim()))),
+        Ok(status) => {
+            let is_success = status.success();
+            let errors = if is_success { errors } else { format!("{} ({status})", errors.trim()) };
+            Ok(Answered { is_success, text: output, errors, is_redirected: false })
+        }
         Err(error) => Err(format!("{error} {output} {errors}").trim().to_owned()),
     }
 }

@@ -7,6 +7,7 @@
 //! | any | matches `not_leader` at every node | `fail` |
 //! | read | a success that matches `refused` or `expected_errors` | `fail` |
 //! | read | a success with both `absent` and a `value` above 0 | `fail`: ambiguous, so the run is unknown |
+//! | read | a success that matches `absent`, but has an unusual [shape](super::shape) | the same |
 //! | read | matches `absent` | `ok`: the key does not exist |
 //! | read | matches `value` | `ok`: the first group is the value |
 //! | read | anything else, or none | `fail`: a read has no effect |
@@ -22,6 +23,7 @@
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
+use std::sync::OnceLock;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -33,6 +35,7 @@ use tokio::time::Instant;
 use super::pattern::{Groups, Pattern, Subject};
 use super::reported_error::{is_error_field, overlooks_error, reports_error};
 use super::request::{FilledRequest, RequestLine, Response, Session};
+use super::shape::Shape;
 use super::text::Texts;
 use super::values::Placeholders;
 use super::{DescriptionFile, fill};
@@ -40,6 +43,10 @@ use crate::node::NodeSpec;
 use crate::node::settings::Reads;
 use crate::protocol::shared_answers::SharedAnswers;
 use crate::protocol::{BoxFuture, Client, ClientOptions, OpResult, RequestError, fail, info};
+
+/// What the boot has learned, if the store reports a missing key as a success. A process performs only one
+/// run.
+static SHAPE: OnceLock<Shape> = OnceLock::new();
 
 /// The requests to a store, and the patterns for its responses.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -111,7 +118,7 @@ impl Default for HttpKvOptions {
             absent: Pattern::known("^(404|NOT_FOUND) "),
             written: None,
             conflict: Pattern::known("^(409|412) "),
-            refused: Pattern::known("^(400|404|405|413) "),
+            refused: Pattern::known("^(405|413) "),
             not_leader: None,
             redirect: None,
             large_values: false,
@@ -187,6 +194,15 @@ impl HttpKvOptions {
                 let help = "narrow the pattern `absent` or `value`, because both match";
                 fail(FailureReason::invalid_response(&format!("{help} `{}`", shortened(text))))
             }
+            _ if *is_success
+                && (is_absent || value == Some(0))
+                && !is_declared
+                && self.has_unusual_shape(text) =>
+            {
+                let help = "is unlike the answers of the boot, so it proves no missing key; add it to \
+                    `expected_errors`, or name its code in `absent`";
+                fail(FailureReason::invalid_response(&format!("`{}` {help}", shortened(text))))
+            }
             _ if is_absent && !overlooks_error(&self.absent, text, "") => Ok(None),
             _ if is_declared => fail(shortened(text)),
             _ if is_absent => fail(unnamed_error(text, "absent")),
@@ -195,8 +211,16 @@ impl HttpKvOptions {
                 let help = "none of the patterns `value`, `absent` and `refused` matches";
                 fail(FailureReason::invalid_response(&format!("{help} `{}`", shortened(text))))
             }
-            None => fail(FailureReason::undeclared(shortened(text))),
+            None => fail(undeclared_error(text)),
         }
+    }
+
+    /// Whether nothing shows that this success is an ordinary answer: neither the boot, nor a pattern that
+    /// asks for more than an empty value. An answer that reports an error has a better explanation.
+    fn has_unusual_shape(&self, text: &str) -> bool {
+        SHAPE.get().is_some_and(|shape| !shape.fits(text))
+            && !self.absent.matches_several_fields(&Subject::new(text))
+            && !reports_error(text)
     }
 
     /// Returns the result of an update. `success` is its reply if it has taken effect.
@@ -232,9 +256,18 @@ impl HttpKvOptions {
         } else if *is_success {
             FailureReason::undeclared(format!("{} (a success must match `written`)", shortened(text)))
         } else {
-            FailureReason::undeclared(shortened(text))
+            undeclared_error(text)
         })
     }
+}
+
+/// The statuses 400 and 404 usually mean a mistake in the request, but some stores use them for any error.
+fn undeclared_error(text: &str) -> FailureReason {
+    if text.starts_with("400 ") || text.starts_with("404 ") {
+        let help = "check the request in the description; `refused` declares an answer that proves no effect";
+        return FailureReason::undeclared(format!("{} ({help})", shortened(text)));
+    }
+    FailureReason::undeclared(shortened(text))
 }
 
 /// The reason for a response that matches the pattern in this field only by its defaults.
@@ -329,6 +362,43 @@ impl HttpKv {
         Ok((store.value(&response)?, response))
     }
 
+    /// Returns how the nodes of a healthy cluster answer for missing and for written keys. Returns nothing if
+    /// the status alone shows a missing key.
+    async fn sample_answers(&mut self) -> Vec<String> {
+        let servers = self.node.topology.servers();
+        let members = self.node.members.clone();
+        let mut answers = Vec::new();
+        for (node, address) in members.into_iter().filter(|(node, _)| servers.contains(node)) {
+            let to = (address, self.store.port).into();
+            let key = format!("boot-{node}-written");
+            if self.perform(&Op::Write { key: key.clone(), value: 1 }).await.is_err() {
+                continue;
+            }
+
+            // The node has served just before and after, so its answer for the missing key is no error.
+            let before = self.sample(&key, to).await;
+            let missing = self.sample(&format!("boot-{node}-missing"), to).await;
+            let after = self.sample(&key, to).await;
+            if let (Some((Some(1), _)), Some((None, missing)), Some((Some(1), written))) =
+                (before, missing, after)
+            {
+                if !missing.is_success {
+                    break;
+                }
+                answers.extend([missing.text, written.text]);
+            }
+        }
+        answers
+    }
+
+    async fn sample(&mut self, key: &str, to: SocketAddr) -> Option<(Option<Value>, Response)> {
+        self.session.deadline = Instant::now() + self.options.timeout;
+        let store = self.store;
+        let own = vec![("key".to_owned(), key.to_owned())];
+        let response = self.send((&store.read, &store.read_body), &own, Some(to), true).await.ok()?;
+        Some((store.value(&response).ok()?, response))
+    }
+
     async fn perform(&mut self, op: &Op) -> OpResult<Reply> {
         self.session.deadline = Instant::now() + self.options.timeout;
         self.session.last_address = None;
@@ -391,6 +461,19 @@ impl HttpKv {
 impl Client for HttpKv {
     fn last_node(&self) -> Option<NodeId> {
         self.node.member_at(self.session.last_address?)
+    }
+
+    fn prepare(&mut self) -> BoxFuture<'_, crate::error::Result<()>> {
+        Box::pin(async {
+            // The default pattern matches no success.
+            if SHAPE.get().is_none() && self.store.absent != HttpKvOptions::default().absent {
+                let answers = self.sample_answers().await;
+                if !answers.is_empty() {
+                    SHAPE.get_or_init(|| Shape::learn(&answers));
+                }
+            }
+            Ok(())
+        })
     }
 
     fn share_next_read(&mut self, answers: SharedAnswers) {

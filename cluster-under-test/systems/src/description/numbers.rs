@@ -22,9 +22,10 @@ pub(super) fn parse(text: &str) -> Option<u64> {
     text.replace(SEPARATORS, "").parse().ok()
 }
 
-/// Whether the `group` of a match in this text is only a part of a number. If the `whole` match includes the
-/// neighbouring character, the author of the pattern knows that it ends the number, as in `(5,120)`.
-pub(super) fn is_part(text: &str, group: Range<usize>, whole: Range<usize>) -> bool {
+/// Whether the `group` of a match in this text is only a part of a number, by mistake. If the `whole` match
+/// includes the following character, the author of the pattern knows about it, as in `(5,120)` or in
+/// `0x(\d+)\d{8}`.
+pub(super) fn is_part(regex: &Regex, text: &str, group: Range<usize>, whole: Range<usize>) -> bool {
     static REST: LazyLock<Regex> = LazyLock::new(|| {
         let separators = String::from_iter(SEPARATORS);
         let expression =
@@ -41,8 +42,19 @@ pub(super) fn is_part(text: &str, group: Range<usize>, whole: Range<usize>) -> b
     }
 
     let follows_separator = before.strip_suffix(SEPARATORS).is_some_and(|rest| rest.ends_with(is_digit));
-    let lacks_start =
-        before.ends_with(is_digit) || (group.start == whole.start && follows_separator && digits.len() == 3);
-    let lacks_end = after.starts_with(is_digit) || (group.end == whole.end && REST.is_match(after));
+    let lacks_start = if before.ends_with(is_digit) {
+        !demands_digit_before(regex, text, group.start, &whole)
+    } else {
+        group.start == whole.start && follows_separator && digits.len() == 3
+    };
+    let lacks_end = group.end == whole.end && (after.starts_with(is_digit) || REST.is_match(after));
     lacks_start || lacks_end
+}
+
+/// Whether the pattern asks for the digit before this position. A greedy `.*` only happens to take it, and
+/// would take a letter too.
+fn demands_digit_before(regex: &Regex, text: &str, position: usize, whole: &Range<usize>) -> bool {
+    let mut changed = text.to_owned();
+    changed.replace_range(position - 1..position, "z");
+    regex.find(&changed).is_none_or(|found| found.range() != *whole)
 }

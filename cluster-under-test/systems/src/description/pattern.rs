@@ -152,6 +152,11 @@ impl Pattern {
         self.find(subject).is_some()
     }
 
+    /// Whether an alternative with more than one part matches.
+    pub(crate) fn matches_several_fields(&self, subject: &Subject<'_>) -> bool {
+        self.alternatives.iter().any(|it| it.parts.len() > 1 && it.find(subject).is_some())
+    }
+
     /// Whether one of the alternatives matches `subject`, but not `other`.
     pub(crate) fn tells_apart(&self, subject: &Subject<'_>, other: &Subject<'_>) -> bool {
         self.alternatives.iter().any(|it| it.find(subject).is_some() && it.find(other).is_none())
@@ -259,7 +264,12 @@ impl Alternative {
                 groups.0.push(Group {
                     name: name.unwrap_or_default().to_owned(),
                     text: group.as_str().to_owned(),
-                    is_part_of_number: numbers::is_part(text, group.range(), found.get_match().range()),
+                    is_part_of_number: numbers::is_part(
+                        regex,
+                        text,
+                        group.range(),
+                        found.get_match().range(),
+                    ),
                 });
             }
         }

@@ -311,6 +311,25 @@ fn each_preset_recognizes_its_library_and_reads_its_log() {
     }
 }
 
+/// The recorded logs have the IDs 1 to 3, and a logger that repeats its fields on each line.
+#[test]
+fn presets_read_other_ids_and_the_default_logger() {
+    let compact = "n1 raft_id: 1; n1  Jan 08 14:02:11.120 INFO became follower at term 0, term: 0; \
+                   n1  Jan 08 14:02:12.310 INFO became candidate at term 1, term: 1; \
+                   n1  Jan 08 14:02:12.320 INFO became leader at term 1, term: 1";
+    assert_eq!(crate::recognize_library(&[compact.replace("; ", "\n").replace("n1 ", "")]), Some("raft-rs"));
+    assert_eq!(roles("library = 'raft-rs'", compact), "n1 Candidate 1, n1 Leader 1");
+
+    let named = "n1 startup done, id=db-1.local:7000, target_state: Follower; \
+                 n1 vote is changing from <T1-Ndb-1.local:7000:-> to <T1-Ndb-1.local:7000:Q>; \
+                 n1 vote is changing from <T1-Ndb-1.local:7000:Q> to <T2-Ndb-2.local:7000:Q>";
+    assert_eq!(roles("library = 'openraft'", named), "n1 Leader 1, n1 Follower 2");
+
+    let hexadecimal = "n1 8e9e05c52164694d switched to configuration voters=(b 8e9e05c52164694d 1f)";
+    let events = events("library = 'etcd-raft'", hexadecimal);
+    assert!(matches!(events[..], [(_, TraceEvent::Voters { count: 3, .. })]), "{events:?}");
+}
+
 #[test]
 fn the_preset_plain_reads_the_lines_that_the_book_lists() {
     let book = std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/own-system.md"))
@@ -447,14 +466,14 @@ async fn patterns_decide_the_completion() {
         (r"value = '^200 (\d+)'", |_| (200, "", "0x1f"), "info, invalid"),
         ("", |_| (200, "", r#"{"ok": true, "error": ""}"#), "Write, invalid"),
         ("written = '^200'", |_| (200, "", "7\n"), "Write, Some(7)"),
-        ("", |_| (404, "", ""), "fail, None"),
+        ("", |_| (404, "", ""), "info, None"),
         ("", |_| (200, "", "-17"), "info, invalid"),
         ("", |_| (503, "", "no leader"), "info, fail"),
         (own, |_| (200, "", "Error: no rows"), "info, None"),
         (own, |_| (200, "", "not leader"), "fail, fail"),
         ("absent = '404'", |_| (200, "", "1404"), "info, invalid"),
         ("absent = 'false'\nvalue = '/v'", |_| (200, "", r#"{"found": false, "v": 0}"#), "info, None"),
-        (r"value = '(\d+)$'", |_| (404, "", "no key r3"), "fail, None"),
+        (r"value = '(\d+)$'", |_| (404, "", "no key r3"), "info, None"),
         ("value = '/v'", |_| (200, "", r#"{"v": 12}"#), "info, Some(12)"),
         ("value = '/0/v'", |_| (200, "", r#"[{"v": "MTI="}]"#), "info, Some(12)"),
     ];
@@ -561,6 +580,10 @@ fn a_part_of_a_number_is_no_term() {
         (r"T(\d+)", "I lead T7.0", Ok(7)),
         (r"T(\d+),", "I lead T7,120", Ok(7)),
         (r"T([\d,]+)", "I lead T1,000, at last", Ok(1000)),
+        (r"T0x(?<hex>[0-9a-f]+)[0-9a-f]{8}\b", "I lead T0x700000002", Ok(7)),
+        (r"T(\d+)\d{3}", "I lead T7012", Ok(7)),
+        (r"T\d{3}(\d+)", "I lead T1007", Ok(7)),
+        (r"T(\d)", "I lead T12", Err(PartOfNumber)),
         (r"T(\d+)", "I lead T1,000", Err(PartOfNumber)),
         (r"T(\d+)", "I lead T1.000", Err(PartOfNumber)),
         (r"T(\d+)", "I lead T0x1f", Err(PartOfNumber)),

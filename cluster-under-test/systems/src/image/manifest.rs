@@ -3,6 +3,7 @@
 //! `docker save` and `podman save` list them in `manifest.json`. An OCI layout has `index.json`, which leads
 //! to a manifest, perhaps through extra indexes with one entry per platform.
 
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 use serde::Deserialize;
@@ -38,6 +39,9 @@ struct Document {
 
 #[derive(Deserialize)]
 struct Descriptor {
+    /// Set for a signature or another attachment, which is no image.
+    #[serde(rename = "artifactType")]
+    artifact_type: Option<String>,
     digest: String,
     platform: Option<Platform>,
 }
@@ -46,6 +50,7 @@ struct Descriptor {
 struct Platform {
     os: String,
     architecture: String,
+    variant: Option<String>,
 }
 
 #[derive(Deserialize)]
@@ -98,7 +103,15 @@ pub(super) fn read(directory: &Path) -> Result<Manifest> {
         // A file cannot contain its own digest, so this ends.
         while let Some(mut manifests) = document.manifests {
             manifests.retain(|manifest| manifest.platform.as_ref().is_none_or(Platform::is_ours));
+            manifests.retain(|manifest| manifest.artifact_type.is_none());
             manifests.dedup_by(|one, other| one.digest == other.digest);
+            // Of several variants for one platform, the specification takes the first. Entries without a
+            // variant of their own may be different images, between which only the user can choose.
+            let variants: BTreeSet<_> =
+                manifests.iter().filter_map(|manifest| Some(&manifest.platform.as_ref()?.variant)).collect();
+            if variants.len() == manifests.len() {
+                manifests.truncate(1);
+            }
             document = parse(&blob(&only(manifests)?)?)?;
         }
         let config = document.config.ok_or("its manifest has no configuration")?;

@@ -108,6 +108,7 @@ fn incident(event: &Event) -> Option<(Json, String)> {
         Event::ChildCrash { node, .. } => (json!(["crash", node]), format!("a process of {node} crashes")),
         Event::Spin { node, .. } => (json!(["spin", node]), format!("{node} is found spinning")),
         Event::NoVisibleLeader { .. } => (json!("no-visible-leader"), "no log shows a leader".to_owned()),
+        Event::SandboxFailed { .. } => (json!("sandbox-failed"), "the sandbox has failed".to_owned()),
         Event::NotSteppable { .. } => (json!("not-steppable"), "the run cannot be stepped".to_owned()),
         Event::Stage { stage, .. } => {
             let words = match stage {

@@ -164,7 +164,6 @@ impl Attempt<'_, '_> {
         let mistakes = mistakes(&self.cases);
         for mistake in &mistakes {
             print_labelled("error", mistake.message.lines().next().unwrap_or_default());
-            mistake.confidential.iter().for_each(|line| print_labelled("", line));
         }
         let errors: Vec<_> = mistakes.iter().map(|mistake| without_prefix(mistake)).collect();
         let has_usage_error = mistakes.iter().any(|mistake| mistake.origin == ErrorOrigin::Usage);
@@ -208,12 +207,13 @@ impl Attempt<'_, '_> {
     fn calibrate(&mut self) -> Result<Vec<(RunJob, Result<RunResult>)>> {
         let began = Instant::now();
         let Series { directory, entries, options, .. } = &*self.series;
-        let calibrator = Calibrator::new(directory, &is_interrupted);
+        let calibrator = Calibrator::new(&options.results, &is_interrupted).within(directory);
         let failed =
             calibrate(&mut self.cases, entries, &calibrator, options, self.journal.header.is_night())?;
         for (position, PreparedCase { case, skipped, .. }) in self.cases.iter().enumerate() {
-            // Another shard may have a machine that can run the test.
-            if !skipped.is_empty() && options.shard.has_whole(case.entry) {
+            // Another shard may have a machine that can run the test, and so may the command that continues
+            // an interrupted calibration.
+            if !skipped.is_empty() && !is_interrupted() && options.shard.has_whole(case.entry) {
                 self.journal.append(&JournalLine::Skipped(position, skipped.clone()))?;
             }
         }

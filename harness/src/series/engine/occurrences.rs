@@ -1,7 +1,7 @@
 //! Journals the failures of a run: each symptom that is neither allowed nor noise becomes part of an
 //! [`Occurrence`].
 
-use systems::error::{Error, ErrorOrigin, Result};
+use systems::error::{Error, Result};
 
 use super::count::FinishedRun;
 use super::worker::Worker;
@@ -53,8 +53,8 @@ impl Worker<'_> {
         self.write(case, occurrences, Some(judged.run), source, sought)
     }
 
-    /// Journals the error of a run as a failure, which a person can accept. A machine without space or memory
-    /// is only noise.
+    /// Journals the error of a run as a failure, which a person can accept. A fault of the machine or of the
+    /// harness is only noise.
     pub(crate) fn observe_error(
         &self,
         case: usize,
@@ -70,7 +70,7 @@ impl Worker<'_> {
             || child::is_interrupted()
             || prepared.programs.have_changed();
         // On a full disk, reading a record can fail in any way, because its files are cut short.
-        let is_noise = error.origin == ErrorOrigin::Exhausted || is_disk_full(&self.journal.directory);
+        let is_noise = error.is_accident() || is_disk_full(&self.journal.directory);
         if is_explained || is_noise || !self.policy.errors_are_failures {
             return Ok(());
         }

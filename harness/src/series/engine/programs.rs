@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 
 use systems::program::sha256;
 
-use crate::plan::{FaultSource, Plan, Planner};
+use crate::plan::{FaultSource, Plan, Planner, outline};
 use crate::search;
 use crate::series::journal::encode::digest;
 
@@ -44,7 +44,7 @@ impl Programs {
         }
         let mut digests = BTreeMap::from([
             ("a scenario".to_owned(), digest(&scenarios)),
-            ("the description".to_owned(), digest(&planner.base.system().file.description)),
+            ("the description".to_owned(), digest(&outline::digests(&planner.base.system().file))),
         ]);
         for (path, sha256, _) in &self.0 {
             // Two versions of a program may have the same name.

@@ -16,6 +16,7 @@
 
 use std::collections::BTreeSet;
 use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use parking_lot::{Condvar, Mutex, MutexGuard};
@@ -269,7 +270,8 @@ impl<'a> SeriesRunner<'a> {
     /// search.
     pub(crate) fn finish(&self, job: &RunJob, planned: &[CoverageGoal], mut record: RunEntry) -> Result<()> {
         let case = &self.cases[job.case].case;
-        let has_changed = self.cases[job.case].programs.have_changed();
+        let has_changed = self.cases[job.case].programs.have_changed()
+            || self.worker.has_outdated_timers.load(Ordering::Relaxed);
         let mut state = self.state();
         state.has_changed |= has_changed;
         if is_interrupted() || has_changed {

@@ -83,8 +83,12 @@ pub(crate) fn boot(
         (planner.base.stepped || wants_stepping) && planner.trial(Trial::Stepping, Mode::Stepped).is_ok();
     let trial = if is_stepped { Trial::Stepping } else { Trial::RealTime };
 
-    let mut boot = FirstBoot::default();
-    for ran in calibrator.calibrate(planner, &[trial])?.failures {
+    let calibrated = calibrator.calibrate(planner, &[trial])?;
+    let mut boot = FirstBoot {
+        mistake: calibrated.stepped_boot.filter(|_| planner.base.stepped),
+        ..FirstBoot::default()
+    };
+    for ran in calibrated.failures {
         match ran {
             Err(error) if !is_interrupted() => boot.mistake = Some(error),
             Ok(ran) if !has_booted(&ran) => {

@@ -10,6 +10,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Instant;
 
 use checkers::Verdict;
@@ -28,7 +29,7 @@ use crate::reproduce::replay::Sought;
 use crate::results::evidence::read_evidence;
 use crate::results::symptom::{GroupKey, symptoms, system_of};
 use crate::run::calibrate::Calibrator;
-use crate::run::{Until, child, warn};
+use crate::run::{Until, cached_timers, child, warn};
 use crate::search::Coverage;
 use crate::series::journal::tally::Tally;
 use crate::series::journal::test_result::TestState;
@@ -63,6 +64,8 @@ pub(crate) struct Worker<'a> {
     quota: RunQuota,
     /// Measures the timers at the long timeout, when a test first needs it.
     pub(super) calibrator: Mutex<Calibrator<'a>>,
+    /// Whether the cases were prepared with timers that no longer hold.
+    pub(super) has_outdated_timers: AtomicBool,
 }
 
 impl<'a> Worker<'a> {
@@ -73,8 +76,10 @@ impl<'a> Worker<'a> {
         policy: &'a Policy,
     ) -> Self {
         let quota = RunQuota::new(policy.runs_per_symptom);
-        let calibrator =
-            Calibrator::new(&journal.directory, &child::is_interrupted).without_cpu_limit().into();
+        let calibrator = Calibrator::new(&options.results, &child::is_interrupted)
+            .within(&journal.directory)
+            .without_cpu_limit()
+            .into();
         Self {
             cases,
             journal,
@@ -84,6 +89,7 @@ impl<'a> Worker<'a> {
             collected: Mutex::default(),
             quota,
             calibrator,
+            has_outdated_timers: AtomicBool::new(false),
         }
     }
 
@@ -134,8 +140,10 @@ impl<'a> Worker<'a> {
 
         let began = Instant::now();
         let planned = plan.as_ref().map(|plan| plan.search.clone()).unwrap_or_default();
-        let ran = plan
-            .and_then(|plan| Ok(runner.run_until(&plan, is_over)?.or_else(|| self.failure_of_killed(&plan))));
+        let ran = plan.and_then(|plan| {
+            let ran = runner.run_until(&plan, is_over)?.or_else(|| self.failure_of_killed(&plan));
+            Ok(ran.filter(|ran| !self.discards_for_timers(&plan, ran)))
+        });
         let mut record = self.record(job, ran)?;
         record.tally.seconds = began.elapsed().as_secs_f64();
 
@@ -145,6 +153,17 @@ impl<'a> Worker<'a> {
             record.tally.search = Coverage::from_prevented(&planned);
         }
         Ok(record)
+    }
+
+    /// Removes a run whose violations are due to outdated timers. The series then starts over with new ones.
+    fn discards_for_timers(&self, plan: &Plan, ran: &child::RunResult) -> bool {
+        let is_due_to_timers =
+            cached_timers::explain(&ran.found.findings, plan, &self.options.results, &self.journal.directory);
+        if is_due_to_timers {
+            self.has_outdated_timers.store(true, Ordering::Relaxed);
+            warn(ran.run.clone().remove());
+        }
+        is_due_to_timers
     }
 
     /// The violations that fail a case for certain. A run continues after any other, so that a known bug does
@@ -278,8 +297,7 @@ impl<'a> Worker<'a> {
 
 /// The text of an error with its advice, for a report that labels it.
 pub(crate) fn without_prefix(error: &Error) -> String {
-    let published = Error { confidential: None, ..error.clone() };
-    published.to_string().trim_start_matches("error: ").to_owned()
+    error.to_string().trim_start_matches("error: ").to_owned()
 }
 
 /// Counts the runs that are kept for a symptom that is no failure: noise, or a violation that its case

@@ -252,8 +252,21 @@ pub(in crate::faults) fn make_voter(
     }
 
     cx.proof.require(members.is_some(), seen);
-    // A system without learners has made the node a voter at once.
-    members.map_or(Ok(()), |members| rejoin(membership(cx.cluster)?, node, &members).map_err(Into::into))
+    members.map_or(Ok(()), |members| await_return(cx, node, &members))
+}
+
+/// Waits until a voter has noticed its return, or has been restarted. A system without learners makes a node
+/// a voter at once, even one that has stopped after its removal.
+fn await_return(cx: &mut FaultContext<'_>, node: NodeId, members: &Members) -> FaultResult {
+    let mut survey = MemberSurvey::default();
+    cx.wait_for(APPLIED_WITHIN, POLL, |cluster| {
+        rejoin(membership(cluster)?, node, members)?;
+        if membership(cluster)?.complete_return(node) {
+            return Ok(Some(()));
+        }
+        survey.poll(cluster).map(|()| None)
+    })?;
+    Ok(())
 }
 
 fn rejoin(membership: &mut dyn Membership, node: NodeId, members: &Members) -> Result<(), ClusterError> {

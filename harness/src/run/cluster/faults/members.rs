@@ -7,17 +7,22 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 use evidence::history::NodeId;
 use nemesis::cluster::{Answer, ClusterError, Membership, Processes, Suffrage};
 use parking_lot::{Condvar, Mutex};
 use systems::{Action, DescriptionFile};
 
+use super::redirects::Redirects;
 use super::removals::Removals;
 use crate::run::cluster::health::exits::Exits;
 use crate::run::cluster::nodes::next_start::NextStarts;
 use crate::run::cluster::nodes::processes::Nodes;
 use crate::run::cluster::nodes::specs::NodeSpecs;
+
+/// An error that comes this soon is a refusal, and not a timeout.
+const PROMPT_ANSWER: Duration = Duration::from_millis(500);
 
 #[derive(Clone)]
 pub(crate) struct MemberRequests {
@@ -26,6 +31,7 @@ pub(crate) struct MemberRequests {
     exits: Arc<Exits>,
     next_starts: Arc<NextStarts>,
     removals: Arc<Removals>,
+    redirects: Arc<Redirects>,
     changes: Arc<MemberChanges>,
 }
 
@@ -90,13 +96,27 @@ impl Membership for MemberRequests {
         }
         let api = self.api();
         let spec = self.specs.for_node(asked).clone();
-        let position = ChangeOrder::new(&self.changes, self.nodes.leader(), false);
+        let leader = self.nodes.leader();
+        let position = ChangeOrder::new(&self.changes, leader, false);
+        let (removals, redirects) = (Arc::clone(&self.removals), Arc::clone(&self.redirects));
         Answer::from_request(move || {
             position.wait();
             let refused =
                 |reason| ClusterError::Refused { action: "list the members of", node: asked, reason };
-            let members = api.members(&spec).map_err(|error| refused(error.to_string()))?;
-            Ok(members.into_iter().map(|(node, (suffrage, _))| (node, suffrage)).collect())
+            let began = Instant::now();
+            let members = api.members(&spec).map(|list| {
+                let members =
+                    list.members.into_iter().map(|(node, (suffrage, _))| (node, suffrage)).collect();
+                if list.is_redirected { redirects.committed(members, leader) } else { members }
+            });
+
+            // A node that does not answer at all may be paused or cut off, which a restart must not cure.
+            let is_unaware = match &members {
+                Ok(members) => !members.contains_key(&asked),
+                Err(_) => began.elapsed() < PROMPT_ANSWER,
+            };
+            removals.note_answer(asked, is_unaware);
+            members.map_err(|error| refused(error.to_string()))
         })
     }
 
@@ -109,13 +129,16 @@ impl Membership for MemberRequests {
         }
     }
 
-    /// Starts a removed node as a new member, with an empty disk and with `members` in its configuration.
+    /// Starts a removed node as a new member, with an empty disk and with `members` in its configuration. If
+    /// nodes keep their disks, restarts only one that has exited or stays silent.
     fn rejoin(&mut self, node: NodeId, members: &BTreeSet<NodeId>) -> Result<(), ClusterError> {
         // The members can change while the node retries its start.
         if self.exits.awaits_restart(node) {
             self.next_starts.set_members(node, members);
         }
-        if !self.removals.must_rejoin(node) {
+        let is_new = self.api().rejoins_empty();
+        let is_due = if is_new { self.removals.is_added(node) } else { self.removals.needs_restart(node) };
+        if !is_due {
             return Ok(());
         }
         // The old process of the node may still run, or may have been restarted.
@@ -123,12 +146,26 @@ impl Membership for MemberRequests {
             Ok(_) | Err(ClusterError::Down(_)) => (),
             Err(error) => return Err(error),
         }
-        self.nodes.wipe(node)?;
-        self.specs.for_node(node).note_return();
-        self.next_starts.set_members(node, members);
+        if is_new {
+            self.nodes.wipe(node)?;
+            self.specs.for_node(node).note_return();
+            self.next_starts.set_members(node, members);
+        }
         self.nodes.start(node)?;
         self.removals.note_rejoin(node);
         Ok(())
+    }
+
+    fn complete_return(&mut self, node: NodeId) -> bool {
+        if self.api().rejoins_empty() {
+            return true;
+        }
+        // A node that is down for a fault is restarted by its heal.
+        let is_complete = !self.removals.is_unaware(node) || self.nodes.pid(node).is_none();
+        if is_complete {
+            self.removals.note_rejoin(node);
+        }
+        is_complete
     }
 
     fn readmits_by_itself(&self) -> bool {
@@ -145,7 +182,7 @@ impl Membership for MemberRequests {
 
     fn remove(&mut self, node: NodeId, overtakes: bool) -> Answer<()> {
         // Note this before the request is sent, because the node may end before the response arrives.
-        self.removals.note_removal(node, self.api().rejoins_empty());
+        self.removals.note_removal(node);
         self.change(Action::Remove, "remove", node, overtakes)
     }
 
@@ -162,6 +199,7 @@ impl MemberRequests {
         exits: &Arc<Exits>,
         next_starts: &Arc<NextStarts>,
         removals: Arc<Removals>,
+        redirects: Redirects,
     ) -> Self {
         Self {
             specs: Arc::clone(specs),
@@ -169,6 +207,7 @@ impl MemberRequests {
             exits: Arc::clone(exits),
             next_starts: Arc::clone(next_starts),
             removals,
+            redirects: Arc::new(redirects),
             changes: Arc::default(),
         }
     }

@@ -8,5 +8,6 @@ pub(super) mod failpoints;
 pub(super) mod links;
 pub(super) mod maintenance;
 pub(super) mod members;
+pub(super) mod redirects;
 pub(super) mod removals;
 pub(super) mod steps;

@@ -127,6 +127,9 @@ impl Exits {
         if let Some(signal) = signal(status) {
             self.errors.read(node, true).forget_children(signal);
         }
+        if intent == Some(ExitIntent::Removed) && !was_stopped {
+            self.removals.note_exit(node);
+        }
         if was_stopped {
             self.state.lock().terminated.insert(node, describe_status(status));
             if !crash {

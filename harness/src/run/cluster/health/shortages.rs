@@ -1,14 +1,14 @@
 //! Detects that the machine has run out of disk space, memory, threads or open files.
 //!
-//! A node that dies of a full disk has no bug, but one that has filled the disk has. And a log line alone
-//! proves nothing about the machine. So a *shortage* needs one of two things:
+//! A node that dies of a full disk has no bug, but one that has filled the disk may have. And a log line
+//! alone proves nothing about the machine. So a *shortage* needs one of two things:
 //!
 //! - A measurement shows that nothing is left.
 //! - A node fails just after it was refused the resource, and a measurement shows that little is left.
 //!
-//! Neither counts if a node has *leaked*, which means that it has grown to several times its size after the
-//! boot, and by enough to matter on this machine. So a leak during the boot is mistaken for a shortage. And a
-//! shortage that lasts only milliseconds goes unnoticed.
+//! The event says whether a node may have *leaked*, which means that it has grown to several times its size
+//! after the boot, and by enough to matter on this machine. A leak during the boot goes unnoticed, and so
+//! does a shortage that lasts only milliseconds.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, LazyLock};
@@ -135,10 +135,11 @@ impl Shortages {
             } else if free < LITTLE * unit(resource) {
                 nodes.extend(failed.iter().filter(|&&node| self.was_refused(node, resource)));
             }
-            if nodes.is_empty() || self.is_explained_by_leak(resource, recorder) {
+            if nodes.is_empty() {
                 continue;
             }
-            let event = |time| Event::Shortage { time, resource, free, nodes };
+            let after_growth = self.is_explained_by_leak(resource, recorder);
+            let event = |time| Event::Shortage { time, resource, free, nodes, after_growth };
             if is_exhausted && resource.is_on_disk() {
                 // The logs would have gaps from now on.
                 recorder.record_and_stop(event);

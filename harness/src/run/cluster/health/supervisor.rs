@@ -118,6 +118,8 @@ impl Supervisor {
 
         if let Some(excess) = excess {
             self.observer.add_excess(node, &excess);
+            // The run can no longer be valid, and the log could fill the disk.
+            recorder.stop();
         }
 
         if !children.is_empty() || lines.iter().any(|&(panic, _)| panic) {

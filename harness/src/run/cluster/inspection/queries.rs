@@ -142,7 +142,7 @@ impl Queries {
     /// Returns the members and the settings that a node reports.
     pub(crate) fn configuration(&self, node: NodeId) -> Result<ReportedSettings, ActionError> {
         let api = &self.specs.system_of(node).file;
-        let all = api.members(self.specs.for_node(node))?;
+        let all = api.members(self.specs.for_node(node))?.members;
         let (voters, learners) = all.keys().partition(|node| all[*node].0 == Suffrage::Voter);
         Ok(ReportedSettings {
             members: Members { voters, learners },
