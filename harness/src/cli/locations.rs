@@ -60,12 +60,14 @@ impl Locations {
         &self.results
     }
 
-    /// Enters the sandbox and creates the run directory, which also gets the log of the harness.
+    /// Enters the sandbox and creates the run directory, which also gets the log of the harness. A stepped
+    /// run has a parent process, in which `afterwards` turns its exit status into that of the command.
     pub(super) fn enter(
         &self,
         plan: &Admitted<Plan>,
         purpose: Purpose,
         host_listeners: Vec<SocketAddr>,
+        afterwards: &dyn Fn(i32) -> i32,
     ) -> Result<(Sandbox, RunDir)> {
         let request = Request { tun: crate::spec::faults::tun(), host_listeners };
         let refused = |error: net::SandboxError| Error::harness(&error).help(error.help());
@@ -77,7 +79,13 @@ impl Locations {
             // exist yet, so the stepper logs to stderr. The run continues in a child, which gets its own
             // subscriber below.
             tracing::subscriber::with_default(logger(std::io::stderr), || {
-                stepper::enter(plan.node_ids().len(), plan.seed, plan.date, plan.has_faulty_disks())
+                stepper::enter(
+                    plan.node_ids().len(),
+                    plan.seed,
+                    plan.date,
+                    plan.has_faulty_disks(),
+                    afterwards,
+                )
             })
             .map_err(|error| {
                 let lacks_files = error.raw_os_error() == Some(nix::libc::EMFILE);

@@ -41,6 +41,7 @@ mod series;
 mod settle;
 mod shrink;
 mod single_run;
+mod stepped_boot;
 mod suite;
 mod test;
 mod up;

@@ -26,7 +26,16 @@ pub(super) struct SingleRun<'a> {
 impl<'a> SingleRun<'a> {
     /// Enters the sandbox. A process can do that only once, and only before it starts threads.
     pub(super) fn enter(plan: &'a Admitted<Plan>, locations: &Locations) -> Result<Self> {
-        let (sandbox, directory) = locations.enter(plan, Purpose::Test, Vec::new())?;
+        Self::enter_with(plan, locations, &|status| status)
+    }
+
+    /// The same, with `afterwards` as for [`Locations::enter`].
+    pub(super) fn enter_with(
+        plan: &'a Admitted<Plan>,
+        locations: &Locations,
+        afterwards: &dyn Fn(i32) -> i32,
+    ) -> Result<Self> {
+        let (sandbox, directory) = locations.enter(plan, Purpose::Test, Vec::new(), afterwards)?;
         run::warn(make_latest(&locations.results, directory.path()));
         Ok(Self { plan, sandbox, directory })
     }

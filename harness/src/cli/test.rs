@@ -10,6 +10,7 @@ use systems::Reads;
 use systems::error::Result;
 
 use super::single_run::{SingleRun, with_current_programs, with_derived_expectations};
+use super::stepped_boot::SteppedBoot;
 use crate::plan::consent::Admitted;
 use crate::plan::{Calibration, Plan};
 use crate::report::{self, JudgedRun, files, print_labelled};
@@ -62,7 +63,12 @@ impl TestArgs {
             planner.calibrate(Calibration { measured: Some(measured), ..Calibration::default() })?;
             plan = planner.plan(seed)?;
         }
-        self.run_plan(&planner.base.admit(plan)?)
+
+        // The built-in systems are known to boot when they are stepped. JSON describes only the record.
+        let doubts_boot = plan.stepped && !plan.system().is_built_in && !self.series.json;
+        let boot =
+            doubts_boot.then(|| SteppedBoot::new(&planner, &self.series.locations.results)).transpose()?;
+        self.run_plan(&planner.base.admit(plan)?, boot.as_ref())
     }
 
     /// Reads the plan of `--plan`, with the programs of this checkout.
@@ -81,10 +87,11 @@ impl TestArgs {
         with_current_programs(&with_derived_expectations(&plan)?)
     }
 
-    fn run_plan(&self, plan: &Admitted<Plan>) -> Result<ExitCode> {
+    fn run_plan(&self, plan: &Admitted<Plan>, boot: Option<&SteppedBoot<'_>>) -> Result<ExitCode> {
         plan.check_machine()?;
         self.series.locations.prepared();
-        let run = SingleRun::enter(plan, &self.series.locations)?;
+        let afterwards = |status| boot.map_or(status, |boot| boot.settle(status));
+        let run = SingleRun::enter_with(plan, &self.series.locations, &afterwards)?;
         announce(plan, self.plan.is_some());
         print_labelled("sandbox", &run.sandbox.kind().to_string());
         let options = RunOptions { keep_going: self.keep_going, until: None, freeze: None };
@@ -93,19 +100,23 @@ impl TestArgs {
             // The page of a valid run comes last, because it links to the files that were kept.
             files::add_page(&record, &run.directory, &mut judgement);
         }
-        self.conclude(&judgement, &run.directory, plan)
+
+        let text = self.outcome(&judgement, &run.directory, plan);
+        match boot.and_then(|boot| boot.withhold(judgement.verdict, &record.evidence.history, &text)) {
+            Some(status) => Ok(status),
+            None => super::conclude(judgement.verdict, super::print(&text)),
+        }
     }
 
-    fn conclude(&self, judgement: &Judgement, run: &RunDir, plan: &Plan) -> Result<ExitCode> {
+    fn outcome(&self, judgement: &Judgement, run: &RunDir, plan: &Plan) -> String {
         // The run adds to its plan what the nodes have missed.
         let plan = &run.read_plan().unwrap_or_else(|_| plan.clone());
-        let text = if self.series.json {
+        if self.series.json {
             let path = super::short_path(run.path());
             format!("{}\n", report::object(judgement, Some(&JudgedRun { path: &path, plan })))
         } else {
             report::outcome(judgement, &super::next_steps(judgement, run.path(), plan), self.series.verbose)
-        };
-        super::conclude(judgement.verdict, super::print(&text))
+        }
     }
 }
 
@@ -118,7 +129,7 @@ pub(super) fn run(args: &TestArgs) -> Result<ExitCode> {
     }
     super::refuse_unused("without --runs or --budget", &[("--jobs", series.jobs.is_some())])?;
     match &args.plan {
-        Some(path) => args.run_plan(&args.read_plan(path)?),
+        Some(path) => args.run_plan(&args.read_plan(path)?, None),
         None => args.run_options(),
     }
 }

@@ -72,7 +72,7 @@ pub(super) fn run(args: &UpArgs) -> Result<ExitCode> {
     plan.check_machine()?;
     let endpoints = args.endpoints(plan.servers())?;
     args.locations.prepared();
-    let (sandbox, directory) = args.locations.enter(&plan, Purpose::Up, endpoints)?;
+    let (sandbox, directory) = args.locations.enter(&plan, Purpose::Up, endpoints, &|status| status)?;
 
     let runtime = crate::os::runtime()?;
     let stop = StopRequest::on_signals(&runtime)?;

@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use checkers::Finding;
+use checkers::{Finding, ViolationKind};
 use parking_lot::Mutex;
 
 use super::calibrate::Calibrator;
@@ -31,8 +31,9 @@ pub(super) fn note(key: String, trial: &Admitted<Plan>, measured: Measured) {
 /// Whether all violations of a run depend on timers that a new measurement contradicts. That measurement
 /// replaces the one in the cache, and its record is kept in `directory`.
 pub(crate) fn explain(findings: &[Finding], plan: &Plan, results: &Path, directory: &Path) -> bool {
-    let mut violations = findings.iter().flat_map(|finding| &finding.violations).peekable();
-    if violations.peek().is_none() || !violations.all(|violation| violation.kind.depends_on_timers()) {
+    let kinds = findings.iter().flat_map(|finding| &finding.violations).map(|violation| violation.kind);
+    let mut violations = kinds.filter(|kind| kind.is_violation()).peekable();
+    if violations.peek().is_none() || !violations.all(ViolationKind::depends_on_timers) {
         return false;
     }
 

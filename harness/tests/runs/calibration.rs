@@ -3,7 +3,7 @@
 use nemesis::faults::Needs;
 use test_runner::require;
 
-use crate::support::{Checkout, run_command, with_toy};
+use crate::support::{Checkout, STEPPED_ALONE, run_command, with_toy};
 
 #[apply(case)]
 fn a_slow_first_start_is_calibrated_on_the_faulty_disk_and_outside_of_the_budget() {
@@ -94,7 +94,18 @@ fn a_crash_in_stepped_boots_alone_is_no_violation() {
 def uptime(): return float(open('/proc/uptime').read().split()[0])
 began = uptime()
 time.sleep(4)
-assert uptime() - began > 3.9, 'no entropy'";
-    let text = with_toy("", script).output("test --system mine.toml --nodes 1 --budget 1s --jobs 1");
+if uptime() - began < 3.9: print('panic: no entropy', file=sys.stderr); os.abort()";
+    let checkout = with_toy("", script);
+    let text = checkout.run(2, STEPPED_ALONE);
+    assert!(text.contains("it boots only in real time") && text.contains("no entropy"), "{text}");
+
+    let text = checkout.output("test --system mine.toml --nodes 1 --budget 1s --jobs 1");
     assert!(text.contains("it boots only in real time") && !text.contains("INVALID"), "{text}");
+}
+
+#[apply(case)]
+fn a_crash_in_every_boot_is_a_violation() {
+    require(Needs::Steps);
+    let text = with_toy("", "os.abort()").run(1, STEPPED_ALONE);
+    assert!(text.contains("INVALID  node crashed"), "{text}");
 }

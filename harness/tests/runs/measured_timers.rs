@@ -138,9 +138,8 @@ fn cached_timers_convict_no_store_whose_timeout_comes_from_elsewhere() {
 fn roles_from_a_status_are_enough_to_measure_a_lease() {
     require_exactness();
     let checkout = with_described_ordinary("lease", "status");
-    let text = checkout.output(&format!("suite raft deposed-read minority {OPTIONS}"));
-    assert!(text.contains("no failure") && !text.contains("INVALID"), "{text}");
-    assert_contains(&checkout.read("results/latest/journal.jsonl"), &["lease"]);
+    let text = checkout.run(2, &format!("suite raft deposed-read {OPTIONS}"));
+    assert_contains(&text, &["no failure", "reads rely on a lease"]);
 }
 
 #[apply(case)]

@@ -35,16 +35,14 @@ pub(super) fn qualified(model: ModelName, history: &History, lacking: &[&str], f
     finding
 }
 
-/// For a model in which an element may appear late, and a file whose end is missing. Only final reads or a
-/// drain then prove that an element is lost.
+/// For a model in which an element may appear late, and a file whose end is missing. Only final reads
+/// then prove that an element is lost. A drain does not, because that of another client may follow.
 pub(super) fn without_unproven_losses(history: &History, finding: Finding) -> Finding {
-    let is_conclusive =
-        |operation: &Operation| operation.is_final || matches!(operation.op, Op::Drain { .. });
     let has_only_losses =
         finding.violations.iter().all(|violation| violation.kind == ViolationKind::LostElement);
     if finding.verdict() != Verdict::Invalid
         || !has_only_losses
-        || history.operations().iter().any(is_conclusive)
+        || history.operations().iter().any(|operation| operation.is_final)
     {
         return finding;
     }

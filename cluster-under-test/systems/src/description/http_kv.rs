@@ -364,10 +364,10 @@ impl HttpKv {
 
     /// Returns how the nodes of a healthy cluster answer for missing and for written keys. Returns nothing if
     /// the status alone shows a missing key.
-    async fn sample_answers(&mut self) -> Vec<String> {
+    async fn sample_answers(&mut self) -> Option<Shape> {
         let servers = self.node.topology.servers();
         let members = self.node.members.clone();
-        let mut answers = Vec::new();
+        let (mut missing, mut written) = (Vec::new(), Vec::new());
         for (node, address) in members.into_iter().filter(|(node, _)| servers.contains(node)) {
             let to = (address, self.store.port).into();
             let key = format!("boot-{node}-written");
@@ -375,20 +375,24 @@ impl HttpKv {
                 continue;
             }
 
-            // The node has served just before and after, so its answer for the missing key is no error.
-            let before = self.sample(&key, to).await;
-            let missing = self.sample(&format!("boot-{node}-missing"), to).await;
-            let after = self.sample(&key, to).await;
-            if let (Some((Some(1), _)), Some((None, missing)), Some((Some(1), written))) =
-                (before, missing, after)
-            {
-                if !missing.is_success {
-                    break;
+            // Two answers show which fields vary, also on a single node.
+            for nth in 1..=2 {
+                // The node has served just before and after, so its answer for the missing key is no error.
+                let before = self.sample(&key, to).await;
+                let between = self.sample(&format!("boot-{node}-missing-{nth}"), to).await;
+                let after = self.sample(&key, to).await;
+                if let (Some((Some(1), _)), Some((None, between)), Some((Some(1), after))) =
+                    (before, between, after)
+                {
+                    if !between.is_success {
+                        return None;
+                    }
+                    missing.push(between.text);
+                    written.push(after.text);
                 }
-                answers.extend([missing.text, written.text]);
             }
         }
-        answers
+        (!missing.is_empty()).then(|| Shape::learn(&missing, &written))
     }
 
     async fn sample(&mut self, key: &str, to: SocketAddr) -> Option<(Option<Value>, Response)> {
@@ -466,11 +470,11 @@ impl Client for HttpKv {
     fn prepare(&mut self) -> BoxFuture<'_, crate::error::Result<()>> {
         Box::pin(async {
             // The default pattern matches no success.
-            if SHAPE.get().is_none() && self.store.absent != HttpKvOptions::default().absent {
-                let answers = self.sample_answers().await;
-                if !answers.is_empty() {
-                    SHAPE.get_or_init(|| Shape::learn(&answers));
-                }
+            if SHAPE.get().is_none()
+                && self.store.absent != HttpKvOptions::default().absent
+                && let Some(shape) = self.sample_answers().await
+            {
+                SHAPE.get_or_init(|| shape);
             }
             Ok(())
         })

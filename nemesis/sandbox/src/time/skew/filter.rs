@@ -27,8 +27,8 @@ pub(crate) enum Timed {
     IfPositive(u32),
     /// The system call is traced if the argument with this index has this value.
     IfEqual(u32, i32),
-    /// The same, with two values.
-    IfEither(u32, [i32; 2]),
+    /// The same, with several values.
+    IfAny(u32, &'static [i32]),
     /// The system call is traced if the argument with this index has this flag.
     IfFlag(u32, i32),
     /// `clock_gettime` is traced unless it reads a clock of CPU time, or has the [`HOOK_MARK`].
@@ -108,13 +108,14 @@ pub(crate) fn program(further: &[(i64, Timed)]) -> Vec<libc::sock_filter> {
                 op(RETURN, TRACE),
                 op(RETURN, ALLOW),
             ],
-            Timed::IfEither(nth, [one, other]) => vec![
-                op(LOAD, argument_low(nth)),
-                jump(IF_EQUAL, one.cast_unsigned(), 1, 0),
-                jump(IF_EQUAL, other.cast_unsigned(), 0, 1),
-                op(RETURN, TRACE),
-                op(RETURN, ALLOW),
-            ],
+            Timed::IfAny(nth, values) => {
+                let mut block = vec![op(LOAD, argument_low(nth))];
+                for value in values {
+                    block.extend([jump(IF_EQUAL, value.cast_unsigned(), 0, 1), op(RETURN, TRACE)]);
+                }
+                block.push(op(RETURN, ALLOW));
+                block
+            }
             Timed::IfFlag(nth, flag) => vec![
                 op(LOAD, argument_low(nth)),
                 op(AND, flag.cast_unsigned()),

@@ -18,14 +18,24 @@ use super::tracee::Tracee;
 use crate::os::proc;
 
 /// The condition under which the filter stops `setsockopt` and `getsockopt`.
-pub(super) const OPTIONS: Timed = Timed::IfEither(2, [libc::SO_RCVTIMEO, libc::SO_SNDTIMEO]);
+pub(super) const OPTIONS: Timed = Timed::IfAny(2, &OPTION_NUMBERS);
+
+/// `SO_RCVTIMEO` and `SO_SNDTIMEO`, and then their `_NEW` forms, which rustix uses. With 64 bits, both forms
+/// have the same value.
+const OPTION_NUMBERS: [i32; 4] = [libc::SO_RCVTIMEO, libc::SO_SNDTIMEO, RECEIVE_NEW, SEND_NEW];
+const RECEIVE_NEW: i32 = 66;
+const SEND_NEW: i32 = 67;
 
 /// The positions of the two timeouts of a socket.
 const RECEIVE: usize = 0;
 const SEND: usize = 1;
 
-/// The calls that can time out, each with its timeout: see socket(7). The socket is the first argument.
-const TRANSFERS: [(i64, usize); 14] = [
+/// The calls that can time out, each with its timeout: see socket(7). The socket is the first argument,
+/// unless `splice` writes to it.
+const TRANSFERS: [(i64, usize); 17] = [
+    (libc::SYS_splice, RECEIVE),
+    (libc::SYS_preadv2, RECEIVE),
+    (libc::SYS_pwritev2, SEND),
     (libc::SYS_read, RECEIVE),
     (libc::SYS_readv, RECEIVE),
     (libc::SYS_recvfrom, RECEIVE),
@@ -78,7 +88,7 @@ pub(crate) fn is_option_call(call: &SystemCall) -> bool {
     let [_socket, level, option, ..] = call.arguments;
     matches!(call.number, libc::SYS_setsockopt | libc::SYS_getsockopt)
         && level as i32 == libc::SOL_SOCKET
-        && matches!(option as i32, libc::SO_RCVTIMEO | libc::SO_SNDTIMEO)
+        && OPTION_NUMBERS.contains(&(option as i32))
 }
 
 pub(crate) fn is_transfer(call: &SystemCall) -> bool {
@@ -112,7 +122,7 @@ impl SocketTimeouts {
         let call = registers.call();
         let [descriptor, _level, option, value, length] = call.arguments;
         let Some(socket) = proc::socket_inode(process, descriptor as i32)? else { return Ok(None) };
-        let position = if option as i32 == libc::SO_RCVTIMEO { RECEIVE } else { SEND };
+        let position = if matches!(option as i32, libc::SO_RCVTIMEO | RECEIVE_NEW) { RECEIVE } else { SEND };
 
         if call.number == libc::SYS_getsockopt {
             let mut room = [0; 4];
@@ -148,11 +158,16 @@ impl SocketTimeouts {
         process: Pid,
         call: &SystemCall,
     ) -> io::Result<(Option<i64>, Option<Unfinished>)> {
-        let socket = proc::socket_inode(process, call.arguments[0] as i32)?;
+        let (_, mut position) =
+            TRANSFERS.into_iter().find(|&(number, _)| number == call.number).expect("listed");
+        let mut socket = proc::socket_inode(process, call.arguments[0] as i32)?;
+        if socket.is_none() && call.number == libc::SYS_splice {
+            (socket, position) = (proc::socket_inode(process, call.arguments[2] as i32)?, SEND);
+        }
+
         let Some(&timeouts) = socket.and_then(|socket| self.by_socket.get(&socket)) else {
             return Ok((None, None));
         };
-        let (_, position) = TRANSFERS.into_iter().find(|&(number, _)| number == call.number).expect("listed");
         let accepts = matches!(call.number, libc::SYS_accept | libc::SYS_accept4);
         Ok((Some(timeouts[position]).filter(|&ns| ns > 0), accepts.then_some(Unfinished::Accept(timeouts))))
     }

@@ -23,7 +23,7 @@ use crate::time::skew::tracee::Tracee;
 pub(super) const CALLS: [(i64, Timed); 3] = [
     (libc::SYS_bind, Timed::Always),
     (libc::SYS_connect, Timed::Always),
-    (libc::SYS_setsockopt, Timed::IfEither(2, [REAL_TIME_OPTIONS[0].1, REAL_TIME_OPTIONS[1].1])),
+    (libc::SYS_setsockopt, Timed::IfAny(2, &[REAL_TIME_OPTIONS[0].1, REAL_TIME_OPTIONS[1].1])),
 ];
 
 /// The default of `net.ipv4.ip_local_port_range`.
