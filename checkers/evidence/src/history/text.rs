@@ -358,7 +358,7 @@ fn read_event(line: &Line<'_>, kind: &str, time: Time) -> Result<Event, Malforme
             time,
             resource: line.field("resource")?,
             free: line.field("free")?,
-            after_growth: line.field::<Option<bool>>("after_growth")?.unwrap_or(false),
+            after_growth: line.optional("after_growth")?.unwrap_or_default(),
             nodes: line.field("nodes")?,
         }),
         "stepped" => Ok(Event::Stepped { time, stepping: line.field("stepping")? }),
