@@ -180,7 +180,11 @@ fn nodes(network: [u8; 3]) -> [NodeSpec; 3] {
 /// Translates lines that begin with the name of their node. The line `start` starts the node.
 fn events(patterns: &str, log: &str) -> Vec<(NodeId, TraceEvent)> {
     let file = read(&GOOD.replace("[node]", &format!("{patterns}\n[node]"))).expect("the patterns are valid");
-    let mut readers = nodes([127, 0, 31]).map(|node| match file.observe(&node) {
+    events_of(&file, [127, 0, 31], log)
+}
+
+fn events_of(file: &DescriptionFile, network: [u8; 3], log: &str) -> Vec<(NodeId, TraceEvent)> {
+    let mut readers = nodes(network).map(|node| match file.observe(&node) {
         Observe::Log { translator, .. } => translator,
         Observe::Trace(_) => panic!("there are no patterns"),
     });
@@ -308,6 +312,29 @@ fn each_preset_recognizes_its_library_and_reads_its_log() {
             assert!(events.iter().any(is_vote), "{library}: {node} leads term {term} without a vote");
         }
         assert!(leaders.len() >= 3, "{library}: {leaders:?}");
+    }
+}
+
+/// Each log has the lines with events from a run of three nodes, in which the leader was killed.
+#[test]
+fn each_bundled_description_reads_its_recorded_log() {
+    for file in bundled::all() {
+        let name = &file.description.name;
+        let Observe::Log { mut translator, .. } = file.observe(&nodes([10, 77, 0])[0]) else { continue };
+        let path = format!("{}/testdata/bundled/{name}.log", env!("CARGO_MANIFEST_DIR"));
+        let log = std::fs::read_to_string(&path).expect(&path);
+
+        for line in log.lines().filter(|line| !line.ends_with(" start")) {
+            let meaning = translator.inspect(&line[3..]);
+            assert_eq!(meaning.and_then(|meaning| meaning.flaw), None, "{name}: {line}");
+        }
+
+        let mut leaders = BTreeSet::new();
+        for (node, event) in events_of(file, [10, 77, 0], &log) {
+            assert_ne!(event, TraceEvent::LeaderWithoutTerm, "{name}");
+            leaders.extend(matches!(event, TraceEvent::Role { role: Role::Leader, .. }).then_some(node));
+        }
+        assert!(leaders.len() >= 2, "{name} shows no failover, only {leaders:?}");
     }
 }
 
