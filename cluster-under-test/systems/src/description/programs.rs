@@ -18,7 +18,7 @@ use super::{CommandArgument, DescriptionFile, Protocol, words};
 use crate::error::{Error, Result};
 use crate::image::enter::{self, Entry};
 use crate::image::{self, Image};
-use crate::node::program::{Program, sha256};
+use crate::node::program::{Program, publishable, sha256};
 
 /// The directories with programs in downloaded packages.
 const PROGRAM_DIRECTORIES: [&str; 4] = ["usr/bin", "usr/sbin", "bin", "sbin"];
@@ -54,7 +54,8 @@ impl DescriptionFile {
             if path != program.path
                 && let Ok(hash) = sha256(&path)
             {
-                program.others.insert(path, hash);
+                let digest = publishable(&path, &hash).to_owned();
+                program.others.insert(path, digest);
             }
         }
         // A shell is not the program under test, but the program that replaces it is.
@@ -65,7 +66,7 @@ impl DescriptionFile {
         // The hash of an interpreter or of one script says nothing about the rest of the code.
         let is_identified =
             program.image.is_some() || self.is_self_contained(tested) || self.is_replaced_by(&program.path);
-        let digits = if is_identified { hash[..8].to_owned() } else { String::new() };
+        let digits = if is_identified { hash.chars().take(8).collect() } else { String::new() };
         program.version = self.version_of(&program)?.or(description.version.clone()).unwrap_or(digits);
         Ok(program)
     }

@@ -50,6 +50,20 @@ fn a_description_is_the_same_after_it_was_saved_in_a_plan() {
 }
 
 #[test]
+fn the_digest_of_a_data_file_confirms_no_guess() {
+    let scratch = tempfile::tempdir().expect("a temporary directory");
+    let named = GOOD.replace(r#""--id""#, r#""{here}/start.sh", "{here}/pin.txt", "--id""#);
+    for (name, text) in [("kv.toml", &*named), ("start.sh", "exit"), ("pin.txt", "1234")] {
+        std::fs::write(scratch.path().join(name), text).expect("a temporary file");
+    }
+
+    let file = DescriptionFile::read(&scratch.path().join("kv.toml")).expect("it is valid");
+    let mut program = file.program(None).expect("a shell is on PATH");
+    assert_eq!(program.others.values().map(String::len).collect::<Vec<_>>(), [2, 64]);
+    assert!(!program.renew().expect("the files exist"));
+}
+
+#[test]
 fn the_description_in_the_readme_is_complete() {
     let readme = include_str!("../../../../README.md");
     let example = readme.split("```").find_map(|block| block.strip_prefix("toml")).expect("a description");

@@ -37,7 +37,8 @@ pub struct Program {
     /// layers.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub image: Option<String>,
-    /// The SHA-256 of the extra programs and scripts that a user's description starts, by their paths.
+    /// The [`publishable`] digests of the extra programs and files that a user's description names, by their
+    /// paths.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub others: BTreeMap<PathBuf, String>,
 }
@@ -58,9 +59,12 @@ impl Program {
         // A description that was copied from another machine may have its scripts elsewhere.
         let others = self.others.iter_mut().filter(|(path, _)| path.exists());
         for (path, known) in others.chain([(&self.path, &mut self.sha256)]) {
-            let found = sha256(path)?;
+            let mut found = sha256(path)?;
+            if *path != self.path {
+                found = publishable(path, &found).to_owned();
+            }
             has_changed |= found != *known;
-            if known.starts_with(&self.version) {
+            if known.starts_with(&self.version) && found.len() >= self.version.len() {
                 self.version = found[..self.version.len()].to_owned();
             }
             *known = found;
@@ -86,6 +90,18 @@ impl Program {
         Err(Error::harness(message)
             .help("remove its directory and download it again with `harness doctor --fetch SYSTEM`"))
     }
+}
+
+/// The part of a file's SHA-256 that may be published: all of it for code and images, and two digits for
+/// small data files.
+///
+/// A data file may be nothing but a password. Two digits show nearly every change, but confirm no guess.
+pub fn publishable<'a>(path: &Path, sha256: &'a str) -> &'a str {
+    const CODE: [&str; 11] = ["bash", "class", "jar", "java", "js", "lua", "pl", "py", "rb", "sh", "ts"];
+    let is_program = path.metadata().is_ok_and(|file| file.mode() & 0o111 != 0 || file.len() > 1 << 20);
+    let is_script = path.extension().is_some_and(|extension| CODE.iter().any(|code| extension == *code));
+    let is_image = path.ends_with("index.json");
+    if is_program || is_script || is_image { sha256 } else { sha256.get(..2).unwrap_or(sha256) }
 }
 
 /// Returns the SHA-256 of a file, in hexadecimal digits.

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
-use systems::program::sha256;
+use systems::program::{publishable, sha256};
 
 use crate::plan::{FaultSource, Plan, Planner, outline};
 use crate::search;
@@ -49,7 +49,8 @@ impl Programs {
         for (path, sha256, _) in &self.0 {
             // Two versions of a program may have the same name.
             let name = format!("the file {}", path.file_name().unwrap_or_default().display());
-            *digests.entry(name).or_default() += sha256.as_deref().unwrap_or("missing");
+            *digests.entry(name).or_default() +=
+                sha256.as_deref().map_or("missing", |whole| publishable(path, whole));
         }
         Some(digests)
     }
