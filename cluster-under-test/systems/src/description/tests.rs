@@ -169,6 +169,8 @@ fn neither_a_shell_nor_an_interpreter_gives_a_store_its_version() {
     let scratch = tempfile::tempdir().expect("a temporary directory");
     let server = scratch.path().join("server");
     std::fs::write(&server, b"\x7fELF").expect("a temporary file");
+    let executable = std::os::unix::fs::PermissionsExt::from_mode(0o755);
+    std::fs::set_permissions(&server, executable).expect("it is ours");
     let version = |command: &str| {
         let path = scratch.path().join("kv.toml");
         std::fs::write(&path, GOOD.replace(r#""sh", "--id""#, command)).expect("a temporary file");
