@@ -6,15 +6,16 @@
 use std::cell::LazyCell;
 use std::collections::{BTreeMap, BTreeSet};
 
+use evidence::history::Source;
+use evidence::history::script::{Step, StepKind};
 use evidence::history::{
     Event, FaultAction, History, NodeId, Op, Outcome, RunStage, Time, is_update, is_write,
 };
-use evidence::history::{Observation, Source};
 use evidence::summary::{FaultCounts, OperationCounts, Summary};
 use evidence::text::log_lines::printable;
 use evidence::text::{count, identity, joined, names, seconds};
 use evidence::timeline::{Health, SETTLING, Timeline, Window, leadership_intervals};
-use evidence::{Evidence, Exception, NO_LOGS, Observable, gaps, overload, receipts};
+use evidence::{Evidence, Exception, NO_LOGS, Observable, gaps, overload, receipts, script};
 
 use crate::finding::{
     Budget, Checker, Doubt, Finding, Opportunities, UnknownReason, Violation, ViolationKind,
@@ -53,7 +54,8 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
         finding.violations.push(Violation::new(ViolationKind::WhatTheRunExercised, exercised, Vec::new()));
         return finding.doubting(doubts);
     }
-    let optional = not_installed(&summary) + expired_waits(history).len();
+    let optional =
+        not_installed(&summary) + failed_steps(history).count() + script::failovers(history, false);
     with_unchecked_parts(evidence, finding.excusing(Exception::OptionalStep, optional))
 }
 
@@ -134,21 +136,10 @@ fn doubts(evidence: &Evidence, summary: &Summary) -> Vec<Doubt> {
 
 /// Says where the run has first departed from its script.
 fn failed_step(evidence: &Evidence) -> Option<String> {
-    if let Some(text) = receipts::unheld_messages(evidence) {
+    if let Some(text) = script::unheld_messages(evidence) {
         return Some(text.to_owned());
     }
-    let mut observations = receipts::observations(&evidence.history);
-    let step = observations.find(|seen| seen.source == Source::Expired)?;
-    let seen = printable(&step.seen, 400);
-    let text = match &*step.subject {
-        "" => format!("the step `until {seen}` timed out"),
-        command => format!("the step `{}` failed: {seen}", printable(command, 100)),
-    };
-
-    Some(match observations.next().filter(|seen| seen.source == Source::LeftBehind) {
-        Some(earlier) => format!("{text}; before that, {}", printable(&earlier.seen, 400)),
-        None => text,
-    })
+    script::first_failure(&evidence.history).map(|(step, failure)| script::describe_failure(step, failure))
 }
 
 /// Adds what a run has not shown, although it may be valid without that.
@@ -197,25 +188,19 @@ fn unread_replicas(evidence: &Evidence) -> Vec<NodeId> {
     }
     let mut unread = BTreeSet::new();
     if expected.ending.is_some() {
-        let read = receipts::read_in_ending(evidence);
+        let read = script::read_in_ending(evidence);
         unread.extend(expected.nodes.iter().filter(|node| !read.contains(node)));
     }
     // Before the ending, a script reads a node because it is about to erase its memory.
-    for (_, event) in evidence.history.incidents() {
-        let Event::Fault { injection, receipt, .. } = event else { continue };
-        if expected.ending.is_some_and(|first| *injection >= Some(first)) {
-            break;
-        }
-        unread.extend(receipt.nodes_of(Source::StateUnread));
-    }
+    let before_ending = script::read_backs(script::split_at_ending(evidence).0);
+    unread.extend(before_ending.filter_map(|(node, is_read)| (!is_read).then_some(node)));
     unread.into_iter().collect()
 }
 
-/// Returns the waits of the scenario that timed out, including the optional ones.
-fn expired_waits(history: &History) -> Vec<&Observation> {
-    receipts::observations(history)
-        .filter(|seen| matches!(seen.source, Source::Expired | Source::Waived))
-        .collect()
+/// Returns the waits and the step commands that have failed, including the optional ones.
+fn failed_steps(history: &History) -> impl Iterator<Item = &Step> {
+    let steps = script::steps(history.script()).map(|(_, step)| step);
+    steps.filter(|step| step.failure().is_some() && step.kind != StepKind::Fault)
 }
 
 /// Describes the extra workloads that wrote nothing for the faults to damage. The operations of the main one
@@ -506,10 +491,9 @@ fn exercised(evidence: &Evidence, summary: &Summary) -> Vec<String> {
         }
         lines.push(line);
     }
-    let expired = expired_waits(&evidence.history);
-    if let Some(first) = expired.first() {
-        let waits = count(expired.len(), "wait");
-        lines.push(format!("{waits} timed out, such as until {}", printable(&first.seen, 100)));
+    if let Some(first) = failed_steps(&evidence.history).next() {
+        let waits = count(failed_steps(&evidence.history).count(), "wait");
+        lines.push(format!("{waits} timed out, such as {}", printable(&first.text, 100)));
     }
     lines
 }

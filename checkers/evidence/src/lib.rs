@@ -32,6 +32,7 @@ pub use history::trace;
 pub use run::{
     Bound, CheckerOutput, Consistency, Evidence, Exception, Expectations, ExpectedFault, LEASE_RATE_PERCENT,
     MAIN_GROUP, MajorityService, NO_LOGS, NodeGroup, Observable, Observables, Part, Quirk, RaftSettings,
-    ServiceTimes, TimeLimit, Tolerance, Topology, disturbance, gaps, level, overload, receipts, summary,
+    ServiceTimes, TimeLimit, Tolerance, Topology, disturbance, gaps, level, overload, receipts, script,
+    summary,
 };
 pub use timeline::connectivity;

@@ -20,10 +20,10 @@
 //! and only while the node is connected with every node that could lead. But a healthy cluster must [answer
 //! every request](super::unanswered).
 
-use evidence::history::{Event, History, MILLISECOND, Source, Time, is_update, is_write};
+use evidence::history::{History, MILLISECOND, Time, is_update, is_write};
 use evidence::text::{count, seconds};
 use evidence::timeline::{Health, leadership_intervals};
-use evidence::{Evidence, MajorityService, TimeLimit};
+use evidence::{Evidence, MajorityService, TimeLimit, script};
 
 use crate::finding::{Budget, Checker, Finding, Opportunities, UnknownReason, ViolationForm};
 use crate::liveness::service::Service;
@@ -154,11 +154,5 @@ fn longest_failover(evidence: &Evidence) -> Option<Time> {
 /// Such a fault may be shorter than the limit, and its period is then not checked. It is still an opportunity
 /// for a violation, because without the write, the nemesis would have kept it beyond the limit.
 fn failovers(history: &History) -> usize {
-    let mut failovers = 0;
-    for (_, event) in history.incidents() {
-        if let Event::Fault { receipt, .. } = event {
-            failovers += receipt.evidence.iter().filter(|seen| seen.source == Source::Failover).count();
-        }
-    }
-    failovers
+    script::failovers(history, true)
 }

@@ -11,9 +11,9 @@
 //! have shown a broken PreVote either.
 
 use evidence::history::trace::Term;
-use evidence::history::{Event, EventRef, FaultAction, Outcome, RunStage, Source};
+use evidence::history::{Event, EventRef, FaultAction, Outcome, RunStage};
 use evidence::timeline::{ANSWERS, Counter, Timeline, leadership_intervals};
-use evidence::{Bound, Evidence, Exception, NO_LOGS, gaps, overload, receipts};
+use evidence::{Bound, Evidence, Exception, NO_LOGS, gaps, overload, script};
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::client::lost_writes;
@@ -48,14 +48,15 @@ pub fn counters(evidence: &Evidence) -> BTreeMap<String, u64> {
 
 fn check(evidence: &Evidence, _budget: Budget) -> Finding {
     // The bounds assume the order of messages that the script asks for.
-    if let Some(reason) = receipts::unheld_messages(evidence) {
+    if let Some(reason) = script::unheld_messages(evidence) {
         return Finding::skipped(reason);
     }
     let counted = counters(evidence);
     let was_scenario_completed = was_scenario_completed(evidence);
     let history = &evidence.history;
     // After a failed step command, even a correct store may hold more elections than the scenario allows.
-    let has_left_script = receipts::has_failed_command(evidence);
+    let has_left_script =
+        script::steps(history.script()).any(|(_, step)| step.is_command() && step.has_left_script());
     let (from, until) = (history.stage_start(RunStage::Drive).unwrap_or(0), history.last_time());
     // The share of the run that counts towards time limits: 1 without overload, and 1/5 if all of it was
     // overloaded.
@@ -182,7 +183,7 @@ fn uncounted_elections(evidence: &Evidence, bound: &Bound) -> Option<(Term, u64)
         return Some((0, 0));
     }
     let history = &evidence.history;
-    let term = receipts::from_source(history, Source::Elected).last()?.value?;
+    let (_, term) = script::staged_elections(history).last()?;
 
     let booted = history.stage_start(RunStage::Drive).unwrap_or(0);
     let mut leaders = leadership_intervals(evidence);

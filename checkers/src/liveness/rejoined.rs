@@ -11,7 +11,7 @@ use evidence::history::trace::TraceEvent;
 use evidence::history::{Event, FaultAction, NodeId, Outcome, Source, Time};
 use evidence::text::{joined, names, seconds};
 use evidence::timeline::leadership_intervals;
-use evidence::{Evidence, Exception, Observable, overload};
+use evidence::{Evidence, Exception, Observable, overload, script};
 
 use crate::finding::{Doubt, UnknownReason};
 
@@ -32,17 +32,14 @@ pub(super) fn nodes(evidence: &Evidence, healed_at: Time) -> BTreeSet<NodeId> {
 
 /// Whether each member has been needed for a write since the last fault of the schedule.
 fn were_all_needed(evidence: &Evidence) -> bool {
-    let mut were_needed = false;
-    for (_, event) in evidence.history.incidents() {
-        let Event::Fault { action, receipt, effect, .. } = event else { continue };
-        // A receipt begins with the waits that preceded its fault.
-        were_needed |= receipt.has(Source::Rejoined);
-        let is_scheduled = *action == FaultAction::Inject && !receipt.has(Source::RejoinTest);
-        if is_scheduled && receipt.outcome != Outcome::Skipped && !effect.is_empty() {
-            were_needed = false;
-        }
-    }
-    were_needed
+    let history = &evidence.history;
+    let last_test = script::steps(history.script()).rfind(|(_, step)| step.effect.needed_all);
+    let is_scheduled = |event: &Event| {
+        let Event::Fault { action: FaultAction::Inject, receipt, effect, .. } = event else { return false };
+        receipt.outcome != Outcome::Skipped && !receipt.has(Source::RejoinTest) && !effect.is_empty()
+    };
+    let last_fault = history.incidents().iter().rfind(|(_, event)| is_scheduled(event));
+    last_test.map(|(entry, _)| entry.index) > last_fault.map(|(index, _)| *index)
 }
 
 /// Returns a doubt if an election came between a pause of `until rejoined` and its write. A leader that

@@ -5,9 +5,9 @@
 //! shows the transfer, a node that deposes its leader by mistake can look the same.
 
 use evidence::history::trace::{Role, Term, TraceEvent, TransferProgress};
-use evidence::history::{RunStage, Source, Time};
+use evidence::history::{RunStage, Time};
 use evidence::timeline::Window;
-use evidence::{Evidence, Exception, Observable, overload, receipts};
+use evidence::{Evidence, Exception, Observable, overload, script};
 
 use super::conditions::Conditions;
 use super::events::Tenure;
@@ -50,9 +50,7 @@ pub(crate) fn count(evidence: &Evidence, first_term: Term) -> u64 {
     let mut transfers = 0;
     for old in run.events().tenures.iter().filter(|old| old.elected.term >= first_term) {
         let Some(new) = possible_successor(&run, old, old.until()) else { continue };
-        let has_timed_out = receipts::from_source(history, Source::TimedOut)
-            .chain(receipts::from_source(history, Source::Elected))
-            .any(|seen| (seen.node, seen.value) == (Some(new.leader()), Some(new.elected.term)));
+        let has_timed_out = script::has_campaigned_by_itself(history, (new.leader(), new.elected.term));
         transfers += u64::from(new.elected.at >= booted && !has_timed_out);
     }
     transfers

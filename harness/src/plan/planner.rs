@@ -12,7 +12,7 @@ use std::sync::{Arc, LazyLock};
 use evidence::Observable;
 use evidence::text::joined;
 use nemesis::faults::{FAULTS, Needs, Params};
-use nemesis::script::Schedule;
+use nemesis::script::{Schedule, Script};
 use systems::error::{Error, Result};
 use systems::{Settings, fetch};
 
@@ -323,7 +323,13 @@ impl Planner {
     }
 
     /// Validates a schedule, stores it in the plan, and records everything that the run leaves out.
-    pub(crate) fn complete(&self, mut plan: Plan, schedule: Schedule, left_out: &LeftOut) -> Result<Plan> {
+    pub(crate) fn complete(
+        &self,
+        mut plan: Plan,
+        mut schedule: Schedule,
+        left_out: &LeftOut,
+    ) -> Result<Plan> {
+        schedule.0.iter_mut().for_each(Script::fit_origins);
         self.check(&plan, &schedule)?;
         plan.left_out.extend(left_out);
         for trial in Trial::ALL {

@@ -171,7 +171,7 @@ impl ScheduleContext<'_> {
 
             match (self.choose(scenario, &plain, chosen), plain.first()) {
                 (Ok(Some(step)), _) => {
-                    script.steps.push(step);
+                    script.push_from(step, scenario.origins[position].clone());
                     continue;
                 }
                 (Ok(None), _) => {}
@@ -188,7 +188,7 @@ impl ScheduleContext<'_> {
         }
 
         // `choose` has refused the required waits whose events cannot occur.
-        script.steps.retain(|step| self.why_wait_cannot_succeed(step.unmarked()).is_none());
+        script.retain(|step| self.why_wait_cannot_succeed(step.unmarked()).is_none());
         if !self.shows_leader {
             self.adapt_to_unknown_leader(&mut script, chosen)?;
         }

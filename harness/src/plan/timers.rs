@@ -7,8 +7,8 @@
 use std::fmt;
 use std::time::Duration;
 
-use evidence::history::{History, Source};
-use evidence::{Consistency, LEASE_RATE_PERCENT, Observable, receipts};
+use evidence::history::History;
+use evidence::{Consistency, LEASE_RATE_PERCENT, Observable, script};
 use nemesis::Timers;
 use serde::{Deserialize, Serialize};
 use systems::error::{Error, Result};
@@ -34,18 +34,18 @@ pub(crate) struct Measured {
 impl Measured {
     /// Reads the results from the history of a calibration run; `None` if it has not measured the timeouts.
     pub(crate) fn from_run(plan: &Plan, history: &History) -> Option<Self> {
-        let value = |source| receipts::from_source(history, source).last()?.value;
-        let shortest_ms = value(Source::ShortestTimeout)?;
+        let results = script::measurements(history);
+        let shortest_ms = results.shortest_ms?;
         let timers = Timers {
             shortest_ms,
-            longest_ms: value(Source::LongestTimeout)?,
-            start_ms: value(Source::StartDelay).unwrap_or(shortest_ms),
+            longest_ms: results.longest_ms?,
+            start_ms: results.start_ms.unwrap_or(shortest_ms),
         };
         let measured = Self {
             election_ms: plan.settings.election_ms,
             timers,
-            lease_ms: value(Source::Lease),
-            promise_ms: value(Source::Promise),
+            lease_ms: results.lease_ms,
+            promise_ms: results.promise_ms,
         };
         measured.check().ok().map(|()| measured)
     }

@@ -163,7 +163,7 @@ pub(crate) fn of_error(error: &Error, plan: &Plan) -> Vec<Occurrence> {
 /// Returns a digest of the header and the events of a history. It leaves out the plan, which has the paths
 /// of one machine, and the appendix, which a run that was killed gets only later.
 pub(crate) fn history_digest(history: &History) -> String {
-    let mut text = history.header().to_line();
+    let mut text = history.header().to_lasting_line();
     text.extend(history.to_events().iter().map(write_line));
     sha256_of(text.as_bytes())[..16].to_owned()
 }

@@ -6,8 +6,8 @@
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
-use evidence::Bound;
-use evidence::history::{Event, History, Source};
+use evidence::history::History;
+use evidence::{Bound, script};
 use nemesis::faults::Needs;
 use nemesis::script::{Instruction, Schedule, Script};
 use serde::{Deserialize, Serialize};
@@ -39,26 +39,16 @@ pub(super) struct Candidate {
 /// The required steps of a run that have failed.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(super) struct FailedSteps {
-    /// The lines of step commands.
+    /// Their step commands and waits.
     commands: BTreeSet<String>,
-    /// Whether an `until` has timed out. A history does not have its line.
-    has_wait: bool,
 }
 
 impl FailedSteps {
     pub(super) fn new(history: &History) -> Self {
-        let mut failed = Self::default();
-        for (_, event) in history.incidents() {
-            let Event::Fault { receipt, .. } = event else { continue };
-            for seen in receipt.evidence.iter().filter(|seen| seen.source == Source::Expired) {
-                if seen.subject.is_empty() {
-                    failed.has_wait = true;
-                } else {
-                    failed.commands.insert(seen.subject.clone());
-                }
-            }
+        let required = script::steps(history.script()).filter(|(_, step)| !step.is_optional);
+        Self {
+            commands: required.filter_map(|(_, step)| Some(step.failure()?.instruction.clone())).collect(),
         }
-        failed
     }
 }
 
@@ -66,6 +56,7 @@ impl Candidate {
     /// Returns the scenario of a plan. Its `assert` lines stay only if the failure `is_assertion`.
     pub(super) fn new(plan: &Plan, is_assertion: bool) -> Self {
         let mut schedule = plan.schedule.clone();
+        schedule.0.iter_mut().for_each(|script| script.origins.clear());
         // Assertions do not count the ending, but a scenario file cannot say which script that is.
         if is_assertion {
             schedule.0.retain(|script| !script.is_ending);
@@ -102,7 +93,7 @@ impl Candidate {
         for step in self.schedule.0.iter_mut().flat_map(|script| &mut script.steps) {
             let has_failed = match &*step {
                 Instruction::StepCommand(command) => failed.commands.contains(&command.to_string()),
-                Instruction::Until(..) => failed.has_wait,
+                Instruction::Until(condition, _) => failed.commands.contains(&format!("until {condition}")),
                 _ => false,
             };
             if has_failed {

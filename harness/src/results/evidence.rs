@@ -98,6 +98,7 @@ pub(super) fn check_belongs(plan: &Plan, history: &History) -> Result<()> {
         | Event::Spin { node, .. } => std::slice::from_ref(node),
         Event::Invoke { .. }
         | Event::Complete { .. }
+        | Event::Script { .. }
         | Event::Overload { .. }
         | Event::NotSteppable { .. }
         | Event::NoVisibleLeader { .. }

@@ -18,7 +18,7 @@ use evidence::history::{
     Completion, Event, FINAL_HEAL, FaultAction, Header, MILLISECOND, NodeId, Op, Outcome, ProcessId,
     RunStage, Stepping, Time, write_line,
 };
-use nemesis::actor::FaultRecord;
+use nemesis::actor::{FaultRecord, Record};
 use nix::fcntl::{FallocateFlags, fallocate};
 use parking_lot::Mutex;
 use sandbox::mutant;
@@ -130,9 +130,28 @@ impl Recorder {
         });
     }
 
-    /// Records an injection or a heal by the nemesis.
-    pub(crate) fn fault(&self, record: &FaultRecord) {
+    /// Records what the nemesis has done.
+    pub(crate) fn nemesis(&self, record: &Record) {
         let received = std::time::Instant::now();
+        if let Record::Fault(fault) = record {
+            self.follow_fault(fault);
+        }
+
+        self.record(|time| {
+            // The start is derived from `time`, so the wait for the history counts too. Otherwise, on a busy
+            // machine, a node could react to a heal before that heal seems to begin.
+            let mut age = received.elapsed();
+            // In a stepped run, the nanoseconds of a timestamp only order the events within a millisecond,
+            // and a duration does not include them. Add them, so that the start is dated at the beginning of
+            // its millisecond.
+            if stepper::is_on() {
+                age += Duration::from_nanos((self.origin_ns + time) % MILLISECOND);
+            }
+            record.clone().into_event(time, age)
+        });
+    }
+
+    fn follow_fault(&self, record: &FaultRecord) {
         let FaultRecord { injection, fault, action, nodes, receipt, .. } = record;
         tracing::info!(%fault, ?action, ?nodes, outcome = ?receipt.outcome, "nemesis");
 
@@ -144,20 +163,6 @@ impl Recorder {
             FaultAction::Heal if fault == FINAL_HEAL => self.in_force.lock().clear(),
             FaultAction::Heal => self.in_force.lock().retain(|active| active.injection != *injection),
         }
-
-        self.record(|time| {
-            let mut record = record.clone();
-            // The start is derived from `time`, so the wait for the history counts too. Otherwise, on a busy
-            // machine, a node could react to a heal before that heal seems to begin.
-            record.took += received.elapsed();
-            // In a stepped run, the nanoseconds of a timestamp only order the events within a millisecond,
-            // and `took` does not include them. Add them, so that the start of the fault is dated at the
-            // beginning of its millisecond.
-            if stepper::is_on() {
-                record.took += Duration::from_nanos((self.origin_ns + time) % MILLISECOND);
-            }
-            record.into_event(time)
-        });
     }
 
     /// The time on the clock of the history.

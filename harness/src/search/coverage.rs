@@ -16,11 +16,13 @@
 //! actions always fail.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::RangeInclusive;
 
-use evidence::Evidence;
+use evidence::history::script::{ScriptEntry, StepKind};
 use evidence::history::{Event, FaultAction, Outcome, Receipt, RunStage, Source, Time};
 use evidence::text::log_lines::printable;
 use evidence::timeline::Timeline;
+use evidence::{Evidence, script};
 use nemesis::faults::Needs;
 use nemesis::script::{Injection, Instruction, Schedule, Script};
 use serde::{Deserialize, Serialize};
@@ -35,9 +37,9 @@ const FAILURES_MIN: u64 = 2;
 
 impl CoverageGoal {
     /// Whether the receipts of its script show that the required injections have taken effect.
-    fn is_installed(&self, receipts: &[(usize, &Receipt)]) -> bool {
+    fn is_installed(&self, receipts: &[Injected<'_>]) -> bool {
         let mut installed = BTreeSet::new();
-        for &(nth, receipt) in receipts {
+        for &Injected { nth, receipt, .. } in receipts {
             if receipt.outcome == Outcome::Installed {
                 installed.insert(nth);
             }
@@ -89,11 +91,18 @@ struct Requests {
 struct ScriptRecord<'a> {
     /// The start of its first fault, and the time of its last record. `None` if the script has not begun.
     period: Option<(Time, Time)>,
-    /// The receipts of its injections in the order of time, each with the index of the injection in the
-    /// script.
-    receipts: Vec<(usize, &'a Receipt)>,
+    /// Its injections, in the order of their records.
+    receipts: Vec<Injected<'a>>,
     /// Whether a required step has failed, or messages have passed a hold.
     has_left_script: bool,
+}
+
+struct Injected<'a> {
+    /// The index of the injection in its script.
+    nth: usize,
+    receipt: &'a Receipt,
+    /// Whether an optional wait has timed out while it was in progress.
+    is_overdue: bool,
 }
 
 impl Coverage {
@@ -204,13 +213,13 @@ impl Coverage {
     ///
     /// A correct system may refuse an action during a fault. So a failure counts only if no other fault of
     /// the script can have been in force before the request ended.
-    fn count_action(&mut self, script: &Script, receipts: &[(usize, &Receipt)]) {
+    fn count_action(&mut self, script: &Script, receipts: &[Injected<'_>]) {
         let injections: Vec<_> = script.injections().collect();
         // A background compaction leaves the cluster healthy.
         let first_disturbing =
             injections.iter().position(|injection| injection.fault.needs != Needs::Compaction);
 
-        for (order, &(nth, receipt)) in receipts.iter().enumerate() {
+        for (order, &Injected { nth, receipt, is_overdue }) in receipts.iter().enumerate() {
             let Injection { fault, params, .. } = injections[nth];
             let is_request = matches!(
                 fault.needs,
@@ -225,17 +234,16 @@ impl Coverage {
 
             // No disturbing fault precedes this one in the script, and no later one got its receipt first.
             let is_healthy = first_disturbing.is_none_or(|first| nth <= first)
-                && receipts[..order].iter().all(|(earlier, _)| *earlier < nth);
+                && receipts[..order].iter().all(|earlier| earlier.nth < nth);
             // A later fault may be in force before it has a receipt. That is excluded only if the script
             // waits for this action before it injects anything else.
             let mut later = script.steps.iter().filter(|step| !matches!(step, Instruction::Wait(_)));
             let is_awaited = later
                 .any(|step| matches!(step, Instruction::Inject(own) if std::ptr::eq(own, injections[nth])))
                 && later.next().is_some_and(|step| matches!(step.unmarked(), Instruction::Until(..)));
-            // If an optional wait expired (`Waived`) before the system had refused any request (`Retry`), the
-            // action may only be slow.
-            let has = |source| receipt.evidence.iter().any(|seen| seen.source == source);
-            let has_ended = has(Source::Retry) || !has(Source::Waived);
+            // If the script has stopped waiting before the system has refused any request, the action may
+            // only be slow.
+            let has_ended = receipt.has(Source::Retry) || !is_overdue;
 
             let requests = self.actions.entry(fault.name.to_owned()).or_default();
             if receipt.outcome == Outcome::Installed {
@@ -319,28 +327,39 @@ fn script_records<'a>(schedule: &Schedule, evidence: &'a Evidence) -> Vec<Script
         places.extend((0..script.injections().count()).map(|nth| (position, nth)));
     }
 
+    let begun: Vec<_> = script::by_script(&evidence.history).collect();
     let mut records: Vec<_> = schedule.0.iter().map(|_| ScriptRecord::default()).collect();
+    for (record, entries) in records.iter_mut().zip(&begun) {
+        record.has_left_script = script::steps(entries).any(|(_, step)| step.has_left_script());
+    }
+
     for (_, event) in evidence.history.incidents() {
         let Event::Fault { time, began, injection: Some(number), action, receipt, .. } = event else {
             continue;
         };
         let Some(&(position, nth)) = places.get(*number) else { continue };
+        // The injections of a script that never began have receipts too.
+        let Some(entries) = begun.get(position) else { continue };
+
         let record = &mut records[position];
-
-        // Injections of a script that never began have receipts too. Only a script that began has one with a
-        // `Trigger`.
-        if receipt.has(Source::Trigger) {
-            record.period = Some((*began, *time));
-        } else {
-            // A receipt has the waits since the one before, so those of the first belong to another script.
-            record.has_left_script |= receipt.has(Source::Expired);
-        }
-        record.has_left_script |= receipt.has(Source::NotHeld);
-
-        record.period = record.period.map(|(first, _)| (first.min(*began), *time));
+        record.period = Some((record.period.map_or(*began, |(first, _)| first.min(*began)), *time));
         if *action == FaultAction::Inject {
-            record.receipts.push((nth, receipt));
+            record.receipts.push(Injected {
+                nth,
+                receipt,
+                is_overdue: has_given_up(entries, *began..=*time),
+            });
         }
     }
     records
+}
+
+/// Whether an optional wait has timed out in this period.
+fn has_given_up(entries: &[ScriptEntry], period: RangeInclusive<Time>) -> bool {
+    script::steps(entries).any(|(entry, step)| {
+        step.kind == StepKind::Until
+            && step.is_optional
+            && step.failure().is_some()
+            && period.contains(&entry.time)
+    })
 }

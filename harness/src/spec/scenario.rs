@@ -10,7 +10,7 @@ use std::path::Path;
 use std::sync::{Arc, LazyLock};
 
 use nemesis::faults::{BEFORE, KILL, Needs, POWER_LOSS, Params};
-use nemesis::script::{Expectation, Injection, Line, Script, alternatives};
+use nemesis::script::{Expectation, Injection, Line, Origin, Script, alternatives};
 use nemesis::targets::{Target, TargetError};
 use serde::Deserialize;
 use systems::error::{Error, Result};
@@ -126,6 +126,9 @@ pub struct Scenario {
     /// commands with the same text choose alike, so that a script can rehearse exactly what it does later.
     #[serde(skip)]
     pub(crate) chooses_like: Vec<usize>,
+    /// For each line, what its file says.
+    #[serde(skip)]
+    pub(crate) origins: Vec<Origin>,
     /// What a run of it must show.
     #[serde(skip)]
     pub(crate) expectations: Vec<Expectation>,
@@ -322,6 +325,7 @@ impl Scenario {
             steps: Spanned::new(0..steps.len(), steps.to_owned()),
             lines: Vec::new(),
             chooses_like: Vec::new(),
+            origins: Vec::new(),
             expectations: Vec::new(),
         };
         scenario.parse_steps(&SourceFile { file: name, text: steps })?;
@@ -352,6 +356,8 @@ impl Scenario {
 
         let mut earlier = EarlierLines::default();
         let steps = self.steps.get_ref().clone();
+        let written = source.text.get(self.steps.span()).unwrap_or_default();
+        let is_verbatim = steps.lines().all(|text| written.contains(text.trim()));
         for text in steps.lines().map(str::trim) {
             // A line with escapes is not found, and gets the position of the previous one.
             // One from a part of a test stands elsewhere in the file, so the next may come before it.
@@ -359,6 +365,12 @@ impl Scenario {
             let found = find(end).or_else(|| find(self.steps.span().start));
             let start = found.unwrap_or(end);
             end = found.map_or(end, |start| start + text.len());
+            // A generated scenario has no file. Among parts, only a text that occurs once has a certain
+            // place.
+            let is_certain =
+                !self.digest.is_empty() && (is_verbatim || source.text.matches(text).count() == 1);
+            let line =
+                found.filter(|_| is_certain).map(|start| source.text[..start].matches('\n').count() + 1);
             let text = text.split('#').next().unwrap_or_default().trim_end();
             if text.is_empty() {
                 continue;
@@ -377,6 +389,8 @@ impl Scenario {
                     })?;
                 }
             }
+            let added = 0..self.lines.len() - self.origins.len();
+            self.origins.extend(added.map(|nth| Origin { line, text: text.to_owned(), continues: nth > 0 }));
         }
 
         if self.lines.is_empty() {

@@ -12,7 +12,8 @@
 use std::time::Duration;
 
 use evidence::connectivity::StablePeriod;
-use evidence::history::{FaultEffect, MILLISECOND, Source, Time};
+use evidence::history::script::ScriptEvent;
+use evidence::history::{FaultEffect, MILLISECOND, Time};
 
 use super::injector::Injector;
 use super::{Awaited, Nemesis, ScheduleAbort};
@@ -88,9 +89,10 @@ impl<I: Injector> Nemesis<'_, I> {
         if !is_requested && self.time_source.now() < lost_at + ELECTION_TIMEOUTS * failover.election {
             return Ok(());
         }
+        let began = self.time_source.now();
         if self.await_majority_write(last_request, Self::has_majority)? == Some(false) {
             // No line of the script requires this write, and the checker `availability` reports the outage.
-            self.faults.records.waits.push(Source::Waived.saw("the remaining majority acknowledges a write"));
+            self.faults.records.note(ScriptEvent::Failover(false), began);
         }
         Ok(())
     }
@@ -146,8 +148,7 @@ impl<I: Injector> Nemesis<'_, I> {
         let waited = self.time_source.now() - began;
         self.failover_watch.waited += waited;
         if result == Some(true) && is_failover {
-            let seen = format!("a write succeeded; the faults were extended by {} ms", waited.as_millis());
-            self.faults.records.waits.push(Source::Failover.saw(seen));
+            self.faults.records.note(ScriptEvent::Failover(true), began);
         }
 
         if result == Some(false) {

@@ -21,12 +21,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use evidence::history::script::{ScriptEvent, ScriptStart};
 use evidence::history::{FINAL_HEAL, FaultAction, FaultEffect, NodeId, Outcome, Receipt, Source, Time};
 use sandbox::net::Link;
 
 use super::NemesisError;
 use super::injector::{Changes, Ended, Injector, Task, TaskState};
-use super::record::{FaultRecord, Records, delayed_by, skipped};
+use super::record::{FaultRecord, Record, Records, delayed_by, skipped};
 use super::time_source::TimeSource;
 use crate::Rng;
 use crate::faults::{Fault, FaultError, InjectionParams, Needs, PAUSE, Params};
@@ -139,17 +140,11 @@ impl<'a, I: Injector> Injections<'a, I> {
         injector: I,
         time_source: &'a dyn TimeSource,
         seed: u64,
-        write: &'a mut dyn FnMut(FaultRecord),
+        write: &'a mut dyn FnMut(Record),
     ) -> Self {
         Self {
             injector,
-            records: Records {
-                time_source,
-                write,
-                waits: Vec::new(),
-                steps: Vec::new(),
-                changed_at: time_source.now(),
-            },
+            records: Records { time_source, write, changed_at: time_source.now() },
             begun: 0,
             first: 0,
             draws: 0,
@@ -171,7 +166,9 @@ impl<'a, I: Injector> Injections<'a, I> {
         self.roles.clone_from(&script.roles);
         self.assigned.clear();
         self.first = self.begun;
-        self.records.waits.push(Source::Trigger.saw(format!("scenario {}", script.name)));
+        let first_injection = script.injections().next().map(|_| self.first);
+        let start = ScriptStart { name: script.name.clone(), first_injection };
+        self.records.note(ScriptEvent::Script(start), self.time_source.now());
     }
 
     /// Whether an injection has no record yet, because it waits or will be retried.
@@ -220,7 +217,7 @@ impl<'a, I: Injector> Injections<'a, I> {
     pub(super) fn links_of(&mut self, target: &Target) -> Result<Vec<Link>, TargetError> {
         let rng = &mut self.target_rng();
         let (nodes, links) = self.resolver().resolve(target, rng)?;
-        Ok(links.map_or_else(|| super::step_driver::links_between(&nodes, &nodes), Vec::from_iter))
+        Ok(links.map_or_else(|| super::driver::links_between(&nodes, &nodes), Vec::from_iter))
     }
 
     /// Whether a target has the same nodes for the rest of the script. Resolving it then changes nothing.
@@ -574,8 +571,9 @@ impl<'a, I: Injector> Injections<'a, I> {
         }
         let record = FaultRecord::new(FaultAction::Inject, None, PAUSE.name, &pause.nodes);
         let record = FaultRecord { effect: pause.changes.effect(), ..record };
-        self.records.waits.push(Source::RejoinTest.saw("a write must need all other nodes"));
-        self.records.add(record, pause.began, Ok(pause.receipt.clone()), None);
+        let mut receipt = pause.receipt.clone();
+        receipt.evidence.insert(0, Source::RejoinTest.saw("a write must need all other nodes"));
+        self.records.add(record, pause.began, Ok(receipt), None);
     }
 
     /// Resumes the nodes, and records that if the pause has a record.

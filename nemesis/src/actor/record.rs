@@ -1,13 +1,14 @@
-//! Creates the records of the nemesis: one for each injection and one for each heal.
+//! Creates the records of the nemesis: one for each injection, each heal and each line of a script.
 //!
-//! A record becomes an event of the history. Its [`Receipt`] has the outcome and the observations that
-//! support it; the outcome `Installed` means that the fault took effect. The [parent module](super) describes
-//! the schedule that these records follow.
+//! A record becomes an event of the history. The [`Receipt`] of a fault has the outcome and the observations
+//! that support it; the outcome `Installed` means that the fault took effect. The [parent module](super)
+//! describes the schedule that these records follow.
 //!
 //! The invariant: no fault is recorded as having taken effect without an observation of the cluster.
 
 use std::time::Duration;
 
+use evidence::history::script::ScriptEvent;
 use evidence::history::{
     Event, FaultAction, FaultEffect, NodeId, Observation, Outcome, Receipt, Source, Time,
 };
@@ -17,8 +18,33 @@ use super::time_source::TimeSource;
 use crate::faults::FaultError;
 use crate::targets::Target;
 
-/// The record of an injection or a heal. The nemesis passes each record to the recorder as soon as the
-/// evidence is complete, and the recorder adds the timestamp.
+/// What the nemesis passes to the recorder as soon as its evidence is complete. The recorder adds the
+/// timestamp.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Record {
+    /// An injection or a heal.
+    Fault(Box<FaultRecord>),
+    /// Any other event of a script, and how long it has taken.
+    Script(ScriptEvent, Duration),
+}
+
+impl Record {
+    /// The event of the history for a record that has been complete for `age` at this time.
+    pub fn into_event(self, time: Time, age: Duration) -> Event {
+        let began =
+            |took: Duration| time.saturating_sub(u64::try_from((took + age).as_nanos()).unwrap_or(u64::MAX));
+        match self {
+            Self::Fault(record) => {
+                let FaultRecord { injection, fault, action, nodes, receipt, took, effect } = *record;
+                let effect = Box::new(effect);
+                Event::Fault { time, began: began(took), injection, fault, action, nodes, receipt, effect }
+            }
+            Self::Script(event, took) => Event::Script { time, began: began(took), event },
+        }
+    }
+}
+
+/// The record of an injection or a heal.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FaultRecord {
     /// The position of the injection in the schedule, which its heal has too. `None` for the final heal,
@@ -48,30 +74,22 @@ impl FaultRecord {
         let effect = FaultEffect::default();
         Self { injection, fault, action, nodes, receipt, took: Duration::ZERO, effect }
     }
-
-    /// The event of the history for a record that is complete at this time.
-    pub fn into_event(self, time: Time) -> Event {
-        let Self { injection, fault, action, nodes, receipt, took, effect } = self;
-        let began = time.saturating_sub(u64::try_from(took.as_nanos()).unwrap_or(u64::MAX));
-        Event::Fault { time, began, injection, fault, action, nodes, receipt, effect: Box::new(effect) }
-    }
 }
 
-/// Creates records of injections and heals, and passes them to the recorder.
+/// Creates records, and passes them to the recorder.
 pub(crate) struct Records<'a> {
     pub(crate) time_source: &'a dyn TimeSource,
-    pub(crate) write: &'a mut dyn FnMut(FaultRecord),
-    /// The results of the `until` lines and the failures of [step commands](super::step_commands) since the
-    /// last record. They are put before the next receipt's own evidence, because the last item of a
-    /// receipt explains its outcome.
-    pub(crate) waits: Vec<Observation>,
-    /// What the step commands have done since the last record, each with the time at which it began.
-    pub(crate) steps: Vec<(Duration, Observation)>,
-    /// The time of the last record.
+    pub(crate) write: &'a mut dyn FnMut(Record),
+    /// The time of the last record of a fault.
     pub(crate) changed_at: Duration,
 }
 
 impl Records<'_> {
+    /// Records an event of the script that has just ended.
+    pub(crate) fn note(&mut self, event: ScriptEvent, began: Duration) {
+        (self.write)(Record::Script(event, self.time_source.now().saturating_sub(began)));
+    }
+
     /// Records an injection or a heal. If `result` is an error, the outcome is indeterminate, because the
     /// injection or heal may have been partly executed. `target` is the selector in the script, such as
     /// `leader`, from which the nodes of the record were resolved. Returns the error in `result`, if there is
@@ -96,21 +114,14 @@ impl Records<'_> {
             receipt.evidence.push(Source::Error.saw("success was reported without evidence"));
         }
 
-        // The steps and waits since the previous record go before the evidence of the injection or heal.
-        let now = self.time_source.now();
-        let steps = self.steps.drain(..).map(|(began, step)| Observation {
-            age_ns: now.saturating_sub(began).as_nanos().try_into().ok(),
-            ..step
-        });
-        receipt.evidence.splice(..0, steps.chain(self.waits.drain(..)));
-        self.changed_at = now;
-
+        self.changed_at = self.time_source.now();
         if let Some(target) = target {
             let seen = if nodes.is_empty() { "no node".to_owned() } else { joined(nodes, "+") };
             receipt.evidence.insert(0, Source::Target.saw(seen).about(target));
         }
 
-        (self.write)(FaultRecord { took: self.time_source.now().saturating_sub(began), ..record });
+        let took = self.time_source.now().saturating_sub(began);
+        (self.write)(Record::Fault(Box::new(FaultRecord { took, ..record })));
         error
     }
 }

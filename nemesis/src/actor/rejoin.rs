@@ -22,7 +22,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use evidence::history::{NodeId, Source};
+use evidence::history::NodeId;
 use rand::RngExt;
 
 use super::{Awaited, Injector, Nemesis, ScheduleAbort};
@@ -72,7 +72,6 @@ impl<I: Injector> Nemesis<'_, I> {
             self.sleep(rng.random_range(election_ms / 2..=election_ms))?;
         }
 
-        self.faults.records.waits.push(Source::Rejoined.saw("each member has been needed for a write"));
         Ok(true)
     }
 

@@ -12,17 +12,17 @@
 //! Random timeouts show the shortest one only within about a tenth, which is too coarse for a lease. But a
 //! node that defends its leader ignores candidates for exactly that time (Raft thesis, §4.2.3).
 //!
-//! The results become observations in the next receipt. An experiment that fails has none.
+//! The results become one event of the history. An experiment that fails has none.
 
-use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use evidence::history::NodeId;
+use evidence::history::script::{Measurements, ScriptEvent};
 use evidence::history::trace::Role;
-use evidence::history::{NodeId, Source};
 use sandbox::net::Link;
 
-use super::step_driver::{StepDriver, links_between};
+use super::driver::{StepDriver, links_between};
 use super::timeout_samples::TimeoutSamples;
 use super::{Injector, Nemesis, ScheduleAbort};
 use crate::Timers;
@@ -54,11 +54,14 @@ impl<I: Injector> Nemesis<'_, I> {
             return Err(ScheduleAbort::NotReady);
         }
 
-        let mut stopwatch = Stopwatch { timers: self.execution.timers, members, nemesis: self };
+        let began = self.time_source.now();
+        let results = Measurements::default();
+        let mut stopwatch = Stopwatch { timers: self.execution.timers, members, results, nemesis: self };
         match what {
             Measurement::Timeouts => stopwatch.measure_timeouts()?,
             Measurement::Start => stopwatch.measure_start(nodes[0])?,
         }
+        stopwatch.nemesis.faults.records.note(ScriptEvent::Timers(stopwatch.results), began);
         stopwatch.settle(10)?;
         self.execution.timers = stopwatch.timers;
         Ok(())
@@ -70,6 +73,7 @@ struct Stopwatch<'n, 'a, I: Injector> {
     members: Vec<NodeId>,
     /// The best knowledge so far.
     timers: Timers,
+    results: Measurements,
 }
 
 /// The experiments.
@@ -88,16 +92,16 @@ impl<I: Injector> Stopwatch<'_, '_, I> {
             && let Some(lowest_ms) = samples.lowest_ms()
             && let Some(promise_ms) = self.promise(lowest_ms)?
         {
-            self.record(Source::Promise, promise_ms - promise_ms.div_ceil(PROMISE_STEPS));
+            self.results.promise_ms = Some(promise_ms - promise_ms.div_ceil(PROMISE_STEPS));
             let refined = samples.timers(Some(promise_ms));
             if std::mem::replace(&mut self.timers, refined) != refined && lease_ms.is_some() {
                 lease_ms = self.lease()?;
             }
         }
 
-        self.record(Source::ShortestTimeout, self.timers.shortest_ms);
-        self.record(Source::LongestTimeout, self.timers.longest_ms);
-        lease_ms.into_iter().for_each(|time_ms| self.record(Source::Lease, time_ms));
+        self.results.shortest_ms = Some(self.timers.shortest_ms);
+        self.results.longest_ms = Some(self.timers.longest_ms);
+        self.results.lease_ms = lease_ms;
         Ok(())
     }
 
@@ -248,7 +252,7 @@ impl<I: Injector> Stopwatch<'_, '_, I> {
                 Some(None) => break,
                 Some(Some(_)) => {
                     self.timers.start_ms = time_ms;
-                    self.record(Source::StartDelay, time_ms);
+                    self.results.start_ms = Some(time_ms);
                     break;
                 }
             }
@@ -341,14 +345,8 @@ impl<I: Injector> Stopwatch<'_, '_, I> {
 
     /// Delivers until nothing waits, while no time passes. Returns the links that have carried a message.
     fn deliver(&mut self, links: &[Link]) -> BTreeSet<Link> {
-        let driver = StepDriver {
-            timers: self.timers,
-            heartbeat_ms: self.nemesis.execution.heartbeat_ms,
-            steps: self.steps(),
-            spare_links: Vec::new(),
-            unblocked: RefCell::default(),
-        };
-        driver.deliver(&[], links, None)
+        let (timers, heartbeat_ms) = (self.timers, self.nemesis.execution.heartbeat_ms);
+        StepDriver::new(self.steps(), timers, heartbeat_ms, Vec::new()).deliver(&[], links, None)
     }
 
     fn is_any_waiting(&mut self, links: &[Link]) -> bool {
@@ -375,10 +373,6 @@ impl<I: Injector> Stopwatch<'_, '_, I> {
     fn sleep_until(&mut self, began: Duration, time_ms: u64) -> Result<u64, ScheduleAbort> {
         self.nemesis.sleep(time_ms.saturating_sub(self.since(began)))?;
         Ok(self.since(began))
-    }
-
-    fn record(&mut self, source: Source, time_ms: u64) {
-        self.nemesis.faults.records.waits.push(source.saw(format!("{time_ms} ms")).with_value(time_ms));
     }
 }
 

@@ -5,10 +5,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use evidence::history::{NodeId, Observation, Source};
+use evidence::history::NodeId;
 use sandbox::net::Link;
 
-use crate::script::StepCommand;
+use super::lines::OpenLine;
 
 /// The nodes that have not answered a leader since some step.
 #[derive(Default)]
@@ -17,7 +17,8 @@ pub(super) struct Stragglers(BTreeMap<NodeId, LeftBehind>);
 struct LeftBehind {
     /// The position of the command in its script.
     position: usize,
-    command: StepCommand,
+    /// Its line, in words.
+    step: String,
     leader: NodeId,
 }
 
@@ -26,7 +27,7 @@ impl Stragglers {
     /// links.
     pub(super) fn note(
         &mut self,
-        (position, command): (usize, &StepCommand),
+        OpenLine { position, step, .. }: &OpenLine<'_>,
         leader: NodeId,
         followers: &[NodeId],
         used: &BTreeSet<Link>,
@@ -35,18 +36,16 @@ impl Stragglers {
             if used.contains(&Link::new(node, leader)) {
                 self.0.remove(&node);
             } else {
-                self.0.entry(node).or_insert(LeftBehind { position, command: command.clone(), leader });
+                let place = step.line.map_or(format!("step {}", position + 1), |line| format!("line {line}"));
+                let step = format!("{place}, `{}`,", step.text);
+                self.0.entry(node).or_insert(LeftBehind { position: *position, step, leader });
             }
         }
     }
 
     /// Names the first such step, if there is one, for a later step that has failed.
-    pub(super) fn first(&self) -> Option<Observation> {
-        let (&node, first) = self.0.iter().min_by_key(|(_, left)| left.position)?;
-        let LeftBehind { position, command, leader } = first;
-        let step = position + 1;
-        let text =
-            format!("step {step}, `{command}`, left {node} behind: it did not answer the leader {leader}");
-        Some(Source::LeftBehind.saw(text).on(node))
+    pub(super) fn first(&self) -> Option<String> {
+        let (node, LeftBehind { step, leader, .. }) = self.0.iter().min_by_key(|(_, left)| left.position)?;
+        Some(format!("{step} left {node} behind: it did not answer the leader {leader}"))
     }
 }

@@ -1,35 +1,31 @@
-//! Executes `until`: waits for a [`Condition`], and records whether it has come true.
+//! Executes `until`: waits for a [`Condition`], and notes whether it has come true.
 //!
 //! The invariant: a wait succeeds only if its event has occurred. One that ends for any other reason, such as
-//! its time limit or a cluster in which the event is impossible, is recorded as expired. The history has no
-//! record for a wait, so its result becomes evidence in the next receipt.
+//! its time limit or a cluster in which the event is impossible, has timed out.
 
-use evidence::history::Source;
+use evidence::history::script::{FailureCause, StepEffect, StepFailure};
 use evidence::timeline::{Counter, CounterValues};
 
 use super::injections::Injections;
+use super::lines::OpenLine;
 use super::{Awaited, Injector, Nemesis, ScheduleAbort};
 use crate::cluster::{ReadBack, StepControl};
 use crate::script::Condition;
 use crate::targets::Target;
 
 impl<'a, I: Injector> Nemesis<'a, I> {
-    /// Executes `until`, with events counted since `before`. A failure is recorded with the source
-    /// `if_expired`. The script then continues, unless the cluster is stuck.
+    /// Executes `until`, with events counted since `before`. After a timeout the script continues, unless the
+    /// cluster is stuck.
     pub(super) fn until(
         &mut self,
         condition: &Condition,
         limit_ms: u64,
         before: &CounterValues,
-        if_expired: Source,
+        line: &mut OpenLine<'_>,
     ) -> Result<(), ScheduleAbort> {
-        let began = self.time_source.now();
-        let has_occurred = self.await_condition(condition, limit_ms, before)?;
-        let waited_ms = (self.time_source.now() - began).as_millis();
-        if has_occurred {
-            self.faults.records.waits.push(Source::Until.saw(format!("{condition}, after {waited_ms} ms")));
-        } else {
-            self.note_failure(if_expired.saw(condition.to_string()));
+        let has_occurred = self.await_condition(condition, limit_ms, before, &mut line.step.effect)?;
+        if !has_occurred {
+            self.fail(line, StepFailure::new(format!("until {condition}"), FailureCause::TimedOut, ""));
         }
 
         // The next fault could cure a cluster that is stuck. The checker `recovery` reports the node.
@@ -54,6 +50,7 @@ impl<'a, I: Injector> Nemesis<'a, I> {
         condition: &Condition,
         limit_ms: u64,
         before: &CounterValues,
+        effect: &mut StepEffect,
     ) -> Result<bool, ScheduleAbort> {
         match condition {
             Condition::Injected => {
@@ -65,9 +62,12 @@ impl<'a, I: Injector> Nemesis<'a, I> {
             Condition::Served => self.wait_for(limit_ms, &|_| Awaited::write_after(before.now)),
             Condition::CaughtUp => self.wait_for(limit_ms, &|faults| caught_up(faults, before.clone())),
             Condition::Recovered => self.await_recovery(),
-            Condition::Rejoined => self.await_rejoin(),
+            Condition::Rejoined => {
+                effect.needed_all = self.await_rejoin()?;
+                Ok(effect.needed_all)
+            }
             Condition::SteppedDown => self.await_step_down(limit_ms),
-            Condition::ReadBack => self.await_read_back(limit_ms),
+            Condition::ReadBack => self.await_read_back(limit_ms, effect),
             Condition::Counted { counter, times, by } => {
                 self.wait_for(limit_ms, &|faults| rise(faults, counter, *times, by.as_ref(), before.clone()))
             }
@@ -122,7 +122,7 @@ impl<'a, I: Injector> Nemesis<'a, I> {
 
     /// Also records whether the reads have shown the state of the leader. They have not if another node has
     /// answered some of them.
-    fn await_read_back(&mut self, limit_ms: u64) -> Result<bool, ScheduleAbort> {
+    fn await_read_back(&mut self, limit_ms: u64, effect: &mut StepEffect) -> Result<bool, ScheduleAbort> {
         let tenure = |injector: &mut I| (injector.leader(), injector.counts().get("leader_changes", None));
         let at_start = tenure(&mut self.faults.injector);
         self.faults.injector.start_read_back();
@@ -131,12 +131,7 @@ impl<'a, I: Injector> Nemesis<'a, I> {
         })?;
         let is_complete = self.faults.injector.read_back() == ReadBack::Complete;
         if let (Some(leader), _) = at_start {
-            let seen = if is_complete && tenure(&mut self.faults.injector) == at_start {
-                Source::StateRead.saw("it has answered a read of every key")
-            } else {
-                Source::StateUnread.saw("it has not answered a read of every key")
-            };
-            self.faults.records.waits.push(seen.on(leader));
+            effect.read_back = Some((leader, is_complete && tenure(&mut self.faults.injector) == at_start));
         }
         Ok(is_complete)
     }

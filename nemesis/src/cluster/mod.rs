@@ -25,7 +25,7 @@ mod steps;
 pub use active::{ActiveFault, Flip, Paused, Slowed};
 pub(crate) use active::{SkewedClock, Storm};
 pub use maintenance::{Compacted, Maintenance, VersionChange};
-pub use steps::{Request, StepControl, StepFaults};
+pub use steps::{Arrival, Request, StepControl, StepFaults};
 
 /// Starts, stops and lists the OS processes of the nodes.
 pub trait Processes {

@@ -5,8 +5,9 @@ use std::sync::{Arc, Mutex};
 use std::thread;
 use std::time::Duration;
 
+use evidence::history::script::{FailureCause, ScriptEvent, Step};
 use evidence::history::{FaultAction, NodeId, Outcome, Source};
-use nemesis::actor::{self, Execution, FaultRecord, NemesisError, NemesisWaker, TimeSource, WaitEnd};
+use nemesis::actor::{self, Execution, FaultRecord, NemesisError, NemesisWaker, Record, TimeSource, WaitEnd};
 use nemesis::script::Schedule;
 use serde_json::json;
 
@@ -64,6 +65,8 @@ struct RunResult {
     /// One line for each record: `2000 inject kill n1 installed`.
     lines: Vec<String>,
     records: Vec<FaultRecord>,
+    /// Each line of the scripts, with the time that it has taken.
+    steps: Vec<(Step, Duration)>,
 }
 
 impl RunResult {
@@ -81,7 +84,13 @@ fn run(cluster: &mut TestCluster, steps: &str, stop_at_ms: u64) -> RunResult {
     };
     let mut lines = Vec::new();
     let mut records = Vec::new();
+    let mut ended = Vec::new();
     let result = actor::run(cluster, &pace, execution(&schedule(steps)), &mut |record| {
+        let record = match record {
+            Record::Fault(record) => *record,
+            Record::Script(ScriptEvent::Step(step), took) => return ended.push((*step, took)),
+            Record::Script(..) => return,
+        };
         let at = pace.now().as_millis() - 77_000;
         let action = match record.action {
             FaultAction::Inject => "inject",
@@ -92,7 +101,7 @@ fn run(cluster: &mut TestCluster, steps: &str, stop_at_ms: u64) -> RunResult {
         lines.push(format!("{at} {action} {} {nodes} {outcome}", record.fault));
         records.push(record);
     });
-    RunResult { result, lines, records }
+    RunResult { result, lines, records, steps: ended }
 }
 
 const NEVER: u64 = u64::MAX / 2_000_000;
@@ -253,7 +262,9 @@ fn a_stop_request_ends_a_long_wait_at_once() {
             let steps = schedule("wait 3600s; kill n1; wait 1s");
             let result =
                 actor::run(&mut cluster, &actor::RealTime::new(&stop), execution(&steps), &mut |record| {
-                    records.push(record);
+                    if let Record::Fault(record) = record {
+                        records.push(record);
+                    }
                 });
             (result, records)
         }
@@ -322,16 +333,6 @@ fn a_fault_is_recorded_with_the_time_at_which_it_took_effect() {
     assert_eq!(ran.lines[1], "4000 heal crash-at n2 installed");
 }
 
-/// The checkers read the last item. If it were the wait, a link that stays cut would not excuse an outage.
-#[test]
-fn an_expired_wait_does_not_hide_the_reason_for_an_outcome() {
-    let steps = "kill n2; until successor within 10ms; pause n2; heal 2";
-    let receipt = run(&mut TestCluster::new(3), steps, NEVER).records.remove(1).receipt;
-    let sources: Vec<_> = receipt.evidence.iter().map(|seen| seen.source).collect();
-    assert_eq!(receipt.outcome, Outcome::Skipped);
-    assert!(sources.contains(&Source::Expired) && sources.last() != Some(&Source::Expired), "{sources:?}");
-}
-
 #[test]
 fn a_target_waits_for_a_leader_and_delays_later_steps() {
     let mut cluster = TestCluster::new(2);
@@ -357,8 +358,12 @@ fn a_wait_for_a_counter_ends_when_it_has_risen_or_at_its_limit() {
         ran.lines[1..4],
         ["188 heal pause n1 installed", "568 inject kill n1 installed", "868 heal kill n1 installed"]
     );
-    assert_eq!(ran.seen(1, Source::Until), "20 answers, after 180 ms");
-    assert_eq!(ran.seen(3, Source::Expired), "leader_change");
+    let ends = ran.steps.iter().map(|(step, took)| (step.failure().map(|it| it.cause), took.as_millis()));
+    let timed_out = Some(FailureCause::TimedOut);
+    assert_eq!(
+        ends.collect::<Vec<_>>(),
+        [(None, 0), (None, 180), (None, 0), (None, 380), (None, 0), (timed_out, 300)]
+    );
 }
 
 #[test]

@@ -5,12 +5,14 @@ mod appendix;
 mod edn;
 mod effect;
 pub mod event_ref;
+mod format_2;
 pub mod json;
 pub mod keys;
 mod object;
 mod operation;
 mod receipt;
 mod resource;
+pub mod script;
 mod stepping;
 mod text;
 pub mod trace;
@@ -40,8 +42,9 @@ pub use values::Values;
 pub(crate) use watch_event::revisions;
 pub use watch_event::{Revision, WatchEvent};
 
-/// The version of the history format.
-pub(crate) const FORMAT: u32 = 2;
+/// The version of the history format, and the oldest one that is still read.
+const FORMAT: u32 = 3;
+const OLDEST_FORMAT: u32 = 2;
 
 /// What an [`Event::Fault`] has in place of the name of a fault if it is the final heal.
 pub const FINAL_HEAL: &str = "heal";
@@ -655,6 +658,15 @@ pub enum Event {
         /// The effect of the fault on the cluster from its injection to its heal. For a heal, the effect is
         /// empty.
         effect: Box<FaultEffect>,
+    },
+    /// The nemesis has gone on in its script.
+    Script {
+        /// When that ended.
+        time: Time,
+        /// When it began.
+        began: Time,
+        /// What it has done.
+        event: script::ScriptEvent,
     },
     /// A node exited on its own.
     UnexpectedExit {

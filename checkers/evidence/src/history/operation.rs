@@ -4,9 +4,10 @@
 //! stored as operations. All other events are stored as they were recorded. [`History::recorded`] returns all
 //! events in the order of recording.
 
+use super::script::ScriptEntry;
 use super::{
     Appendix, Completion, Edn, Event, FailureReason, Header, MicroOp, NodeId, Object, Op, OpKind, ProcessId,
-    Reply, RunStage, Time, Value, Values,
+    Reply, RunStage, Time, Value, Values, format_2,
 };
 use crate::history::EventRef;
 use crate::history::json::Malformed;
@@ -47,6 +48,9 @@ pub(super) struct Events {
     completions: Vec<u32>,
     /// The events that do not belong to an operation: faults, unexpected exits and stages.
     incidents: Vec<(EventIndex, Event)>,
+    /// The steps of the scripts. They stand apart, because they outnumber the faults, and few readers want
+    /// them.
+    script: Vec<ScriptEntry>,
     last_time: Time,
 }
 
@@ -234,7 +238,12 @@ impl History {
         &self.events.incidents
     }
 
-    /// Returns all events, in the order of recording.
+    /// Returns what the nemesis has recorded about its scripts, in the order of recording.
+    pub fn script(&self) -> &[ScriptEntry] {
+        &self.events.script
+    }
+
+    /// Returns the operations and the incidents, in the order of recording.
     pub fn recorded(&self) -> impl Iterator<Item = (EventIndex, Recorded<'_>)> {
         let Events { count, operations, completions, incidents, .. } = &self.events;
         let mut invoked = operations.iter().peekable();
@@ -250,7 +259,7 @@ impl History {
                     Some((index, Recorded::Complete(operation, completion)))
                 }
                 None => {
-                    // The history of one workload lacks the events of the others.
+                    // The index may be that of a step, or of an operation of another workload.
                     let (_, event) = incidents.next_if(|(at, _)| *at == index)?;
                     Some((index, Recorded::Incident(event)))
                 }
@@ -260,7 +269,16 @@ impl History {
 
     /// Returns a copy of all events.
     pub fn to_events(&self) -> Vec<Event> {
-        self.recorded().map(|(_, recorded)| recorded.to_event()).collect()
+        let mut events: Vec<_> =
+            self.recorded().map(|(index, recorded)| (index, recorded.to_event())).collect();
+        for ScriptEntry { index, began, time, event } in self.script().iter().cloned() {
+            events.push((index, Event::Script { time, began, event }));
+        }
+
+        // A step of format 2 has the index of the fault whose receipt still contains it.
+        events.sort_by_key(|(index, _)| *index);
+        events.dedup_by_key(|(index, _)| *index);
+        events.into_iter().map(|(_, event)| event).collect()
     }
 
     /// Returns the time when a stage began; `None` if the run did not reach the stage.
@@ -307,6 +325,7 @@ impl Event {
             Event::Invoke { time, .. }
             | Event::Complete { time, .. }
             | Event::Fault { time, .. }
+            | Event::Script { time, .. }
             | Event::UnexpectedExit { time, .. }
             | Event::NodeError { time, .. }
             | Event::ChildCrash { time, .. }
@@ -430,7 +449,7 @@ impl HistoryBuilder {
             ));
         }
 
-        let Events { count, operations, completions, incidents, last_time } = &mut self.events;
+        let Events { count, operations, completions, incidents, script, last_time } = &mut self.events;
         let event_index = EventIndex(*count);
         match event {
             Event::Invoke { process, node, op, .. } => {
@@ -489,7 +508,13 @@ impl HistoryBuilder {
                 operation.complete_event = Some(event_index);
                 completions.push(u32::try_from(open).expect("operations in memory are counted in 32 bits"));
             }
-            _ => incidents.push((event_index, event)),
+            Event::Script { began, event, .. } => {
+                script.push(ScriptEntry { index: event_index, began, time, event });
+            }
+            _ => {
+                format_2::convert(event_index, &event, script);
+                incidents.push((event_index, event));
+            }
         }
 
         *count += 1;

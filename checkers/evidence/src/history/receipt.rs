@@ -5,6 +5,7 @@ use std::fmt::Display;
 use serde::{Deserialize, Serialize};
 
 use super::NodeId;
+use super::format_2::FormerSource;
 
 /// The outcome of an injection or heal, with evidence.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -52,10 +53,10 @@ pub struct Observation {
     pub node: Option<NodeId>,
     /// The observed value.
     pub seen: String,
-    /// For a [step](Source::Step): how long before the end of this receipt it began.
+    /// Only format 2 has this: how long before the end of this receipt a step began.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub age_ns: Option<u64>,
-    /// The observed number, for the sources that say what it means.
+    /// Only format 2 has this: the term or the time that a step has seen.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub value: Option<u64>,
 }
@@ -68,48 +69,8 @@ pub enum Source {
     Target,
     /// The settings of the fault.
     Params,
-    /// The scenario that began before this injection.
-    Trigger,
-    /// A condition for which a scenario has waited.
-    Until,
-    /// What a step command has done, in words. The subject is the command.
-    Step,
-    /// Like `Step`, for a command that only gives all nodes the same leader and log at the start of a script.
-    Opening,
-    /// `hold` could not keep the messages of Raft, because the nodes send them over UDP.
-    NotHeld,
-    /// The condition of a wait that has timed out. Or why a step command, the subject, has failed. The value
-    /// is the position of that line in its script, unless chance is known to decide whether it fails.
-    Expired,
-    /// Like `Expired`, for a wait or a step command that is optional.
-    Waived,
-    /// The earlier step that has left a node behind. It directly follows the step that has then failed.
-    LeftBehind,
-    /// A step command has made this node win an election. The value is the term.
-    Elected,
-    /// In a stepped run, this node has begun a term, the value, and no message of a leader was the cause.
-    TimedOut,
-    /// The shortest election timeout that `measure` has found. The values of its results are milliseconds.
-    ShortestTimeout,
-    /// The longest one.
-    LongestTimeout,
-    /// For how long at least a follower has ignored candidates after it had heard from its leader.
-    Promise,
-    /// For how long a node may ignore candidates after its start.
-    StartDelay,
-    /// The latest time at which a leader has answered a read, since it last heard from its followers.
-    Lease,
-    /// A write after the loss of the leader, without which the faults would have outlasted the limit of
-    /// `availability`.
-    Failover,
     /// The fault is a pause by which `until rejoined` makes a write need the other nodes.
     RejoinTest,
-    /// Since the last fault, each member has been part of a bare majority that has committed a write.
-    Rejoined,
-    /// A node has answered a read of every key while it led.
-    StateRead,
-    /// A script has tried that with this node, and failed.
-    StateUnread,
     /// A remark of the nemesis, such as the reason why it skipped a node.
     Nemesis,
     /// The reason why an earlier attempt had no effect.
@@ -162,6 +123,9 @@ pub enum Source {
     Traces,
     /// The simulated cluster.
     Simulation,
+    /// A line of a script, in a history of format 2.
+    #[serde(untagged)]
+    Former(FormerSource),
 }
 
 impl Source {
@@ -190,34 +154,13 @@ impl Observation {
         Self { node: Some(node), ..self }
     }
 
-    /// Sets the value.
-    #[must_use]
-    pub fn with_value(self, value: u64) -> Self {
-        Self { value: Some(value), ..self }
-    }
-
     /// The source and the subject as text: `switch counters n1→n2`.
     pub fn label(&self) -> String {
         let source = match self.source {
             Source::Target => "target",
             Source::Params => "params",
-            Source::Trigger => "trigger",
-            Source::Until => "until",
-            Source::Step | Source::Opening => "step",
-            Source::NotHeld => "not held",
-            Source::Expired => "expired",
-            Source::Waived => "expired (optional)",
-            Source::LeftBehind => "before that",
-            Source::Elected => "elected",
-            Source::TimedOut => "timed out",
-            Source::ShortestTimeout => "shortest election timeout",
-            Source::LongestTimeout => "longest election timeout",
-            Source::Promise => "candidates ignored after a heartbeat",
-            Source::StartDelay => "candidates ignored after a start",
-            Source::Lease => "lease",
-            Source::Failover => "failover",
-            Source::RejoinTest | Source::Rejoined => "rejoined",
-            Source::StateRead | Source::StateUnread => "read-back",
+            Source::Former(_) => "script",
+            Source::RejoinTest => "rejoined",
             Source::Nemesis | Source::Retry => "nemesis",
             Source::Shape => "shape",
             Source::Error => "error",

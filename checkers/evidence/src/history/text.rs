@@ -6,9 +6,10 @@ use std::thread;
 use serde::{Deserialize, Serialize};
 
 use super::appendix::{AppendixBuilder, AppendixLine};
+use super::script::ScriptEvent;
 use super::{
-    Completion, Event, FORMAT, FailureReason, History, HistoryBuilder, Op, OtherOp, ProcessId, Reply, Time,
-    Values,
+    Completion, Event, FORMAT, FailureReason, History, HistoryBuilder, OLDEST_FORMAT, Op, OtherOp, ProcessId,
+    Reply, Time, Values,
 };
 use crate::history::json::{self, Line, Malformed, Warning};
 
@@ -35,6 +36,11 @@ impl Header {
         format!(r#"{{"format":{FORMAT},"kind":"history",{}}}"#, fields(self))
     }
 
+    /// Like [`Header::to_line`], but the same in each version of the harness, for a digest.
+    pub fn to_lasting_line(&self) -> String {
+        format!(r#"{{"format":{OLDEST_FORMAT},"kind":"history",{}}}"#, fields(self))
+    }
+
     /// Like [`Header::to_line`], with the plan of the run as the last field. The checkers do not interpret
     /// it.
     pub fn to_line_with(&self, plan: &impl Serialize) -> String {
@@ -47,7 +53,9 @@ impl Header {
         if kind != "history" {
             return Err(line.malformed("kind", format!("expected `history`, found `{kind}`")));
         }
-        line.expect_format(FORMAT)?;
+        if line.field::<u32>("format")? != OLDEST_FORMAT {
+            line.expect_format(FORMAT)?;
+        }
         Ok(Header {
             origin_ns: line.field("origin_ns")?,
             system: line.field("system")?,
@@ -82,6 +90,9 @@ pub fn write_line(event: &Event) -> String {
             format!(
                 r#""began":{began},"type":"fault"{injection},"fault":{fault},"action":{action},"nodes":{nodes},"effect":{effect},"receipt":{receipt}"#
             )
+        }
+        Event::Script { began, event, .. } => {
+            format!(r#""began":{began},"type":"{}",{}"#, <&str>::from(event), fields(event))
         }
         Event::UnexpectedExit { node, status, crash, cause, intent, log, .. } => {
             let cause = to_json(cause);
@@ -317,6 +328,8 @@ fn read_event(line: &Line<'_>, kind: &str, time: Time) -> Result<Event, Malforme
         })
     };
 
+    let script = |event| Ok(Event::Script { time, began: read_began(line, time)?, event });
+
     match kind {
         "invoke" => Ok(Event::Invoke {
             time,
@@ -328,6 +341,11 @@ fn read_event(line: &Line<'_>, kind: &str, time: Time) -> Result<Event, Malforme
         "fail" => complete(Completion::Fail { reason: read_reason(line)? }),
         "info" => complete(Completion::Info { reason: read_reason(line)? }),
         "fault" => read_fault(line, time),
+        "script" => script(ScriptEvent::Script(line.field(kind)?)),
+        "step" => script(ScriptEvent::Step(line.field(kind)?)),
+        "timers" => script(ScriptEvent::Timers(line.field(kind)?)),
+        "failover" => script(ScriptEvent::Failover(line.field(kind)?)),
+        "timeouts" => script(ScriptEvent::Timeouts(line.field(kind)?)),
         "unexpected-exit" => Ok(Event::UnexpectedExit {
             time,
             node: line.field("node")?,
@@ -366,7 +384,7 @@ fn read_event(line: &Line<'_>, kind: &str, time: Time) -> Result<Event, Malforme
         unknown => Err(line.malformed(
             "type",
             format!(
-                "`{unknown}` is not a type; expected invoke, ok, fail, info, fault, unexpected-exit, node-error, child-crash, spin, not-steppable, overload, shortage, stepped, stage, trace or verdict"
+                "`{unknown}` is not a type; expected invoke, ok, fail, info, fault, script, step, timers, failover, timeouts, unexpected-exit, node-error, child-crash, spin, not-steppable, overload, shortage, stepped, stage, trace or verdict"
             ),
         )),
     }

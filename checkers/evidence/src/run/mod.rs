@@ -9,6 +9,7 @@ mod limit;
 mod observable;
 pub mod overload;
 pub mod receipts;
+pub mod script;
 pub mod summary;
 mod tolerance;
 mod topology;

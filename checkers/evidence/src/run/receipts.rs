@@ -4,23 +4,8 @@
 //! does not work, this assumption is false, and an outage says nothing about the system. Violations of safety
 //! still count, because no fault permits them.
 
-use crate::Evidence;
-use crate::history::{Event, FaultAction, History, NodeId, Observation, Outcome, Receipt, Source};
+use crate::history::{Event, FaultAction, Observation, Outcome, Receipt, Source};
 use crate::text::seconds;
-
-/// Returns the observations from this source in all receipts, in their order.
-pub fn from_source(history: &History, source: Source) -> impl Iterator<Item = &Observation> {
-    observations(history).filter(move |seen| seen.source == source)
-}
-
-/// The observations of all receipts, in their order.
-pub fn observations(history: &History) -> impl Iterator<Item = &Observation> {
-    let receipts = history.incidents().iter().filter_map(|(_, event)| match event {
-        Event::Fault { receipt, .. } => Some(receipt),
-        _ => None,
-    });
-    receipts.flat_map(|receipt| &receipt.evidence)
-}
 
 /// Only probes count, because they do not involve the system. If a node does not start again, the heal is
 /// indeterminate as well, but the cause may be a bug of the system.
@@ -69,19 +54,6 @@ pub fn unused_disk(event: &Event) -> Option<String> {
     ))
 }
 
-/// Reports that messages could pass the fault `hold`, so that step commands did not decide their order.
-pub fn unheld_messages(evidence: &Evidence) -> Option<&'static str> {
-    let mut incidents = evidence.history.incidents().iter();
-    incidents
-        .any(|(_, event)| matches!(event, Event::Fault { receipt, .. } if receipt.has(Source::NotHeld)))
-        .then_some("the nodes commit over UDP, and the harness can hold only TCP")
-}
-
-/// Whether a step command that the scenario requires has failed. A wait that has expired has no subject.
-pub fn has_failed_command(evidence: &Evidence) -> bool {
-    from_source(&evidence.history, Source::Expired).any(|seen| !seen.subject.is_empty())
-}
-
 fn reason(receipt: &Receipt) -> String {
     contrary(receipt).map_or("without evidence".to_owned(), observation)
 }
@@ -102,20 +74,4 @@ fn contrary(receipt: &Receipt) -> Option<&Observation> {
         .evidence
         .iter()
         .rfind(|seen| !matches!(seen.source, Source::Nemesis | Source::Retry | Source::Shape))
-}
-
-/// Returns the nodes that have answered a read of every key in the [ending](crate::Expectations::ending), in
-/// this order.
-pub fn read_in_ending(evidence: &Evidence) -> Vec<NodeId> {
-    let mut nodes = Vec::new();
-    let Some(first) = evidence.expectations.ending else { return nodes };
-    let mut has_begun = false;
-    for (_, event) in evidence.history.incidents() {
-        let Event::Fault { injection, receipt, .. } = event else { continue };
-        has_begun |= *injection >= Some(first);
-        if has_begun {
-            nodes.extend(receipt.nodes_of(Source::StateRead));
-        }
-    }
-    nodes
 }

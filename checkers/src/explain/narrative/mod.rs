@@ -24,8 +24,9 @@ mod violations;
 use std::fmt;
 
 use evidence::disturbance::{Disturbance, start_of_ending, until_healed};
-use evidence::history::{Event, NodeId, RunStage, Source, Time};
-use evidence::receipts::read_in_ending;
+use evidence::history::script::StepKind;
+use evidence::history::{NodeId, RunStage, Time};
+use evidence::script::{self, read_in_ending};
 use evidence::text::plain::message;
 use evidence::text::wording::{Wording, Wordings};
 use evidence::timeline::leadership_intervals;
@@ -175,7 +176,7 @@ pub fn all(
 
     let mut lines = events(evidence, &timed_faults(evidence, wordings));
     if !failures.is_empty() {
-        lines.extend(steps(evidence, Source::Step));
+        lines.extend(steps(evidence));
     }
 
     // Without other events, these lines would only repeat the proof that every report has.
@@ -203,7 +204,7 @@ pub fn all(
     lines
 }
 
-/// Replaces the first election, the fault `hold` and the [opening](Source::Opening) by their result, unless
+/// Replaces the first election, the fault `hold` and the [opening](StepKind::Opening) by their result, unless
 /// something else has happened by then.
 fn summarize_opening(evidence: &Evidence, lines: &mut Vec<Line>) {
     let is_routine = |line: &&Line| {
@@ -211,8 +212,8 @@ fn summarize_opening(evidence: &Evidence, lines: &mut Vec<Line>) {
         matches!(line.topic, Part | Fault(0) | Election | Deposal(_) | Detail)
     };
     let limit = lines.iter().find(|line| !is_routine(line)).map_or(Time::MAX, |line| line.at);
-    let opening = steps(evidence, Source::Opening);
-    let Some(end) = opening.iter().map(|step| step.at).take_while(|at| *at < limit).last() else { return };
+    let opening = script::steps(evidence.history.script()).filter(|(_, step)| step.kind == StepKind::Opening);
+    let Some(end) = opening.map(|(entry, _)| entry.time).take_while(|at| *at < limit).last() else { return };
     let leaders = leadership_intervals(evidence);
     let Some(leader) = leaders.iter().filter(|led| led.touches(end, end)).max_by_key(|led| led.term) else {
         return;
@@ -322,16 +323,11 @@ fn events(evidence: &Evidence, faults: &[TimedFault]) -> Vec<Line> {
     lines
 }
 
-/// Returns a line for each such step command. They are many, and explain only why something went wrong.
-fn steps(evidence: &Evidence, source: Source) -> Vec<Line> {
-    let mut lines = Vec::new();
-    for (_, event) in evidence.history.incidents() {
-        let Event::Fault { time, receipt, .. } = event else { continue };
-        for step in receipt.evidence.iter().filter(|seen| seen.source == source) {
-            lines.push(Line::new(time.saturating_sub(step.age_ns.unwrap_or(0)), Topic::Step, &step.seen));
-        }
-    }
-    lines
+/// Returns a line for each step command. They are many, and explain only why something went wrong.
+fn steps(evidence: &Evidence) -> impl Iterator<Item = Line> {
+    script::steps(evidence.history.script())
+        .filter(|(_, step)| step.kind == StepKind::Command && !step.account.is_empty())
+        .map(|(entry, step)| Line::new(entry.began, Topic::Step, &step.account))
 }
 
 /// Divides a run into periods, and returns the start and the end of each. A period begins with a fault while

@@ -1,13 +1,14 @@
 //! Lets the step commands of a script, such as `elect`, control a simulated cluster. A message takes the
-//! place of a TCP segment.
+//! place of a TCP segment, and counts as one byte.
 
 use std::time::Duration;
 
+use evidence::history::script::ScriptedWrite;
 use evidence::history::trace::Term;
 use evidence::history::{Completion, NodeId, Op, Reply, Time};
 use evidence::timeline::NodeState;
 use harness::workload::{ClientSlot, has_written};
-use nemesis::cluster::{Request, StepControl};
+use nemesis::cluster::{Arrival, Request, StepControl};
 use sandbox::net::Link;
 
 use super::agenda::{MICROSECOND, nanos};
@@ -22,7 +23,7 @@ const STEP: Time = 5 * MICROSECOND;
 const DRAWS_MAX: usize = 100;
 
 /// A write that a script has sent to a node in this term.
-pub(super) struct ScriptedWrite {
+pub(super) struct LastWrite {
     node: NodeId,
     term: Term,
     /// It was invoked after this time.
@@ -49,7 +50,7 @@ impl World {
         })?;
         let key = write.written_key().map(str::to_owned);
         let term = self.state(node).term;
-        self.last_write = Some(ScriptedWrite { node, term, after: self.shared.agenda.now, key });
+        self.last_write = Some(LastWrite { node, term, after: self.shared.agenda.now, key });
         Some(write)
     }
 
@@ -77,20 +78,27 @@ impl StepControl for Simulated<'_> {
         self.waiting(link) > 0
     }
 
-    fn deliver(&self, link: Link, all: bool) -> bool {
+    fn deliver(&self, link: Link, all: bool) -> Arrival {
         let world = &mut *self.world.borrow_mut();
-        let Some(waiting) = world.shared.network.waiting(link, world.shared.agenda.now) else { return false };
-        let Some(receiver) = waiting.front().map(|first| first.to as usize - 1) else { return false };
+        let Some(waiting) = world.shared.network.waiting(link, world.shared.agenda.now) else {
+            return Arrival::default();
+        };
+        let Some(receiver) = waiting.front().map(|first| first.to as usize - 1) else {
+            return Arrival::default();
+        };
         let machine = &mut world.machines[receiver];
-        waiting.drain(..if all { waiting.len() } else { 1 }).for_each(|envelope| machine.receive(envelope));
-        let reacts = machine.raft().is_some() && !machine.is_paused();
+        let messages = if all { waiting.len() } else { 1 };
+        waiting.drain(..messages).for_each(|envelope| machine.receive(envelope));
+        let has_reacted = machine.raft().is_some() && !machine.is_paused();
         machine.run(&mut world.shared);
         world.finish_step();
-        reacts
+        Arrival { bytes: messages, has_reacted }
     }
 
-    fn lose(&self, link: Link) {
+    fn lose(&self, link: Link) -> usize {
+        let messages = self.waiting(link);
         self.world.borrow_mut().shared.network.reset(&[link].into());
+        messages
     }
 
     fn advance(&self, node: NodeId, time: Duration) -> bool {
@@ -113,9 +121,14 @@ impl StepControl for Simulated<'_> {
             }
             Request::Read => world.scripted_read(),
         };
+        world.requested_write = op.as_ref().and_then(ScriptedWrite::of);
         world.add_client(self.plan, node, Job::Once(op));
         world.finish_step();
         world.clients.last().is_some_and(|client| !client.has_failed)
+    }
+
+    fn requested_write(&self) -> Option<ScriptedWrite> {
+        self.world.borrow().requested_write.clone()
     }
 
     /// A simulated node neither forwards a request nor closes an idle connection, so a second request would
@@ -153,7 +166,7 @@ impl StepControl for Simulated<'_> {
         let world = self.world.borrow();
         let acknowledged = world.shared.timeline.counts().last_write_request;
         let is_owed =
-            |write: &ScriptedWrite| (write.node, write.term) == (node, term) && acknowledged <= write.after;
+            |write: &LastWrite| (write.node, write.term) == (node, term) && acknowledged <= write.after;
         world.last_write.as_ref().is_some_and(is_owed)
     }
 

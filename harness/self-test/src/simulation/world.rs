@@ -13,7 +13,7 @@ use evidence::timeline::{Timeline, TimelineEvent};
 use evidence::trace::{Digest, Members, Progress, ReportedSettings, Role, Trace, TraceEvent};
 use harness::plan::{Plan, RandomStream};
 use harness::workload::{self, ClientSlot, Generator};
-use nemesis::actor::{self, FaultRecord};
+use nemesis::actor::{self, Record};
 use raft_kv::api::Status;
 use raft_kv::node::{RaftKvSettings, Tuning};
 use raft_kv::raft::Raft;
@@ -29,7 +29,7 @@ use super::faults::Active;
 use super::injector::Simulated;
 use super::machine::SimMachine;
 use super::network::{CLUSTER, SimNetwork};
-use super::steps::ScriptedWrite;
+use super::steps::LastWrite;
 use super::tracer::SimTracer;
 use super::{Environment, SimulatedRun, Simulation};
 
@@ -51,7 +51,9 @@ pub(super) struct World {
     status_due: Time,
     /// Every injection so far; `None` after its heal.
     pub(super) faults: Vec<Option<Active>>,
-    pub(super) last_write: Option<ScriptedWrite>,
+    pub(super) last_write: Option<LastWrite>,
+    /// What the last request of a script writes.
+    pub(super) requested_write: Option<evidence::history::script::ScriptedWrite>,
 }
 
 /// What all machines and clients use.
@@ -161,7 +163,14 @@ fn inject_faults(plan: &Plan, world: World) -> Result<World> {
     let world = RefCell::new(world);
     let simulated = Simulated { world: &world, plan };
     let execution = plan.execution(Duration::from_nanos(world.borrow().shared.agenda.now));
-    let mut record = |record: FaultRecord| world.borrow_mut().shared.record(|time| record.into_event(time));
+    let mut record = |record: Record| {
+        let shared = &mut world.borrow_mut().shared;
+        match record {
+            Record::Fault(_) => shared.record(|time| record.into_event(time, Duration::ZERO)),
+            // A timestamp takes time, and a step must not move the events after it.
+            Record::Script(..) => shared.history.push(record.into_event(shared.agenda.now, Duration::ZERO)),
+        }
+    };
     actor::run_with(simulated, &simulated, execution, &mut record).map_err(Error::usage)?;
     Ok(world.into_inner())
 }
@@ -202,6 +211,7 @@ impl World {
             status_due: if plan.described.is_some() { 0 } else { NEVER },
             faults: Vec::new(),
             last_write: None,
+            requested_write: None,
         })
     }
 

@@ -123,7 +123,9 @@ fn incident(event: &Event) -> Option<(Json, String)> {
         Event::NodeError { .. } | Event::Overload { .. } | Event::Shortage { .. } | Event::Stepped { .. } => {
             return None;
         }
-        Event::Invoke { .. } | Event::Complete { .. } => unreachable!("an operation is not an incident"),
+        Event::Invoke { .. } | Event::Complete { .. } | Event::Script { .. } => {
+            unreachable!("it is no incident")
+        }
     })
 }
 

@@ -3,9 +3,8 @@
 use std::collections::BTreeMap;
 
 use checkers::{COVERAGE, Finding};
-use evidence::history::Source;
 use evidence::text::seconds;
-use evidence::{Evidence, receipts};
+use evidence::{Evidence, script};
 use nemesis::faults::POWER_LOSS;
 
 use crate::series::journal::test_result::{Obstacle, TestResult, TestState};
@@ -25,9 +24,11 @@ impl Rule {
         let mut result = self.result(evidence, findings, counters);
         let mut obstacle = None;
         if result.state == TestState::NotStaged {
-            let first_failure = receipts::from_source(&evidence.history, Source::Expired).next();
-            obstacle =
-                Some(first_failure.and_then(|seen| seen.value).map_or(Obstacle::Chance, Obstacle::Step));
+            let mut steps = script::steps(evidence.history.script()).zip(0..);
+            let failed = steps.find(|((_, step), _)| step.has_left_script());
+            let certain =
+                failed.filter(|((_, step), _)| step.failure().is_some_and(|failure| !failure.by_chance));
+            obstacle = Some(certain.map_or(Obstacle::Chance, |(_, position)| Obstacle::Step(position)));
         }
 
         let mut situations = self.needs.iter().filter_map(|name| Situation::find(name));
@@ -52,7 +53,7 @@ impl Rule {
         if let Some(violation) = findings.iter().flat_map(Finding::proven_violations).next() {
             return TestState::Failed.because(&violation.title);
         }
-        if let Some(reason) = receipts::unheld_messages(evidence) {
+        if let Some(reason) = script::unheld_messages(evidence) {
             return Skip::UnheldMessages(reason.to_owned()).to_result();
         }
 
