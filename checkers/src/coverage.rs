@@ -492,8 +492,8 @@ fn exercised(evidence: &Evidence, summary: &Summary) -> Vec<String> {
         lines.push(line);
     }
     if let Some(first) = failed_steps(&evidence.history).next() {
-        let waits = count(failed_steps(&evidence.history).count(), "wait");
-        lines.push(format!("{waits} timed out, such as {}", printable(&first.text, 100)));
+        let steps = count(failed_steps(&evidence.history).count(), "step");
+        lines.push(format!("{steps} failed or timed out, such as {}", printable(&first.text, 100)));
     }
     lines
 }

@@ -156,6 +156,9 @@ pub(crate) fn locate(evidence: &Evidence, findings: &mut [Finding]) {
             if finding.violation_form == ViolationForm::DifferenceAtTheEnd {
                 extent.onset_ns = 0;
             }
+            if let Some(culprit) = violation.culprit {
+                extent.nodes = vec![culprit];
+            }
             violation.extent = Some(extent);
         }
     }

@@ -106,6 +106,9 @@ pub struct Violation {
     /// The time that the first line of the text mentions, if it mentions the time of the violation.
     #[serde(skip)]
     pub(crate) at: Option<Time>,
+    /// The node that is at fault, if the events are those of other nodes.
+    #[serde(skip)]
+    pub(crate) culprit: Option<NodeId>,
     /// The time without progress, for a violation of liveness. It begins long before the events that prove
     /// it.
     #[serde(skip)]
@@ -136,6 +139,7 @@ impl Violation {
             events,
             extent: None,
             at: None,
+            culprit: None,
             stall: None,
         }
     }

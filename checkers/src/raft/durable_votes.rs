@@ -211,7 +211,7 @@ fn one_receiver(evidence: &Evidence, violations: &mut Violations<'_>) -> usize {
             if other.node() != candidate {
                 let what = format!("received the vote of {voter} in term {term}, as {} did", other.node());
                 let proof = [(other, format!("received the vote of {voter}"))];
-                violations.add(ViolationKind::TwoVotesInOneTerm, place, &what, &proof);
+                violations.add_of(voter.parse().ok(), ViolationKind::TwoVotesInOneTerm, place, &what, &proof);
             }
         }
     }

@@ -135,12 +135,26 @@ impl<'a> Violations<'a> {
     /// wrong. Each text continues a sentence that [`when`] begins.
     #[cold]
     fn add(&mut self, kind: ViolationKind, wrong: Place<'_>, what: &str, proof: &[(Place<'_>, String)]) {
+        self.add_of(None, kind, wrong, what, proof);
+    }
+
+    /// Like [`add`](Self::add), if the events may be those of other nodes than the `culprit`.
+    #[cold]
+    fn add_of(
+        &mut self,
+        culprit: Option<NodeId>,
+        kind: ViolationKind,
+        wrong: Place<'_>,
+        what: &str,
+        proof: &[(Place<'_>, String)],
+    ) {
         let lines = [(wrong, what)].into_iter().chain(proof.iter().map(|(place, what)| (*place, &**what)));
         let (places, text): (Vec<_>, _) =
             lines.map(|(place, what)| (place, format!("{} {what}", when(self.evidence, place)))).unzip();
         let at = self.evidence.time(wrong);
         if let Some(violation) = self.add_text(kind, None, &places, text) {
             violation.at = Some(at);
+            violation.culprit = culprit;
         }
     }
 

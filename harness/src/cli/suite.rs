@@ -216,6 +216,6 @@ pub(super) fn init(args: &Init) -> Result<ExitCode> {
         ))?;
     }
 
-    super::print(&format!("  {suite} was written; `harness nightly {suite}` runs it\n"))
+    super::print(&format!("  {suite} was written; `harness nightly {suite} --allow-programs` runs it\n"))
         .map(|()| ExitCode::SUCCESS)
 }

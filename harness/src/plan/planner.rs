@@ -7,28 +7,21 @@
 //! The same options, calibration, date and seed give the same plan, byte for byte, whatever has run before. A
 //! planted bug does not change the schedule, so a run and its control get the same faults.
 
-use std::sync::{Arc, LazyLock};
-
-use evidence::Observable;
 use evidence::text::joined;
 use nemesis::faults::{FAULTS, Needs, Params};
 use nemesis::script::{Schedule, Script};
+use serde::{Deserialize, Serialize};
 use systems::error::{Error, Result};
 use systems::{Settings, fetch};
 
 use super::consent::Admitted;
 use super::context::{ChosenBy, FaultSupport, ScheduleContext};
-use super::options::{FaultSource, RATE_PER_ELECTION, resolve};
+use super::options::{FaultSource, resolve};
 use super::validate::check_script;
 use super::{Calibration, Plan, Trial, maintenance};
 use crate::spec::faults::this_machine;
 use crate::spec::left_out::{LeftOut, Omitted};
-use crate::spec::scenario::{self, Scenario};
 use crate::spec::{Mode, RunSpec, Span};
-
-/// The length of a calibration run in real time, and of a stepped one in election timeouts.
-const TRIAL_MS: u64 = 2000;
-const STEPPED_TRIAL_TIMEOUTS: u64 = 15;
 
 /// The heartbeats per election timeout if the harness chooses to step; etcd allows no fewer. Heartbeats are
 /// most of the messages, and so most of the cost, of such a run. Few are enough, because machine load cannot
@@ -37,12 +30,21 @@ const STEPPED_HEARTBEATS: u64 = 5;
 
 /// An election timeout within which both ends of a reset connection can wait out a back-off of a second.
 const LONG_TIMEOUT_MS: u64 = 4000;
+/// One of which several pass before a call with a deadline of a second or two expires.
+const SHORT_TIMEOUT_MS: u64 = 300;
 
-/// The scenario that measures the timers.
-static MEASUREMENT: LazyLock<Vec<Arc<Scenario>>> = LazyLock::new(|| {
-    scenario::read("calibration.toml", include_str!("../../suites/scenarios/calibration.toml"))
-        .expect("each test of a suite parses it")
-});
+/// The election timeout of a run, compared to the one that its options give.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub(crate) enum Timeout {
+    #[default]
+    Usual,
+    /// Many calls expire after a fixed time, and a late answer must come several timeouts after its request.
+    Short,
+    /// A loss resets connections, and a node may then drop messages for a fixed time. If that time is close
+    /// to the timeout, CheckQuorum deposes a leader before it can reach its follower again.
+    Long,
+}
 
 /// Draws the plans for one set of options.
 #[derive(Clone)]
@@ -54,7 +56,7 @@ pub struct Planner {
     pub(crate) given: RunSpec,
     /// See [`prefer`](Self::prefer).
     preferred: RunSpec,
-    support: FaultSupport,
+    pub(super) support: FaultSupport,
 }
 
 impl Planner {
@@ -151,122 +153,8 @@ impl Planner {
         self.prefer(&RunSpec::default())
     }
 
-    /// Returns the plan of a calibration run, or why it is not possible. A size is tried in the `mode`.
-    ///
-    /// It uses the defaults of the description, so that one stored result serves all commands. It takes only
-    /// those of the user's options that identify the system, its timers and its guarantees.
-    pub(crate) fn trial(&self, trial: Trial, mode: Mode) -> Result<Admitted<Plan>> {
-        self.trial_plan(trial, mode, true)
-    }
-
-    /// Returns the plan of [`Trial::Stepping`] without the measurement of the timers.
-    pub(crate) fn unmeasured_trial(&self) -> Result<Admitted<Plan>> {
-        self.trial_plan(Trial::Stepping, Mode::Stepped, false)
-    }
-
-    fn trial_plan(&self, trial: Trial, mode: Mode, may_measure: bool) -> Result<Admitted<Plan>> {
-        let system = self.base.system();
-        let mut spec = RunSpec::with(|spec| {
-            spec.cluster.system.clone_from(&self.given.cluster.system);
-            spec.cluster.binary.clone_from(&self.given.cluster.binary);
-            spec.cluster.election_timeout = self.given.cluster.election_timeout;
-            spec.cluster.heartbeat = self.given.cluster.heartbeat;
-            spec.cluster.param = self.base.options().cluster.param;
-            spec.cluster.nodes = trial.nodes().or(self.given.cluster.nodes).or(Some(self.trial_nodes()));
-            spec.recovery_limit = self.given.recovery_limit;
-            // With a single client, the stale reads that some systems allow do not fail the calibration.
-            spec.concurrency = Some(1);
-            spec.rate = Some(RATE_PER_ELECTION as u32);
-            spec.time_limit = Some(Span(TRIAL_MS));
-            if !self.base.checks_durations() {
-                spec.workload.clone_from(&self.given.workload);
-                spec.consistency.clone_from(&self.given.consistency);
-            }
-        });
-        let programs =
-            self.base.admit(Plan { calibration: Calibration::default(), ..Plan::clone(&self.base) })?;
-
-        let mut measuring = None;
-        match trial {
-            Trial::RealTime => {}
-            Trial::Stepping => {
-                self.supports(Needs::Steps)?;
-                system.defaults.not_stepped.as_ref().map_or(Ok(()), |reason| Err(Error::usage(reason)))?;
-                spec.mode = Some(Mode::Stepped);
-                measuring = self.measuring_plan(&programs, &spec).filter(|_| may_measure);
-
-                let length_ms = STEPPED_TRIAL_TIMEOUTS * spec.cluster.settings(system).election_ms;
-                spec.rate = Some((RATE_PER_ELECTION * TRIAL_MS).div_ceil(length_ms) as u32);
-                spec.time_limit = Some(Span(length_ms));
-            }
-            Trial::OneNode | Trial::TwoNodes => {
-                self.check_small_cluster()?;
-                spec.mode = (mode == Mode::Stepped).then_some(mode);
-            }
-        }
-
-        let mut plan = if let Some(plan) = measuring {
-            plan
-        } else {
-            let source = FaultSource::NONE;
-            let mut plan = resolve(&programs, &spec, &RunSpec::default(), &source)?.with_raft_settings();
-            plan.set_schedule(Schedule::default(), &source);
-            plan
-        };
-
-        // Faulty disks make a run slower and need more CPU, and any run of a search may get them.
-        let context = self.context(&plan);
-        let mut disk_faults = FAULTS.iter().filter(|fault| fault.needs == Needs::Disks);
-        plan.measures_disks =
-            self.source.may_use(Needs::Disks) && disk_faults.any(|fault| context.suits_any_script(fault));
-
-        // The question is whether the system serves at all, and the recovery stage shows that.
-        plan.expectations.ok_operations_min = 1;
-        plan.expectations.operation_kinds.clear();
-        self.base.admit(plan)
-    }
-
-    /// The size of a calibration run: three nodes, unless the runs have fewer or the description requires
-    /// more.
-    fn trial_nodes(&self) -> u16 {
-        let Plan { nodes, program, .. } = &*self.base;
-        let system = self.base.system();
-        let is_possible =
-            |&size: &u16| system.check(size, program.as_ref(), &system.default_settings).is_ok();
-        (3..*nodes).find(is_possible).unwrap_or(*nodes)
-    }
-
-    /// Returns the plan that measures the timers with the options of a trial; `None` if the logs show no Raft
-    /// elections, or if the system allows no step commands.
-    fn measuring_plan(&self, programs: &Admitted<Plan>, trial: &RunSpec) -> Option<Plan> {
-        let spec = RunSpec { rate: Some(1), time_limit: None, ..trial.clone() };
-        let source = FaultSource::Named(MEASUREMENT.clone());
-        let mut plan = Self::for_programs(programs, &spec, source, self.support).ok()?.plan(1).ok()?;
-        if !plan.is_measurable() {
-            return None;
-        }
-
-        // The run has no faults of its own to prove, and a measurement that fails only has no result.
-        plan.expectations.faults.clear();
-        plan.expectations.every_step = false;
-        plan.expectations.last_scenario = None;
-        // The timeouts may be several times as long as the description says.
-        plan.recovery_limit_ms = plan.recovery_limit_ms.max(plan.boot_limit().as_millis() as u64 * 2);
-        plan.expectations.recovery_limit_ms = plan.recovery_limit_ms;
-        Some(plan.with_raft_settings())
-    }
-
-    /// Fails unless the logs show Raft elections. Other protocols may not support a cluster of one or two
-    /// nodes.
-    pub(crate) fn check_small_cluster(&self) -> Result<()> {
-        if self.base.expectations.shown.contains(Observable::Role) {
-            return Ok(());
-        }
-        Err(Error::usage("only Raft is known to work with fewer than three nodes"))
-    }
-
     /// Fails with the reason why the machine lacks a capability.
-    fn supports(&self, needs: Needs) -> Result<()> {
+    pub(super) fn supports(&self, needs: Needs) -> Result<()> {
         let fault = FAULTS.iter().find(|fault| fault.needs == needs).expect("each capability has a fault");
         (self.support)(fault, &Params::default())
     }
@@ -416,24 +304,26 @@ impl Planner {
         })
     }
 
-    /// The same runs with a long election timeout; `None` if they are not stepped, or if the user or the
-    /// description has fixed the timeout.
-    ///
-    /// A loss resets connections, and a node may then drop messages for a fixed time. If that time is close
-    /// to the timeout, CheckQuorum deposes a leader before it can reach its follower again.
-    pub(crate) fn with_long_timeout(&self) -> Option<Self> {
+    /// The same runs with another election timeout; `None` if they have such a timeout already, if they are
+    /// not stepped, or if the user or the description has fixed the timeout.
+    pub(crate) fn with_timeout(&self, timeout: Timeout) -> Option<Self> {
         let Settings { heartbeat_ms, election_ms, .. } = self.base.settings;
         let system = self.base.system();
         let is_free = system.passes("election_ms") && self.given.cluster.election_timeout.is_none();
-        if !self.base.stepped || !is_free || election_ms >= LONG_TIMEOUT_MS {
+        let other_ms = match timeout {
+            Timeout::Usual => election_ms,
+            Timeout::Short => SHORT_TIMEOUT_MS.min(election_ms),
+            Timeout::Long => LONG_TIMEOUT_MS.max(election_ms),
+        };
+        if !self.base.stepped || !is_free || other_ms == election_ms {
             return None;
         }
 
         let mut planner = self.clone();
         let cluster = &mut planner.given.cluster;
-        cluster.election_timeout = Some(Span(LONG_TIMEOUT_MS));
+        cluster.election_timeout = Some(Span(other_ms));
         if system.passes("heartbeat_ms") {
-            cluster.heartbeat.get_or_insert(Span(heartbeat_ms * LONG_TIMEOUT_MS / election_ms));
+            cluster.heartbeat.get_or_insert(Span((heartbeat_ms * other_ms / election_ms).max(1)));
         }
         planner.prefer(&RunSpec::default()).ok()?;
         Some(planner)

@@ -29,6 +29,9 @@ pub(crate) struct Measured {
     pub lease_ms: Option<u64>,
     /// For how long at least a follower has ignored candidates after a heartbeat, if that was measured.
     pub promise_ms: Option<u64>,
+    /// Whether a follower has redirected or refused writes.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub redirects_writes: bool,
 }
 
 impl Measured {
@@ -46,6 +49,7 @@ impl Measured {
             timers,
             lease_ms: results.lease_ms,
             promise_ms: results.promise_ms,
+            redirects_writes: results.forwards_writes == Some(false),
         };
         measured.check().ok().map(|()| measured)
     }
@@ -225,6 +229,11 @@ impl Plan {
     /// Whether a leader answers reads without its followers, so that the tests of leases apply.
     pub(crate) fn has_lease(&self) -> bool {
         self.lease() != Lease::Absent
+    }
+
+    /// Whether the calibration has seen that followers forward no writes.
+    pub(crate) fn redirects_writes(&self) -> bool {
+        self.calibration.measured.is_some_and(|measured| measured.redirects_writes)
     }
 
     /// The longest time for which a leader may answer reads by itself; `None` if no lease excuses that.

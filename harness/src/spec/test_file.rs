@@ -81,6 +81,8 @@ pub(crate) enum StoreFeature {
     Snapshots,
     /// A majority confirms each read.
     ReadsWithoutLease,
+    /// A follower passes the writes of its clients on to the leader.
+    Forwarding,
 }
 
 /// A parsed test.

@@ -99,6 +99,6 @@ fn a_step_can_name_several_roles() {
     checkout.run(0, TEST);
     assert_contains(
         &checkout.read("results/latest/history.jsonl"),
-        &["same-term @a+@b", "had the newest term"],
+        &["same-term @a+@b", "deliver @a<->@b+@old"],
     );
 }

@@ -29,6 +29,7 @@ mod raft_rules;
 mod readme;
 mod scenarios;
 mod spins;
+mod step_records;
 mod stepped;
 mod timers_and_leases;
 mod unprivileged;

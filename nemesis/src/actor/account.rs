@@ -4,6 +4,7 @@
 use std::collections::BTreeSet;
 
 use evidence::history::MILLISECOND;
+use evidence::history::script::{FailureCause, LinkBytes, StepEffect};
 use evidence::text::{count, joined, seconds};
 use sandbox::net::Link;
 
@@ -11,23 +12,36 @@ use super::driver::{Ledger, Miss, links_between};
 use super::step_commands::Operands;
 use crate::script::{DeliveryGoal, StepCommand};
 
+/// Returns nothing for a command that has changed nothing.
 pub(super) fn account(
     command: &StepCommand,
     operands: &Operands,
     ledger: &Ledger,
     miss: Option<&Miss>,
 ) -> String {
-    let mut text = describe(command, operands);
+    let has_changed_something = match command {
+        StepCommand::SameTerm(_) => false,
+        StepCommand::Deliver { .. } | StepCommand::Lose(_) | StepCommand::Elect { .. } => {
+            !ledger.effect.delivered.is_empty() || !ledger.effect.lost.is_empty()
+        }
+        _ => true,
+    };
+    if !has_changed_something {
+        return String::new();
+    }
+
+    let mut text = describe(command, operands, &ledger.effect);
     if !ledger.unblocked.is_empty() {
         text += &format!(", with messages lost on {}", joined(&Vec::from_iter(&ledger.unblocked), ", "));
     }
     if let Some(miss) = miss {
-        text += &format!(", but {}", miss.seen);
+        text += ", but ";
+        text += if miss.cause == FailureCause::VotesRefused { "no election was won" } else { &miss.seen };
     }
     text
 }
 
-fn describe(command: &StepCommand, operands: &Operands) -> String {
+fn describe(command: &StepCommand, operands: &Operands, effect: &StepEffect) -> String {
     let nodes = joined(&operands.nodes, ", ");
     let voters = joined(&operands.voters, ", ");
     let links = describe_links(operands);
@@ -51,7 +65,11 @@ fn describe(command: &StepCommand, operands: &Operands) -> String {
             };
             format!("messages {links} were delivered{}{until}", trips.unwrap_or_default())
         }
-        StepCommand::Lose(_) => format!("the waiting messages {links} were lost"),
+        StepCommand::Lose(_) => {
+            let links: Vec<_> =
+                effect.lost.iter().map(|&LinkBytes(from, to, _)| Link::new(from, to)).collect();
+            format!("the waiting messages on {} were lost", joined(&links, ", "))
+        }
         StepCommand::Write(times, _) => format!("clients sent {nodes} {}", count(times as usize, "write")),
         StepCommand::WriteAgain(_) => format!("a client sent {nodes} another write to the same key"),
         StepCommand::Read(_) => format!("a client asked {nodes} for the key of the last write"),

@@ -171,9 +171,16 @@ impl<'a, I: Injector> Injections<'a, I> {
         self.records.note(ScriptEvent::Script(start), self.time_source.now());
     }
 
+    /// The stages of all open faults, or `only` of that with this number in the current script.
+    fn stages(&self, only: Option<usize>) -> impl Iterator<Item = &Stage<I>> {
+        let position = only.map(|number| self.first + number - 1);
+        let open = self.open.values().filter(move |(open, _)| position.is_none_or(|own| open.number == own));
+        open.map(|(_, stage)| stage)
+    }
+
     /// Whether an injection has no record yet, because it waits or will be retried.
-    pub(super) fn is_injecting(&self) -> bool {
-        self.open.values().any(|(_, stage)| matches!(stage, Stage::Injecting(_) | Stage::Retrying(_)))
+    pub(super) fn is_injecting(&self, only: Option<usize>) -> bool {
+        self.stages(only).any(|stage| matches!(stage, Stage::Injecting(_) | Stage::Retrying(_)))
     }
 
     /// Whether the last injection has a receipt that proves its effect.
@@ -186,8 +193,8 @@ impl<'a, I: Injector> Injections<'a, I> {
         self.open.values().filter_map(|(open, _)| open.leader)
     }
 
-    pub(super) fn is_healing(&self) -> bool {
-        self.open.values().any(|(_, stage)| matches!(stage, Stage::Healing(_)))
+    pub(super) fn is_healing(&self, only: Option<usize>) -> bool {
+        self.stages(only).any(|stage| matches!(stage, Stage::Healing(_)))
     }
 
     /// Whether a fault that requires this capability is being injected or healed.

@@ -8,6 +8,7 @@
 //! | the range of the election timeouts | the followers hear nothing more, until each seeks an election |
 //! | the lease | the leader hears nothing more, and is read again and again |
 //! | how long a node ignores candidates | a rival asks it again and again, until it wins |
+//! | whether followers forward | one gets a write |
 //!
 //! Random timeouts show the shortest one only within about a tenth, which is too coarse for a lease. But a
 //! node that defends its leader ignores candidates for exactly that time (Raft thesis, §4.2.3).
@@ -102,7 +103,15 @@ impl<I: Injector> Stopwatch<'_, '_, I> {
         self.results.shortest_ms = Some(self.timers.shortest_ms);
         self.results.longest_ms = Some(self.timers.longest_ms);
         self.results.lease_ms = lease_ms;
+        self.results.forwards_writes = self.forwards_writes()?;
         Ok(())
+    }
+
+    /// Whether a follower takes a write in the way that the command `write` needs.
+    fn forwards_writes(&mut self) -> Measured<bool> {
+        let Some(leader) = self.settle(10)? else { return Ok(None) };
+        let follower = self.others(leader)[0];
+        Ok(Some(self.driver().write(&[follower], 1, Request::Write).is_ok()))
     }
 
     /// Keeps the leader's messages from its followers, and returns after what time each has timed out.
@@ -345,8 +354,12 @@ impl<I: Injector> Stopwatch<'_, '_, I> {
 
     /// Delivers until nothing waits, while no time passes. Returns the links that have carried a message.
     fn deliver(&mut self, links: &[Link]) -> BTreeSet<Link> {
+        self.driver().deliver(&[], links, None)
+    }
+
+    fn driver(&mut self) -> StepDriver<'_> {
         let (timers, heartbeat_ms) = (self.timers, self.nemesis.execution.heartbeat_ms);
-        StepDriver::new(self.steps(), timers, heartbeat_ms, Vec::new()).deliver(&[], links, None)
+        StepDriver::new(self.steps(), timers, heartbeat_ms, Vec::new())
     }
 
     fn is_any_waiting(&mut self, links: &[Link]) -> bool {

@@ -23,7 +23,7 @@ impl<'a, I: Injector> Nemesis<'a, I> {
         before: &CounterValues,
         line: &mut OpenLine<'_>,
     ) -> Result<(), ScheduleAbort> {
-        let has_occurred = self.await_condition(condition, limit_ms, before, &mut line.step.effect)?;
+        let has_occurred = self.await_condition(condition, limit_ms, before, line)?;
         if !has_occurred {
             self.fail(line, StepFailure::new(format!("until {condition}"), FailureCause::TimedOut, ""));
         }
@@ -50,14 +50,16 @@ impl<'a, I: Injector> Nemesis<'a, I> {
         condition: &Condition,
         limit_ms: u64,
         before: &CounterValues,
-        effect: &mut StepEffect,
+        line: &mut OpenLine<'_>,
     ) -> Result<bool, ScheduleAbort> {
+        let only = line.script.restart_awaited_at(line.position);
+        let effect = &mut line.step.effect;
         match condition {
             Condition::Injected => {
-                let has_ended = self.await_injections(limit_ms)?;
+                let has_ended = self.await_injections(limit_ms, only)?;
                 Ok(has_ended && self.faults.has_last_taken_effect())
             }
-            Condition::Healed => self.await_heals(limit_ms),
+            Condition::Healed => self.await_heals(limit_ms, only),
             Condition::Served if self.execution.failover.is_some() => self.await_write(),
             Condition::Served => self.wait_for(limit_ms, &|_| Awaited::write_after(before.now)),
             Condition::CaughtUp => self.wait_for(limit_ms, &|faults| caught_up(faults, before.clone())),
@@ -74,15 +76,15 @@ impl<'a, I: Injector> Nemesis<'a, I> {
         }
     }
 
-    fn await_injections(&mut self, limit_ms: u64) -> Result<bool, ScheduleAbort> {
-        self.wait_for(limit_ms, &|faults| Awaited::Task.only_if(faults.is_injecting()))
+    fn await_injections(&mut self, limit_ms: u64, only: Option<usize>) -> Result<bool, ScheduleAbort> {
+        self.wait_for(limit_ms, &|faults| Awaited::Task.only_if(faults.is_injecting(only)))
     }
 
     /// In a stepped run, also waits for the startup commands of restarted nodes. They run in the time of the
     /// harness, which stands still during step commands. But one of them may need messages that are held, so
     /// this wait is short, and cannot fail.
-    fn await_heals(&mut self, limit_ms: u64) -> Result<bool, ScheduleAbort> {
-        let has_healed = self.wait_for(limit_ms, &|faults| Awaited::Task.only_if(faults.is_healing()))?;
+    fn await_heals(&mut self, limit_ms: u64, only: Option<usize>) -> Result<bool, ScheduleAbort> {
+        let has_healed = self.wait_for(limit_ms, &|faults| Awaited::Task.only_if(faults.is_healing(only)))?;
         self.wait_for(self.execution.timers.shortest_ms, &|faults| {
             Awaited::Poll.only_if(faults.injector.steps().is_some_and(StepControl::is_any_node_starting))
         })?;
@@ -106,7 +108,7 @@ impl<'a, I: Injector> Nemesis<'a, I> {
     /// at once.
     fn await_step_down(&mut self, injection_limit_ms: u64) -> Result<bool, ScheduleAbort> {
         let Some(limit_ms) = self.execution.step_down_ms else { return Ok(false) };
-        self.await_injections(injection_limit_ms)?;
+        self.await_injections(injection_limit_ms, None)?;
         let links = self.connectivity();
         let is_cut_off = |leader| links.running.contains(&leader) && links.lacks_majority(leader);
         if !self.faults.leaders_at_injections().any(is_cut_off) {

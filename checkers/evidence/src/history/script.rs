@@ -108,7 +108,10 @@ pub struct StepFailure {
     pub instruction: String,
     /// What the evidence shows.
     pub cause: FailureCause,
-    /// The same in words, with the nodes.
+    /// The node that has refused a write.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub node: Option<NodeId>,
+    /// The cause in words, with the nodes.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub seen: String,
     /// Whether a node's random timeout may be the deeper cause.
@@ -214,6 +217,8 @@ pub struct Measurements {
     pub start_ms: Option<u64>,
     /// The latest time at which a leader has answered a read, since it last heard from its followers.
     pub lease_ms: Option<u64>,
+    /// Whether a follower that knows its leader takes a write, and neither redirects nor refuses it.
+    pub forwards_writes: Option<bool>,
 }
 
 impl Step {
@@ -249,7 +254,14 @@ impl Step {
 impl StepFailure {
     /// Returns a failure without a deeper cause.
     pub fn new(instruction: impl Into<String>, cause: FailureCause, seen: impl Into<String>) -> Self {
-        Self { instruction: instruction.into(), cause, seen: seen.into(), by_chance: false, earlier: None }
+        Self {
+            instruction: instruction.into(),
+            cause,
+            node: None,
+            seen: seen.into(),
+            by_chance: false,
+            earlier: None,
+        }
     }
 }
 

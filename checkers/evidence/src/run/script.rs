@@ -105,6 +105,7 @@ pub fn measurements(history: &History) -> Measurements {
             promise_ms: new.promise_ms.or(all.promise_ms),
             start_ms: new.start_ms.or(all.start_ms),
             lease_ms: new.lease_ms.or(all.lease_ms),
+            forwards_writes: new.forwards_writes.or(all.forwards_writes),
         };
     }
     all

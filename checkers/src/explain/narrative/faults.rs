@@ -216,7 +216,7 @@ fn phrases_of_effect(
     } else if !effect.stopped.is_empty() {
         both("NODES WAS paused", "the pause of NODES ended")
     } else if !effect.removed.is_empty() && effect.abandoned {
-        both("the removal of NODES was requested, and stayed pending", "that removal was abandoned")
+        both("the removal of NODES was requested", fate_of_removal(evidence, fault))
     } else if !effect.learners.is_empty() {
         both("the harness began to make NODES a learner", "the harness began to make NODES a voter again")
     } else if !effect.removed.is_empty() {
@@ -242,6 +242,22 @@ fn phrases_of_effect(
         // The settings may say what was hit, as in `kill:process=sentinel`.
         let name = settings(evidence, fault);
         (format!("{name} began on NODES"), format!("{name} ended on NODES"))
+    }
+}
+
+/// Describes the heal of a removal whose outcome was open. Only that heal finds out what has become of it.
+fn fate_of_removal(evidence: &Evidence, removal: &Disturbance) -> &'static str {
+    let has_found = |source| {
+        evidence.history.incidents().iter().any(|(_, event)| {
+            matches!(event, Event::Fault { injection, receipt, .. } if *injection == removal.injection && receipt.has(source))
+        })
+    };
+    if has_found(Source::FoundRemoved) {
+        "that removal had been committed, and the harness began to add NODES back"
+    } else if has_found(Source::FoundVoter) {
+        "that removal had not been committed"
+    } else {
+        "the harness began to undo that removal, if it had been committed"
     }
 }
 

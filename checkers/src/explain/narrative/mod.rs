@@ -24,7 +24,7 @@ mod violations;
 use std::fmt;
 
 use evidence::disturbance::{Disturbance, start_of_ending, until_healed};
-use evidence::history::script::StepKind;
+use evidence::history::script::{FailureCause, StepKind};
 use evidence::history::{NodeId, RunStage, Time};
 use evidence::script::{self, read_in_ending};
 use evidence::text::plain::message;
@@ -79,7 +79,8 @@ pub enum Topic {
     Election,
     /// The campaign of another node has ended the term of this leader.
     Deposal(NodeId),
-    /// The leader has stayed, operations were counted, or no write has succeeded for a long time.
+    /// The leader has stayed, operations were counted, a step has failed, or no write has succeeded for a
+    /// long time.
     Result,
     /// A leader has stepped down, or a node has lost an election or repaired its log.
     Detail,
@@ -175,9 +176,7 @@ pub fn all(
     }
 
     let mut lines = events(evidence, &timed_faults(evidence, wordings));
-    if !failures.is_empty() {
-        lines.extend(steps(evidence));
-    }
+    lines.extend(steps(evidence, !failures.is_empty()));
 
     // Without other events, these lines would only repeat the proof that every report has.
     if let Some(shown) = shown
@@ -323,11 +322,27 @@ fn events(evidence: &Evidence, faults: &[TimedFault]) -> Vec<Line> {
     lines
 }
 
-/// Returns a line for each step command. They are many, and explain only why something went wrong.
-fn steps(evidence: &Evidence) -> impl Iterator<Item = Line> {
-    script::steps(evidence.history.script())
-        .filter(|(_, step)| step.kind == StepKind::Command && !step.account.is_empty())
-        .map(|(entry, step)| Line::new(entry.began, Topic::Step, &step.account))
+/// Returns a line for each required step that has failed. `in_full` adds the other step commands, which are
+/// many, and explain only why something went wrong.
+fn steps(evidence: &Evidence, in_full: bool) -> Vec<Line> {
+    let mut lines = Vec::new();
+    for (entry, step) in script::steps(evidence.history.script()) {
+        let is_told = in_full && step.kind == StepKind::Command && !step.account.is_empty();
+        if is_told {
+            lines.push(Line::new(entry.began, Topic::Step, &step.account));
+        }
+
+        // A history of format 2 has the account of a failed command in another step.
+        let untold = step.failure().filter(|failure| !is_told && failure.cause != FailureCause::Unrecorded);
+        if let Some(failure) = untold.filter(|_| !step.is_optional) {
+            lines.push(Line::new(
+                entry.time,
+                Topic::Result,
+                script::describe_failure((entry, step), failure),
+            ));
+        }
+    }
+    lines
 }
 
 /// Divides a run into periods, and returns the start and the end of each. A period begins with a fault while

@@ -74,6 +74,11 @@ impl StepControl for Simulated<'_> {
         shared.network.waiting(link, shared.agenda.now).map_or(0, |waiting| waiting.len())
     }
 
+    /// A simulated link loses what it has when it is cut.
+    fn has_blocked_data(&self, _: Link) -> bool {
+        false
+    }
+
     fn has_data(&self, link: Link) -> bool {
         self.waiting(link) > 0
     }
@@ -112,6 +117,13 @@ impl StepControl for Simulated<'_> {
         }
         is_for_all
     }
+
+    /// A new leader of raft-kv never waits for the lease of the old one.
+    fn has_lease(&self) -> bool {
+        false
+    }
+
+    fn outlast_leases(&self) {}
 
     fn request(&self, node: NodeId, request: Request) -> bool {
         let world = &mut *self.world.borrow_mut();

@@ -33,8 +33,9 @@ pub(crate) enum Change {
 pub(super) fn between(recorded: &Record, replayed: &Record, stepping: Option<&Stepping>) -> Vec<Change> {
     let mut changes = Vec::new();
     let inexact = |stepping: Option<&Stepping>| stepping?.inexact.clone();
-    changes.extend(inexact(recorded.stepping()).map(Change::RecordIsInexact));
-    changes.extend(inexact(stepping).map(Change::ReplayIsInexact));
+    // No replay can repeat an inexact record, so one reason is enough.
+    let of_record = inexact(recorded.stepping()).map(Change::RecordIsInexact);
+    changes.extend(of_record.or_else(|| inexact(stepping).map(Change::ReplayIsInexact)));
     let mut add = |change, has_changed: bool| {
         if has_changed {
             changes.push(change);

@@ -1,5 +1,6 @@
 //! Compares one run with the expectation of its case, and counts what it has exercised.
 
+use std::cmp::Ordering;
 use std::collections::BTreeMap;
 
 use evidence::Evidence;
@@ -7,7 +8,7 @@ use evidence::history::RunStage;
 use evidence::summary::Summary;
 
 use super::worker::Worker;
-use crate::plan::Plan;
+use crate::plan::{Plan, Timeout};
 use crate::results::findings::SavedFindings;
 use crate::results::run_dir::RunDir;
 use crate::results::symptom::system_of;
@@ -47,11 +48,15 @@ impl Worker<'_> {
         tally.add(Tally::from_run(known, plan.seed, found, is_hit, &system_of(plan)));
 
         let base = self.cases[case].config();
-        let has_long_timeout = base.is_some_and(|base| base.settings.election_ms < plan.settings.election_ms);
-        if !has_long_timeout {
+        let timeout = match base.map(|base| plan.settings.election_ms.cmp(&base.settings.election_ms)) {
+            Some(Ordering::Less) => Timeout::Short,
+            Some(Ordering::Greater) => Timeout::Long,
+            Some(Ordering::Equal) | None => Timeout::Usual,
+        };
+        if timeout == Timeout::Usual {
             tally.timer_remarks.extend(plan.timer_remarks());
         }
-        let judged = JudgedRun { plan, evidence, found, run, counters: &values, has_long_timeout };
+        let judged = JudgedRun { plan, evidence, found, run, counters: &values, timeout };
         self.entry(case).kind.questions().judge_run(&judged, &mut tally);
 
         // A violation explains why the rest of its run was not exercised. If it is accepted, that run has

@@ -47,8 +47,8 @@ impl Worker<'_> {
     /// settings and not from different faults.
     fn plan_among_sides(&self, job: &RunJob) -> Result<Plan> {
         let prepared = &self.cases[job.case];
-        let long = self.long_timeout_planner(job)?;
-        let planner = long.as_ref().unwrap_or(prepared.planner()?);
+        let retimed = self.retimed_planner(job)?;
+        let planner = retimed.as_ref().unwrap_or(prepared.planner()?);
 
         let is_paired = |other: &&PreparedCase| match prepared.conduct.pairing {
             Pairing::None => false,
@@ -64,12 +64,11 @@ impl Worker<'_> {
         Ok(plan)
     }
 
-    /// Every second run of a case that retries has a [long timeout](Planner::with_long_timeout), if that is
+    /// The planner of a run that has [another timeout](Planner::with_timeout) than its case, if that is
     /// possible.
-    fn long_timeout_planner(&self, job: &RunJob) -> Result<Option<Planner>> {
-        let is_due = self.cases[job.case].conduct.retries && job.number.is_some_and(|number| number % 2 == 1);
+    fn retimed_planner(&self, job: &RunJob) -> Result<Option<Planner>> {
         let usual = self.cases[job.case].planner()?;
-        let Some(mut planner) = is_due.then(|| usual.with_long_timeout()).flatten() else { return Ok(None) };
+        let Some(mut planner) = usual.with_timeout(job.timeout) else { return Ok(None) };
 
         // Without faults of its own, the trial needs no faulty disks, so one serves all tests.
         let mut faultless = planner.clone();

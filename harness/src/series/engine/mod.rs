@@ -30,6 +30,7 @@ use systems::checkout::CodeVersion;
 use systems::error::{Error, ErrorOrigin, Result};
 use systems::program::sha256;
 
+use crate::plan::Timeout;
 use crate::report::{print_labelled, print_progress};
 use crate::results::locate::{ignore_in_git, make_latest};
 use crate::run::calibrate::Calibrator;
@@ -283,7 +284,7 @@ fn calibrate(
 
         failures.extend(prepared.calibrate(entry, calibrator, measures_demand)?);
         for ran in failures {
-            failed.push((RunJob { case, number: None, seed: 0, replay: None }, ran));
+            failed.push((RunJob { case, number: None, seed: 0, timeout: Timeout::Usual, replay: None }, ran));
         }
     }
 

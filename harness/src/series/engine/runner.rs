@@ -27,7 +27,7 @@ use super::triage::Triage;
 use super::worker::{RunJob, Worker};
 use crate::os::pool::{cores, measure_idle_cores};
 use crate::plan::consent::Admitted;
-use crate::plan::{CoverageGoal, Plan};
+use crate::plan::{CoverageGoal, Plan, Timeout};
 use crate::report::{Task, print_labelled};
 use crate::run::child::is_interrupted;
 use crate::search::Queue;
@@ -424,21 +424,25 @@ impl<'a> SeriesRunner<'a> {
 
         // `order` is compared field by field, and the least case runs next.
         let open = (0..self.cases.len())
-            .filter(|&case| self.next_seed(state, case).is_some() && !self.awaits_first_run(state, case));
+            .filter(|&case| self.next_seed(state, case).is_some() && !self.awaits_run(state, case));
         let case = open.min_by_key(order)?;
         Some(RunJob {
             case,
             number: Some(state.cases[case].next),
             seed: self.next_seed(state, case)?,
+            timeout: state.cases[case].need.timeout,
             replay: None,
         })
     }
 
-    /// Whether the first run of a case that retries is in progress. It usually decides the case, and to plan
-    /// the second one can cost a calibration.
-    fn awaits_first_run(&self, state: &RunnerState, case: usize) -> bool {
-        let is_first = |job: &RunJob| job.case == case && job.number == Some(0);
-        self.cases[case].conduct.retries && state.running.iter().any(|(job, _)| is_first(job))
+    /// Whether a case that retries has a run in progress, whose result decides on the next. With `--runs`,
+    /// only the first is awaited, because to plan another can cost a calibration.
+    fn awaits_run(&self, state: &RunnerState, case: usize) -> bool {
+        let is_awaited = |job: &RunJob| {
+            job.number == Some(0) || (job.number.is_some() && !self.worker.options.is_exhaustive)
+        };
+        self.cases[case].conduct.retries
+            && state.running.iter().any(|(job, _)| job.case == case && is_awaited(job))
     }
 
     /// The seed of the next run of a case, if it needs one.
@@ -525,8 +529,13 @@ fn next_replay(state: &RunnerState, triage: &Triage<'_>) -> Option<(RunJob, bool
 
     let (is_optional, nth, index) = due.into_iter().min()?;
     let subject = &triage.subjects[index];
-    let job =
-        RunJob { case: subject.case, number: None, seed: subject.plan.seed, replay: Some((index, nth)) };
+    let job = RunJob {
+        case: subject.case,
+        number: None,
+        seed: subject.plan.seed,
+        timeout: Timeout::Usual,
+        replay: Some((index, nth)),
+    };
     Some((job, !is_optional))
 }
 

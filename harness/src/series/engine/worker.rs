@@ -23,8 +23,8 @@ use super::options::SeriesOptions;
 use super::policy::Policy;
 use super::prepare::PreparedCase;
 use crate::failures::RunPurpose;
-use crate::plan::Plan;
 use crate::plan::consent::Admitted;
+use crate::plan::{Plan, Timeout};
 use crate::reproduce::replay::Sought;
 use crate::results::evidence::read_evidence;
 use crate::results::symptom::{GroupKey, symptoms, system_of};
@@ -47,6 +47,7 @@ pub(crate) struct RunJob {
     /// The number of the run within its case, from 0. `None` for a calibration run or a replay.
     pub number: Option<u64>,
     pub seed: u64,
+    pub timeout: Timeout,
     /// For a replay, the index of its subject and its number.
     pub replay: Option<(usize, u32)>,
 }
@@ -62,7 +63,7 @@ pub(crate) struct Worker<'a> {
     /// The directories of the interrupted runs that have been checked already.
     pub(super) collected: Mutex<BTreeSet<PathBuf>>,
     quota: RunQuota,
-    /// Measures the timers at the long timeout, when a test first needs it.
+    /// Measures the timers at another timeout, when a test first needs it.
     pub(super) calibrator: Mutex<Calibrator<'a>>,
     /// Whether the cases were prepared with timers that no longer hold.
     pub(super) has_outdated_timers: AtomicBool,
@@ -266,7 +267,7 @@ impl<'a> Worker<'a> {
         let is_kept = (is_notable && self.quota.admits(record.case, &other_symptoms))
             || has_needed_failure
             // The report names the plan of a run that has not staged its test.
-            || !tally.obstacles.is_empty()
+            || !tally.attempts.is_empty()
             || self.options.keeps_runs
             || self.cases[record.case].conduct.keeps_runs;
 

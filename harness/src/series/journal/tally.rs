@@ -15,7 +15,7 @@ use checkers::{CHECKERS, Verdict};
 use serde::{Deserialize, Serialize};
 
 use super::covered::{CoverageCounts, Dimension};
-use super::test_result::{Obstacle, TestResults};
+use super::test_result::{Attempt, TestResults};
 use crate::failures::SymptomKey;
 use crate::plan::TimerRemark;
 use crate::results::findings::SavedFindings;
@@ -54,9 +54,9 @@ pub(crate) struct Tally {
     /// The result of each rule of a test.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub test_results: TestResults,
-    /// What has kept a test from being staged, for each such run, in sorted order.
+    /// The runs that have not staged their test, in sorted order.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub obstacles: Vec<Obstacle>,
+    pub attempts: Vec<Attempt>,
     /// What the calibration has changed about the description.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub timer_remarks: BTreeSet<TimerRemark>,
@@ -238,8 +238,8 @@ impl Tally {
         self.nodes_cpu_s += other.nodes_cpu_s;
         self.search.add(&other.search);
         self.leader_changes += other.leader_changes;
-        self.obstacles.extend(other.obstacles);
-        self.obstacles.sort_unstable();
+        self.attempts.extend(other.attempts);
+        self.attempts.sort_unstable();
         self.timer_remarks.extend(other.timer_remarks);
 
         for (kind, items) in other.covered.0 {

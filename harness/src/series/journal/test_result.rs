@@ -16,9 +16,7 @@ use std::path::PathBuf;
 use evidence::Observable;
 use serde::{Deserialize, Serialize};
 
-/// A test gets no further seeds after this number of runs that have failed at the same step, if these are
-/// most of its runs. By then, it has also had a long timeout, if that is possible.
-const SAME_STEP_MAX: usize = 3;
+use crate::plan::Timeout;
 
 /// The result of a test, with its reason. Of the results of several runs, the greatest counts.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -48,6 +46,8 @@ pub(crate) enum Feature {
     /// A lease that tolerates a slow clock.
     ClockDrift,
     Snapshots,
+    /// Followers that pass writes on to their leader.
+    Forwarding,
     /// Support for the fault with this name.
     Fault(String),
     /// Patterns for these kinds of events.
@@ -58,28 +58,24 @@ pub(crate) enum Feature {
     Unnamed(String),
 }
 
-/// What has kept one run from staging a test.
+/// A run that has not staged its test.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-#[serde(rename_all = "kebab-case")]
-pub(crate) enum Obstacle {
-    /// Something that another seed may well change, such as a node's timeout.
-    Chance,
-    /// The step command at this position of the script has failed.
-    Step(u64),
-    /// A property of the description, such as the directory of its log.
-    Lasting,
+pub(crate) struct Attempt {
+    pub remedy: Remedy,
+    /// The number of the step that has failed; `None` if none has, or if chance may have decided that.
+    pub step: Option<u64>,
+    pub timeout: Timeout,
 }
 
-impl Obstacle {
-    /// Whether these obstacles of all runs of a test with this number of `rules` show that no other seed will
-    /// stage it.
-    pub(crate) fn rule_out_staging(all: &[Self], rules: usize) -> bool {
-        let times = |wanted: &Self| all.iter().filter(|obstacle| *obstacle == wanted).count();
-        let steps = all.iter().filter(|obstacle| matches!(obstacle, Self::Step(_)));
-        let at_one_step = steps.map(times).max().unwrap_or(0);
-        times(&Self::Lasting) >= rules
-            || (at_one_step >= SAME_STEP_MAX * rules && 2 * at_one_step > all.len())
-    }
+/// What may help after a run has not staged its test, the most hopeful first.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub(crate) enum Remedy {
+    AnotherSeed,
+    LongerTimeout,
+    ShorterTimeout,
+    /// The cause is a property of the store or its description, such as the directory of its log.
+    Nothing,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, strum::Display)]

@@ -34,7 +34,7 @@ impl Questions for Expectation {
         } else {
             NextRun::Needed
         };
-        Need { next_run, extra_runs: 0 }
+        Need { next_run, ..Need::default() }
     }
 
     fn outcome(&self, runs: &EntryRuns<'_>, side: usize, is_unfinished: bool) -> CaseOutcome {

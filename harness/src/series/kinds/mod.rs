@@ -22,7 +22,7 @@ use evidence::Evidence;
 use serde::Serialize;
 use systems::error::Error;
 
-use crate::plan::{Plan, Planner};
+use crate::plan::{Plan, Planner, Timeout};
 use crate::report::series::{Section, Table};
 use crate::results::findings::SavedFindings;
 use crate::results::run_dir::RunDir;
@@ -104,8 +104,8 @@ pub(crate) struct Conduct {
     pub measures_timers: bool,
     /// Whether kills may replace its power losses on a machine without faulty disks.
     pub allows_kills: bool,
-    /// Whether its first run usually decides it, so that the others are retries. They then wait for the
-    /// first, stay in its shard, and every second one has a long election timeout.
+    /// Whether its first run usually decides it, so that the others are retries. Each of those waits for
+    /// the run before it, and stays in its shard.
     pub retries: bool,
     pub pairing: Pairing,
     /// Whether its counters matter. Each run then lasts until its time limit, and no run starts beside it
@@ -179,6 +179,8 @@ pub(crate) struct Need {
     pub next_run: NextRun,
     /// The runs that it gets beyond the `runs` of its entry.
     pub extra_runs: u64,
+    /// The election timeout of its next run.
+    pub timeout: Timeout,
 }
 
 /// Whether a case needs another run. `--runs` overrides that.
@@ -200,8 +202,8 @@ pub(crate) struct JudgedRun<'a> {
     pub found: &'a SavedFindings,
     pub run: &'a RunDir,
     pub counters: &'a BTreeMap<String, f64>,
-    /// Whether it has a longer election timeout than its case.
-    pub has_long_timeout: bool,
+    /// How its election timeout compares to that of its case.
+    pub timeout: Timeout,
 }
 
 /// What a report says about an entry, beyond the outcomes and the failures of its cases.

@@ -36,6 +36,7 @@ pub(crate) enum Skip {
     },
     HasLease,
     NoClockDrift,
+    RedirectsWrites,
     /// The description needs these `fields`. That is a lacking `feature`, unless it shows no leaders or
     /// terms.
     NoEvidence {
@@ -71,6 +72,7 @@ impl Skip {
             Self::NoSnapshots => Some(Feature::Snapshots),
             Self::NoLease { .. } => Some(Feature::Lease),
             Self::HasLease => Some(Feature::ReadsWithoutLease),
+            Self::RedirectsWrites => Some(Feature::Forwarding),
             Self::NoClockDrift => Some(Feature::ClockDrift),
             Self::NoEvidence { feature, .. } | Self::NoPromise { feature, .. } => feature.clone(),
             Self::Contradicted(_)
@@ -102,6 +104,7 @@ impl fmt::Display for Skip {
             Self::NoLease { is_measured: true } => f.write_str("reads use no lease"),
             Self::NoLease { is_measured: false } => f.write_str("the description states no `settings.lease_reads`"),
             Self::HasLease => f.write_str("reads use a lease, which has tests of its own"),
+            Self::RedirectsWrites => f.write_str("followers redirect writes, or refuse them"),
             Self::NoClockDrift => f.write_str("the description lists `clock-rate` under [opt_in_faults]"),
             Self::NoEvidence { fields, .. } => write!(f, "the description needs {fields}"),
             Self::NoPromise { checker, .. } => {

@@ -10,7 +10,7 @@ mod file;
 mod folder;
 mod kind;
 mod rule;
-pub(crate) mod situations;
+mod situation;
 #[cfg(test)]
 mod tests;
 
@@ -25,6 +25,7 @@ use crate::spec::test_file::{self, Wanted};
 pub(crate) use entry::{Case, Entry, cases};
 pub(crate) use expect::Expect;
 pub(crate) use kind::{Comparison, Expectation, Kind, Measurement, Test};
+pub(crate) use situation::Situation;
 
 /// The name and the text of the default night, which `harness init` copies.
 pub(crate) const NIGHTLY: (&str, &str) = ("nightly", include_str!("../../../suites/nightly.toml"));

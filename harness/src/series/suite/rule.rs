@@ -3,11 +3,12 @@
 use checkers::finding::ViolationKind;
 use checkers::{BOUNDS, Target};
 use evidence::timeline::COUNTERS;
+use strum::VariantNames;
 use systems::error::{Error, Result};
 use systems::names;
 
+use super::Situation;
 use super::expect::parse_kind;
-use super::situations::SITUATIONS;
 use crate::spec::test_file::Rule;
 
 /// What checkers count among the things that they have examined, as far as a test can need it.
@@ -30,7 +31,7 @@ impl Rule {
             names::find("counter", name, COUNTERS.iter(), |counter| counter.name)?;
         }
         for name in &self.needs {
-            let stepped = SITUATIONS.map(|situation| situation.name);
+            let stepped = Situation::VARIANTS.iter().copied();
             let known = COUNTERS.iter().map(|counter| counter.name).chain(EXAMINED).chain(stepped);
             names::find("counter", name, known, |known| known).map_err(|error| error.within("needs"))?;
         }

@@ -284,6 +284,7 @@ impl Network {
         let mut links = table.held.links.lock();
         let lost: Vec<_> =
             self.lanes(link).flat_map(|lane| std::mem::take(&mut links[lane].segments)).collect();
+        let is_cut = self.lanes(link).any(|lane| table.rule(lane).block);
         let mut reset = Vec::new();
         for (_, Segment { ports, .. }, payload) in &lost {
             if reset.contains(ports) {
@@ -293,7 +294,13 @@ impl Network {
             let back = table.lane(table.link(to, from), &[ports.0, ports.1]);
             links[back].segments.retain(|(_, other, _)| other.ports != (ports.1, ports.0));
             match payload {
-                Payload::Packet(packet) => self.reset_connection(link, packet)?,
+                Payload::Packet(packet) => {
+                    let last = lost.iter().rev().find_map(|(_, segment, payload)| match payload {
+                        Payload::Packet(last) if is_cut && segment.ports == *ports => Some(&last[..]),
+                        _ => None,
+                    });
+                    self.reset_connection(link, packet, last)?;
+                }
                 Payload::Chunk(chunk) => chunk.reset_connection(),
             }
         }
@@ -301,11 +308,14 @@ impl Network {
     }
 
     /// The receiver of a packet gets a reset in its place. The sender is made to send a challenge ACK (RFC
-    /// 5961), to which the receiver's kernel responds with a reset.
-    fn reset_connection(&self, link: Link, packet: &[u8]) -> io::Result<()> {
+    /// 5961), to which the receiver's kernel responds with a reset. That ACK cannot cross a cut link, so
+    /// there the sender gets a reset for its `last` packet instead.
+    fn reset_connection(&self, link: Link, packet: &[u8], last: Option<&[u8]>) -> io::Result<()> {
         let Some((source, destination)) = packet::ends(packet) else { return Ok(()) };
+        let to_sender =
+            last.and_then(packet::reset_for).unwrap_or_else(|| packet::challenge(destination, source));
         nix::unistd::write(self.tun(link.to)?, &packet::reset_instead(packet).unwrap_or_default())?;
-        nix::unistd::write(self.tun(link.from)?, &packet::challenge(destination, source))?;
+        nix::unistd::write(self.tun(link.from)?, &to_sender)?;
         Ok(())
     }
 

@@ -156,12 +156,22 @@ impl StepDriver<'_> {
         let delivery = Delivery::on(links).limited_to(trips).until(goal);
         let delivery = delivery.with_heartbeats(Some(leader), self.heartbeats_per_timeout());
         let is_done = || is_over() || !self.leads(leader);
-        self.persist(trips, &is_done, &|| {
+        let deliver = || {
             if owes_write && self.steps.has_request_failed() {
                 self.request(leader, Request::Write);
             }
             self.perform(delivery);
-        });
+        };
+        self.persist(trips, &is_done, &deliver);
+
+        // A new leader may hold a write until the lease of its predecessor has ended. That is safe only if
+        // the time passes for the predecessor too.
+        if owes_write && trips.is_none() && self.steps.has_lease() && !is_done() {
+            for _ in (1..TRIES).take_while(|_| !is_done()) {
+                self.persist(trips, &is_done, &deliver);
+            }
+            self.steps.outlast_leases();
+        }
 
         let has_committed = is_over()
             && self.steps.state(leader).term == term

@@ -18,13 +18,15 @@ use super::StepDriver;
 #[derive(Debug)]
 pub(in crate::actor) struct Miss {
     pub(in crate::actor) cause: FailureCause,
-    /// The same as a clause, with the nodes.
+    /// The node that has refused a write.
+    pub(in crate::actor) node: Option<NodeId>,
+    /// The cause as a clause, with the nodes.
     pub(in crate::actor) seen: String,
 }
 
 impl Miss {
     pub(in crate::actor) fn new(cause: FailureCause, seen: impl Into<String>) -> Self {
-        Self { cause, seen: seen.into() }
+        Self { cause, node: None, seen: seen.into() }
     }
 }
 

@@ -123,10 +123,25 @@ impl<'a> StepDriver<'a> {
     pub(super) fn lose(&self, links: &[Link]) {
         for &link in &links.repeat(4) {
             if self.steps.waiting(link) > 0 {
-                let bytes = self.steps.lose(link);
-                count(link, bytes, &mut self.ledger.borrow_mut().effect.lost);
+                self.lose_once(link);
             }
         }
+    }
+
+    /// Like [`lose`](Self::lose), but also drops the data that a cut link would deliver after its heal. Other
+    /// commands leave that alone, because some scripts cut a link to delay a message.
+    pub(super) fn lose_all(&self, links: &[Link]) {
+        self.lose(links);
+        for &link in &links.repeat(4) {
+            if self.steps.has_blocked_data(link) {
+                self.lose_once(link);
+            }
+        }
+    }
+
+    fn lose_once(&self, link: Link) {
+        let bytes = self.steps.lose(link);
+        count(link, bytes, &mut self.ledger.borrow_mut().effect.lost);
     }
 
     /// Loses the messages that wait on the spare links, and returns whether there were any. A call that has

@@ -35,7 +35,7 @@ impl StepDriver<'_> {
                 format!("{node} did not lead, and refused or redirected every write"),
             ),
         };
-        Miss::new(cause, seen)
+        Miss { node: Some(node), ..Miss::new(cause, seen) }
     }
 
     /// Whether `leader` acknowledges a write although nothing is delivered. In a correct store, Raft's

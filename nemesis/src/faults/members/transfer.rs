@@ -18,13 +18,18 @@ use rand::seq::SliceRandom;
 use sandbox::net::Endpoint;
 
 use super::changes::membership;
-use super::{EXPECT, is_abandoned};
+use super::is_abandoned;
 use crate::Rng;
 use crate::cluster::{Answer, Cluster, ClusterError};
 use crate::faults::context::FaultContext;
 use crate::faults::error::FaultResult;
+use crate::faults::params::{Param, Range};
 use crate::faults::{Fault, FaultModel, InjectionParams, Mechanism, Needs};
 use crate::targets::Target;
+
+const EXPECT: Param = Param::new("expect", Range::OptionalWord(&["abandoned", "either"])).about(
+    "abandoned: the transfer must have no effect while the fault lasts, or else the fault is unconfirmed; either: it is requested once, and may succeed or fail",
+);
 
 pub(crate) const TRANSFER_LEADERSHIP: Fault = Fault {
     name: "transfer-leadership",
@@ -75,7 +80,9 @@ fn transfer(cx: &mut FaultContext<'_>, injection: &InjectionParams<'_>, rng: &mu
     };
 
     // Request the transfer until it is confirmed. After a refusal, try the next successor, unless the
-    // transfer is meant to be abandoned.
+    // transfer may fail.
+    let is_open = injection.params.has_word(EXPECT.name, "either");
+    let may_fail = is_open || is_abandoned(injection);
     let mut requested = None::<Answer<()>>;
     let mut sent_at = None;
     let mut refusal = None;
@@ -85,7 +92,7 @@ fn transfer(cx: &mut FaultContext<'_>, injection: &InjectionParams<'_>, rng: &mu
             Some(Err(error @ (ClusterError::Refused { .. } | ClusterError::Down(_)))) => {
                 requested = None;
                 refusal = Some((to, error.to_string()));
-                if is_abandoned(injection) {
+                if may_fail {
                     return Ok(Some(false));
                 }
                 to = successors.next().expect("the iterator is cyclic");
@@ -117,7 +124,7 @@ fn transfer(cx: &mut FaultContext<'_>, injection: &InjectionParams<'_>, rng: &mu
 
     if confirmed != Some(true) {
         let (to, seen) = refusal.unwrap_or_else(|| (to, "no answer".to_owned()));
-        cx.proof.require(is_abandoned(injection), Response.saw(seen).about("of the former leader").on(to));
+        cx.proof.require(may_fail, Response.saw(seen).about("of the former leader").on(to));
         return Ok(());
     }
 
@@ -126,6 +133,6 @@ fn transfer(cx: &mut FaultContext<'_>, injection: &InjectionParams<'_>, rng: &mu
     cx.wait_for(TRACED_WITHIN, POLL, leads)?;
     let leader = cx.cluster.leader();
     let seen = leader.map_or("no node leads".to_owned(), |leader| format!("{leader} leads"));
-    cx.proof.require((leader == Some(to)) != is_abandoned(injection), Traces.saw(seen).on(to));
+    cx.proof.require(is_open || (leader == Some(to)) != is_abandoned(injection), Traces.saw(seen).on(to));
     Ok(())
 }

@@ -3,14 +3,22 @@
 use std::collections::BTreeMap;
 
 use checkers::{COVERAGE, Finding};
+use evidence::history::RunStage;
+use evidence::history::script::FailureCause;
 use evidence::text::seconds;
+use evidence::timeline::leadership_intervals;
 use evidence::{Evidence, script};
 use nemesis::faults::POWER_LOSS;
 
-use crate::series::journal::test_result::{Obstacle, TestResult, TestState};
+use super::retries;
+use super::situations::SteppedRun;
+use crate::series::journal::test_result::{Remedy, TestResult, TestState};
 use crate::series::kinds::Skip;
-use crate::series::suite::situations::{Situation, SteppedRun};
+use crate::series::suite::Situation;
 use crate::spec::test_file::Rule;
+
+/// What may help after a run has not staged a rule, and the number of a step that has failed by no chance.
+pub(super) type Obstacle = (Remedy, Option<u64>);
 
 impl Rule {
     /// Returns the result of one run, which has these `counters`, and why it has not staged the test.
@@ -24,19 +32,18 @@ impl Rule {
         let mut result = self.result(evidence, findings, counters);
         let mut obstacle = None;
         if result.state == TestState::NotStaged {
-            let mut steps = script::steps(evidence.history.script()).zip(0..);
-            let failed = steps.find(|((_, step), _)| step.has_left_script());
-            let certain =
-                failed.filter(|((_, step), _)| step.failure().is_some_and(|failure| !failure.by_chance));
-            obstacle = Some(certain.map_or(Obstacle::Chance, |(_, position)| Obstacle::Step(position)));
+            obstacle = Some((Remedy::AnotherSeed, None));
+            if let Some(explained) = explain_failed_step(run, &result.reason) {
+                (result, obstacle) = explained;
+            }
         }
 
-        let mut situations = self.needs.iter().filter_map(|name| Situation::find(name));
+        let mut situations = self.needs.iter().filter_map(|name| name.parse::<Situation>().ok());
         if result.state == TestState::Passed
-            && let Some(absent) = situations.find(|situation| situation.is_absent(run))
+            && let Some((absent, reason)) = situations.find_map(|it| Some((it, it.absence(run)?)))
         {
-            result = TestState::NotStaged.because(absent.if_absent);
-            obstacle = Some(if absent.is_lasting { Obstacle::Lasting } else { Obstacle::Chance });
+            result = TestState::NotStaged.because(reason);
+            obstacle = Some((if absent.is_lasting() { Remedy::Nothing } else { Remedy::AnotherSeed }, None));
         }
 
         let has_power_loss = evidence.expectations.faults.iter().any(|fault| fault.name == POWER_LOSS.name);
@@ -69,7 +76,7 @@ impl Rule {
         }
 
         let mut seen = vec![format!("seed {}", evidence.history.header().seed)];
-        for name in self.needs.iter().filter(|name| Situation::find(name).is_none()) {
+        for name in self.needs.iter().filter(|name| name.parse::<Situation>().is_err()) {
             let examined = findings.iter().filter_map(|finding| finding.checked.get(name)).sum();
             match counters.get(name).map_or(examined, |&times| times as u64) {
                 0 => {
@@ -85,4 +92,30 @@ impl Rule {
         seen.extend(own.filter_map(|finding| Some(format!("limit: {}", seconds(finding.limit_ns?)))));
         TestState::Passed.because(seen.join(", "))
     }
+}
+
+/// Returns the result of a run that has left its script. All that has gone wrong after that is a consequence.
+/// `doubts` is what the checkers say about the run.
+fn explain_failed_step(run: &SteppedRun<'_>, doubts: &str) -> Option<(TestResult, Option<Obstacle>)> {
+    let history = &run.evidence.history;
+    let (step @ (entry, _), failure) = script::first_failure(history)?;
+
+    // A node that has led may have refused because it was deposed, which is no habit.
+    let has_led = leadership_intervals(run.evidence).iter().any(|leader| {
+        Some(leader.node) == failure.node && Some(leader.until) > history.stage_start(RunStage::Drive)
+    });
+    if failure.cause == FailureCause::NotForwarded && !has_led && run.plan.redirects_writes() {
+        return Some((Skip::RedirectsWrites.to_result(), None));
+    }
+
+    let (remedy, advice) = retries::remedy(failure.cause);
+    let reason = match failure.cause {
+        // The receipt of the awaited fault may know more.
+        FailureCause::TimedOut => doubts.to_owned(),
+        _ => format!("{}; {advice}", script::describe_failure(step, failure)),
+    };
+    let number =
+        script::steps(history.script()).take_while(|(earlier, _)| earlier.index < entry.index).count();
+    let obstacle = (remedy, (!failure.by_chance).then_some(number as u64));
+    Some((TestState::NotStaged.because(reason), Some(obstacle)))
 }

@@ -3,6 +3,8 @@
 
 mod judge;
 mod premises;
+mod retries;
+mod situations;
 mod verdict;
 
 use evidence::timeline::Counter;
@@ -12,14 +14,14 @@ use super::{
     CaseOutcome, CaseReport, Conduct, EntryReport, EntryRuns, JudgedRun, Need, NextRun, Priority, Progress,
     Questions, Readiness, Scope, Skip, skip,
 };
-use crate::plan::Plan;
+use crate::plan::{Plan, Timeout};
 use crate::results::steps;
 use crate::series::journal::tally::Tally;
-use crate::series::journal::test_result::{Obstacle, TestResults, TestState};
-use crate::series::suite::situations::{Situation, SteppedRun};
-use crate::series::suite::{Case, Entry, Test};
+use crate::series::journal::test_result::{Attempt, TestResults, TestState};
+use crate::series::suite::{Case, Entry, Situation, Test};
 use crate::spec::RunSpec;
 use crate::spec::test_file::Rule;
+use situations::SteppedRun;
 pub(crate) use verdict::{Passes, RuleResult, too_few_passes};
 
 impl Questions for Test {
@@ -94,29 +96,39 @@ impl Questions for Test {
         });
     }
 
-    fn need(&self, runs: &EntryRuns<'_>, _: usize, progress: &Progress<'_>) -> Need {
+    fn need(&self, runs: &EntryRuns<'_>, side: usize, progress: &Progress<'_>) -> Need {
         let mut cases = runs.tallies.iter().zip(&progress.skipped);
         let is_decided =
             cases.all(|(tally, skipped)| skipped.is_none_or(|skipped| self.is_decided(tally, skipped)));
-        Need { next_run: if is_decided { NextRun::EndsRound } else { NextRun::Needed }, extra_runs: 0 }
+        Need {
+            next_run: if is_decided { NextRun::EndsRound } else { NextRun::Needed },
+            timeout: retries::next_timeout(&runs.tallies[side].attempts),
+            ..Need::default()
+        }
     }
 
     fn judge_run(&self, judged: &JudgedRun<'_>, tally: &mut Tally) {
-        let JudgedRun { plan, evidence, found, run, counters, has_long_timeout } = *judged;
+        let JudgedRun { plan, evidence, found, run, counters, timeout } = *judged;
         let mut needs = self.rules.iter().flat_map(|rule| &rule.needs);
-        let needs_steps = needs.any(|name| Situation::find(name).is_some());
+        let needs_steps = needs.any(|name| name.parse::<Situation>().is_ok());
         // Without its steps, a run has shown none of their situations.
         let steps = if needs_steps { steps::read(run).unwrap_or_default() } else { Vec::new() };
 
         let stepped = SteppedRun { plan, evidence, steps: &steps };
+        let mut obstacles = Vec::new();
         for rule in &self.rules {
             let (mut result, obstacle) = rule.judge(&stepped, &found.findings, counters);
-            if has_long_timeout && matches!(result.state, TestState::Passed | TestState::NotStaged) {
+            if timeout != Timeout::Usual && matches!(result.state, TestState::Passed | TestState::NotStaged) {
                 result.reason += &format!(" (with an election timeout of {} ms)", plan.settings.election_ms);
             }
             tally.test_results.insert(rule.statement.clone(), result);
-            tally.obstacles.extend(obstacle);
+            obstacles.extend(obstacle);
         }
+        tally.attempts.extend(obstacles.into_iter().min().map(|(remedy, step)| Attempt {
+            remedy,
+            step,
+            timeout,
+        }));
     }
 
     fn outcome(&self, runs: &EntryRuns<'_>, side: usize, is_unfinished: bool) -> CaseOutcome {
@@ -145,7 +157,7 @@ impl Test {
         };
         // A failure in a calibration run says nothing about a test.
         let has_failed = !tally.failures.is_empty() && tally.runs > 0;
-        let is_hopeless = Obstacle::rule_out_staging(&tally.obstacles, self.rules.len());
+        let is_hopeless = retries::are_hopeless(&tally.attempts);
         has_failed || is_hopeless || self.rules.iter().all(is_rule_decided)
     }
 

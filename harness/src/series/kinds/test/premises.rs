@@ -74,10 +74,13 @@ impl Test {
         Ok(())
     }
 
-    /// Fails if the test gets no run with the timers of this plan, which has been calibrated.
+    /// Fails if the test gets no run, given what the calibration of this plan has measured.
     pub(super) fn check_timers(&self, base: &Plan) -> Result<(), Skip> {
         if self.needs_lease() && !base.has_lease() {
             return Err(Skip::NoLease { is_measured: base.measured().is_some() });
+        }
+        if self.features.contains(&StoreFeature::Forwarding) && base.redirects_writes() {
+            return Err(Skip::RedirectsWrites);
         }
         // The faults of a scenario last for a number of election timeouts. With a guess, no timer may fire.
         if base.knows_election_timeout() { Ok(()) } else { Err(Skip::UnknownTimeout) }

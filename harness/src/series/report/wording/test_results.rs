@@ -124,7 +124,6 @@ impl SeriesSummary {
             });
             by_reason.retain(|key, _| most_common.contains(&Some(*key)));
         }
-        let has_unstaged = by_reason.keys().any(|(label, _)| *label == "unstaged");
         for ((label, reason), cases) in by_reason {
             let tests = count(cases.len(), "test");
             // A test that the cluster's size or the machine rules out is a gap in the verdict, so it is
@@ -134,13 +133,6 @@ impl SeriesSummary {
             let is_named = names.len() <= TESTS_NAMED || (is_gap && !self.header.is_night());
             let subject = if is_named { names.join(", ") } else { tests };
             notices.push((label, format!("{subject}: {reason}")));
-        }
-        if has_unstaged && self.failures.is_empty() {
-            notices.push((
-                "see",
-                "“Why a test is not staged” in `harness list docs raft-rules.md` for the common causes"
-                    .to_owned(),
-            ));
         }
         notices
     }

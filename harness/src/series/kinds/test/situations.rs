@@ -5,92 +5,22 @@
 
 use std::collections::BTreeSet;
 
+use evidence::history::script::ScriptedWrite;
 use evidence::history::{
-    Completion, Event, FaultAction, MILLISECOND, NodeId, Op, Operation, Reply, RunStage, Time, is_write,
+    Event, FaultAction, MILLISECOND, NodeId, Op, Operation, Reply, RunStage, Time, is_write,
 };
 use evidence::timeline::leadership_intervals;
-use evidence::{Evidence, LEASE_RATE_PERCENT};
+use evidence::{Evidence, LEASE_RATE_PERCENT, script};
 use nemesis::faults::CLOCK_RATE;
 
 use crate::plan::Plan;
 use crate::results::steps::{Cause, StepRecord};
+use crate::series::suite::Situation;
 
 /// A lease begins when its heartbeat is sent, which is up to this time before the heartbeat arrives.
 const LATENCY: Time = sandbox::net::LATENCY_MAX.as_nanos() as Time;
 
-pub(crate) struct Situation {
-    /// Its name in the `needs` of a test.
-    pub name: &'static str,
-    /// Why a run without it has not tested the rule.
-    pub if_absent: &'static str,
-    /// Whether no other seed can bring it about.
-    pub is_lasting: bool,
-    has_occurred: fn(&SteppedRun<'_>) -> bool,
-}
-
-pub(crate) const SITUATIONS: [Situation; 8] = [
-    Situation {
-        name: "stored writes",
-        if_absent: "no majority wrote to {data} between a write and its acknowledgement, and disk faults reach no \
-                    other directory; keep the log there",
-        is_lasting: true,
-        has_occurred: |run| !run.plan.has_faulty_disks() || run.has_stored_write(),
-    },
-    Situation {
-        name: "stored votes",
-        if_absent: "no candidate wrote to {data} when it began its term, and disk faults reach no other directory; \
-                    keep the term and the vote there",
-        is_lasting: true,
-        has_occurred: |run| !run.plan.has_faulty_disks() || run.has_stored_vote(),
-    },
-    Situation {
-        name: "reads within a whole lease",
-        if_absent: "the old leader was read only after a lease without any margin would have ended",
-        is_lasting: false,
-        has_occurred: |run| {
-            let promise_ms = run.plan.measured().and_then(|measured| measured.promise_ms);
-            let whole = promise_ms.unwrap_or(u64::MAX).min(run.plan.election_ms()) * MILLISECOND;
-            let on_slow_clock = whole * 100 / LEASE_RATE_PERCENT.unsigned_abs();
-            run.has_read_within(on_slow_clock.saturating_sub(LATENCY), |old, step| sender(step) == Some(old))
-        },
-    },
-    Situation {
-        name: "reads soon after an answer",
-        if_absent: "the old leader was read only when a whole lease had passed since its last answer from a follower",
-        is_lasting: false,
-        has_occurred: |run| {
-            run.has_read_within(run.lease(), |old, step| step.node == old && sender(step).is_some())
-        },
-    },
-    Situation {
-        name: "rivals within a lease",
-        if_absent: "no rival reached its voter during the lease, or the old leader was read only after it",
-        is_lasting: false,
-        has_occurred: |run| run.has_rival_within_lease(0),
-    },
-    Situation {
-        name: "rivals late in a lease",
-        if_absent: "no rival reached its voter in the second half of the lease, or the old leader was read only \
-                    after it",
-        is_lasting: false,
-        has_occurred: |run| run.has_rival_within_lease(run.lease() / 2),
-    },
-    Situation {
-        name: "timeouts despite requests",
-        if_absent: "no request of the node with the fast clock reached the winner within an election timeout \
-                    before its election",
-        is_lasting: false,
-        has_occurred: |run| run.has_timeout_despite_requests(),
-    },
-    Situation {
-        name: "surviving writes",
-        if_absent: "the write that was waiting did not take effect, so its entry may have reached no follower",
-        is_lasting: false,
-        has_occurred: |run| run.has_surviving_write(),
-    },
-];
-
-pub(crate) struct SteppedRun<'a> {
+pub(super) struct SteppedRun<'a> {
     pub plan: &'a Plan,
     pub evidence: &'a Evidence,
     /// Empty if the run was not stepped.
@@ -106,13 +36,70 @@ struct Takeover {
 }
 
 impl Situation {
-    pub(crate) fn find(name: &str) -> Option<&'static Self> {
-        SITUATIONS.iter().find(|situation| situation.name == name)
+    /// Returns why a run has not tested its rule, unless the situation has occurred in it. A run in real time
+    /// has no steps that could show that.
+    pub(super) fn absence(self, run: &SteppedRun<'_>) -> Option<&'static str> {
+        (run.plan.stepped && !self.has_occurred(run)).then(|| self.if_absent())
     }
 
-    /// A run in real time has no steps that could show that.
-    pub(crate) fn is_absent(&self, run: &SteppedRun<'_>) -> bool {
-        run.plan.stepped && !(self.has_occurred)(run)
+    /// Whether no other seed can bring it about.
+    pub(super) fn is_lasting(self) -> bool {
+        matches!(self, Self::StoredWrites | Self::StoredVotes)
+    }
+
+    fn has_occurred(self, run: &SteppedRun<'_>) -> bool {
+        match self {
+            Self::StoredWrites => !run.plan.has_faulty_disks() || run.has_stored_write(),
+            Self::StoredVotes => !run.plan.has_faulty_disks() || run.has_stored_vote(),
+            Self::ReadsWithinAWholeLease => {
+                let promise_ms = run.plan.measured().and_then(|measured| measured.promise_ms);
+                let whole = promise_ms.unwrap_or(u64::MAX).min(run.plan.election_ms()) * MILLISECOND;
+                let on_slow_clock = whole * 100 / LEASE_RATE_PERCENT.unsigned_abs();
+                run.has_read_within(on_slow_clock.saturating_sub(LATENCY), |old, step| {
+                    sender(step) == Some(old)
+                })
+            }
+            Self::ReadsSoonAfterAnAnswer => {
+                run.has_read_within(run.lease(), |old, step| step.node == old && sender(step).is_some())
+            }
+            Self::RivalsWithinALease => run.has_rival_within_lease(0),
+            Self::RivalsLateInALease => run.has_rival_within_lease(run.lease() / 2),
+            Self::TimeoutsDespiteRequests => run.has_timeout_despite_requests(),
+            Self::SurvivingWrites => run.has_surviving_write(),
+        }
+    }
+
+    fn if_absent(self) -> &'static str {
+        match self {
+            Self::StoredWrites => {
+                "no majority wrote to {data} between a write and its acknowledgement, and disk faults reach no \
+                    other directory; keep the log there"
+            }
+            Self::StoredVotes => {
+                "no candidate wrote to {data} when it began its term, and disk faults reach no other directory; \
+                    keep the term and the vote there"
+            }
+            Self::ReadsWithinAWholeLease => {
+                "the old leader was read only after a lease without any margin would have ended"
+            }
+            Self::ReadsSoonAfterAnAnswer => {
+                "the old leader was read only when a whole lease had passed since its last answer from a follower"
+            }
+            Self::RivalsWithinALease => {
+                "no rival reached its voter during the lease, or the old leader was read only after it"
+            }
+            Self::RivalsLateInALease => {
+                "no rival reached its voter in the second half of the lease, or the old leader was read only \
+                    after it"
+            }
+            Self::TimeoutsDespiteRequests => {
+                "no request of the node with the fast clock reached the winner within an election timeout \
+                    before its election"
+            }
+            Self::SurvivingWrites => {
+                "no read returned the write that the script had left waiting, so its entry may have reached no follower"
+            }
+        }
     }
 }
 
@@ -246,26 +233,24 @@ impl SteppedRun<'_> {
         })
     }
 
-    /// Whether a read has returned the value of a write that was unanswered at an election, or when a fault
-    /// began or ended.
+    /// Whether a read has returned the value of the last write that the script requires, although no node had
+    /// acknowledged it when its step ended.
     fn has_surviving_write(&self) -> bool {
         let history = &self.evidence.history;
-        let healed = history.stage_start(RunStage::Recovery).unwrap_or(Time::MAX);
-        let changes = history.incidents().iter().filter_map(|(_, event)| match event {
-            Event::Fault { began, .. } if *began < healed => Some(*began),
-            _ => None,
-        });
-        let elections = leadership_intervals(self.evidence).into_iter().map(|leader| leader.from);
-        let changes: Vec<_> = changes.chain(elections).collect();
+        let mut steps = script::steps(script::split_at_ending(self.evidence).0);
+        let Some((entry, step)) =
+            steps.rfind(|(_, step)| !step.is_optional && !step.effect.written.is_empty())
+        else {
+            return false;
+        };
 
-        history.operations().iter().any(|write| {
-            let Op::Write { key, value } = &write.op else { return false };
-            let period = write.invoked_at..=write.completed_at.unwrap_or(Time::MAX);
-            changes.iter().any(|at| period.contains(at))
-                && history.operations().iter().any(|read| {
-                    read.op.key() == Some(key)
-                        && matches!(&read.completion, Some(Completion::Ok(Reply::Read { value: Some(seen) })) if seen == value)
-                })
+        step.effect.written.iter().any(|ScriptedWrite { key, value }| {
+            let mut on_key = history.operations().iter().filter(|operation| operation.op.key() == Some(key));
+            let was_waiting = on_key.clone().any(|write| {
+                matches!(write.op, Op::Write { value: own, .. } if Some(own) == *value)
+                    && write.returned().is_none_or(|at| at > entry.time)
+            });
+            was_waiting && on_key.any(|read| read.reply() == Some(&Reply::Read { value: *value }))
         })
     }
 

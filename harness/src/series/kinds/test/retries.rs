@@ -1,0 +1,109 @@
+//! Decides what follows a run that has not staged its test: another seed, another election timeout, or
+//! nothing.
+
+use evidence::history::script::FailureCause;
+
+use crate::plan::Timeout;
+use crate::series::journal::test_result::{Attempt, Remedy};
+
+/// A test gets no further seeds after this number of runs that have failed at the same step, if these are
+/// most of its runs. By then, it has had each timeout that may help.
+const SAME_STEP_MAX: usize = 3;
+
+/// Returns what the harness tries after a step has failed for this cause, and what a user can do if that does
+/// not help either.
+pub(super) fn remedy(cause: FailureCause) -> (Remedy, &'static str) {
+    use Remedy::{AnotherSeed, LongerTimeout, Nothing, ShorterTimeout};
+    match cause {
+        FailureCause::OtherCampaign => (AnotherSeed, "chance decides that, so try more seeds with --runs"),
+        FailureCause::NothingSent => (
+            LongerTimeout,
+            "if the node dials again only after a back-off, keep that far below the election timeout",
+        ),
+        FailureCause::Unanswered => (
+            LongerTimeout,
+            "if nodes ignore such a request, that is their right; if they must dial to answer, shorten their back-off",
+        ),
+        FailureCause::CallExpired => {
+            (ShorterTimeout, "give calls a deadline of several election timeouts for this test")
+        }
+        FailureCause::VotesRefused => (
+            LongerTimeout,
+            "see in the report's logs whether a voter had a longer log, a later term or a recent leader",
+        ),
+        FailureCause::WritesRefused => {
+            (AnotherSeed, "this test needs a leader that takes writes before a majority has answered")
+        }
+        FailureCause::NotForwarded | FailureCause::NoLeader => (
+            LongerTimeout,
+            "if the leader had stepped down because its followers dial again slowly, shorten their back-off",
+        ),
+        FailureCause::NoCommit => {
+            (LongerTimeout, "if the leader goes back by one entry per heartbeat, let it retry at once")
+        }
+        FailureCause::NoNewTerm => (
+            LongerTimeout,
+            "check that `leader.term` matches a line of each new candidate, and no term of a message",
+        ),
+        FailureCause::NoSnapshot => {
+            (LongerTimeout, "keep at most {snapshot_entries} entries, and take snapshots on no slow timer")
+        }
+        FailureCause::NodeDown => (LongerTimeout, "see in its log why it exited, or logged no role"),
+        FailureCause::StatusHung => {
+            (AnotherSeed, "answer that request at once, or describe the roles with log patterns")
+        }
+        FailureCause::TimedOut | FailureCause::NoTarget | FailureCause::Unrecorded => {
+            (LongerTimeout, "the story of the run says what the nodes did instead")
+        }
+        FailureCause::SyncRefused => (AnotherSeed, "sync before the fault of that disk"),
+        FailureCause::NotHeld => (Nothing, "send Raft's messages over TCP"),
+        FailureCause::NotStepped => (Nothing, "`harness doctor` says what keeps a store from being stepped"),
+    }
+}
+
+/// Whether these attempts show that no other run will stage their test.
+pub(super) fn are_hopeless(attempts: &[Attempt]) -> bool {
+    let at_same_step = |one: &Attempt| attempts.iter().filter(|other| other.step == one.step).count();
+    let at_one_step = attempts.iter().filter(|attempt| attempt.step.is_some()).map(at_same_step).max();
+    attempts.iter().any(|attempt| attempt.remedy == Remedy::Nothing)
+        || at_one_step.is_some_and(|runs| runs >= SAME_STEP_MAX && 2 * runs > attempts.len())
+}
+
+/// The timeout of the next run: the one at which the fewest runs have failed for a cause that calls for
+/// another. Among equals, each gets two seeds in turn, because a back-off can also look like chance.
+pub(super) fn next_timeout(attempts: &[Attempt]) -> Timeout {
+    let has_expired_call = attempts.iter().any(|attempt| attempt.remedy == Remedy::ShorterTimeout);
+    let tried = |&timeout: &Timeout| {
+        let own = attempts.iter().filter(|attempt| attempt.timeout == timeout);
+        let in_vain =
+            own.clone().filter(|attempt| attempt.step.is_some() && attempt.remedy != Remedy::AnotherSeed);
+        (in_vain.count(), own.count() / 2)
+    };
+    let timeouts =
+        has_expired_call.then_some(Timeout::Short).into_iter().chain([Timeout::Usual, Timeout::Long]);
+    timeouts.min_by_key(tried).unwrap_or_default()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The timeouts of up to six runs that all fail like this.
+    fn course(cause: FailureCause, step: Option<u64>) -> Vec<Timeout> {
+        let mut attempts = Vec::new();
+        while attempts.len() < 6 && !are_hopeless(&attempts) {
+            attempts.push(Attempt { remedy: remedy(cause).0, step, timeout: next_timeout(&attempts) });
+        }
+        attempts.iter().map(|attempt| attempt.timeout).collect()
+    }
+
+    #[test]
+    fn the_cause_of_a_failed_step_decides_the_next_runs() {
+        use Timeout::{Long, Short, Usual};
+        assert_eq!(course(FailureCause::CallExpired, Some(7)), [Usual, Short, Long]);
+        assert_eq!(course(FailureCause::NothingSent, Some(7)), [Usual, Long, Usual]);
+        assert_eq!(course(FailureCause::TimedOut, Some(7)), [Usual, Long, Usual]);
+        assert_eq!(course(FailureCause::OtherCampaign, None), [Usual, Usual, Long, Long, Usual, Usual]);
+        assert_eq!(course(FailureCause::NotStepped, Some(1)), [Usual]);
+    }
+}
