@@ -21,7 +21,7 @@ pub(crate) const FINDINGS: Format = Format::numbered(checkers::explain::FINDINGS
 /// `failure.toml`, and the failures in the nightly state.
 pub(crate) const FAILURE: Format = Format::numbered(1);
 /// `journal.jsonl` and `summary.json`.
-pub(crate) const SERIES: Format = Format { oldest: 5, ..Format::numbered(7) };
+pub(crate) const SERIES: Format = Format { oldest: 5, ..Format::numbered(8) };
 /// The summary of one night in the nightly state.
 pub(crate) const NIGHT: Format = Format::FIRST;
 /// An acceptance or a regression scenario. Each table has its own number, because users move tables between

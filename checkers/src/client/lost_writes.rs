@@ -22,7 +22,8 @@
 //! If reads may be stale, a missing write may only be late. The harness then repeats the final reads until
 //! they show all writes, or until the cluster has had [time to settle](evidence::Expectations::settling_ms).
 //! A write that only followers still lack after that time shows that they do not catch up. One that the last
-//! leader lacks is lost, even if another node still has it, because no follower can give it back.
+//! leader lacks is lost, even if another node still has it, because no follower can give it back. The same
+//! holds for each leader whose keys a script reads back, because a later leader may hide its loss.
 //!
 //! A key is checked only if clients read it through a majority of the nodes at the end, because a single node
 //! may be behind. If a run ends early, some keys are not read. The report lists the writes to unread keys as
@@ -30,6 +31,7 @@
 //! `durable-commit` reports each entry that can be lost.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::RangeInclusive;
 
 use crate::finding::{
     Budget, Checker, Doubt, Finding, Opportunities, Stall, UnknownReason, Violation, ViolationKind, Workloads,
@@ -39,7 +41,7 @@ use evidence::history::{
 };
 use evidence::text::{count, listed, seconds};
 use evidence::timeline::leadership_intervals;
-use evidence::{Evidence, Exception, receipts};
+use evidence::{Evidence, Exception, receipts, script};
 use rustc_hash::FxHashSet;
 
 pub(crate) const CHECKER: Checker = Checker {
@@ -69,6 +71,48 @@ pub fn final_reads_lack_writes(history: &History) -> bool {
     of_workloads
         .iter()
         .any(|workload| has_final_state(workload) && by_key(workload.operations()).values().any(lacks_writes))
+}
+
+/// Returns whether the latest read of some key at a leader, `since` this time, lacks a write that had been
+/// acknowledged by then.
+pub fn leader_lacks_writes(history: &History, leader: NodeId, since: Time) -> bool {
+    let lacks = |workload: &History| !lacking_at(workload, leader, since..=Time::MAX).is_empty();
+    history.by_workload().iter().filter(|workload| has_final_state(workload)).any(lacks)
+}
+
+/// Returns the writes from before a period that the last read of their key in it lacks at a node, each with
+/// that read.
+fn lacking_at(
+    history: &History,
+    node: NodeId,
+    period: RangeInclusive<Time>,
+) -> Vec<(&Operation, &Operation)> {
+    let mut lacking = Vec::new();
+    for operations in by_key(history.operations()).values() {
+        let mut reads = operations
+            .iter()
+            .rev()
+            .filter(|read| read.node == Some(node) && period.contains(&read.invoked_at));
+        let Some((read, shown)) = reads.find_map(|&read| Some((read, Shown::by(read, operations)?))) else {
+            continue;
+        };
+        let earlier =
+            writes(operations).into_iter().filter(|(write, _)| write.completed_at < Some(*period.start()));
+        lacking.extend(earlier.filter(|&write| shown.lacks(write)).map(|(write, _)| (write, read)));
+    }
+    lacking
+}
+
+/// Returns the writes that a leader still lacked when a script had read it back for the time to settle.
+fn lost_at_leaders(history: &History, settling: Time) -> Vec<(&Operation, &Operation)> {
+    let mut lost = Vec::new();
+    for (entry, step) in script::steps(history.script()) {
+        if let Some((leader, true)) = step.effect.read_back {
+            let lacking = lacking_at(history, leader, entry.began..=entry.time);
+            lost.extend(lacking.into_iter().filter(|(_, read)| read.invoked_at - entry.began >= settling));
+        }
+    }
+    lost
 }
 
 /// Returns the acknowledged writes of a key, each with its value.
@@ -152,7 +196,11 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
         return Finding::unknown(UnknownReason::MissingEvidence, format!("not checked: {missing}"));
     }
 
+    if settling > 0 {
+        lost.extend(lost_at_leaders(history, settling));
+    }
     lost.sort_by_key(|(write, _)| write.index);
+    lost.dedup_by_key(|(write, _)| write.index);
     let unchecked = all.writes - checked.writes;
     let rest = (unchecked > 0).then(|| {
         let writes = count(unchecked, "acknowledged write");

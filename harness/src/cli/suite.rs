@@ -10,6 +10,7 @@ use std::process::ExitCode;
 use std::time::SystemTime;
 
 use clap::builder::NonEmptyStringValueParser;
+use evidence::Observable;
 use systems::error::{Error, Result};
 use systems::shell::quoted;
 
@@ -102,7 +103,13 @@ impl NightlyArgs {
     fn suite(&self) -> Result<Suite> {
         match (&self.file, &self.common.cluster.system) {
             (Some(file), _) => self.common.suite(file),
-            (None, Some(_)) => self.common.suite(NIGHTLY.0),
+            (None, Some(system)) => {
+                let mut suite = self.common.suite(NIGHTLY.0)?;
+                if lacks_elections(system) && self.common.entries.is_empty() {
+                    suite.entries.retain(|entry| entry.test().is_none());
+                }
+                Ok(suite)
+            }
             (None, None) if Path::new(FILE).exists() => self.common.suite(FILE),
             (None, None) => Err(Error::usage(format!(
                 "this directory has no {FILE}, so there is nothing to test"
@@ -167,6 +174,12 @@ pub(super) fn nightly(args: &NightlyArgs) -> Result<ExitCode> {
         .run_with(suite, &options, |suite, options| crate::series::run_night(suite, options, &date))
 }
 
+/// Whether the logs of a system show no Raft elections, so that the built-in tests are not for it.
+fn lacks_elections(system: &str) -> bool {
+    let cluster = ClusterSpec { system: Some(system.to_owned()), ..ClusterSpec::default() };
+    cluster.system().is_ok_and(|(system, _)| !system.shown.contains(Observable::Role))
+}
+
 fn list(suite: &Suite) -> Result<ExitCode> {
     let mut text = String::new();
     for case in cases(&suite.entries)? {
@@ -202,7 +215,11 @@ pub(super) fn init(args: &Init) -> Result<ExitCode> {
     }
 
     let system = format!("{} # the system", toml::Value::from(&*args.system));
-    create(&args.file, &NIGHTLY.1.replace("\"raft-kv\" # the system", &system))?;
+    let mut text = NIGHTLY.1.replace("\"raft-kv\" # the system", &system);
+    if !is_new && lacks_elections(&args.system) {
+        text = text.replace("\ninclude = ", "\n# include = ");
+    }
+    create(&args.file, &text)?;
 
     if is_new {
         let name = description

@@ -75,6 +75,11 @@ pub(crate) enum Closed {
 
 /// Writes the regression scenario that closes the failure with this example, unless there is one.
 pub(crate) fn close(directory: &Path, example: &Occurrence, reason: &str) -> Result<Closed> {
+    if example.lead().symptom.is_untested_promise() {
+        return Err(Error::usage("an untested promise cannot be closed")
+            .help("it ends in the night that tests it; until then, `harness accept` lets nights pass"));
+    }
+
     let saved = Saved::read(directory)?;
     if let Some((file, _)) = saved.regressions.iter().find(|(_, old)| old.failure == example.name()) {
         return Ok(Closed::Before(directory.join(file)));

@@ -17,6 +17,8 @@ const FAILED_BOOT: &str = "failed-boot";
 const FAILED_RUN: &str = "failed-run";
 /// The kind for a part of the nightly state that is missing or cannot be read.
 const LOST_HISTORY: &str = "lost-history";
+/// The kind for a promise that the tests of a night could not test. Its message is the name of that promise.
+const UNTESTED_PROMISE: &str = "untested-promise";
 
 /// Kinds of violation between which chance decides. A register with an old value is noticed by a read or by a
 /// compare-and-set, and a later read may or may not show that the newer value is lost. A late recovery may or
@@ -66,6 +68,14 @@ impl SymptomKey {
         Self::from(LOST_HISTORY.to_owned())
     }
 
+    pub(crate) fn untested_promise(name: &str) -> Self {
+        Self { kind: UNTESTED_PROMISE.to_owned(), message: name.to_owned() }
+    }
+
+    pub(crate) fn is_untested_promise(&self) -> bool {
+        self.kind == UNTESTED_PROMISE
+    }
+
     /// This symptom, and the one that a checker reports for the same event if no later read shows whether an
     /// old value came from a stale read or from a lost write.
     pub(crate) fn forms(&self) -> Vec<Self> {
@@ -101,7 +111,8 @@ impl SymptomKey {
 
     /// All kinds that this build can report.
     pub(super) fn kinds() -> Vec<String> {
-        let mut kinds = Vec::from([FAILED_BOOT, FAILED_RUN, LOST_HISTORY].map(str::to_owned));
+        let mut kinds =
+            Vec::from([FAILED_BOOT, FAILED_RUN, LOST_HISTORY, UNTESTED_PROMISE].map(str::to_owned));
         kinds.extend(ViolationKind::ALL.iter().map(ToString::to_string));
         kinds.extend(UnknownReason::ALL.iter().map(ToString::to_string));
         kinds

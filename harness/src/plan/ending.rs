@@ -12,15 +12,30 @@
 //! transfer, it cannot choose between two possible winners in a cluster of even size.
 
 use evidence::Observable;
-use nemesis::script::{Condition, Instruction, Script};
+use nemesis::script::{Condition, Instruction, Schedule, Script};
 use nemesis::targets::Target;
 
+use super::Plan;
 use super::context::ScheduleContext;
 
-impl ScheduleContext<'_> {
+impl Plan {
     /// Whether only reads can show that replicas differ. A digest or a trace shows it at any time.
     pub(crate) fn needs_reads_of_replicas(&self) -> bool {
-        !self.plan.expectations.shown.shows_states() && self.plan.main_workload().can_be_read_back()
+        !self.expectations.shown.shows_states() && self.main_workload().can_be_read_back()
+    }
+}
+
+impl ScheduleContext<'_> {
+    /// Appends the ending to a schedule that crashes a node or fails its disk, unless it has one. That node
+    /// may have lost its state, and nothing else would look at it.
+    pub(super) fn make_damage_matter(&mut self, schedule: &mut Schedule) {
+        let does_damage = schedule.injections().any(|injection| injection.fault.takes_down);
+        if does_damage
+            && self.plan.needs_reads_of_replicas()
+            && schedule.0.iter().all(|script| !script.is_ending)
+        {
+            schedule.0.extend(self.each_node_leads());
+        }
     }
 
     /// Returns the ending; `None` if the harness cannot choose the leader.
@@ -36,6 +51,10 @@ impl ScheduleContext<'_> {
     fn by_transfers(&mut self) -> Option<Script> {
         let mut script = Script::default();
         let members = self.plan.topology().members().len();
+        // A transfer to a node that is stuck only fails. A write that needs it shows why.
+        if !self.plan.expectations.shown.contains(Observable::Status) {
+            script.steps.push(self.until(Condition::Rejoined).optional());
+        }
         for turn in 0..=members {
             // A role avoids the nodes of other roles, so each transfer goes to another node.
             let mut successor = "follower".to_owned();
@@ -112,7 +131,8 @@ impl ScheduleContext<'_> {
 
     /// Returns the wait in which every key is read through the leader.
     pub(crate) fn read_back(&self) -> Instruction {
-        Instruction::Until(Condition::ReadBack, self.plan.recovery_limit_ms).optional()
+        let limit_ms = self.plan.recovery_limit_ms + self.plan.expectations.settling_ms();
+        Instruction::Until(Condition::ReadBack, limit_ms).optional()
     }
 }
 

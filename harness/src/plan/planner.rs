@@ -54,6 +54,8 @@ pub struct Planner {
     pub base: Admitted<Plan>,
     pub(crate) source: FaultSource,
     pub(crate) given: RunSpec,
+    /// Whether its runs perform a test, which must look at each node that it has damaged.
+    pub(crate) is_for_test: bool,
     /// See [`prefer`](Self::prefer).
     preferred: RunSpec,
     pub(super) support: FaultSupport,
@@ -112,6 +114,7 @@ impl Planner {
             base: programs.clone(),
             source,
             given: given.clone(),
+            is_for_test: false,
             preferred: RunSpec::default(),
             support,
         };
@@ -203,7 +206,13 @@ impl Planner {
         let mut context = ScheduleContext::new(&plans, self.support);
         let schedule = match &self.source {
             FaultSource::Tour => context.tour()?,
-            FaultSource::Named(scenarios) => context.in_order(scenarios, ChosenBy::Name)?,
+            FaultSource::Named(scenarios) => {
+                let mut schedule = context.in_order(scenarios, ChosenBy::Name)?;
+                if self.is_for_test {
+                    context.make_damage_matter(&mut schedule);
+                }
+                schedule
+            }
             FaultSource::Random(choices) => context.random(choices)?,
             FaultSource::Supplied => Schedule::default(),
         };
@@ -285,7 +294,7 @@ impl Planner {
         maintenance::check(plan, schedule, plan.system())
     }
 
-    fn without_faults(&self, seed: u64) -> Plan {
+    pub(super) fn without_faults(&self, seed: u64) -> Plan {
         let mut plan = Plan { seed, ..Plan::clone(&self.base) };
         if let FaultSource::Named(scenarios) = &self.source {
             plan.scenario =

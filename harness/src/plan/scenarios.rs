@@ -74,7 +74,8 @@ impl ScheduleContext<'_> {
             length_ms += round.length_ms(self.plan.election_ms());
             let fits = is_repeated && length_ms <= self.plan.time_limit_ms && schedule.0.len() < SCRIPTS_MAX;
             if !fits && !schedule.0.is_empty() {
-                if scenarios.iter().any(|scenario| scenario.each_node_leads) && self.needs_reads_of_replicas()
+                if scenarios.iter().any(|scenario| scenario.each_node_leads)
+                    && self.plan.needs_reads_of_replicas()
                 {
                     schedule.0.extend(self.each_node_leads());
                 }

@@ -41,7 +41,7 @@ impl ScheduleContext<'_> {
         }
         if !steps.is_empty() {
             steps.push(Instruction::Wait(self.timeouts(0.3, 0.3)));
-            script.prepend(steps);
+            script.insert(0, steps);
         }
     }
 }

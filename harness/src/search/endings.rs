@@ -94,7 +94,7 @@ impl ScheduleContext<'_> {
         if !crashes {
             scripts.push(self.each_node_leads().unwrap_or_else(|| self.each_node_is_needed()));
         } else {
-            if self.needs_reads_of_replicas() {
+            if self.plan.needs_reads_of_replicas() {
                 scripts.extend(self.each_node_leads());
             }
             scripts.push(self.final_crash(has_disks));

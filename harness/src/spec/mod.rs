@@ -21,6 +21,7 @@ pub(crate) mod faults;
 mod kind;
 pub mod left_out;
 mod merge;
+pub mod promise;
 pub mod scenario;
 mod shorthand;
 mod span;

@@ -12,6 +12,8 @@ use std::path::Path;
 use std::sync::Arc;
 
 use evidence::Observable;
+use nemesis::faults::{KILL, POWER_LOSS};
+use nemesis::script::{Line, Origin};
 use serde::{Deserialize, Serialize};
 use systems::error::{Error, Result};
 use systems::names;
@@ -20,6 +22,7 @@ use toml::de::{DeTable, DeValue};
 
 use super::RunSpec;
 use super::alternatives::{Alternatives, Combination};
+use super::promise::Promise;
 use super::scenario::{Scenario, SourceFile, options};
 
 /// The files of the built-in folders of tests, each with a name such as `raft/half`.
@@ -28,12 +31,21 @@ const BUILT_IN: &[(&str, &str)] = &include!(concat!(env!("OUT_DIR"), "/test_file
 /// The name of the one file in a folder of tests that is no test.
 pub(crate) const INDEX: &str = "suite";
 
-const RULE_FIELDS: [&str; 8] =
-    ["rule", "source", "checks", "needs", "measured-by", "shows", "must-stage", "rule-without-syncs"];
+const RULE_FIELDS: [&str; 9] = [
+    "rule",
+    "promise",
+    "source",
+    "checks",
+    "needs",
+    "measured-by",
+    "shows",
+    "must-stage",
+    "rule-without-syncs",
+];
 const SCENARIO_FIELDS: [&str; 7] =
     ["steps", "about", "nodes", "roles", "prefers", "repeat", "each-node-leads"];
 const ALTERNATIVE_FIELDS: [&str; 3] = ["parts", "alternatives", "always-run"];
-const OWN_FIELDS: [&str; 6] = ["scenario", "requires", "features", "runs", "small-limits", "also"];
+const OWN_FIELDS: [&str; 7] = ["control", "scenario", "requires", "features", "runs", "small-limits", "also"];
 
 /// Seeds after which a test counts as not staged, unless its file sets another number.
 const RUNS: u64 = 3;
@@ -53,6 +65,9 @@ pub struct Rule {
     /// The rule as a statement.
     #[serde(rename = "rule")]
     pub statement: String,
+    /// The promise to which it belongs. A test without one is a promise of its own.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub promise: Option<Promise>,
     /// What is left of the rule if a kill takes the place of each power loss, as it does on a machine without
     /// faulty disks. A kill keeps what was written but not synced. Without this field, the test is skipped
     /// there.
@@ -69,7 +84,7 @@ pub struct Rule {
     pub needs: Vec<String>,
     /// The kinds of events that the logs must show, in addition to those of its checks and its counters.
     pub shows: Vec<Observable>,
-    /// Whether any correct store reaches the situation, so that the suite cannot pass if it is not staged.
+    /// Whether any correct store reaches the situation, so that its promise is not tested without it.
     pub must_stage: bool,
 }
 
@@ -83,6 +98,38 @@ pub(crate) enum StoreFeature {
     ReadsWithoutLease,
     /// A follower passes the writes of its clients on to the leader.
     Forwarding,
+}
+
+/// How a test is made to fail on a correct store. Each names a line of its steps; of equal lines, the last.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub(crate) enum Control {
+    /// The nodes that crash in this line lose what they have stored since the last crash or `sync`.
+    ForgetsAt(String),
+    /// From this line on, the clock of the leader is far slower than a lease tolerates.
+    ClockSlowsAt(String),
+}
+
+impl Control {
+    pub(crate) fn line(&self) -> &str {
+        let (Self::ForgetsAt(line) | Self::ClockSlowsAt(line)) = self;
+        line
+    }
+
+    /// Fails unless the steps have its line, so that an edit of a test cannot leave its control behind.
+    fn check(&self, steps: Option<&Scenario>) -> Result<(), &'static str> {
+        let steps = steps.ok_or("a test that names a `scenario` cannot have a `control`")?;
+        let is_named = |origin: &Origin| origin.text == self.line() && !origin.continues;
+        let position = steps.origins.iter().rposition(is_named).ok_or("the steps have no such line")?;
+        let is_crash =
+            |line: &Line| matches!(line, Line::Inject(it, _) if [&KILL, &POWER_LOSS].contains(&it.fault));
+        match self {
+            Self::ForgetsAt(_) if !steps.lines[position].iter().all(is_crash) => {
+                Err("`forgets-at` must name a `restart`, a `kill` or a `power-loss`")
+            }
+            _ => Ok(()),
+        }
+    }
 }
 
 /// A parsed test.
@@ -99,6 +146,7 @@ pub struct TestFile {
     /// The options that a suite sets for it. They include the `--scenario` that selects its steps.
     pub(crate) requires: RunSpec,
     pub(crate) features: Vec<StoreFeature>,
+    pub(crate) control: Option<Control>,
     pub(crate) runs: u64,
     pub(crate) small_limits: bool,
     /// Its steps; `None` if it names a scenario instead.
@@ -121,6 +169,7 @@ pub enum Wanted<'a> {
 #[serde(default, deny_unknown_fields, rename_all = "kebab-case")]
 struct OwnFields {
     scenario: Option<Spanned<String>>,
+    control: Option<Spanned<Control>>,
     #[serde(deserialize_with = "options")]
     requires: RunSpec,
     features: Vec<StoreFeature>,
@@ -239,7 +288,10 @@ impl TestFile {
         fill_parts(table.get_mut(), combination, source)?;
 
         let rule = Rule::deserialize(take(&mut table, &RULE_FIELDS)).map_err(refuse)?;
-        let own = OwnFields::deserialize(take(&mut table, &OWN_FIELDS)).map_err(refuse)?;
+        let mut own = OwnFields::deserialize(take(&mut table, &OWN_FIELDS)).map_err(refuse)?;
+        for further in &mut own.also {
+            further.promise = further.promise.or(rule.promise);
+        }
         let mut test = Self {
             name: name.to_owned(),
             combination: Some(combination.name()).filter(|name| !name.is_empty()),
@@ -247,6 +299,7 @@ impl TestFile {
             rules: [vec![rule], own.also].concat(),
             requires: own.requires,
             features: own.features,
+            control: None,
             runs: own.runs.unwrap_or(RUNS),
             small_limits: own.small_limits,
             steps: None,
@@ -269,6 +322,12 @@ impl TestFile {
                 test.set_steps(scenario.parsed(&test.with_combination(name), source)?);
                 test.requires.scenario = Some(test.with_combination(source.file));
             }
+        }
+
+        if let Some(control) = own.control {
+            let refuse = |message| source.error(control.span().start, &message).help(HELP);
+            control.get_ref().check(test.steps.as_deref()).map_err(refuse)?;
+            test.control = Some(control.into_inner());
         }
         Ok(test)
     }

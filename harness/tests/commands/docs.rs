@@ -298,6 +298,7 @@ fn tests_of_raft() -> String {
             };
             rows.push(vec![
                 code(test.short_name()),
+                code(<&str>::from(rule.promise.expect("each built-in rule belongs to a promise"))),
                 rule.statement.clone(),
                 rule.source.clone(),
                 without_disk,
@@ -307,7 +308,7 @@ fn tests_of_raft() -> String {
     table(
         "Tests of Raft",
         "`harness suite raft` runs these [files](../harness/suites/raft), and `harness list tests` also shows those of PreVote. The sources are parts of the extended Raft paper, or of Ongaro's thesis.",
-        head(&["test", "rule", "source", "without privileges"]).chain(rows),
+        head(&["test", "promise", "rule", "source", "without privileges"]).chain(rows),
     )
 }
 

@@ -38,7 +38,6 @@ fn a_sweep_crashes_at_successive_operations_and_then_needs_the_crashed_node() {
     checkout.write_steps(3, "wait 0.3; crash-point leader; optional until injected within 1; bare-majority");
     checkout.append("steps.toml", "repeat = 4");
     checkout.simulate(0, "--scenario steps.toml --rate 50 --concurrency 10 --operation-timeout 2s");
-    let history = checkout.read("results/latest/history.jsonl");
     let events = checkout.events("fault").into_iter();
     let injected: Vec<_> = events
         .filter(|event| event["action"] == "inject" && event["receipt"]["outcome"] == "installed")
@@ -48,7 +47,10 @@ fn a_sweep_crashes_at_successive_operations_and_then_needs_the_crashed_node() {
         assert!(pair[0].to_string().contains(&format!("nth={nth}")), "{}", pair[0]);
         assert!(pair[1]["fault"] == "partition" && pair[1]["nodes"] != pair[0]["nodes"], "{pair:?}");
     }
-    assert_eq!(history.matches("a write succeeded").count(), 4);
+    let waits = checkout.events("step").into_iter().filter(|event| {
+        event["step"]["text"].as_str().is_some_and(|text| text.starts_with("optional until served"))
+    });
+    assert_eq!(waits.filter(|event| event["step"]["outcome"] == "done").count(), 4);
 }
 
 #[apply(case)]

@@ -13,14 +13,10 @@ use crate::support::{
 const TEST: &str =
     "test --system kv.toml --mode stepped --nodes 3 --election-timeout 500ms --keep-files --seed 1";
 
-/// Returns the observations from this source in all receipts of the latest run.
-fn observations(checkout: &Checkout, source: &str) -> Vec<Json> {
-    let mut all = Vec::new();
-    for fault in checkout.events("fault") {
-        let evidence = fault["receipt"]["evidence"].as_array().expect("a list");
-        all.extend(evidence.iter().filter(|seen| seen["source"] == source).cloned());
-    }
-    all
+/// Returns this effect of each step of the latest run that has it.
+fn effects(checkout: &Checkout, name: &str) -> Vec<Json> {
+    let all = checkout.events("step").into_iter().map(|event| event["step"]["effect"][name].clone());
+    all.filter(|effect| !effect.is_null()).collect()
 }
 
 #[apply(case)]
@@ -33,10 +29,9 @@ fn the_tour_shows_that_each_node_has_rejoined_and_reads_each_replica() {
     assert!(!has_done_harm(&checkout));
 
     // One follows each of the six parts, and each of the three turns of the ending.
-    assert_eq!(observations(&checkout, "rejoined").len(), 9);
-    assert_eq!(observations(&checkout, "waived"), [] as [Json; 0]);
-    let read: Vec<_> =
-        observations(&checkout, "state-read").iter().map(|seen| seen["node"].to_string()).collect();
+    assert_eq!(effects(&checkout, "needed_all").len(), 9);
+    assert!(checkout.events("step").iter().all(|event| event["step"]["outcome"] == "done"));
+    let read: Vec<_> = effects(&checkout, "read_back").iter().map(Json::to_string).collect();
     let [_before_the_kill, turns @ .., last] = &read[..] else { panic!("{read:?}") };
     assert_eq!((turns.iter().collect::<BTreeSet<_>>().len(), &turns[0]), (3, last), "{read:?}");
 }
@@ -63,9 +58,9 @@ fn a_node_may_reconnect_with_a_back_off_of_many_election_timeouts() {
     let checkout = with_ordinary("channel");
     checkout.write_steps(3, "wait 2; kill follower; wait 2; heal; until rejoined");
     checkout.run(0, &format!("{} --scenario ./steps.toml", TEST.replace("500ms", "150ms")));
-    let wait = observations(&checkout, "until").pop().expect("the script waits")["seen"].to_string();
-    let waited_ms: u64 = wait.split(' ').find_map(|word| word.parse().ok()).expect("a time");
-    assert!(waited_ms > 450, "{wait}");
+    let wait = checkout.events("step").pop().expect("the script waits");
+    let [began, ended] = ["began", "time"].map(|field| wait[field].as_u64().expect("a time"));
+    assert!(ended - began > 450_000_000, "{wait}");
     assert_eq!(checkout.finding("coverage")["checked"]["leader changes"], 0);
 }
 
@@ -94,7 +89,7 @@ fn a_slow_store_is_read_completely() {
     let checkout = with_ordinary("unhurried");
     checkout.write_steps(3, "wait 8; until read-back");
     checkout.run(0, &format!("{TEST} --scenario ./steps.toml --workload fresh-register --rate 100"));
-    assert_eq!(observations(&checkout, "state-read").len(), 1);
+    assert!(matches!(&effects(&checkout, "read_back")[..], [only] if only[1] == true));
 }
 
 #[apply(case)]

@@ -24,6 +24,7 @@ mod lifecycle;
 mod like_linux;
 mod measured_timers;
 mod processes;
+mod promises;
 mod published;
 mod raft_rules;
 mod readme;

@@ -125,7 +125,7 @@ fn the_self_test_precedes_the_tests_and_these_the_other_entries() {
 }
 
 #[apply(case)]
-fn a_night_is_green_if_it_stages_some_test_and_gives_each_a_run() {
+fn a_night_must_stage_some_test_and_give_each_a_run() {
     require(Needs::Steps);
     let checkout = Checkout::new();
     let fields = "rule = 'a rule'\nchecks = ['recovery']\nmust-stage = true\nruns = 2\nnodes = [1]\nprefers = 'workload=set'";
@@ -135,8 +135,9 @@ fn a_night_is_green_if_it_stages_some_test_and_gives_each_a_run() {
     checkout.run(2, "suite nightly.toml --jobs 1");
     assert_contains(&checkout.run(2, &format!("{NIGHT} 2027-01-01")), &["1 test not staged"]);
 
+    checkout.write_test("a", fields, "wait 1; expect answers");
     checkout.write_test("b", fields, "wait 1; expect answers");
-    assert_contains(&checkout.run(0, &format!("{NIGHT} 2027-01-02")), &["1 test passed, 1 not staged"]);
+    assert_contains(&checkout.run(0, &format!("{NIGHT} 2027-01-02")), &["2 tests passed"]);
     assert_contains(
         &checkout.run(2, &format!("{NIGHT} 2027-01-03 --budget 0")),
         &["2 tests not run", "the budget ended too early"],
@@ -151,9 +152,15 @@ fn a_night_gives_the_tests_no_run_on_a_system_that_is_not_raft() {
     let defaults = "defaults.run = { system = './mine.toml', mode = 'stepped' }";
     checkout.write("nightly.toml", &format!("include = ['raft']\n{defaults}\nentries = [{calm}]"));
 
-    let text = checkout.run(0, &format!("{NIGHT} 2027-01-01"));
-    assert_contains(&text, &["no failure in 1 run; 127 tests skipped", "does not show its leader"]);
-    assert_contains(&checkout.run(2, &format!("{NIGHT} 2027-01-02 raft")), &["all tests were skipped"]);
+    let text = checkout.run(2, &format!("{NIGHT} 2027-01-01"));
+    assert_contains(
+        &text,
+        &["127 tests skipped", "“one leader per term” was not tested", "does not show its leader"],
+    );
+
+    checkout.remove("nightly.toml");
+    checkout.run(0, "init --system ./mine.toml");
+    assert_contains(&checkout.read("nightly.toml"), &["\n# include = "]);
 }
 
 #[apply(case)]

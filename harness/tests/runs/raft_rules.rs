@@ -123,10 +123,10 @@ fn a_failed_step_says_what_it_saw() {
         checkout.finding("coverage")["summary"].to_string()
     };
     let outdated = failure("write 1 at n1; deliver n1<->n3 until commit; elect n2 by n3");
-    assert_contains(&outdated, &["the step `elect n2 by n3` failed: n2 did not win", "n2 was in term"]);
+    assert_contains(&outdated, &["the step `elect n2 by n3` in line 9 failed", "n3 timed out, and won"]);
     assert_contains(&failure("deliver n2->n3"), &["no message waited for n3"]);
     let overtaken = failure("same-term all; elect n2 by n3; same-term n1");
-    assert_contains(&overtaken, &["the step `same-term n1` failed", "n2 led term"]);
+    assert_contains(&overtaken, &["the step `same-term n1` in line 9 failed", "n2 led term"]);
 }
 
 /// The whole suite would be too much for one part of the rotation.
@@ -199,7 +199,10 @@ fn followers_may_refuse_the_writes_of_random_rounds() {
     let checkout = with_ordinary("correct");
     checkout.write_steps(3, "hold all; deliver all; elect n1; deliver all; optional write 1 at n2; rounds 4");
     checkout.run(0, "test --system kv.toml --scenario ./steps.toml --rate 5 --seed 1");
-    assert_contains(&checkout.read("results/latest/history.jsonl"), &["n2 refused every write"]);
+    assert_contains(
+        &checkout.read("results/latest/history.jsonl"),
+        &[r#""cause":"not-forwarded","node":"n2""#],
+    );
 }
 
 #[apply(case)]

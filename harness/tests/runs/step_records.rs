@@ -51,7 +51,7 @@ fn the_writes_of_other_clients_do_not_stand_in_for_the_scripted_one() {
     let succession = "lose n1->all; elect n2 by n3; deliver n2+n3; lose n1->all; heal; until served; partition follower; wait 0.3";
     checkout.write_test("lost", &fields, &format!("opening; write 1 at n1; {succession}"));
     checkout.write_test("kept", &fields, &format!("opening; write 1 at n1; deliver n1->n2; {succession}"));
-    let text = checkout.run(0, "suite ./mine --runs 1 --jobs 1");
+    let text = checkout.run(2, "suite ./mine --runs 1 --jobs 1");
     assert_contains(&text, &["1 test passed, 1 not staged", "lost: no read returned the write"]);
 }
 

@@ -22,7 +22,7 @@ fn a_red_suite_leads_with_its_failures_and_tells_one_story() {
     let text = checkout.run(1, &format!("suite raft half durable-vote durable-term {OPTIONS}"));
     assert_contains(line(&text, "INVALID"), &["2 tests failed, 1 passed"]);
     assert!(text.find("  failure ").expect(&text) < text.find("  story ").expect(&text), "{text}");
-    assert!(!text.contains("broken"), "{text}");
+    assert_eq!(line(&text, "broken"), "votes survive a crash · 2 of 2 tests failed");
     assert_eq!(text.matches("  story ").count(), 1, "{text}");
     assert_eq!(
         line(&text, "retest"),
@@ -41,14 +41,11 @@ fn a_red_suite_leads_with_its_failures_and_tells_one_story() {
     }
     assert!(!text.contains("were synced"), "{text}");
 
-    // The page lists the tests outside of its folded parts, and has no notation of the terminal.
-    let tests = pages[0].split_once("id=\"tests\"").expect("a list of tests").1;
-    let tests = tests.split_once("</section>").expect("its end").0;
-    assert_contains(tests, &["half", "passed", "durable-vote", "two leaders in one term"]);
-    assert!(
-        !tests.contains("<details") && !tests.contains('`') && !pages[0].contains("--verbose"),
-        "{tests}"
-    );
+    // The page opens with the promises, and has no notation of the terminal.
+    let (top, promises) = pages[0].split_once("id=\"promises\"").expect("a list of promises");
+    let promises = promises.split_once("</section>").expect("its end").0;
+    assert_contains(promises, &["held", "half", "broken", "durable-vote", "two leaders in one term"]);
+    assert!(!top.contains(about) && !promises.contains('`') && !pages[0].contains("--verbose"), "{promises}");
 }
 
 #[apply(case)]
@@ -77,16 +74,19 @@ fn an_option_that_contradicts_a_test_skips_it(arguments: &str) {
 }
 
 #[apply(case)]
-fn half_of_the_tests_must_pass_and_junit_lists_all() {
+fn a_promise_needs_its_essential_tests_and_junit_lists_all() {
     require_exactness();
     let checkout = Checkout::new();
-    let suite = "suite raft --nodes 4 --jobs 1 --election-timeout 500ms half one-vote";
-    assert_contains(&checkout.run(0, suite), &["1 test passed, 1 skipped"]);
+    let suite = "suite raft --nodes 3 --jobs 1 --election-timeout 500ms half one-vote";
+    assert_contains(&checkout.run(0, suite), &["1 test passed, 1 skipped", "1 of 2 tests passed"]);
     assert_contains(
         &checkout.read("results/latest/junit.xml"),
         &[r#"tests="2" failures="0" errors="0" skipped="1""#],
     );
-    assert_contains(&checkout.run(2, &format!("{suite} own-vote")), &["a valid result needs 2"]);
+
+    let text = checkout.run(2, &suite.replace("--nodes 3", "--nodes 4"));
+    assert_contains(&text, &["1 promise not tested; 1 test passed, 1 skipped"]);
+    assert_contains(line(&text, "untested"), &["one leader per term", "one-vote was skipped"]);
 }
 
 #[apply(case)]
@@ -107,7 +107,7 @@ fn a_test_does_not_pass_if_its_assertion_was_not_in_force() {
 }
 
 #[apply(case)]
-fn each_system_must_pass_its_own_half_of_the_tests() {
+fn each_system_must_have_a_tested_promise() {
     require(Needs::Steps);
     let checkout = with_ordinary("correct");
     let without = checkout.edited("kv.toml", "pre_vote = true", "pre_vote = false");
@@ -116,7 +116,7 @@ fn each_system_must_pass_its_own_half_of_the_tests() {
     checkout.write_test("a", fields, "wait 1; expect answers");
 
     let text = checkout.run(2, "suite ./mine --vary system=raft-kv --vary system=./without.toml --jobs 1");
-    assert_contains(&text, &["1 test passed, 1 skipped", "0 tests passed on ./without.toml"]);
+    assert_contains(&text, &["1 test passed, 1 skipped", "a rule, on ./without.toml"]);
 }
 
 /// The steps of a test that no correct store stages: the candidate lacks a committed entry.
@@ -130,7 +130,7 @@ fn a_user_s_test_is_skipped_if_an_option_rules_it_out_but_a_mistake_in_it_is_an_
     checkout.write_test("stepped", A_RULE, "opening");
     checkout.write_test("plain", "rule = 'a rule'\nchecks = ['recovery']\nnodes = [1]", "wait 1");
     let suite = "suite ./mine --mode real-time --election-timeout 300ms --jobs 1";
-    assert_contains(&checkout.run(0, suite), &["1 test passed, 1 skipped", "needs a stepped run"]);
+    assert_contains(&checkout.run(2, suite), &["1 test passed, 1 skipped", "needs a stepped run"]);
 
     checkout.write_test("stepped", A_RULE, "kill n4");
     assert_contains(&checkout.run(254, suite), &["entry stepped", "n4"]);

@@ -26,7 +26,7 @@ fn a_wait_without_its_event_makes_the_run_unknown(condition: &str) {
     let text = checkout.run(2, &format!("{TEST} --scenario ./steps.toml --recovery-limit 2s"));
     assert_contains(
         &text.split_whitespace().collect::<Vec<_>>().join(" "),
-        &[&format!("`until {condition}` timed out")],
+        &[&format!("the step `until {condition}"), "timed out"],
     );
 }
 

@@ -109,7 +109,7 @@ fn a_regression_scenario_requires_the_steps_that_its_test_required() {
     let replay = format!("replay {file} --runs 1");
     checkout.run(0, &replay);
     checkout.edit(&file, "optional deliver", "deliver");
-    assert_contains(&checkout.run(125, &replay), &["the step `deliver n2->n3` failed"]);
+    assert_contains(&checkout.run(125, &replay), &["the step `deliver n2->n3`", "failed"]);
 }
 
 #[apply(case)]

@@ -28,6 +28,8 @@ pub struct ActiveFault {
     pub killed: BTreeMap<NodeId, Identity>,
     /// The time until which other nodes may have cached the former addresses of the killed ones.
     pub(crate) cached_until: Option<Duration>,
+    /// Nodes whose data was copied, and is to be replaced by that copy.
+    pub(crate) copied: BTreeSet<NodeId>,
     /// Nodes that are paused.
     pub paused: BTreeMap<NodeId, Paused>,
     /// Nodes that have a breakpoint, or a thread that is paused at one.
@@ -158,6 +160,7 @@ impl ActiveFault {
     /// it is ignored here.
     pub fn is_empty(&self) -> bool {
         self.killed.is_empty()
+            && self.copied.is_empty()
             && self.paused.is_empty()
             && self.paused_threads.is_empty()
             && self.processes.is_empty()

@@ -80,6 +80,17 @@ pub trait Processes {
     /// Deletes what the machine of a node that is down has in memory, such as its temporary directories.
     fn clear_memory(&mut self, _node: NodeId) {}
 
+    /// Keeps a copy of the data of a node, and returns its size.
+    fn copy_data(&mut self, node: NodeId) -> Result<u64, ClusterError> {
+        let reason = "the location of its data is not known".to_owned();
+        Err(ClusterError::Refused { action: "copy", node, reason })
+    }
+
+    /// Replaces the data of a node that is down by that copy. Returns whether they differed.
+    fn restore_data(&mut self, _node: NodeId) -> Result<bool, ClusterError> {
+        Ok(false)
+    }
+
     /// Deletes the data of a node that is down.
     fn wipe(&mut self, node: NodeId) -> Result<(), ClusterError> {
         let reason = "the location of its data is not known".to_owned();

@@ -49,6 +49,7 @@ pub fn changes(
         process::named::restore,
         process::slow::restore,
         process::new_address::await_caches,
+        process::rollback::restore,
         process::kill::restore,
         maintenance::restore,
         members::restore,

@@ -39,6 +39,7 @@ use crate::cluster::{ActiveFault, Cluster};
 use crate::targets::{Target, TargetError};
 pub use clock::skews::CLOCK_RATE;
 use context::FaultContext;
+pub use disk::broken::LOST_WRITE;
 pub use disk::power::POWER_LOSS;
 use disk::power::PowerCut;
 pub use error::FaultError;
@@ -53,6 +54,7 @@ pub use process::kill::{BEFORE, KILL};
 pub use process::named::NAMED_PROCESS;
 pub use process::new_address::NEW_ADDRESS;
 pub use process::pause::PAUSE;
+pub use process::rollback::ROLLBACK;
 
 /// All faults, in the order in which `harness list` shows them.
 pub const FAULTS: &[&Fault] = &[
@@ -65,6 +67,7 @@ pub const FAULTS: &[&Fault] = &[
     &process::slow::SLOW,
     &process::crash_at::CRASH_AT,
     &process::new_address::NEW_ADDRESS,
+    &process::rollback::ROLLBACK,
     &members::WIPE,
     &partitions::shapes::PARTITION,
     &partitions::shapes::PARTITION_ONE_WAY,

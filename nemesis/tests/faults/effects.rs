@@ -50,11 +50,12 @@ fn shown(cluster: &TestCluster) -> FaultEffect {
 fn every_fault_records_the_effect_that_the_cluster_shows() {
     // Skip the clock faults, because they need processes with a clock hook. `tests/sandbox/clock` tests the
     // clock faults. `reset-connections` needs network namespaces, so `tests/sandbox/net` tests it. `hold` and
-    // `pause-thread` need a stepped run, and `new-address` a whole one.
+    // `pause-thread` need a stepped run, and `new-address` and `rollback` a whole one.
     in_parallel(
         FAULTS.iter().filter(|fault| {
             fault.needs != Needs::Clocks
-                && !["reset-connections", "hold", "pause-thread", "new-address"].contains(&fault.name)
+                && !["reset-connections", "hold", "pause-thread", "new-address", "rollback"]
+                    .contains(&fault.name)
         }),
         |fault| {
             let mut cluster = TestCluster::new(5).with_disks();

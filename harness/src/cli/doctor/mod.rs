@@ -11,6 +11,7 @@ use systems::fetch::{self, Package};
 use super::locations::Locations;
 use crate::exit::Exit;
 
+mod promises;
 mod system;
 
 #[derive(clap::Args)]

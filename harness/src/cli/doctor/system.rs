@@ -12,6 +12,7 @@ use nemesis::faults::FAULTS;
 use systems::error::Result;
 use systems::{Action, NodeSpec, Observe, System};
 
+use super::promises::Promises;
 use crate::cli::locations::Locations;
 use crate::cli::{print_wrapped, short_path};
 use crate::plan::consent::Admitted;
@@ -94,12 +95,15 @@ pub(super) fn examine(name: &str, locations: &Locations, verbose: bool) -> Resul
         stepped_runs(runs, &exactness)?;
     }
 
-    let checkers =
-        CHECKERS.iter().map(|checker| (checker.name.to_owned(), checker_needs(checker, &measured)));
-    availability(
-        [("checkers", checkers.collect()), ("faults", faults(system)), ("phases", phases(&plan)?)],
-        verbose,
-    )?;
+    if verbose {
+        let checkers =
+            CHECKERS.iter().map(|checker| (checker.name.to_owned(), checker_needs(checker, &measured)));
+        availability([
+            ("checkers", checkers.collect()),
+            ("faults", faults(system)),
+            ("phases", phases(&plan)?),
+        ])?;
+    }
 
     for finding in &ran.found.findings {
         if finding.verdict() != Verdict::Valid {
@@ -108,21 +112,43 @@ pub(super) fn examine(name: &str, locations: &Locations, verbose: bool) -> Resul
     }
     line("run", &short_path(ran.run.path()))?;
     let missing_library = if lacks_library { recognized } else { None };
-    conclusion(examination.verdict(), name, &ran, &missing_fields(&measured, missing_library))
+    let promises = Promises::of(name, &measured.calibration, &locations.results)?;
+    conclusion(examination.verdict(), name, &ran, &missing_fields(&measured, missing_library), &promises)
 }
 
-/// Prints the verdict, and what to do next. If the description works, the `missing` fields precede that.
-fn conclusion(verdict: Verdict, name: &str, ran: &RunResult, missing: &[String]) -> Result<ExitCode> {
+/// Prints the verdict, and what to do next. If the description works, the `missing` fields and the `promises`
+/// precede that.
+fn conclusion(
+    verdict: Verdict,
+    name: &str,
+    ran: &RunResult,
+    missing: &[String],
+    promises: &Promises,
+) -> Result<ExitCode> {
     if verdict == Verdict::Valid {
         let mut label = "missing";
         for field in missing {
             line(std::mem::take(&mut label), field)?;
         }
+        let mut label = "promises";
+        for statement in &promises.testable {
+            line(std::mem::take(&mut label), statement)?;
+        }
+        for (is_gap, reason, statements) in &promises.others {
+            let is_all = promises.testable.is_empty() && promises.others.len() == 1;
+            let subject = if is_all { "the promises of Raft".to_owned() } else { statements.join("; ") };
+            line(if *is_gap { "untested" } else { "n/a" }, &format!("{subject}: {reason}"))?;
+        }
     }
 
-    let suite = format!("harness suite raft --system {}", systems::shell::quoted(name));
+    let command = if promises.testable.is_empty() { "test" } else { "suite raft" };
+    let command = format!("harness {command} --system {}", systems::shell::quoted(name));
     let (conclusion, next) = match verdict {
-        Verdict::Valid => ("the description works".to_owned(), suite),
+        Verdict::Valid if promises.others.iter().any(|(is_gap, ..)| *is_gap) => (
+            "the description works, but a suite will be UNKNOWN for the untested promises".to_owned(),
+            command,
+        ),
+        Verdict::Valid => ("the description works".to_owned(), command),
         Verdict::Invalid => (
             "the test run shows a bug in the system, or a wrong pattern".to_owned(),
             format!("read {}", short_path(&ran.run.report())),
@@ -417,15 +443,11 @@ fn end_of(line: &str) -> String {
     (cut > 0).then_some(&'…').into_iter().chain(&letters[cut..]).collect()
 }
 
-/// Counts the items of each kind that are available. With `verbose`, shows the others by what they lack.
-fn availability(kinds: [(&str, Lacks); 3], verbose: bool) -> Result<()> {
+/// Counts the items of each kind that are available, and shows the others by what they lack.
+fn availability(kinds: [(&str, Lacks); 3]) -> Result<()> {
     let share = |items: &Lacks| {
         format!("{} of {}", items.iter().filter(|(_, lacks)| lacks.is_none()).count(), items.len())
     };
-    if !verbose {
-        let shares = kinds.map(|(label, items)| format!("{} {label}", share(&items)));
-        return line("usable", &format!("{}; --verbose says what the others need", shares.join(", ")));
-    }
     for (label, items) in kinds {
         line(label, &share(&items))?;
         let mut groups = BTreeMap::<_, Vec<_>>::new();

@@ -29,6 +29,9 @@ pub(crate) struct SeriesReport<'a> {
     pub is_of_tests: bool,
     /// The open failures first.
     pub failures: Vec<Item>,
+    /// The promises of its tests, and the lines about them for a text.
+    pub promises: Vec<PromiseItem>,
+    pub promise_lines: Vec<Labelled>,
     /// Whatever else keeps the series from passing, and warnings.
     pub notices: Vec<Labelled>,
     /// The medians, if the series exists to measure them.
@@ -41,6 +44,17 @@ pub(crate) struct SeriesReport<'a> {
     pub grids: Vec<SearchGrid<'a>>,
     pub details: Vec<Section>,
     pub tests: Vec<TestCase>,
+}
+
+/// A promise with its tests.
+pub(crate) struct PromiseItem {
+    /// Its state in words, and the style of those.
+    pub label: &'static str,
+    pub verdict: Option<SeriesVerdict>,
+    pub statement: String,
+    /// What its tests have shown, or why they have not.
+    pub note: String,
+    pub tests: Option<Table>,
 }
 
 /// A paragraph about a failure, or in the details about a case or a file.

@@ -1,10 +1,11 @@
-//! The page of a series: the failures, the tests, the timelines of a comparison, the grid of each search, and
-//! folded details.
+//! The page of a series: the promises with their tests, the failures, the timelines of a comparison, the grid
+//! of each search, and folded details.
 
 use evidence::text::plain::{lines, one_line};
 use maud::{Html, html};
 
 use super::{Item, SearchGrid, SeriesReport, Table};
+use crate::failures::SeriesVerdict;
 use crate::report::page::chart::Chart;
 use crate::report::page::frame::{self, commands, prose, table_head};
 use crate::search::{Row, RowKind};
@@ -27,12 +28,14 @@ impl SeriesReport<'_> {
                 p.run { (one_line(self.suite)) @if !self.part.is_empty() { " · " (one_line(&self.part)) } }
                 h1 { span.verdict { (self.verdict) } " " (prose(&self.headline)) }
             }
+            @if self.is_of_tests { (self.promises()) }
             @for item in &self.failures { (item.to_html()) }
+            @if !self.is_of_tests { (self.promises()) }
             div.beside {
                 @if let Some(table) = &self.medians { div { (table.to_html()) } }
                 dl #facts { @for (label, text) in self.notices.iter().chain(&self.facts) { dt { (label) } dd { (prose(text)) } } }
             }
-            @if let Some(table) = &self.test_table { section #tests { h2 { "Tests" } (table.to_html()) } }
+            @if let Some(table) = self.test_table.as_ref().filter(|_| self.promises.is_empty()) { section #tests { h2 { "Tests" } (table.to_html()) } }
             @if !charts.is_empty() { (frame::timeline(&charts)) }
             @for grid in &self.grids { (grid.to_html()) }
             section.folded { h2 { "Details" } @for section in &self.details {
@@ -50,6 +53,21 @@ impl SeriesReport<'_> {
             &frame::script(!charts.is_empty()),
             &body,
         )
+    }
+
+    /// One line for each promise, which unfolds to its tests. Only an untested one begins unfolded, because
+    /// the failures below explain a broken one.
+    fn promises(&self) -> Html {
+        html! { @if !self.promises.is_empty() { section #promises { @for promise in &self.promises {
+            details open[promise.verdict == Some(SeriesVerdict::Unknown) && self.failures.is_empty()] {
+                summary class=[promise.verdict] {
+                    span.state.verdict[promise.verdict.is_some()] { (promise.label) }
+                    span.statement { (prose(&promise.statement)) }
+                    span.note { (prose(&promise.note)) }
+                }
+                @if let Some(table) = &promise.tests { (table.to_html()) }
+            }
+        } } } }
     }
 }
 

@@ -33,6 +33,7 @@ impl SeriesReport<'_> {
         text += &self.verdict_and_failures(directory, verbose);
         text.extend(self.medians.iter().map(|table| format!("\n{}", table.to_text())));
         text.push('\n');
+        text.extend(self.promise_lines.iter().map(|(label, rest)| line(label, rest)));
 
         let shown = if verbose { self.notices.len() } else { self.notices.len().min(NOTICES_SHOWN) };
         text.extend(self.notices[..shown].iter().map(|(label, rest)| line(label, rest)));
@@ -85,7 +86,8 @@ impl SeriesReport<'_> {
             vec![format!("# {}: {}\n", self.verdict.to_string().to_uppercase(), escaped(&self.headline))];
         blocks.extend(self.failures.iter().map(Item::to_markdown));
         blocks.extend(self.medians.iter().map(Table::to_markdown));
-        blocks.push(self.notices.iter().chain(&self.facts).map(labelled).collect());
+        blocks
+            .push(self.promise_lines.iter().chain(&self.notices).chain(&self.facts).map(labelled).collect());
         blocks.push("<details><summary>Details</summary>\n".to_owned());
         blocks.extend(self.test_table.iter().map(|table| format!("## Tests\n\n{}", table.to_markdown())));
         for section in &self.details {

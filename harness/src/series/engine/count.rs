@@ -36,6 +36,13 @@ impl Worker<'_> {
         let values = counters(judged);
         let FinishedRun { plan, evidence, found, run, .. } = *judged;
 
+        // Every way from a run to a failure leads through here, also that of a run that was killed.
+        if plan.is_control {
+            let test = self.entry(case).test();
+            let control = test.map(|test| test.judge_control(evidence, &found.findings)).unwrap_or_default();
+            return Tally { control, ..Tally::default() };
+        }
+
         let summary = Summary::from_evidence(evidence);
         let is_hit = found.shows(&expect.violations) && expect.fits(&found.findings, evidence, run);
         let mut tally = Tally {

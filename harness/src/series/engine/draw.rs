@@ -59,7 +59,11 @@ impl Worker<'_> {
         let sides: Vec<_> =
             paired.flat_map(PreparedCase::planner).filter(|side| planner.has_same_faults(side)).collect();
 
-        let mut plan = Plan { test: prepared.conduct.test.clone(), ..planner.plan_among(&sides, job.seed)? };
+        let drawn = match self.entry(job.case).test().and_then(|test| test.control.as_ref()) {
+            Some(control) if job.is_control => planner.plan_control(control, job.seed)?,
+            _ => planner.plan_among(&sides, job.seed)?,
+        };
+        let mut plan = Plan { test: prepared.conduct.test.clone(), ..drawn };
         self.entry(job.case).kind.questions().adjust(&mut plan);
         Ok(plan)
     }

@@ -30,7 +30,7 @@ use systems::checkout::CodeVersion;
 use systems::error::{Error, ErrorOrigin, Result};
 use systems::program::sha256;
 
-use crate::plan::Timeout;
+use crate::plan::{Calibration, Timeout};
 use crate::report::{print_labelled, print_progress};
 use crate::results::locate::{ignore_in_git, make_latest};
 use crate::run::calibrate::Calibrator;
@@ -38,7 +38,7 @@ use crate::run::child::{RunResult, cancel_on_signals, is_interrupted};
 use crate::search::{Coverage, Queue};
 use crate::series::journal::missing_faults::MissingFaults;
 use crate::series::journal::{JournalLine, RunEntry, SeriesEnd, SeriesHeader, SeriesJournal};
-use crate::series::kinds::{Pairing, Readiness};
+use crate::series::kinds::{Pairing, PromiseResult, Readiness, promises};
 use crate::series::suite::{Entry, Suite};
 use crate::spec::faults::machine;
 pub(crate) use options::{NightlyOptions, SeriesOptions};
@@ -128,6 +128,7 @@ impl<'a> Series<'a> {
             entries: self.entries.clone(),
             code: code_version(&cases, &self.options.results),
             inapplicable: cases.iter().filter_map(PreparedCase::inapplicable).collect(),
+            systems: cases.iter().filter_map(PreparedCase::system_name).collect(),
             saved: self.suite.saved.clone(),
             command: self.suite.command.clone(),
         };
@@ -249,6 +250,25 @@ pub(crate) fn specifications(suite: &Suite, options: &SeriesOptions) -> Result<S
     Ok(cases.iter().map(text).collect::<Result<Vec<_>>>()?.join("\n"))
 }
 
+/// Returns the promises of a suite as they would be if each test passed that this calibration allows.
+pub(crate) fn possible_promises(
+    suite: &Suite,
+    options: &SeriesOptions,
+    calibration: &Calibration,
+) -> Result<Vec<PromiseResult>> {
+    let mut tests = Vec::new();
+    for PreparedCase { case, mut readiness, .. } in PreparedCase::all(suite, &suite.entries, options)? {
+        if let Readiness::Ready(planner) = &mut readiness {
+            planner.calibrate(calibration.clone())?;
+            planner.prefer(&planner.stepping())?;
+        }
+        let entry = &suite.entries[case.entry];
+        let skipped = entry.kind.questions().can_run_calibrated(entry, &case, &mut readiness, true);
+        tests.extend(entry.test().map(|test| (case, test.results_at_best(&skipped))));
+    }
+    Ok(promises(tests.iter().map(|(case, rules)| (case, &rules[..]))))
+}
+
 /// Calibrates all cases, so that their plans no longer depend on measurements of the machine. Returns the
 /// calibration runs that failed, which are reported as failures or errors of their cases.
 fn calibrate(
@@ -284,7 +304,17 @@ fn calibrate(
 
         failures.extend(prepared.calibrate(entry, calibrator, measures_demand)?);
         for ran in failures {
-            failed.push((RunJob { case, number: None, seed: 0, timeout: Timeout::Usual, replay: None }, ran));
+            failed.push((
+                RunJob {
+                    case,
+                    number: None,
+                    seed: 0,
+                    timeout: Timeout::Usual,
+                    is_control: false,
+                    replay: None,
+                },
+                ran,
+            ));
         }
     }
 

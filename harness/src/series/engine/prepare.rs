@@ -116,7 +116,9 @@ impl PreparedCase {
 
         let new_planner = |spec| {
             let spec = Admitted::spec(spec, options.allows_programs)?;
-            Planner::new(&spec, fault_source(case, &conduct)?, this_machine)
+            let mut planner = Planner::new(&spec, fault_source(case, &conduct)?, this_machine)?;
+            planner.is_for_test = conduct.test.is_some();
+            Ok(planner)
         };
         let known_mistake = mistakes.get(&set_up.key()).cloned().flatten();
         let mut readiness =
@@ -168,6 +170,12 @@ impl PreparedCase {
     pub(crate) fn inapplicable(&self) -> Option<(String, String)> {
         let Readiness::Skipped(skip) = &self.readiness else { return None };
         Some((self.case.name.clone(), skip.to_string()))
+    }
+
+    /// For a test, its value of `--system`, and the name of that system.
+    pub(crate) fn system_name(&self) -> Option<(String, String)> {
+        let (system, _) = self.case.spec.cluster.system().ok().filter(|_| self.conduct.test.is_some())?;
+        Some((self.case.system().cluster.system?, system.name.to_string()))
     }
 
     /// Whether the calibration chooses stepped time for some runs of the case, if the system allows that.

@@ -426,11 +426,13 @@ impl<'a> SeriesRunner<'a> {
         let open = (0..self.cases.len())
             .filter(|&case| self.next_seed(state, case).is_some() && !self.awaits_run(state, case));
         let case = open.min_by_key(order)?;
+        let need = state.cases[case].need;
         Some(RunJob {
             case,
             number: Some(state.cases[case].next),
-            seed: self.next_seed(state, case)?,
-            timeout: state.cases[case].need.timeout,
+            seed: need.control_seed.or(self.next_seed(state, case))?,
+            timeout: need.timeout,
+            is_control: need.control_seed.is_some(),
             replay: None,
         })
     }
@@ -439,7 +441,9 @@ impl<'a> SeriesRunner<'a> {
     /// only the first is awaited, because to plan another can cost a calibration.
     fn awaits_run(&self, state: &RunnerState, case: usize) -> bool {
         let is_awaited = |job: &RunJob| {
-            job.number == Some(0) || (job.number.is_some() && !self.worker.options.is_exhaustive)
+            job.number == Some(0)
+                || job.is_control
+                || (job.number.is_some() && !self.worker.options.is_exhaustive)
         };
         self.cases[case].conduct.retries
             && state.running.iter().any(|(job, _)| job.case == case && is_awaited(job))
@@ -463,8 +467,10 @@ impl<'a> SeriesRunner<'a> {
             }
             NextRun::Unneeded => false,
         };
-        // This shard performs only every nth number, so each extra run extends the range by n.
-        let end = entry.runs.map_or(u64::MAX, |runs| runs + need.extra_runs * self.worker.options.shard.of);
+        // Unless a case stays in one shard, this one performs only every nth number, so each extra run
+        // extends the range by n.
+        let stride = if self.cases[case].conduct.retries { 1 } else { self.worker.options.shard.of };
+        let end = entry.runs.map_or(u64::MAX, |runs| runs + need.extra_runs * stride);
         (is_needed && next < end).then_some(entry.seed? + next)
     }
 
@@ -534,6 +540,7 @@ fn next_replay(state: &RunnerState, triage: &Triage<'_>) -> Option<(RunJob, bool
         number: None,
         seed: subject.plan.seed,
         timeout: Timeout::Usual,
+        is_control: false,
         replay: Some((index, nth)),
     };
     Some((job, !is_optional))
@@ -546,6 +553,10 @@ fn result(tally: &Tally) -> (&'static str, Option<String>) {
     }
     if tally.cut_short > 0 {
         return ("stopped", Some("no failure until then".to_owned()));
+    }
+    if !tally.control.is_empty() {
+        let outcome = tally.control.outcome.map_or("not caught".to_owned(), |outcome| outcome.to_string());
+        return ("control", Some(format!("the planted bug was {outcome}")));
     }
     let groups = if tally.failures.is_empty() { &tally.allowed } else { &tally.failures };
     // Show the worst verdict, and among equal ones the kind that is declared first.

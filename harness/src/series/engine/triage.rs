@@ -391,6 +391,9 @@ impl<'a> Triage<'a> {
         if !plan.stepped {
             return Ok("its run was in real time, so it cannot repeat exactly".to_owned());
         }
+        if let Some(reason) = record.stepping().and_then(|stepping| stepping.inexact.as_ref()) {
+            return Ok(format!("its run cannot repeat exactly: {reason}"));
+        }
         let runner = self.worker.runner();
         let ran = runner.like(&record).unwrap_or(runner).run(&plan)?;
         let exactness = Exactness::from_records(&record, &Record::from_run(&ran.run)?)?;

@@ -32,7 +32,7 @@ use crate::run::calibrate::Calibrator;
 use crate::run::{Until, cached_timers, child, warn};
 use crate::search::Coverage;
 use crate::series::journal::tally::Tally;
-use crate::series::journal::test_result::TestState;
+use crate::series::journal::test_result::{ControlTally, TestState};
 use crate::series::journal::{RunEntry, SeriesJournal, examples};
 use crate::series::suite::Entry;
 
@@ -48,6 +48,8 @@ pub(crate) struct RunJob {
     pub number: Option<u64>,
     pub seed: u64,
     pub timeout: Timeout,
+    /// Whether it is a run of the control of a test.
+    pub is_control: bool,
     /// For a replay, the index of its subject and its number.
     pub replay: Option<(usize, u32)>,
 }
@@ -132,7 +134,9 @@ impl<'a> Worker<'a> {
         let mut runner = child::Runner { name: prepared.case.name.clone(), ..self.runner() };
         let expect = &prepared.case.expect;
         // Counters are comparable only if all runs are complete.
+        // A control goes on until the checker of its test has seen the harm, whichever checker is first.
         if !prepared.conduct.is_measured
+            && !job.is_control
             && let Ok(plan) = &plan
         {
             runner.keep_going = !expect.allows_all();
@@ -143,7 +147,7 @@ impl<'a> Worker<'a> {
         let planned = plan.as_ref().map(|plan| plan.search.clone()).unwrap_or_default();
         let ran = plan.and_then(|plan| {
             let ran = runner.run_until(&plan, is_over)?.or_else(|| self.failure_of_killed(&plan));
-            Ok(ran.filter(|ran| !self.discards_for_timers(&plan, ran)))
+            Ok(ran.filter(|ran| job.is_control || !self.discards_for_timers(&plan, ran)))
         });
         let mut record = self.record(job, ran)?;
         record.tally.seconds = began.elapsed().as_secs_f64();
@@ -192,6 +196,10 @@ impl<'a> Worker<'a> {
 
         match ran.transpose().map(|ran| self.add_run(ran?, source, &mut record)) {
             Some(Ok(())) => {}
+            // The planted bug may be the cause, so the error is neither the system's nor that of the series.
+            Some(Err(error)) if job.is_control && !error.is_accident() => {
+                record.tally.control = ControlTally { runs: 1, in_vain: 1, outcome: None };
+            }
             Some(Err(error)) => {
                 let text = format!("seed {seed}: {}", without_prefix(&error));
                 record.tally.errors.insert(text);
@@ -268,6 +276,7 @@ impl<'a> Worker<'a> {
             || has_needed_failure
             // The report names the plan of a run that has not staged its test.
             || !tally.attempts.is_empty()
+            || tally.control.in_vain > 0
             || self.options.keeps_runs
             || self.cases[record.case].conduct.keeps_runs;
 

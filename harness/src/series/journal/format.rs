@@ -9,6 +9,7 @@ use serde_json::{Map, Value as Json, json};
 
 use super::encode::digest;
 use crate::formats::SERIES;
+use crate::spec::test_file::{TestFile, Wanted};
 
 /// The fields of a tally that are large, and similar in all runs of a case.
 const SIMILAR_FIELDS: [&str; 2] = ["checkers", "covered"];
@@ -89,6 +90,9 @@ fn apply(value: &mut Json, changes: Json) {
 /// Brings the header of an older journal into the present format.
 pub(crate) fn migrate_header(header: &mut Map<String, Json>) {
     let found = header.insert("format".to_owned(), SERIES.number.into());
+    if found.as_ref().and_then(Json::as_u64) < Some(8) {
+        add_promises(header);
+    }
     if found != Some(json!(5)) {
         return;
     }
@@ -111,6 +115,19 @@ pub(crate) fn migrate_header(header: &mut Map<String, Json>) {
             let lists = ["violations", "allowed"].map(|name| expect.get(name).and_then(Json::as_array));
             let allowed: Json = lists.into_iter().flatten().flatten().cloned().collect();
             *expect = Map::from_iter([("allowed".to_owned(), allowed)]);
+        }
+    }
+}
+
+/// Gives each built-in test the promise to which it belongs now. Otherwise each would be a promise of its
+/// own.
+fn add_promises(header: &mut Map<String, Json>) {
+    for entry in header.get_mut("entries").and_then(Json::as_array_mut).into_iter().flatten() {
+        let name = entry["test"].as_str().filter(|_| entry["is-built-in"] == true);
+        let file = name.and_then(|name| TestFile::built_in(name, Wanted::Sample)?.pop());
+        let Some(promise) = file.and_then(|file| file.rules[0].promise) else { continue };
+        for rule in entry["tests"].as_array_mut().into_iter().flatten().filter_map(Json::as_object_mut) {
+            rule.insert("promise".to_owned(), json!(promise));
         }
     }
 }

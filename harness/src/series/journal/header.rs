@@ -30,6 +30,9 @@ pub(crate) struct SeriesHeader {
     /// The cases that do not apply to their system, by name, each with the reason. They get no runs.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub inapplicable: BTreeMap<String, String>,
+    /// The names by which failures know the systems of its tests, by the value of `--system`.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub systems: BTreeMap<String, String>,
     /// The directory of the failures that people have accepted or closed, if the suite names one.
     pub saved: Option<PathBuf>,
     /// For a suite with tests, what a command needs to rerun some of them.

@@ -15,9 +15,9 @@ use checkers::{CHECKERS, Verdict};
 use serde::{Deserialize, Serialize};
 
 use super::covered::{CoverageCounts, Dimension};
-use super::test_result::{Attempt, TestResults};
+use super::test_result::{Attempt, ControlTally, TestResults};
 use crate::failures::SymptomKey;
-use crate::plan::TimerRemark;
+use crate::plan::{Timeout, TimerRemark};
 use crate::results::findings::SavedFindings;
 use crate::results::symptom::{GroupKey, Symptom, SymptomKind, symptoms};
 use crate::search::Coverage;
@@ -57,6 +57,12 @@ pub(crate) struct Tally {
     /// The runs that have not staged their test, in sorted order.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub attempts: Vec<Attempt>,
+    /// The seed and the timeout of the first run that has passed a test with a control.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub first_pass: Option<(u64, Timeout)>,
+    /// The runs of that control. They are not among `runs`, and add to nothing else.
+    #[serde(default, skip_serializing_if = "ControlTally::is_empty")]
+    pub control: ControlTally,
     /// What the calibration has changed about the description.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub timer_remarks: BTreeSet<TimerRemark>,
@@ -240,6 +246,8 @@ impl Tally {
         self.leader_changes += other.leader_changes;
         self.attempts.extend(other.attempts);
         self.attempts.sort_unstable();
+        self.first_pass = self.first_pass.into_iter().chain(other.first_pass).min();
+        self.control.add(&other.control);
         self.timer_remarks.extend(other.timer_remarks);
 
         for (kind, items) in other.covered.0 {

@@ -50,9 +50,9 @@ pub(crate) enum Feature {
     Forwarding,
     /// Support for the fault with this name.
     Fault(String),
-    /// Patterns for these kinds of events.
+    /// Patterns for these kinds of events. Only older journals have this, which excuses no promise.
     Events(Vec<Observable>),
-    /// What the checker with this name needs.
+    /// The promise of the checker with this name.
     Check(String),
     /// One that an older journal has only described. This is a digest of those words.
     Unnamed(String),
@@ -65,6 +65,38 @@ pub(crate) struct Attempt {
     /// The number of the step that has failed; `None` if none has, or if chance may have decided that.
     pub step: Option<u64>,
     pub timeout: Timeout,
+}
+
+/// What the runs of a test's control have shown.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct ControlTally {
+    pub runs: u64,
+    /// Those of them that have shown no violation, although no chance has spoiled their script.
+    pub in_vain: u64,
+    pub outcome: Option<ControlOutcome>,
+}
+
+/// How a control has shown that its test has power on a store, the weakest way first.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, strum::Display)]
+#[serde(rename_all = "kebab-case")]
+#[strum(serialize_all = "lowercase")]
+pub(crate) enum ControlOutcome {
+    /// The damage is proven, but the node has refused to start, or has done no harm until it was repaired.
+    Defended,
+    /// A checker of the test has reported the violation.
+    Caught,
+}
+
+impl ControlTally {
+    pub(crate) fn is_empty(&self) -> bool {
+        self.runs == 0
+    }
+
+    pub(super) fn add(&mut self, other: &Self) {
+        self.runs += other.runs;
+        self.in_vain += other.in_vain;
+        self.outcome = self.outcome.max(other.outcome);
+    }
 }
 
 /// What may help after a run has not staged its test, the most hopeful first.

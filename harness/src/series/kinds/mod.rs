@@ -33,9 +33,9 @@ use crate::series::suite::{Case, Entry, Kind};
 use crate::spec::RunSpec;
 pub(crate) use comparison::{CounterRow, DECISIVE, PairCounts};
 pub(crate) use measurement::{MEDIANS, interval};
-pub(crate) use outcome::{CaseOutcome, Scope};
+pub(crate) use outcome::CaseOutcome;
 pub(crate) use skip::Skip;
-pub(crate) use test::{Passes, RuleResult, too_few_passes};
+pub(crate) use test::{PromiseResult, PromiseState, RuleResult, promises};
 
 impl Kind {
     pub(crate) fn questions(&self) -> &dyn Questions {
@@ -104,8 +104,8 @@ pub(crate) struct Conduct {
     pub measures_timers: bool,
     /// Whether kills may replace its power losses on a machine without faulty disks.
     pub allows_kills: bool,
-    /// Whether its first run usually decides it, so that the others are retries. Each of those waits for
-    /// the run before it, and stays in its shard.
+    /// Whether its first run usually decides it, so that the others are retries or controls. Each of those
+    /// waits for the run before it, and stays in its shard.
     pub retries: bool,
     pub pairing: Pairing,
     /// Whether its counters matter. Each run then lasts until its time limit, and no run starts beside it
@@ -181,6 +181,8 @@ pub(crate) struct Need {
     pub extra_runs: u64,
     /// The election timeout of its next run.
     pub timeout: Timeout,
+    /// The seed of that run, if it is one of a control.
+    pub control_seed: Option<u64>,
 }
 
 /// Whether a case needs another run. `--runs` overrides that.

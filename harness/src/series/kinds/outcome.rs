@@ -1,9 +1,8 @@
-//! The outcome of a case, and how much a series must show for a good one.
+//! The outcome of a case.
 
 use serde::Serialize;
 
 use crate::failures::SeriesVerdict;
-use crate::series::journal::{SeriesHeader, Shard};
 
 /// What the runs of a case say about its expectation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
@@ -24,7 +23,7 @@ pub(crate) enum CaseOutcome {
     Undecided,
     /// Not an error: the system lacks a switch or an action that the case needs.
     DoesNotApply,
-    /// Not an error: its tests are skipped or not staged. The suite as a whole limits their share.
+    /// Not an error: its tests are skipped or not staged. Their promise decides whether that matters.
     NoTestPassed,
 }
 
@@ -43,29 +42,5 @@ impl CaseOutcome {
     /// Returns `other` if its verdict is worse.
     pub(crate) fn or_worse(self, other: Self) -> Self {
         if other.verdict() > self.verdict() { other } else { self }
-    }
-}
-
-/// How much a series must show.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Scope {
-    /// A whole suite. Half of its tests must pass, and so must each test that any correct store stages.
-    Suite,
-    /// One shard of a suite, which may leave that half to the other shards.
-    Shard,
-    /// A whole night. It has to try each test, but to stage only one, because other seeds follow tomorrow.
-    Night,
-    /// One shard of a night, which may leave that one to the other shards.
-    ShardOfNight,
-}
-
-impl Scope {
-    pub(crate) fn of(header: &SeriesHeader) -> Self {
-        match (header.is_night(), header.shard == Shard::WHOLE) {
-            (true, true) => Self::Night,
-            (true, false) => Self::ShardOfNight,
-            (false, true) => Self::Suite,
-            (false, false) => Self::Shard,
-        }
     }
 }

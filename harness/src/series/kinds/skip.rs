@@ -1,7 +1,7 @@
 //! The reasons why a case gets no runs, or why its runs cannot pass a rule.
 //!
-//! Some name a [`Feature`] that a correct store may lack. Such a test does not count against its suite. A
-//! test that an option or the machine rules out counts, or a store could pass almost untested.
+//! Some name a [`Feature`] that a correct store may lack. Such a test does not apply. A test that an option,
+//! the machine or a silent log rules out still does, or a store could pass almost untested.
 
 use std::fmt;
 use std::sync::Arc;
@@ -37,17 +37,10 @@ pub(crate) enum Skip {
     HasLease,
     NoClockDrift,
     RedirectsWrites,
-    /// The description needs these `fields`. That is a lacking `feature`, unless it shows no leaders or
-    /// terms.
-    NoEvidence {
-        fields: String,
-        feature: Option<Feature>,
-    },
+    /// The description needs these fields.
+    NoEvidence(String),
     /// The system does not promise what this checker tests.
-    NoPromise {
-        checker: &'static str,
-        feature: Option<Feature>,
-    },
+    NoPromise(&'static str),
     UnknownTimeout,
     NoFaultyDisk,
     /// A night leaves out a system whose logs show no elections without these fields.
@@ -74,8 +67,9 @@ impl Skip {
             Self::HasLease => Some(Feature::ReadsWithoutLease),
             Self::RedirectsWrites => Some(Feature::Forwarding),
             Self::NoClockDrift => Some(Feature::ClockDrift),
-            Self::NoEvidence { feature, .. } | Self::NoPromise { feature, .. } => feature.clone(),
-            Self::Contradicted(_)
+            Self::NoPromise(checker) => Some(Feature::Check((*checker).to_owned())),
+            Self::NoEvidence(_)
+            | Self::Contradicted(_)
             | Self::UnstatedSwitch(_)
             | Self::UnknownTimeout
             | Self::NoFaultyDisk
@@ -106,8 +100,8 @@ impl fmt::Display for Skip {
             Self::HasLease => f.write_str("reads use a lease, which has tests of its own"),
             Self::RedirectsWrites => f.write_str("followers redirect writes, or refuse them"),
             Self::NoClockDrift => f.write_str("the description lists `clock-rate` under [opt_in_faults]"),
-            Self::NoEvidence { fields, .. } => write!(f, "the description needs {fields}"),
-            Self::NoPromise { checker, .. } => {
+            Self::NoEvidence(fields) => write!(f, "the description needs {fields}"),
+            Self::NoPromise(checker) => {
                 write!(f, "the system does not make the promise of the check {checker}")
             }
             Self::UnknownTimeout => f.write_str(

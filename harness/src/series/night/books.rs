@@ -9,10 +9,12 @@ use serde::Serialize;
 use systems::error::Result;
 
 use super::state::{Night, NightlyState};
+use super::untested;
 use crate::failures::{Acceptance, Failure, FaultNames, Occurrence, RunPurpose, State};
 use crate::reproduce::replay::Replays;
 use crate::series::journal::observations::{Observation, Observations, regression_name};
 use crate::series::journal::{SeriesHeader, Shard};
+use crate::series::kinds::{PromiseResult, PromiseState};
 
 /// For this many nights, the report mentions a fault that the machine can no longer inject.
 const LOST_FAULT_NIGHTS: usize = 30;
@@ -63,6 +65,7 @@ impl Books {
     pub(crate) fn open(
         header: &SeriesHeader,
         earlier: NightlyState,
+        promises: &[PromiseResult],
         observations: &mut Observations,
     ) -> (Self, Vec<Failure>) {
         for occurrence in earlier.occurrences.values().chain(&earlier.recovered) {
@@ -70,6 +73,13 @@ impl Books {
         }
         for loss in earlier.new_losses(&header.label) {
             observations.add(Observation::Occurred(loss.into()));
+        }
+        for promise in promises.iter().filter(|_| header.is_night()) {
+            let closed = observations.saved.closed();
+            if let Some(occurrence) = untested::occurrence(header, promise, promises, &earlier.nights, closed)
+            {
+                observations.add(Observation::Occurred(occurrence.into()));
+            }
         }
 
         let mut failures = observations.failures(&header.label);
@@ -80,7 +90,10 @@ impl Books {
             }
         }
 
-        let tonight = Night { night: header.label.clone(), ..Night::default() };
+        let applicable = promises.iter().filter(|promise| promise.state != PromiseState::NotApplicable);
+        let promises =
+            applicable.map(|promise| (untested::key(header, promise), promise.is_tested())).collect();
+        let tonight = Night { night: header.label.clone(), promises, ..Night::default() };
         let mut books = Self { earlier, tonight, ..Self::default() };
         books.add_failures(&failures, observations);
         books.add_faults(observations);

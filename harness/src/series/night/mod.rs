@@ -9,6 +9,7 @@ mod log_sample;
 mod policy;
 mod retention;
 mod state;
+mod untested;
 
 use std::fs;
 use std::path::{Path, PathBuf};

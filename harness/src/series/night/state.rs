@@ -54,6 +54,9 @@ pub(crate) struct Night {
     pub passes: BTreeMap<String, u32>,
     /// The faults that all its machines could inject.
     pub faults: FaultNames,
+    /// Whether it has tested each promise that applies, by the name of the system and that of the promise.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub promises: BTreeMap<String, bool>,
     /// What each case that is a search has covered.
     pub coverage: BTreeMap<String, Coverage>,
 }
@@ -110,6 +113,10 @@ impl NightlyState {
                 state.recover(&report, is_whole)?;
             }
         }
+
+        // Only tonight's tests say whether a promise is untested.
+        state.occurrences.retain(|_, occurrence| !occurrence.lead().symptom.is_untested_promise());
+        state.recovered.retain(|occurrence| !occurrence.lead().symptom.is_untested_promise());
 
         // A night that is repeated has written its own summary before.
         state.nights.retain(|night| *night.night < *tonight);

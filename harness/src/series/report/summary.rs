@@ -35,11 +35,13 @@ use crate::series::journal::observations::Observations;
 use crate::series::journal::tally::{Sample, Tally};
 use crate::series::journal::{SeriesHeader, Shard};
 use crate::series::kinds::{
-    CaseOutcome, CaseReport, CounterRow, EntryReport, EntryRuns, Passes, RuleResult, Scope, too_few_passes,
+    CaseOutcome, CaseReport, CounterRow, EntryReport, EntryRuns, PromiseResult, PromiseState, RuleResult,
+    promises,
 };
 use crate::series::night::books::{Books, hits};
 use crate::series::night::{self, NightlyState};
 use crate::series::suite::{Case, cases};
+use crate::spec::promise::Promise;
 use crate::spec::syntax::merge;
 
 #[derive(Debug, Serialize)]
@@ -87,9 +89,8 @@ pub(crate) struct SeriesSummary {
     /// What the kind of each entry reports about it.
     #[serde(skip)]
     pub entry_reports: Vec<EntryReport>,
-    /// The systems that have passed too few tests.
-    #[serde(skip)]
-    pub too_few_passes: Vec<Passes>,
+    /// What its tests have shown. A single shard has only some of them, and so has none.
+    pub promises: Vec<PromiseResult>,
     #[serde(serialize_with = "without_logs")]
     pub failures: Vec<Failure>,
     #[serde(flatten)]
@@ -140,7 +141,8 @@ impl SeriesSummary {
             }
         }
 
-        let (books, failures) = Books::open(&header, nightly_state, &mut journals.observations);
+        let promises = promises_of(&header, &cases, &tallies);
+        let (books, failures) = Books::open(&header, nightly_state, &promises, &mut journals.observations);
         let mut summary = Self {
             verdict: SeriesVerdict::Valid,
             status: Exit::Success,
@@ -150,7 +152,7 @@ impl SeriesSummary {
             is_interrupted: journals.is_interrupted,
             cases: Vec::new(),
             entry_reports: Vec::new(),
-            too_few_passes: Vec::new(),
+            promises,
             failures,
             books,
             noise: None,
@@ -244,11 +246,7 @@ impl SeriesSummary {
 
     /// Derives the verdict and the exit status, and adds the failures to the outcomes of their cases.
     fn decide(&mut self) {
-        let tested: Vec<_> =
-            self.cases.iter().map(|case| (&case.case, &case.report.tests[..], case.tally.runs)).collect();
-        self.too_few_passes = too_few_passes(&tested, Scope::of(&self.header));
-
-        let mut has_tested_too_little = !self.too_few_passes.is_empty();
+        let mut has_tested_too_little = self.promise_gaps().next().is_some();
         for case in &mut self.cases {
             for &position in &case.failures {
                 case.outcome = case.outcome.or_worse(outcome_of_failure(&self.failures[position]));
@@ -276,6 +274,23 @@ impl SeriesSummary {
         });
     }
 
+    /// The promises that keep a suite from passing: those that were not tested, and those that do not apply
+    /// although the suite exists for them. In a night, the untested ones are among the failures instead.
+    pub(crate) fn promise_gaps(&self) -> impl Iterator<Item = &PromiseResult> {
+        let is_of_pre_vote = |result: &PromiseResult| result.promise.is_some_and(Promise::is_of_pre_vote);
+        let has_tested_its_like = move |one: &PromiseResult| {
+            let mut tested =
+                self.promises.iter().filter(|other| other.system == one.system && other.is_tested());
+            tested.any(|other| is_of_pre_vote(other) || !is_of_pre_vote(one))
+        };
+        self.promises.iter().filter(move |promise| match promise.state {
+            _ if self.header.is_night() => false,
+            PromiseState::NotTested => true,
+            PromiseState::NotApplicable => !has_tested_its_like(promise),
+            PromiseState::Held | PromiseState::Broken => false,
+        })
+    }
+
     /// Returns the number of a night's inconclusive runs, and that of all.
     ///
     /// The runs of some kinds do not count. A night that has no others needs only one run.
@@ -298,6 +313,14 @@ impl SeriesSummary {
     pub(crate) fn tests(&self) -> impl Iterator<Item = (&CaseResult, &RuleResult)> {
         self.cases.iter().flat_map(|case| case.report.tests.iter().map(move |row| (case, row)))
     }
+}
+
+fn promises_of(header: &SeriesHeader, cases: &[Case], tallies: &[Tally]) -> Vec<PromiseResult> {
+    let mut tests = Vec::new();
+    for (case, tally) in cases.iter().zip(tallies).filter(|_| header.shard == Shard::WHOLE) {
+        tests.extend(header.entries[case.entry].test().map(|test| (case, test.results_of(tally))));
+    }
+    promises(tests.iter().map(|(case, rules)| (*case, &rules[..])))
 }
 
 /// Writes each failure as its example, with its [`hits`] and what is [`Listed`].

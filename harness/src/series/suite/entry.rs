@@ -81,7 +81,7 @@ impl<'de> Deserialize<'de> for Entry {
     fn deserialize<D: Deserializer<'de>>(stored: D) -> Result<Self, D::Error> {
         let mut fields = Map::deserialize(stored)?;
         let test = Test::deserialize(&fields).map_err(serde::de::Error::custom)?;
-        for name in ["test", "combination", "tests", "requires", "features", "is-built-in"] {
+        for name in ["test", "combination", "tests", "requires", "features", "control", "is-built-in"] {
             fields.remove(name);
         }
 
@@ -181,6 +181,11 @@ impl Entry {
     /// Its test, if it is one.
     pub(crate) fn test(&self) -> Option<&Test> {
         if let Kind::Test(test) = &self.kind { Some(test) } else { None }
+    }
+
+    /// Gives a test the name that begins with its folder, so that it can stand beside those of other folders.
+    pub(crate) fn with_full_name(self) -> Self {
+        Self { name: self.test().map_or(self.name.clone(), Test::full_name), ..self }
     }
 
     /// Whether it tests the harness, by looking for a bug that is planted in raft-kv.

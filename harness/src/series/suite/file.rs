@@ -63,8 +63,7 @@ fn included(item: &str, directory: &Path) -> Result<Vec<Entry>> {
         ));
     };
 
-    let renamed = |entry: Entry| Some(Entry { name: entry.test()?.full_name(), ..entry });
-    Ok(suite.entries.into_iter().filter_map(renamed).collect())
+    Ok(suite.entries.into_iter().filter(|entry| entry.test().is_some()).map(Entry::with_full_name).collect())
 }
 
 /// Gives a test a case for each system. It chooses its own faults, clients and sizes, so it takes from the

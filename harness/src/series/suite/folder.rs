@@ -98,7 +98,8 @@ fn read_test(path: &Path, wanted: Wanted<'_>) -> Result<Vec<Entry>> {
 
 fn entry(file: TestFile, is_built_in: bool) -> Entry {
     let name = file.with_combination(file.short_name());
-    let TestFile { name: test, combination, rules, requires, features, runs, small_limits, .. } = file;
+    let TestFile { name: test, combination, rules, requires, features, control, runs, small_limits, .. } =
+        file;
     Entry {
         name,
         run: requires.clone(),
@@ -106,7 +107,7 @@ fn entry(file: TestFile, is_built_in: bool) -> Entry {
         // In stepped time, one late or missing timeout is a proof.
         prefers_stepping: true,
         small_limits,
-        kind: Kind::Test(Test { test, combination, rules, requires, features, is_built_in }.into()),
+        kind: Kind::Test(Test { test, combination, rules, requires, features, control, is_built_in }.into()),
         ..Entry::default()
     }
 }

@@ -10,7 +10,7 @@ use systems::error::{Error, Result};
 use systems::names;
 
 use super::expect::Expect;
-use crate::spec::test_file::{Rule, StoreFeature};
+use crate::spec::test_file::{Control, Rule, StoreFeature};
 use crate::spec::{RunSpec, Searching};
 
 /// The question that the runs of an entry answer. A journal has its fields among those of the entry.
@@ -42,6 +42,8 @@ pub(crate) struct Test {
     /// The options for which it is written. The command line may override them in the entry.
     pub requires: RunSpec,
     pub features: Vec<StoreFeature>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub control: Option<Control>,
     /// Whether it is compiled into the harness, so that the user cannot correct it.
     pub is_built_in: bool,
 }

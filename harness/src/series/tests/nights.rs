@@ -39,6 +39,7 @@ type Bug = (String, String);
 /// Opens the journal of a shard, and begins its night.
 pub(super) fn open(results: &Path, date: &str, shard: Shard, build: &str, entry: Entry) -> SeriesJournal {
     let header = SeriesHeader {
+        systems: Default::default(),
         code: None,
         format: crate::formats::SERIES.number,
         suite: "nightly".to_owned(),

@@ -51,7 +51,7 @@ pub const CLOCK_RATE: Fault = Fault {
     about: "make the clocks of the target nodes run faster or slower",
     params: &[
         CLOCK,
-        Param::number("rate_percent", [10, 1_500], &[10, 25, 400, 1_500])
+        Param::number("rate_percent", [2, 1_500], &[10, 25, 400, 1_500])
             // The usual rates are far from 100, so that the election timeouts of two nodes differ by more
             // than the randomization of these timeouts.
             .about("the rate of the clocks; 100 is the correct rate"),

@@ -24,7 +24,7 @@ use crate::faults::context::FaultContext;
 use crate::faults::error::{FaultError, FaultResult};
 use crate::faults::process::kill::{kill, start};
 use crate::faults::process::running;
-use crate::faults::{Fault, FaultModel, InjectionParams, Mechanism, Needs, Param, Params};
+use crate::faults::{self, Fault, FaultModel, InjectionParams, Mechanism, Needs, Param, Params};
 
 /// The time limit within which the nodes must make the required number of syncs.
 const SYNCS_WITHIN: Duration = Duration::from_secs(3);
@@ -33,19 +33,25 @@ const SYNCS_POLL: Duration = Duration::from_millis(5);
 
 /// Makes the syncs of the targets succeed without writing anything. Then kills the targets and discards their
 /// unsynced data.
-pub(crate) const LOST_WRITE: Fault = Fault {
+pub const LOST_WRITE: Fault = Fault {
     name: "lost-write",
     noun: "ignored fsync",
     about: "make fsync on the target nodes succeed without writing anything, then cut their power",
     wording: Wording::new("NODES lost power after syncs that wrote nothing", "NODES WAS restarted"),
     opt_in_reason: Some("a node that loses synced data may lose a vote or an acknowledged entry"),
-    params: &[MODE, PATH, SYNCS],
+    params: &[MODE, PATH, SYNCS, POWER],
     mechanism: Mechanism::Custom(lose_writes, Some(model)),
     ..DISK
 };
 
 const SYNCS: Param = Param::number("syncs", [1, 1_000_000], &[1, 10, 100])
     .about("the minimum number of syncs without effect before the power is cut");
+
+const POWER: Param = Param::new("power", faults::Range::OptionalWord(&["kept"]))
+    .about("the nodes keep running, and all their syncs, also of directories, write nothing until the heal; a `power-loss` before that does the harm");
+
+/// The time for which a disk lies with [`POWER`] before it gives up on a first sync. No run is that long.
+const KEPT_POWER_MAX: Duration = sandbox::disk::HANG;
 
 /// Flips one bit in one file of each target.
 pub(crate) const BIT_FLIP: Fault = Fault {
@@ -82,6 +88,10 @@ fn model(_: &[NodeId], injection: &InjectionParams<'_>, _: &mut Rng) -> FaultMod
 }
 
 fn lose_writes(cx: &mut FaultContext<'_>, injection: &InjectionParams<'_>, rng: &mut Rng) -> FaultResult {
+    if injection.params.optional_word(POWER.name).is_some() {
+        return keep_lying(cx, injection);
+    }
+
     let syncs: u64 = injection.params.get(SYNCS.name);
     let armed = arm(cx, injection.targets, &lie(injection.params))?;
     cx.wait_for(SYNCS_WITHIN, SYNCS_POLL, |cluster| {
@@ -108,6 +118,25 @@ fn lose_writes(cx: &mut FaultContext<'_>, injection: &InjectionParams<'_>, rng: 
     }
 
     cx.proof.require(ineffective > 0, DiskJournal.saw(format!("{ineffective} syncs wrote nothing")));
+    Ok(())
+}
+
+/// With the directories, a power loss takes the disk back to one earlier state. The node cannot tell that
+/// from a true one, so no checksum defends it.
+fn keep_lying(cx: &mut FaultContext<'_>, injection: &InjectionParams<'_>) -> FaultResult {
+    let operations = vec![DiskOperation::Fsync, DiskOperation::FsyncDirectory];
+    let armed = arm(cx, injection.targets, &DiskRule { operations, ..lie(injection.params) })?;
+    let has_lied = cx.wait_for(KEPT_POWER_MAX, SYNCS_POLL, |cluster| {
+        for &(node, id) in &armed {
+            if disk(cluster, node)?.hits(id) > 0 {
+                return Ok(Some(node));
+            }
+        }
+        Ok(None)
+    })?;
+
+    let seen = has_lied.map_or("no sync came".to_owned(), |node| format!("a sync of {node} wrote nothing"));
+    cx.proof.require(has_lied.is_some(), DiskJournal.saw(seen));
     Ok(())
 }
 

@@ -21,6 +21,7 @@ pub(super) mod new_address;
 pub(super) mod pause;
 pub(super) mod pause_clients;
 pub(super) mod pause_thread;
+pub(super) mod rollback;
 pub(super) mod slow;
 
 /// The defaults of the faults on processes.

@@ -41,6 +41,22 @@ static REMOVAL: LazyLock<Regex> = LazyLock::new(|| {
     Regex::new(&format!("(?i){}", ways.join("|"))).expect("a test compiles the pattern")
 });
 
+/// The ways in which a program reports the errors of a faulty disk, `EIO` and `ENOSPC`.
+static DISK_ERROR: LazyLock<Regex> = LazyLock::new(|| {
+    let ways = r"input/output error|i/?o ?(error|exception)|no space left|\b(EIO|ENOSPC|OSError)\b|(os error|errno|code:) (5|28)\b|\bf(data)?sync\b|\bdisk\b";
+    Regex::new(&format!("(?i){ways}")).expect("a test compiles the pattern")
+});
+
+/// The ways in which a runtime reports a mistake in the program itself.
+static MISTAKE: LazyLock<Regex> = LazyLock::new(|| {
+    let ways = [
+        r"\b(Attribute|Type|Name|Key|Index|Value|UnboundLocal|ZeroDivision|Recursion|Reference|Range)Error\b",
+        r"\b(NullPointer|\w*IndexOutOfBounds|ClassCast|ConcurrentModification)Exception\b",
+        r"runtime error:|on a `None` value|index out of bounds|attempt to \w+ with overflow",
+    ];
+    Regex::new(&ways.join("|")).expect("a test compiles the pattern")
+});
+
 /// The ways in which a program reports `EINTR`.
 static INTERRUPTION: LazyLock<Regex> = LazyLock::new(|| {
     Regex::new(r"(?i)interrupted system call|\bEINTR\b").expect("a test compiles the pattern")
@@ -122,6 +138,9 @@ impl Exits {
         let may_abort = logged.after_disk_error && !system.node.handles_disk_errors;
         let crash = reports_crash(&logged, end, intent, may_abort)
             || is_crash(status, system.node.panic_status, may_abort);
+        // A disk error makes it no crash, because the node may stop. But it excuses only an exit that it
+        // explains.
+        let intent = intent.filter(|&intent| intent != ExitIntent::DiskError || !shows_other_cause(&logged));
         // The tracer has seen the same signal end a process of the node. Report it only once, as the exit of
         // the node.
         if let Some(signal) = signal(status) {
@@ -274,6 +293,13 @@ fn reports_crash(logged: &LoggedEnd, end: NodeEnd, intent: Option<ExitIntent>, m
     }
 }
 
+/// Whether a node that has ended after a disk error has reported something else as the reason. The error
+/// itself may stand in the lines before a report such as "cannot continue".
+fn shows_other_cause(logged: &LoggedEnd) -> bool {
+    let Some((_, text)) = &logged.report else { return false };
+    MISTAKE.is_match(text) || !std::iter::once(text).chain(&logged.log).any(|line| DISK_ERROR.is_match(line))
+}
+
 fn describe_end(end: NodeEnd) -> String {
     let status = describe_status(end.status);
     if end.in_background {
@@ -344,6 +370,25 @@ mod tests {
             ["failed to remove a segment", "the table of members is corrupt", "a committed entry was removed"]
         {
             assert!(!REMOVAL.is_match(text), "{text}");
+        }
+    }
+
+    #[test]
+    fn a_disk_error_explains_only_an_exit_that_reports_it() {
+        let eio = "OSError: [Errno 5] Input/output error";
+        for (report, earlier, is_other) in [
+            ("failed to save the term: sync wal: input/output error", "", false),
+            ("called `Result::unwrap()` on an `Err` value: Os { code: 28, kind: StorageFull }", "", false),
+            ("cannot continue", eio, false),
+            ("cannot continue", "elected", true),
+            ("AttributeError: 'Storage' object has no attribute 'reopn'", eio, true),
+            ("runtime error: invalid memory address or nil pointer dereference", eio, true),
+        ] {
+            let report = Some((Severity::Panic, report.to_owned()));
+            let log = vec![earlier.to_owned()];
+            let logged =
+                LoggedEnd { report, last_message: None, lines: Vec::new(), log, after_disk_error: true };
+            assert_eq!(shows_other_cause(&logged), is_other, "{:?}", logged.report.map(|(_, text)| text));
         }
     }
 

@@ -112,6 +112,11 @@ impl Launcher {
         self.hosts.power_off(node);
     }
 
+    /// The directory of a node's data, unless it is on a faulty disk, which this process cannot read.
+    pub(super) fn plain_data(&self, node: NodeId) -> Option<std::path::PathBuf> {
+        self.disks.get(node).is_none().then(|| self.specs.for_node(node).data_dir.clone())
+    }
+
     /// Makes the node start without its data.
     pub(crate) fn wipe(&self, node: NodeId) -> io::Result<()> {
         if let Some(disk) = self.disks.get(node) {

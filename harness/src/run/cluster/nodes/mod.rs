@@ -1,5 +1,6 @@
 //! How a node starts and ends: its files, its host and its processes.
 
+mod data_copy;
 pub(super) mod hosts;
 pub(super) mod launcher;
 pub(super) mod machine;

@@ -19,6 +19,7 @@ use sandbox::os::ListPids;
 use systems::MAIN_PROCESS;
 use systems::error::Error;
 
+use super::data_copy;
 use super::launcher::Launcher;
 use super::machine::RunningNode;
 use crate::run::cluster::health::error_logs::ErrorLogs;
@@ -180,6 +181,24 @@ impl Processes for Nodes {
             node,
             source,
         })
+    }
+
+    fn copy_data(&mut self, node: NodeId) -> Result<u64, ClusterError> {
+        let Some(data) = self.launcher.plain_data(node) else {
+            let reason = "the run has disk faults; use `lost-write` there".to_owned();
+            return Err(ClusterError::Refused { action: "copy", node, reason });
+        };
+        data_copy::save(&data).map_err(|source| ClusterError::Os { action: "copy the data of", node, source })
+    }
+
+    fn restore_data(&mut self, node: NodeId) -> Result<bool, ClusterError> {
+        // Hold the lock, so that the node is not started meanwhile.
+        let machines = self.table.up.lock();
+        if machines.contains_key(&node) {
+            return Err(ClusterError::Up(node));
+        }
+        let restored = self.launcher.plain_data(node).map_or(Ok(false), |data| data_copy::restore(&data));
+        restored.map_err(|source| ClusterError::Os { action: "restore the data of", node, source })
     }
 
     fn wipe(&mut self, node: NodeId) -> Result<(), ClusterError> {

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use checkers::{COVERAGE, Finding};
-use evidence::history::RunStage;
 use evidence::history::script::FailureCause;
+use evidence::history::{Event, NodeId, RunStage};
 use evidence::text::seconds;
 use evidence::timeline::leadership_intervals;
 use evidence::{Evidence, script};
@@ -44,6 +44,16 @@ impl Rule {
         {
             result = TestState::NotStaged.because(reason);
             obstacle = Some((if absent.is_lasting() { Remedy::Nothing } else { Remedy::AnotherSeed }, None));
+        }
+
+        if result.state == TestState::Passed
+            && let Some(node) = unread_damaged_node(run)
+        {
+            let has_ending = evidence.expectations.ending.is_some();
+            result = TestState::NotStaged.because(format!(
+                "the test has damaged {node}, but the harness could not make it lead and read its keys; add `actions.digest` or `actions.transfer`"
+            ));
+            obstacle = Some((if has_ending { Remedy::AnotherSeed } else { Remedy::Nothing }, None));
         }
 
         let has_power_loss = evidence.expectations.faults.iter().any(|fault| fault.name == POWER_LOSS.name);
@@ -118,4 +128,23 @@ fn explain_failed_step(run: &SteppedRun<'_>, doubts: &str) -> Option<(TestResult
         script::steps(history.script()).take_while(|(earlier, _)| earlier.index < entry.index).count();
     let obstacle = (remedy, (!failure.by_chance).then_some(number as u64));
     Some((TestState::NotStaged.because(reason), Some(obstacle)))
+}
+
+/// Returns a member that has crashed or has had a failing disk, if its state was neither compared nor read
+/// afterwards.
+fn unread_damaged_node(run: &SteppedRun<'_>) -> Option<NodeId> {
+    let expected = &run.evidence.expectations;
+    if !run.plan.needs_reads_of_replicas() {
+        return None;
+    }
+
+    let read = script::read_in_ending(run.evidence);
+    let effects = run.evidence.history.incidents().iter().filter_map(|(_, event)| match event {
+        Event::Fault { effect, .. } => Some(effect),
+        _ => None,
+    });
+    let mut damaged = effects.flat_map(|effect| {
+        effect.down.iter().chain(effect.faulty_disk.iter().filter(|_| effect.sync_delay_ms.is_none()))
+    });
+    damaged.find(|node| expected.nodes.contains(node) && !read.contains(node)).copied()
 }

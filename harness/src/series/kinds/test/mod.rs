@@ -1,8 +1,10 @@
 //! A test stages the situation in which a rule matters. It ends with the first run that has done so, or that
-//! has a violation.
+//! has a violation. After a pass, its control shows that it could have failed.
 
+mod control;
 mod judge;
 mod premises;
+mod promises;
 mod retries;
 mod situations;
 mod verdict;
@@ -12,7 +14,7 @@ use systems::Reads;
 
 use super::{
     CaseOutcome, CaseReport, Conduct, EntryReport, EntryRuns, JudgedRun, Need, NextRun, Priority, Progress,
-    Questions, Readiness, Scope, Skip, skip,
+    Questions, Readiness, Skip, skip,
 };
 use crate::plan::{Plan, Timeout};
 use crate::results::steps;
@@ -21,8 +23,9 @@ use crate::series::journal::test_result::{Attempt, TestResults, TestState};
 use crate::series::suite::{Case, Entry, Situation, Test};
 use crate::spec::RunSpec;
 use crate::spec::test_file::Rule;
+pub(crate) use promises::{PromiseResult, PromiseState, promises};
 use situations::SteppedRun;
-pub(crate) use verdict::{Passes, RuleResult, too_few_passes};
+pub(crate) use verdict::RuleResult;
 
 impl Questions for Test {
     fn conduct(&self, _: &Entry) -> Conduct {
@@ -97,13 +100,15 @@ impl Questions for Test {
     }
 
     fn need(&self, runs: &EntryRuns<'_>, side: usize, progress: &Progress<'_>) -> Need {
-        let mut cases = runs.tallies.iter().zip(&progress.skipped);
-        let is_decided =
-            cases.all(|(tally, skipped)| skipped.is_none_or(|skipped| self.is_decided(tally, skipped)));
+        let tally = &runs.tallies[side];
+        let control_seed = self.control_seed(tally);
+        let is_decided = progress.skipped[side].is_none_or(|skipped| self.is_decided(tally, skipped));
+        let passed_with = tally.first_pass.filter(|_| control_seed.is_some()).map(|(_, timeout)| timeout);
         Need {
-            next_run: if is_decided { NextRun::EndsRound } else { NextRun::Needed },
-            timeout: retries::next_timeout(&runs.tallies[side].attempts),
-            ..Need::default()
+            next_run: if is_decided && control_seed.is_none() { NextRun::Unneeded } else { NextRun::Needed },
+            extra_runs: tally.control.runs + u64::from(control_seed.is_some()),
+            timeout: passed_with.unwrap_or_else(|| retries::next_timeout(&tally.attempts)),
+            control_seed,
         }
     }
 
@@ -121,6 +126,9 @@ impl Questions for Test {
             if timeout != Timeout::Usual && matches!(result.state, TestState::Passed | TestState::NotStaged) {
                 result.reason += &format!(" (with an election timeout of {} ms)", plan.settings.election_ms);
             }
+            if result.state == TestState::Passed && self.control.is_some() {
+                tally.first_pass = Some((plan.seed, timeout));
+            }
             tally.test_results.insert(rule.statement.clone(), result);
             obstacles.extend(obstacle);
         }
@@ -133,7 +141,7 @@ impl Questions for Test {
 
     fn outcome(&self, runs: &EntryRuns<'_>, side: usize, is_unfinished: bool) -> CaseOutcome {
         let has_run = runs.tallies[side].runs > 0;
-        verdict::outcome(&self.results(runs, side), has_run, is_unfinished, Scope::of(runs.header))
+        verdict::outcome(&self.results(runs, side), has_run, is_unfinished, runs.header.is_night())
     }
 
     fn report(&self, runs: &EntryRuns<'_>) -> EntryReport {
@@ -166,6 +174,6 @@ impl Test {
         if !runs.header.shard.has_whole(runs.cases[side].entry) {
             return Vec::new();
         }
-        self.rules.iter().map(|rule| RuleResult::new(self, rule, &runs.tallies[side])).collect()
+        self.results_of(&runs.tallies[side])
     }
 }

@@ -9,7 +9,6 @@ use systems::Reads;
 use crate::plan::consent::Admitted;
 use crate::plan::{Plan, Trial};
 use crate::search;
-use crate::series::journal::test_result::Feature;
 use crate::series::kinds::skip::{self, Skip};
 use crate::series::suite::{Case, Test};
 use crate::spec::faults::machine;
@@ -132,7 +131,7 @@ fn check_events(rule: &Rule, expected: &Expectations) -> Result<(), Skip> {
     needed.dedup();
 
     match expected.shown.lacks(&needed) {
-        Some(fields) => Err(ask_for(fields, Feature::Events(needed), expected)),
+        Some(fields) => Err(ask_for(fields, expected)),
         None => Ok(()),
     }
 }
@@ -141,27 +140,18 @@ fn check_events(rule: &Rule, expected: &Expectations) -> Result<(), Skip> {
 fn check_checkers(rule: &Rule, expected: &Expectations) -> Result<(), Skip> {
     let mut first = None;
     for checker in rule.targets().filter_map(|target| target.checker) {
-        let feature = Feature::Check(checker.name.to_owned());
         first.get_or_insert(match checker.lacks(expected) {
-            Some(fields) => ask_for(fields, feature, expected),
+            Some(fields) => ask_for(fields, expected),
             None if checker.may_apply(expected) => return Ok(()),
-            None => Skip::NoPromise { checker: checker.name, feature: if_optional(feature, expected) },
+            None => Skip::NoPromise(checker.name),
         });
     }
     first.map_or(Ok(()), Err)
 }
 
-fn ask_for(fields: String, feature: Feature, expected: &Expectations) -> Skip {
+fn ask_for(fields: String, expected: &Expectations) -> Skip {
     // No further pattern helps as long as the roles come from a status.
     let has_status = expected.shown.contains(Observable::Leader);
-    let (fields, feature) = match expected.shown.lacks(&[Observable::StepDown]) {
-        Some(patterns) if has_status => (patterns, Feature::Events(vec![Observable::StepDown])),
-        _ => (fields, feature),
-    };
-    Skip::NoEvidence { fields, feature: if_optional(feature, expected) }
-}
-
-/// Leaders and terms are no optional feature, so a description without them has no excuse.
-fn if_optional(feature: Feature, expected: &Expectations) -> Option<Feature> {
-    expected.shown.lacks(&[Observable::Leader, Observable::Term]).is_none().then_some(feature)
+    let of_roles = expected.shown.lacks(&[Observable::StepDown]).filter(|_| has_status);
+    Skip::NoEvidence(of_roles.unwrap_or(fields))
 }

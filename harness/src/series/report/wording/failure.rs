@@ -26,6 +26,9 @@ impl SeriesSummary {
         if lead.symptom == SymptomKey::lost_history() {
             return self.loss_item(failure, reader);
         }
+        if lead.symptom.is_untested_promise() {
+            return self.untested_item(failure, reader);
+        }
 
         let mut item = Item {
             verdict: Some(match (failure.state, example.verdict()) {
@@ -72,6 +75,17 @@ impl SeriesSummary {
             verdict: Some(SeriesVerdict::Unknown),
             commands: vec![self.settle("close", failure, reader)],
             ..Item::new("part of the history is lost", losses.take(3).chain([advice.to_owned()]).collect())
+        }
+    }
+
+    /// Describes a promise that a night could not test. It has no run, and ends by itself when it is tested.
+    fn untested_item(&self, failure: &Failure, reader: Reader<'_>) -> Item {
+        let is_open = failure.state == State::Open;
+        let lead = failure.example.lead();
+        Item {
+            verdict: Some(if is_open { SeriesVerdict::Unknown } else { SeriesVerdict::Known }),
+            commands: is_open.then(|| self.settle("accept", failure, reader)).into_iter().collect(),
+            ..Item::new(format!("{}: {}", failure.example.system, lead.title), vec![lead.summary.clone()])
         }
     }
 
@@ -166,7 +180,15 @@ impl SeriesSummary {
             let Some(comparison) = self.observations.comparisons.get(&occurrence.id) else { continue };
             // The commands of the report name the example, which can be a run in real time.
             let subject = if occurrence.id == failure.example.id { "" } else { "another run had it too; " };
-            item.lines.push(format!("{subject}{comparison}"));
+            // Without privileges, each failure would have the same remark.
+            let mut earlier = self
+                .failures
+                .iter()
+                .take_while(|other| other.name != failure.name)
+                .flat_map(|other| &other.new);
+            let is_new =
+                earlier.all(|other| self.observations.comparisons.get(&other.id) != Some(comparison));
+            if is_new { &mut item.lines } else { &mut item.more }.push(format!("{subject}{comparison}"));
         }
         item.more.extend(replays.into_iter().filter(|line| !item.lines.contains(line)));
         item.lines.extend(self.near_misses(failure));

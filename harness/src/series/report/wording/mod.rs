@@ -10,6 +10,7 @@
 
 mod details;
 mod failure;
+mod promises;
 mod test_results;
 mod tested;
 
@@ -29,7 +30,7 @@ use crate::results::run_dir::start_of_day;
 use crate::series::journal::Shard;
 use crate::series::journal::covered::Dimension;
 use crate::series::journal::tally::RunGroup;
-use crate::series::kinds::{CaseOutcome, Passes, RuleResult};
+use crate::series::kinds::CaseOutcome;
 use crate::series::night::books::Overlooked;
 
 /// More systems than this are only counted.
@@ -70,6 +71,8 @@ impl SeriesSummary {
                 .filter(|failure| failure.state != State::Closed)
                 .map(|failure| self.failure_item(failure, directory, reader))
                 .collect(),
+            promises: self.promise_items(),
+            promise_lines: self.promise_lines(),
             notices: self.notices(),
             medians: self.medians(),
             facts: self.facts(directory),
@@ -152,7 +155,10 @@ impl SeriesSummary {
             _ if self.is_interrupted => format!("interrupted; so far {found}"),
             _ if !self.errors.is_empty() => format!("incomplete; so far {found}"),
             SeriesVerdict::Unknown if self.with_state(State::Open).is_empty() => {
-                format!("{found}, but too little evidence to pass")
+                match self.promise_gaps().count() {
+                    0 => format!("{found}, but too little evidence to pass"),
+                    gaps => format!("{found}, but {} not tested", count(gaps, "promise")),
+                }
             }
             SeriesVerdict::Valid => answer.or(self.reproduced()).unwrap_or(found),
             SeriesVerdict::Invalid if self.fails_only_without_pre_vote() => {
@@ -270,16 +276,6 @@ impl SeriesSummary {
             });
         }
 
-        if self.with_state(State::Open).is_empty() {
-            for Passes { system, passed, needed } in &self.too_few_passes {
-                let on = system.as_ref().map(|system| format!(" on {system}")).unwrap_or_default();
-                gaps.push(format!(
-                    "{} passed{on}, and a valid result needs {needed}",
-                    count(*passed, "test")
-                ));
-            }
-        }
-
         match self.noise.filter(|noise| is_too_noisy(*noise)) {
             Some((_, 0)) if self.cases.iter().all(|case| case.outcome == CaseOutcome::NoTestPassed) => {
                 gaps.push("all tests were skipped, and the night has no other entry".to_owned());
@@ -337,8 +333,12 @@ impl SeriesSummary {
     fn test_cases(&self) -> Vec<TestCase> {
         let mut tests: Vec<_> = self.cases.iter().flat_map(CaseResult::test_cases).collect();
         let interruption = self.is_interrupted.then(|| "the series was interrupted".to_owned());
-        for (nth, error) in
-            interruption.into_iter().chain(self.errors.clone()).chain(self.untested()).enumerate()
+        for (nth, error) in interruption
+            .into_iter()
+            .chain(self.errors.clone())
+            .chain(self.untested())
+            .chain(self.promise_errors())
+            .enumerate()
         {
             tests.push(TestCase {
                 name: format!("error {}", nth + 1),
@@ -385,9 +385,6 @@ impl CaseResult {
 
         let expect = &self.case.expect;
         let runs = count(tally.runs as usize, "run");
-        if tally.runs > 0 && self.report.tests.iter().any(RuleResult::is_missing) {
-            lines.push("not staged, although any correct store should reach this situation".to_owned());
-        }
         lines.extend(self.unfinished.clone());
         if tally.runs > 0 && expect.is_violation_expected() {
             let sought = match &self.case.spec.cluster.bug {

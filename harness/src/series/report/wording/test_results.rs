@@ -10,7 +10,7 @@ use super::TESTS_NAMED;
 use crate::failures::{Failure, Occurrence, SeriesVerdict};
 use crate::report::series::{Labelled, Table, TestCase};
 use crate::series::journal::examples;
-use crate::series::journal::test_result::TestState;
+use crate::series::journal::test_result::{ControlOutcome, TestState};
 use crate::series::kinds::{CaseOutcome, RuleResult};
 use crate::series::report::summary::{CaseResult, SeriesSummary};
 use crate::series::suite::SuiteCommand;
@@ -33,12 +33,9 @@ impl SeriesSummary {
                 number if parts.is_empty() => parts.push(format!("; {} {state}", count(number, "test"))),
                 number => parts.push(format!(", {number} {state}")),
             }
-            let is_weaker = |row: &RuleResult| row.result.state == state && row.result.is_without_syncs;
-            if state == TestState::Passed
-                && let number @ 1.. = self.tests().filter(|(_, row)| is_weaker(row)).count()
-            {
-                parts.push(format!(" ({number} without testing syncs)"));
-            }
+        }
+        if self.tests().any(|(_, row)| row.result.state == TestState::Passed && row.result.is_without_syncs) {
+            parts.push("; syncs were not tested".to_owned());
         }
         parts.concat()
     }
@@ -114,8 +111,8 @@ impl SeriesSummary {
             }
         }
 
-        // The headline of a night counts these tests, which do not change its status. So it is enough to name
-        // the most common obstacle, and the feature that the most tests lack.
+        // The headline of a night counts these tests, and their promises decide its status. So it is enough
+        // to name the most common obstacle, and the feature that the most tests lack.
         if self.header.is_night() {
             let most_common = [true, false].map(|is_obstacle| {
                 let skipped = by_reason.iter().filter(|((label, _), _)| *label == "skipped");
@@ -172,20 +169,33 @@ impl SeriesSummary {
     }
 
     pub(super) fn test_table(&self) -> Option<Table> {
-        let mut rows = Vec::new();
-        for (case, RuleResult { rule, result, .. }) in self.tests() {
-            let verdict = match result.state {
-                TestState::Passed => Some(SeriesVerdict::Valid),
-                TestState::Failed => Some(SeriesVerdict::Invalid),
-                TestState::NotStaged | TestState::NotRun => Some(SeriesVerdict::Unknown),
-                TestState::Skipped => None,
-            };
-            let cells =
-                [&case.name, &result.state.to_string(), &rule.statement, &rule.source, &result.reason];
-            rows.push((verdict, cells.map(String::clone).into()));
-        }
-        Table::new(&["test", "result", "aims at", "source", "details"], rows)
+        table_of(self.tests().map(|(case, row)| (&*case.name, row)))
     }
+}
+
+/// Lists rules, each with the name of its case. A control has a row below that of its test.
+pub(super) fn table_of<'a>(tests: impl Iterator<Item = (&'a str, &'a RuleResult)>) -> Option<Table> {
+    let mut rows = Vec::new();
+    for (case, RuleResult { rule, result, control, .. }) in tests {
+        let verdict = match result.state {
+            TestState::Passed => Some(SeriesVerdict::Valid),
+            TestState::Failed => Some(SeriesVerdict::Invalid),
+            TestState::NotStaged | TestState::NotRun => Some(SeriesVerdict::Unknown),
+            TestState::Skipped => None,
+        };
+        let cells = [case, &result.state.to_string(), &rule.statement, &rule.source, &result.reason];
+        rows.push((verdict, cells.map(str::to_owned).into()));
+
+        if let Some(outcome) = control {
+            let details = match outcome {
+                ControlOutcome::Caught => "the test has reported the violation",
+                ControlOutcome::Defended => "the node has refused to run, or was repaired before it did harm",
+            };
+            let cells = ["its control", &outcome.to_string(), "the test can fail on this store", "", details];
+            rows.push((Some(SeriesVerdict::Valid), cells.map(str::to_owned).into()));
+        }
+    }
+    Table::new(&["test", "result", "aims at", "source", "details"], rows)
 }
 
 impl CaseResult {
@@ -230,7 +240,9 @@ impl CaseResult {
 
 /// Names each case once, and several combinations of one test together.
 fn test_names(cases: &[&CaseResult]) -> Vec<String> {
-    let test_of = |case: &CaseResult| case.report.tests.first()?.combination_of.clone();
+    let test_of = |case: &CaseResult| {
+        case.report.tests.first().filter(|row| row.is_combination).map(|row| row.test.clone())
+    };
     let mut names = Vec::new();
     for same in cases.chunk_by(|one, other| test_of(one).is_some() && test_of(one) == test_of(other)) {
         names.push(match (same, same[0].name.rsplit_once('/')) {

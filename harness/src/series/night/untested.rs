@@ -1,0 +1,69 @@
+//! Turns a promise that a night could not test into an open unknown result, which a commit can accept.
+//!
+//! Each night derives these anew from all its shards, so one vanishes as soon as its promise is tested again.
+
+use std::collections::BTreeSet;
+
+use super::state::Night;
+use crate::failures::{Occurrence, Reproduction, SavedViolation, SymptomKey};
+use crate::series::journal::SeriesHeader;
+use crate::series::journal::test_result::TestState;
+use crate::series::kinds::{PromiseResult, PromiseState};
+
+/// A promise whose tests are not staged may have been tested in one of this number of nights before.
+const RECENT_NIGHTS: usize = 2;
+/// With this number of seeds, it is no bad luck.
+const SEEDS_MIN: u64 = 3;
+
+/// The key of a promise in the summary of a night, which is also the ID of its occurrence.
+pub(crate) fn key(header: &SeriesHeader, promise: &PromiseResult) -> String {
+    format!("{} {}", system(header, promise), promise.name)
+}
+
+fn system<'a>(header: &'a SeriesHeader, promise: &'a PromiseResult) -> &'a str {
+    let option = promise.system.cluster.system.as_deref().unwrap_or_default();
+    header.systems.get(option).map_or(option, String::as_str)
+}
+
+/// Returns the occurrence for a promise, if it was not tested and no unlucky seed can be the reason. No
+/// commit that has `closed` a failure has tested a promise by that.
+pub(crate) fn occurrence(
+    header: &SeriesHeader,
+    promise: &PromiseResult,
+    all: &[PromiseResult],
+    earlier: &[Night],
+    closed: BTreeSet<String>,
+) -> Option<Occurrence> {
+    let (case, test) = promise.obstacle().filter(|_| promise.state == PromiseState::NotTested)?;
+    let id = key(header, promise);
+    let recent: Vec<_> =
+        earlier.iter().rev().take(RECENT_NIGHTS).filter_map(|night| night.promises.get(&id)).collect();
+    let has_tested_others = all.iter().any(|other| other.system == promise.system && other.is_tested());
+    let may_be_unlucky = test.misses < SEEDS_MIN && recent.is_empty() && has_tested_others;
+    let is_open = match test.result.state {
+        TestState::Skipped => true,
+        TestState::NotStaged => !recent.contains(&&true) && !may_be_unlucky,
+        // The end of the budget or an error has kept it from running, and fails the night by itself.
+        _ => false,
+    };
+
+    let violation = SavedViolation {
+        symptom: SymptomKey::untested_promise(&promise.name),
+        is_doubt: true,
+        is_named_by_message: true,
+        title: format!("“{}” was not tested", promise.statement),
+        summary: format!("{case}: {}", test.result.reason),
+        ..SavedViolation::default()
+    };
+    is_open.then(|| Occurrence {
+        history: id.clone(),
+        id,
+        system: system(header, promise).to_owned(),
+        night: header.label.clone(),
+        despite: closed,
+        case: case.clone(),
+        violations: vec![violation],
+        reproduction: Reproduction { retired: true, ..Reproduction::default() },
+        ..Occurrence::default()
+    })
+}

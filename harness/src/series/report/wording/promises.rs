@@ -1,0 +1,103 @@
+//! What a report says about each promise.
+
+use evidence::text::count;
+
+use super::test_results::table_of;
+use crate::failures::SeriesVerdict;
+use crate::report::series::{Labelled, PromiseItem};
+use crate::series::journal::test_result::TestState;
+use crate::series::kinds::{PromiseResult, PromiseState};
+use crate::series::report::summary::SeriesSummary;
+
+impl SeriesSummary {
+    /// The promises for the page, each with its tests.
+    pub(super) fn promise_items(&self) -> Vec<PromiseItem> {
+        let item = |promise: &PromiseResult| {
+            let (label, verdict) = match promise.state {
+                PromiseState::Held => ("held", Some(SeriesVerdict::Valid)),
+                PromiseState::Broken => ("broken", Some(SeriesVerdict::Invalid)),
+                PromiseState::NotTested => ("not tested", Some(SeriesVerdict::Unknown)),
+                PromiseState::NotApplicable => ("not applicable", None),
+            };
+            let tests = table_of(promise.tests.iter().map(|(case, row)| (&**case, row)));
+            PromiseItem { label, verdict, statement: self.statement(promise), note: note(promise), tests }
+        };
+        self.promises.iter().map(item).collect()
+    }
+
+    /// The promises for a terminal. A user's test that is a promise of its own has a line only if that
+    /// explains the verdict. Beside failures and in a night, the promises that have held are only counted.
+    pub(super) fn promise_lines(&self) -> Vec<Labelled> {
+        let is_brief = self.header.is_night() || !self.failures.is_empty();
+        let mut lines = Vec::new();
+        let mut held = 0;
+        for promise in &self.promises {
+            let is_gap = self.promise_gaps().any(|gap| std::ptr::eq(gap, promise));
+            let label = match promise.state {
+                PromiseState::NotTested if self.is_among_failures(promise) => continue,
+                PromiseState::NotTested => "untested",
+                PromiseState::NotApplicable if is_gap || (promise.promise.is_some() && !is_brief) => "n/a",
+                _ if promise.promise.is_none() => continue,
+                PromiseState::NotApplicable => continue,
+                PromiseState::Broken => "broken",
+                PromiseState::Held if is_brief => {
+                    held += 1;
+                    continue;
+                }
+                PromiseState::Held => "held",
+            };
+            // Many promises can have one reason, which the line about their tests gives once.
+            let note = if self.header.is_night() { note(promise) } else { without_reason(promise) };
+            lines.push((label, format!("{} · {note}", self.statement(promise))));
+        }
+        lines.extend((held > 0).then(|| ("held", count(held, "promise"))));
+        lines
+    }
+
+    /// One sentence for each promise that keeps a suite from passing.
+    pub(super) fn promise_errors(&self) -> impl Iterator<Item = String> {
+        self.promise_gaps().map(|gap| format!("“{}” was not tested: {}", self.statement(gap), note(gap)))
+    }
+
+    fn is_among_failures(&self, promise: &PromiseResult) -> bool {
+        self.failures.iter().any(|failure| {
+            let example = &failure.example;
+            example.lead().symptom.is_untested_promise()
+                && promise.obstacle().is_some_and(|(case, _)| *case == example.case)
+        })
+    }
+
+    /// Adds the system if the series tests several.
+    fn statement(&self, promise: &PromiseResult) -> String {
+        if self.promises.iter().all(|other| other.system == promise.system) {
+            return promise.statement.clone();
+        }
+        let cluster = &promise.system.cluster;
+        let names: Vec<_> = cluster.system.iter().chain(&cluster.binary).cloned().collect();
+        format!("{}, on {}", promise.statement, names.join(" as "))
+    }
+}
+
+/// What its tests and its control have shown, or why they have not.
+fn note(promise: &PromiseResult) -> String {
+    match promise.obstacle() {
+        Some((_, test)) if promise.state == PromiseState::NotApplicable => test.result.reason.clone(),
+        Some((_, test)) => format!("{}: {}", without_reason(promise), test.result.reason),
+        None => without_reason(promise),
+    }
+}
+
+fn without_reason(promise: &PromiseResult) -> String {
+    let state = match (promise.state, promise.obstacle()) {
+        (PromiseState::NotTested, Some((case, test))) => return format!("{case} was {}", test.result.state),
+        (PromiseState::NotApplicable, _) => TestState::Skipped,
+        (PromiseState::Broken, _) => TestState::Failed,
+        _ => TestState::Passed,
+    };
+    let mut text = format!("{} of {} {state}", promise.count(state), count(promise.tests.len(), "test"));
+    if state == TestState::Passed {
+        text.extend(promise.control.map(|outcome| format!(", control {outcome}")));
+        text.extend(promise.is_without_syncs().then_some(", without syncs"));
+    }
+    text
+}

@@ -1,0 +1,53 @@
+//! The promises of a Raft store, in the words of its users. Each built-in test belongs to one.
+
+use serde::{Deserialize, Serialize};
+
+/// A promise. Files and acceptances have its short name, such as `one-leader`.
+#[derive(
+    Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, strum::IntoStaticStr,
+)]
+#[serde(rename_all = "kebab-case")]
+#[strum(serialize_all = "kebab-case")]
+#[expect(missing_docs, reason = "`statement` says what each means")]
+pub enum Promise {
+    OneLeader,
+    KeptWrites,
+    SameLogs,
+    FreshReads,
+    DurableVotes,
+    DurableWrites,
+    Snapshots,
+    Elections,
+    Members,
+    InFlight,
+    NoDisruption,
+    NoStandstill,
+    StepDown,
+}
+
+impl Promise {
+    /// What a report calls it.
+    pub fn statement(self) -> &'static str {
+        match self {
+            Self::OneLeader => "one leader per term",
+            Self::KeptWrites => "acknowledged writes survive a change of leader",
+            Self::SameLogs => "all nodes apply the same entries",
+            Self::FreshReads => "reads are never stale",
+            Self::DurableVotes => "votes survive a crash",
+            Self::DurableWrites => "acknowledged writes survive a crash",
+            Self::Snapshots => "snapshots lose nothing",
+            Self::Elections => "elections happen when needed, and only then",
+            Self::Members => "members change safely",
+            Self::InFlight => "an interrupted request takes effect once or never",
+            Self::NoDisruption => "PreVote keeps a returning node from deposing the leader",
+            Self::NoStandstill => "PreVote prevents no needed election",
+            Self::StepDown => "a leader lasts as long as its majority",
+        }
+    }
+
+    /// Whether it is about PreVote. Whoever runs its tests outside of a night wants to validate that feature,
+    /// so a store without it does not pass.
+    pub(crate) fn is_of_pre_vote(self) -> bool {
+        matches!(self, Self::NoDisruption | Self::NoStandstill)
+    }
+}
