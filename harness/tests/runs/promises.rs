@@ -80,7 +80,10 @@ def apply(self, entry):
     );
     let fields = "rule = 'a rule'\nchecks = ['linearizable']\nnodes = [3]\nrequires = 'workload=fresh-register,rate=5'";
     checkout.write_test("a", fields, "wait 3; restart follower; until served");
-    assert_contains(&checkout.run(1, &format!("suite ./mine --mode stepped {OPTIONS}")), &["in the ending"]);
+    assert_contains(
+        &checkout.run(1, &format!("suite ./mine --mode stepped {OPTIONS}")),
+        &["lost write", "the ending, in which each node is made to lead"],
+    );
 }
 
 #[apply(case)]
@@ -113,7 +116,7 @@ fn a_night_is_red_for_an_untested_promise_until_it_is_accepted_or_tested() {
     checkout.run(0, &format!("accept {name} later"));
     assert_contains(&checkout.run(0, &night(2)), &["KNOWN"]);
 
-    checkout.remove("results/saved");
+    std::fs::remove_dir_all(checkout.path("results/saved")).expect("it has the acceptance");
     checkout.run(2, &night(3));
     checkout.edit("nightly.toml", "real-time", "stepped");
     assert_contains(&checkout.run(0, &night(4)), &["VALID", "1 test passed"]);

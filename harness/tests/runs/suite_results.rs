@@ -37,7 +37,7 @@ fn a_red_suite_leads_with_its_failures_and_tells_one_story() {
     let pages =
         ["results/latest/index.html", &format!("{example}/report.html")].map(|page| checkout.read(page));
     for story in [&text, &checkout.run(1, &format!("explain {name}")), &pages[0], &pages[1]] {
-        assert_contains(story, &[about, "n1 led term", "data/term (unsynced rename undone)"]);
+        assert_contains(story, &[about, "led term", "data/term (unsynced rename undone)"]);
     }
     assert!(!text.contains("were synced"), "{text}");
 

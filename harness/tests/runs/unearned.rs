@@ -121,7 +121,10 @@ fn a_suite_in_which_no_test_has_passed_is_unknown() {
     assert_contains(&with_ordinary("correct").run(2, SPLIT_VOTE), &["2 tests skipped"]);
     // A remote call expires before its candidate campaigns again.
     let late_vote = "suite raft late-vote --system kv.toml --jobs 1";
-    assert_contains(&with_ordinary("calls").run(2, late_vote), &["1 test not staged", "no message waited"]);
+    assert_contains(
+        &with_ordinary("calls").run(2, late_vote),
+        &["1 test not staged", "had closed the connection"],
+    );
 }
 
 #[apply(case)]

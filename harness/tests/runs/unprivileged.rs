@@ -38,7 +38,7 @@ fn a_kill_finds_a_vote_that_is_never_written_and_claims_nothing_about_syncs() {
     // No kill can show this bug.
     checkout.edit("kv.py", "os.fsync(parent)", "pass");
     let text = checkout.run(0, &format!("{tests} --verbose"));
-    assert_contains(&text, &["1 test passed (1 without testing syncs), 1 skipped", "survives a restart"]);
+    assert_contains(&text, &["1 test passed, 1 skipped; syncs were not tested", "survives a restart"]);
     assert!(!text.contains("is on disk"), "{text}");
 
     checkout.edit("kv.py", "self.storage.save_term(self.term, peer)", "self.storage.vote = peer");

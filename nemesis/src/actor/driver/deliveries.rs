@@ -185,7 +185,7 @@ impl StepDriver<'_> {
         }
         Err(self.why_unanswered(leader, &senders(nodes, links, leader)).unwrap_or_else(|| {
             let seen =
-                format!("the leader {leader} got answers, but showed no commit and acknowledged no write");
+                format!("the leader {leader} got answers without showing a commit or acknowledging a write");
             Miss::new(FailureCause::NoCommit, seen)
         }))
     }

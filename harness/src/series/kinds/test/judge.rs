@@ -118,7 +118,10 @@ fn explain_failed_step(run: &SteppedRun<'_>, doubts: &str) -> Option<(TestResult
         return Some((Skip::RedirectsWrites.to_result(), None));
     }
 
-    let (remedy, advice) = retries::remedy(failure.cause);
+    let (remedy, mut advice) = retries::remedy(failure.cause);
+    if failure.by_chance && failure.cause == FailureCause::VotesRefused {
+        advice = "a node had timed out while an earlier step let time pass, so try more seeds with --runs";
+    }
     let reason = match failure.cause {
         // The receipt of the awaited fault may know more.
         FailureCause::TimedOut => doubts.to_owned(),
