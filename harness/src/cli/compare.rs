@@ -52,6 +52,7 @@ impl CompareArgs {
             run: self.spec.clone(),
             vary: vec![self.a.clone(), self.b.clone()],
             runs: Some(PAIRS_MAX),
+            prefers_stepping: true,
             kind: Kind::Comparison(Comparison {
                 expectation: Expectation::valid(),
                 tested: DECISIVE.map(|(name, _)| name.to_owned()).into(),

@@ -17,7 +17,7 @@ use systems::shell::quoted;
 use crate::results::run_dir::date;
 use crate::series::suite::{NIGHTLY, Suite, SuiteCommand, cases};
 use crate::series::{NightlyOptions, SeriesOptions, Shard};
-use crate::spec::{ClusterSpec, Mode, RunSpec, Span};
+use crate::spec::{ClusterSpec, Mode, RunSpec};
 
 /// The suite of a night, unless another is named.
 const FILE: &str = "nightly.toml";
@@ -66,12 +66,6 @@ struct CommonArgs {
     /// Part of the series for this machine, such as 2/8; `harness report` merges the shards
     #[arg(long, value_name = "I/N", value_parser = Shard::parse, help_heading = super::series::HEADING)]
     shard: Option<Shard>,
-    /// Time for shrinking each new failure; 0 shrinks none [default: half of the budget, but 1m to 10m]
-    ///
-    /// Without this option, a failed test keeps its own scenario. Replays and shrinking together get at most
-    /// a quarter of a night
-    #[arg(long, value_name = "TIME", help_heading = super::series::HEADING)]
-    shrink_budget: Option<Span>,
     #[command(flatten)]
     cluster: ClusterSpec,
     #[command(flatten)]
@@ -146,7 +140,6 @@ impl CommonArgs {
         SeriesOptions {
             allows_programs: self.allow_programs || !suite.may_name_programs,
             shard: self.shard.unwrap_or(Shard::WHOLE),
-            shrink_budget: self.shrink_budget.map(Into::into),
             ..self.series.options()
         }
     }

@@ -127,7 +127,10 @@ pub(super) fn run(args: &TestArgs) -> Result<ExitCode> {
         super::refuse_unused("in a series of runs", &of_one)?;
         return series.run(args.suite(), &series.options());
     }
-    super::refuse_unused("without --runs or --budget", &[("--jobs", series.jobs.is_some())])?;
+    super::refuse_unused(
+        "without --runs or --budget",
+        &[("--jobs", series.jobs.is_some()), ("--shrink-budget", series.shrink_budget.is_some())],
+    )?;
     match &args.plan {
         Some(path) => args.run_plan(&args.read_plan(path)?, None),
         None => args.run_options(),

@@ -12,8 +12,13 @@ const STEPPED_PERIOD_MIN: Duration = Duration::from_millis(100);
 
 /// A thread that runs until this value is dropped.
 pub(crate) struct Periodic {
-    end: Sender<()>,
+    orders: Sender<Order>,
     thread: Option<JoinHandle<()>>,
+}
+
+enum Order {
+    WorkNow,
+    End,
 }
 
 impl Periodic {
@@ -21,22 +26,27 @@ impl Periodic {
     /// no late event is missed.
     pub(crate) fn start(name: &str, period: Duration, mut work: Box<dyn FnMut(bool) + Send>) -> Result<Self> {
         let period = if stepper::is_on() { period.max(STEPPED_PERIOD_MIN) } else { period };
-        let (end, ended) = mpsc::channel();
+        let (orders, received) = mpsc::channel();
         let thread = thread::Builder::new().name(name.to_owned()).spawn(move || {
-            while ended.recv_timeout(period) == Err(RecvTimeoutError::Timeout) {
+            while let Ok(Order::WorkNow) | Err(RecvTimeoutError::Timeout) = received.recv_timeout(period) {
                 work(false);
             }
             work(true);
         });
         let thread =
             thread.map_err(|error| Error::harness(format!("failed to start the {name}: {error}")))?;
-        Ok(Self { end, thread: Some(thread) })
+        Ok(Self { orders, thread: Some(thread) })
+    }
+
+    /// Ends the current period at once.
+    pub(crate) fn hurry(&self) {
+        let _ = self.orders.send(Order::WorkNow);
     }
 }
 
 impl Drop for Periodic {
     fn drop(&mut self) {
-        let _ = self.end.send(());
+        let _ = self.orders.send(Order::End);
         // The run must not get a verdict if one of its threads has stopped working.
         if let Some(Err(panic)) = self.thread.take().map(JoinHandle::join)
             && !thread::panicking()

@@ -123,7 +123,7 @@ impl Plan {
         });
     }
 
-    fn expect_scripts(&mut self, required: fn(&str, u64) -> u64) {
+    pub(super) fn expect_scripts(&mut self, required: fn(&str, u64) -> u64) {
         self.expect_faults(required);
         // A scenario may keep the cluster from serving for most of its time.
         self.expectations.ok_operations_min = self.ok_operations_min() / 4;

@@ -22,6 +22,8 @@
 //! from 0 to 1, comes from the order of the rows and families in `search.toml`, and only orders the visits
 //! within a round.
 //!
+//! Between the basics and the first round, each row that has had no visit yet gets one.
+//!
 //! The tests of the suites have rounds of their own, and get every fourth run after the basics. A night has
 //! just run most of them, and each can find only the bugs that it aims at.
 //!
@@ -211,7 +213,10 @@ impl Queue {
         let (tests, others): (Vec<_>, Vec<_>) =
             waiting.into_iter().partition(|(_, entry, _)| entry.combination.is_test());
 
-        let usual = self.batch(others, rounds, requirements);
+        let mut usual = self.batch(self.first_visits(&others), 0.0, requirements);
+        if usual.is_empty() {
+            usual = self.batch(others, rounds, requirements);
+        }
         let has_basics = usual.first().is_some_and(|visit| visit.is_basic);
         let are_tests_due =
             usual.is_empty() || (!has_basics && (self.runs + 1).is_multiple_of(RUNS_PER_TEST_RUN));
@@ -219,6 +224,25 @@ impl Queue {
 
         let visits = if of_tests.is_empty() { usual } else { of_tests };
         Batch { visits, ends_with_crash: is_drawn_in_pair(self.seed, self.runs) }
+    }
+
+    /// Returns the most urgent visit of each row that has had none, unless basics are still waiting.
+    fn first_visits<'a>(&self, waiting: &[(f64, &'a Entry, Visit)]) -> Vec<(f64, &'a Entry, Visit)> {
+        if waiting.iter().any(|(.., visit)| visit.is_basic) {
+            return Vec::new();
+        }
+        let rows = waiting.chunk_by(|one, other| one.1.combination.row == other.1.combination.row);
+        let unvisited =
+            rows.filter(|row| row.iter().all(|(_, entry, _)| entry.earlier + self.begun(entry) == 0));
+        let firsts = unvisited.filter_map(|row| row.iter().min_by(|one, other| one.0.total_cmp(&other.0)));
+        // They are due before the first round, and in its order.
+        firsts.map(|(due, entry, visit)| (-1.0 / (1.0 + due.max(0.0)), *entry, visit.clone())).collect()
+    }
+
+    /// The number of an entry's visits in this series, whether finished or running.
+    fn begun(&self, entry: &Entry) -> u64 {
+        let name = &entry.combination.name;
+        self.coverage.attempts(name) + self.running.get(name).copied().unwrap_or(0)
     }
 
     /// Fills a run from the `waiting` visits.

@@ -54,6 +54,7 @@ mod log_streams;
 mod logged_terms;
 mod logs;
 mod mutants;
+mod sharing;
 mod shortages;
 mod states;
 mod unearned;

@@ -22,7 +22,7 @@ fn a_red_suite_leads_with_its_failures_and_tells_one_story() {
     let text = checkout.run(1, &format!("suite raft half durable-vote durable-term {OPTIONS}"));
     assert_contains(line(&text, "INVALID"), &["2 tests failed, 1 passed"]);
     assert!(text.find("  failure ").expect(&text) < text.find("  story ").expect(&text), "{text}");
-    assert_eq!(line(&text, "broken"), "votes survive a crash · 2 of 2 tests failed");
+    assert_eq!(line(&text, "broken"), "votes survive a crash · 2 tests failed");
     assert_eq!(text.matches("  story ").count(), 1, "{text}");
     assert_eq!(
         line(&text, "retest"),
@@ -78,7 +78,10 @@ fn a_promise_needs_its_essential_tests_and_junit_lists_all() {
     require_exactness();
     let checkout = Checkout::new();
     let suite = "suite raft --nodes 3 --jobs 1 --election-timeout 500ms half one-vote";
-    assert_contains(&checkout.run(0, suite), &["1 test passed, 1 skipped", "1 of 2 tests passed"]);
+    assert_contains(
+        &checkout.run(0, suite),
+        &["1 test passed, 1 skipped", "one leader per term · 1 test passed, 1 skipped"],
+    );
     assert_contains(
         &checkout.read("results/latest/junit.xml"),
         &[r#"tests="2" failures="0" errors="0" skipped="1""#],

@@ -199,6 +199,13 @@ impl Checkout {
 
     /// Returns the command for `harness`.
     pub(crate) fn command(&self, arguments: &str) -> Command {
+        // Shrinking ends by the clock, so its result would depend on the load of the machine.
+        let is_of_tests = ["suite raft", "suite pre-vote", "suite ./mine", "suite mine"]
+            .iter()
+            .any(|it| arguments.starts_with(it));
+        let more =
+            if is_of_tests && !arguments.contains("--shrink-budget") { " --shrink-budget 0" } else { "" };
+        let arguments = &format!("{arguments}{more}");
         self.program(&harness_path(), arguments)
     }
 

@@ -49,6 +49,8 @@ pub trait Injector: Sized {
     fn send_write(&mut self) {}
     /// See [`Cluster::write_to_leader`](crate::cluster::Cluster::write_to_leader).
     fn write_to_leader(&mut self);
+    /// See [`Cluster::read_at`](crate::cluster::Cluster::read_at).
+    fn read_at(&mut self, _node: NodeId) {}
     /// See [`Cluster::start_read_back`](crate::cluster::Cluster::start_read_back).
     fn start_read_back(&mut self);
     /// The state of the last read-back.

@@ -164,6 +164,10 @@ impl<'e> Injector for TaskRunner<'_, 'e> {
         self.cluster().write_to_leader();
     }
 
+    fn read_at(&mut self, node: NodeId) {
+        self.cluster().read_at(node);
+    }
+
     fn start_read_back(&mut self) {
         self.cluster().start_read_back();
     }

@@ -326,6 +326,8 @@ pub trait Cluster {
     fn send_write(&mut self) {}
     /// Makes a client send a write to the leader now, because a script waits for one. Does not wait for it.
     fn write_to_leader(&mut self) {}
+    /// Makes a client send a read to this node now, because a script waits for its answer. Does not wait.
+    fn read_at(&mut self, _node: NodeId) {}
     /// Makes clients read every key through the leader. Does not wait for them.
     fn start_read_back(&mut self) {}
     /// The state of the last read-back.

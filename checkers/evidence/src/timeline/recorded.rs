@@ -2,6 +2,7 @@
 //! clock.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 
 use super::counters::{COUNTERS, Counter, Counting};
 use super::leadership::untraced_exits;
@@ -45,6 +46,28 @@ impl Timeline {
         timeline.state.end_write_gap();
         timeline.count_conditions();
         timeline
+    }
+
+    /// Returns by how much each counter has risen in each of these periods, which must be in order.
+    pub fn rises(evidence: &Evidence, periods: &[Range<Time>]) -> Vec<BTreeMap<&'static str, u64>> {
+        let mut timeline = Self::before(evidence);
+        let mut events = events(evidence).into_iter().peekable();
+        let mut totals_at = |end: Time| {
+            while let Some((time, event)) = events.next_if(|(time, _)| *time < end) {
+                timeline.follow_recorded(time, event);
+            }
+            COUNTERS.iter().map(|counter| timeline.total(counter).unwrap_or(0)).collect::<Vec<_>>()
+        };
+
+        let rises = periods.iter().map(|period| {
+            let totals = totals_at(period.start).into_iter().zip(totals_at(period.end));
+            COUNTERS
+                .iter()
+                .zip(totals)
+                .map(|(it, (before, after))| (it.name, after.saturating_sub(before)))
+                .collect()
+        });
+        rises.collect()
     }
 
     /// Returns the time of the event with which a counter first exceeded this value after the boot.

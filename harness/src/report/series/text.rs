@@ -67,8 +67,9 @@ impl SeriesReport<'_> {
         let story = |title: &str, item: &Item| format!("\n{}{}", line("story", title), item.story_text());
         let told = self.failures.iter().filter(|item| !item.story.is_empty());
         let (of_tests, others): (Vec<_>, Vec<_>) = told.partition(|item| !item.story_title.is_empty());
-        // One bug fails many tests, so the story of the first stands for all.
-        let of_test = of_tests.first().map(|item| story(&item.story_title, item));
+        // One bug fails many tests, so the shortest story stands for all.
+        let of_test =
+            of_tests.iter().min_by_key(|item| item.story.len()).map(|item| story(&item.story_title, item));
         if self.is_of_tests && others.is_empty() {
             return text + &of_test.unwrap_or_default();
         }

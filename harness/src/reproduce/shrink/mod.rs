@@ -437,13 +437,17 @@ impl Shrinker<'_> {
         trials
     }
 
-    /// One hit accepts an edit. Refusing one that tests a cause is a claim, and takes many passes. Any other
-    /// edit gets as many tries as a hit has taken at first.
+    /// One hit accepts most edits, and they get as many tries as a hit has taken at first. An edit that tests
+    /// a cause is a claim either way. It takes many passes to refuse, and a second hit to accept: one that
+    /// only luck has let fail would be undone at the end, after all later edits have built on it.
     fn goal(&self, edit: &Edit) -> Goal {
         let first = self.state.accepted[0].rate;
         let runs_per_hit = first.runs.div_ceil(first.hits.max(1));
-        let tries = if edit.removes.is_some() { self.runs_for_cause() } else { runs_per_hit };
-        Goal { hits: 1, tries, variation: self.smallest().last_hit.as_ref().map_or(0, |hit| hit.variation) }
+        let variation = self.smallest().last_hit.as_ref().map_or(0, |hit| hit.variation);
+        if edit.removes.is_some() {
+            return Goal { hits: 2, tries: self.runs_for_cause() + 1, variation };
+        }
+        Goal { hits: 1, tries: runs_per_hit, variation }
     }
 
     /// Builds the shrunk failure from the measured scenario, or else from the smallest candidate that has

@@ -31,9 +31,6 @@ pub(super) struct FinishedRun<'a> {
 
 impl Worker<'_> {
     pub(super) fn tally(&self, case: usize, judged: &FinishedRun<'_>) -> Tally {
-        let known = &self.cases[case].case;
-        let expect = &known.expect;
-        let values = counters(judged);
         let FinishedRun { plan, evidence, found, run, .. } = *judged;
 
         // Every way from a run to a failure leads through here, also that of a run that was killed.
@@ -43,28 +40,47 @@ impl Worker<'_> {
             return Tally { control, ..Tally::default() };
         }
 
+        let values = counters(judged);
+        let mut tally = self.tally_of_run(case, judged, &values);
+        let timeout = self.timeout_of(case, plan);
+        let judged = JudgedRun { plan, evidence, found, run, counters: &values, timeout };
+        self.entry(case).kind.questions().judge_run(&judged, &mut tally);
+        tally
+    }
+
+    fn timeout_of(&self, case: usize, plan: &Plan) -> Timeout {
+        let base = self.cases[case].config();
+        match base.map(|base| plan.settings.election_ms.cmp(&base.settings.election_ms)) {
+            Some(Ordering::Less) => Timeout::Short,
+            Some(Ordering::Greater) => Timeout::Long,
+            Some(Ordering::Equal) | None => Timeout::Usual,
+        }
+    }
+
+    /// The tally of a run, without what the kind of its entry makes of it.
+    pub(super) fn tally_of_run(
+        &self,
+        case: usize,
+        judged: &FinishedRun<'_>,
+        values: &BTreeMap<String, f64>,
+    ) -> Tally {
+        let known = &self.cases[case].case;
+        let expect = &known.expect;
+        let FinishedRun { plan, evidence, found, run, .. } = *judged;
+
         let summary = Summary::from_evidence(evidence);
         let is_hit = found.shows(&expect.violations) && expect.fits(&found.findings, evidence, run);
         let mut tally = Tally {
             hits: is_hit.into(),
             leader_changes: summary.leader_changes,
-            covered: covered(plan, &summary, &values),
+            covered: covered(plan, &summary, values),
             left_out: Some(plan.left_out.clone()),
             ..Tally::default()
         };
         tally.add(Tally::from_run(known, plan.seed, found, is_hit, &system_of(plan)));
-
-        let base = self.cases[case].config();
-        let timeout = match base.map(|base| plan.settings.election_ms.cmp(&base.settings.election_ms)) {
-            Some(Ordering::Less) => Timeout::Short,
-            Some(Ordering::Greater) => Timeout::Long,
-            Some(Ordering::Equal) | None => Timeout::Usual,
-        };
-        if timeout == Timeout::Usual {
+        if self.timeout_of(case, plan) == Timeout::Usual {
             tally.timer_remarks.extend(plan.timer_remarks());
         }
-        let judged = JudgedRun { plan, evidence, found, run, counters: &values, timeout };
-        self.entry(case).kind.questions().judge_run(&judged, &mut tally);
 
         // A violation explains why the rest of its run was not exercised. If it is accepted, that run has
         // still tested nothing.
@@ -106,7 +122,7 @@ fn covered(plan: &Plan, summary: &Summary, values: &BTreeMap<String, f64>) -> Co
 }
 
 /// The counters of a run.
-fn counters(&FinishedRun { evidence, run, .. }: &FinishedRun<'_>) -> BTreeMap<String, f64> {
+pub(super) fn counters(&FinishedRun { evidence, run, .. }: &FinishedRun<'_>) -> BTreeMap<String, f64> {
     let stage = |stage| evidence.history.stage_start(stage).unwrap_or_else(|| evidence.history.last_time());
     let driven_ns = stage(RunStage::Recovery).saturating_sub(stage(RunStage::Drive)).max(1);
     let packets =

@@ -18,6 +18,7 @@ mod prepare;
 mod programs;
 mod runner;
 mod set_up;
+mod shared;
 mod triage;
 mod worker;
 

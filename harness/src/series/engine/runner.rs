@@ -8,6 +8,8 @@
 //! shrinks it before it starts further runs. The end of the budget stops the runs in progress. A search also
 //! has a [`Queue`], which chooses the scripts of each run.
 //!
+//! The first runs of tests [share](super::shared) clusters. Those that have failed last time come first.
+//!
 //! The replays of a night go through the same loop. What proves the most in the least time comes first: the
 //! required replays, the runs in the order of their [`Priority`], and the optional replays.
 //!
@@ -23,6 +25,7 @@ use parking_lot::{Condvar, Mutex, MutexGuard};
 use systems::error::{Error, Result};
 
 use super::prepare::PreparedCase;
+use super::shared::{Share, TESTS_MAX};
 use super::triage::Triage;
 use super::worker::{RunJob, Worker};
 use crate::os::pool::{cores, measure_idle_cores};
@@ -71,6 +74,8 @@ struct RunnerState {
     has_idle_core: bool,
     /// Whether a program under test has changed on disk.
     has_changed: bool,
+    /// Whether the story of a failed test has been printed.
+    has_told: bool,
     error: Option<Error>,
 }
 
@@ -91,6 +96,20 @@ struct CaseProgress {
     successive_errors: u32,
     /// The latest answer of its kind.
     need: Need,
+    /// The cases with the same number can share a cluster.
+    setup: Option<usize>,
+    /// Whether it has had a failure in the series before this one.
+    has_failed_before: bool,
+}
+
+impl CaseProgress {
+    /// Makes the number of a run that has no result due again.
+    fn free(&mut self, job: &RunJob) {
+        if let Some(number) = job.number {
+            self.started.remove(&number);
+            self.next = self.next.min(number);
+        }
+    }
 }
 
 impl<'a> SeriesRunner<'a> {
@@ -113,6 +132,12 @@ impl<'a> SeriesRunner<'a> {
         let runner = Self { worker, cases, budget, began, used_s, state: Mutex::new(state) };
 
         let mut state = runner.state();
+        let failed_before = journal.failed_before();
+        for ((progress, setup), prepared) in state.cases.iter_mut().zip(worker.setups()).zip(cases) {
+            progress.has_failed_before =
+                prepared.conduct.retries && failed_before.contains(&prepared.case.name);
+            progress.setup = setup.filter(|_| !progress.has_failed_before);
+        }
         for record in &done {
             state.cases[record.case].started.extend(record.unit);
         }
@@ -147,22 +172,24 @@ impl<'a> SeriesRunner<'a> {
     /// Performs runs until no case needs another, or the budget is used up. Returns `None` if a program under
     /// test has changed.
     pub(crate) fn run(&self, triage: &Triage<'_>) -> Result<Option<SeriesEnd>> {
-        let all_runs: Option<u64> = (0..self.cases.len()).map(|case| self.worker.entry(case).runs).sum();
-        let done = self.state().tallies.iter().map(|tally| tally.runs).sum();
-        let runs_left = all_runs.map(|all| all.div_ceil(self.worker.options.shard.of).saturating_sub(done));
-        let task = Task::begin(&self.worker.journal.header.suite, runs_left, self.left());
+        let task = Task::begin(&self.worker.journal.header.suite, self.runs_left(), self.left());
 
         let has_ended = Condvar::new();
         // The thread of one run. It must leave `running` and signal the loop below even after a panic, or
         // that would wait forever.
-        let perform = |job: RunJob, plan, planned: Vec<CoverageGoal>| {
-            let perform = AssertUnwindSafe(|| self.perform(&job, plan, &planned, triage, &task));
+        let perform = |jobs: Vec<RunJob>, plan, planned: Vec<CoverageGoal>| {
+            let perform = AssertUnwindSafe(|| match &jobs[..] {
+                [job] => self.perform(job, plan, &planned, triage, &task),
+                _ => self.perform_shared(&jobs, &task),
+            });
             let finished = catch_unwind(perform)
                 .unwrap_or_else(|_| Err(Error::harness("a thread of the series has panicked")));
             let mut state = self.state();
-            state.running.retain(|(other, _)| *other != job);
+            state.running.retain(|(other, _)| !jobs.contains(other));
             state.error = state.error.take().or(finished.err());
-            self.ask_for_needs(&mut state, self.cases[job.case].case.entry);
+            for job in &jobs {
+                self.ask_for_needs(&mut state, self.cases[job.case].case.entry);
+            }
             has_ended.notify_one();
         };
 
@@ -187,12 +214,15 @@ impl<'a> SeriesRunner<'a> {
                         None => self.worker.plan(&job, state.queues[job.case].as_ref()),
                     };
                     if let Some(room) = self.room_for(&state, &job, plan.as_deref().ok()) {
-                        self.start(&mut state, &job, room);
+                        let jobs = self.with_companions(&state, &job);
+                        for own in &jobs {
+                            self.start(&mut state, own, if *own == job { room } else { 0.0 });
+                        }
                         let planned = plan.as_ref().map(|plan| plan.search.clone()).unwrap_or_default();
                         if let Some(queue) = &mut state.queues[job.case] {
                             queue.start(&planned);
                         }
-                        scope.spawn(|| perform(job, plan, planned));
+                        scope.spawn(|| perform(jobs, plan, planned));
                         continue;
                     }
                 } else if state.running.is_empty() {
@@ -222,21 +252,102 @@ impl<'a> SeriesRunner<'a> {
         triage: &Triage<'_>,
         task: &Task,
     ) -> Result<()> {
-        let mut may_have_failed = true;
         if let Some((subject, nth)) = job.replay {
             triage.replay(&triage.subjects[subject], nth)?;
-        } else {
-            let record = self.worker.perform(job, plan, &|| self.is_over(job.case))?;
-            // Without its run, a failure can be neither shrunk nor replayed.
-            may_have_failed = !record.tally.failures.is_empty() && record.run.is_some();
-            task.count(record.tally.failures.len() > record.tally.doubts().count());
-            self.finish(job, planned, record)?;
-        }
-
-        if may_have_failed {
             self.state().is_triaged = false;
+            return Ok(());
+        }
+        let record = self.worker.perform(job, plan, &|| self.is_over(job.case))?;
+        self.count(job, planned, record, task)
+    }
+
+    /// Performs the first runs of several tests in one cluster. Those without a result stay due.
+    fn perform_shared(&self, jobs: &[RunJob], task: &Task) -> Result<()> {
+        let shares = self.worker.perform_shared(jobs, &|| self.is_budget_used_up())?;
+        self.state().has_changed |= self.worker.has_outdated_timers.load(Ordering::Relaxed);
+        for (job, share) in jobs.iter().zip(shares) {
+            if let Share::Done(record) = share {
+                self.count(job, &[], *record, task)?;
+                continue;
+            }
+            let progress = &mut self.state().cases[job.case];
+            progress.free(job);
+            progress.setup.take_if(|_| matches!(share, Share::Alone));
         }
         Ok(())
+    }
+
+    fn count(&self, job: &RunJob, planned: &[CoverageGoal], record: RunEntry, task: &Task) -> Result<()> {
+        // Without its run, a failure can be neither shrunk nor replayed.
+        let has_failed = !record.tally.failures.is_empty();
+        let has_run = record.run.is_some() || self.cases[job.case].conduct.retries;
+        if job.number == Some(0) || !self.is_usually_one_run(job.case) {
+            task.count(record.tally.failures.len() > record.tally.doubts().count());
+        }
+        self.finish(job, planned, record)?;
+
+        let mut state = self.state();
+        state.is_triaged &= !(has_failed && has_run);
+        if has_failed && !state.has_told && self.select(&state).is_some() {
+            state.has_told = self.tell_failure(job.case);
+        }
+        Ok(())
+    }
+
+    /// Prints the story of a failed test, so that its user need not wait for the other tests. Returns whether
+    /// there is one. Nobody watches a night.
+    fn tell_failure(&self, case: usize) -> bool {
+        let PreparedCase { case, conduct, .. } = &self.cases[case];
+        let observed = self.worker.journal.observations();
+        let own = observed
+            .new
+            .values()
+            .find(|occurrence| occurrence.case == case.name && !occurrence.lead().is_doubt);
+        let Some(occurrence) =
+            own.filter(|_| conduct.test.is_some() && !self.worker.journal.header.is_night())
+        else {
+            return false;
+        };
+        print_labelled(
+            "so far",
+            &format!("{} in {}; the other tests go on", occurrence.headline(""), case.name),
+        );
+        occurrence.lead().story.iter().for_each(|line| print_labelled("", &line.to_string()));
+        true
+    }
+
+    fn is_usually_one_run(&self, case: usize) -> bool {
+        self.cases[case].conduct.retries && !self.worker.options.is_exhaustive
+    }
+
+    /// The runs that the display of the progress counts; `None` if only the budget limits them.
+    fn runs_left(&self) -> Option<u64> {
+        let state = self.state();
+        let left = |case: usize| match self.worker.entry(case).runs {
+            _ if self.next_seed(&state, case).is_none() => Some(0),
+            _ if self.is_usually_one_run(case) => Some(u64::from(state.tallies[case].runs == 0)),
+            Some(runs) if self.cases[case].conduct.retries => {
+                Some(runs.saturating_sub(state.tallies[case].runs))
+            }
+            runs => {
+                Some(runs?.div_ceil(self.worker.options.shard.of).saturating_sub(state.tallies[case].runs))
+            }
+        };
+        (0..self.cases.len()).map(left).sum()
+    }
+
+    /// Returns a job, followed by the first runs of other tests that can share its cluster.
+    fn with_companions(&self, state: &RunnerState, job: &RunJob) -> Vec<RunJob> {
+        let mut jobs = vec![job.clone()];
+        let setup = state.cases[job.case].setup;
+        if setup.is_some() && job.number == Some(0) {
+            let fits = |&case: &usize| {
+                case != job.case && state.cases[case].setup == setup && state.cases[case].next == 0
+            };
+            let others = (0..self.cases.len()).filter(fits).filter_map(|case| self.job_of(state, case));
+            jobs.extend(others.take(TESTS_MAX - 1));
+        }
+        jobs
     }
 
     /// Waits until a run ends, or until idle cores allow another one.
@@ -291,12 +402,9 @@ impl<'a> SeriesRunner<'a> {
         print_labelled(label, &format!("{}, seed {}{remark}", case.name, record.seed));
         self.worker.journal.append(&JournalLine::Run(record.clone().into()))?;
 
-        if let (Some(number), None) = (job.number, record.unit) {
-            // The run had a number but its record has none: it was stopped early, so its number is free
-            // again.
-            let progress = &mut state.cases[job.case];
-            progress.started.remove(&number);
-            progress.next = progress.next.min(number);
+        if record.unit.is_none() {
+            // It was stopped early.
+            state.cases[job.case].free(job);
         }
 
         let had_pair = first_pair(&state.tallies).is_some();
@@ -354,9 +462,10 @@ impl<'a> SeriesRunner<'a> {
             None => (plan.map_or(1.0, |plan| self.cases[job.case].processors(plan)), cores() as f64),
         };
         let occupied: f64 = state.running.iter().map(|(_, room)| room).sum();
+        let runs = state.running.iter().filter(|(_, room)| *room > 0.0).count();
         let fills_idle_core = state.has_idle_core && !self.cases[job.case].conduct.is_measured;
         let has_memory = self.worker.options.jobs.is_some()
-            || plan.is_none_or(|plan| state.running.len() < self.cases[job.case].runs_max(plan));
+            || plan.is_none_or(|plan| runs < self.cases[job.case].runs_max(plan));
         let has_cpu = fills_idle_core || occupied + needed <= capacity;
         (state.running.is_empty() || (has_memory && has_cpu)).then_some(needed)
     }
@@ -419,13 +528,18 @@ impl<'a> SeriesRunner<'a> {
             // The cases of an entry alternate in going first (AB, BA, AB), so that the order cannot bias a
             // comparison.
             let turn = if started.is_multiple_of(2) { case } else { usize::MAX - case };
-            (self.priority(state, case), round, self.cases[case].case.entry, started, turn)
+            let is_later = !state.cases[case].has_failed_before;
+            (self.priority(state, case), round, is_later, self.cases[case].case.entry, started, turn)
         };
 
         // `order` is compared field by field, and the least case runs next.
         let open = (0..self.cases.len())
             .filter(|&case| self.next_seed(state, case).is_some() && !self.awaits_run(state, case));
-        let case = open.min_by_key(order)?;
+        self.job_of(state, open.min_by_key(order)?)
+    }
+
+    /// Returns the next run of a case, if it needs one.
+    fn job_of(&self, state: &RunnerState, case: usize) -> Option<RunJob> {
         let need = state.cases[case].need;
         Some(RunJob {
             case,

@@ -44,6 +44,11 @@ use crate::spec::RunSpec;
 /// The budget of a series that has none.
 const UNLIMITED: Duration = Duration::from_hours(24 * 365);
 
+/// Without `--shrink-budget`, the time for shrinking one failed test. Its scenario is short and stepped.
+const TEST_SHRINK_TIME: Duration = Duration::from_secs(15);
+/// Further tests are shrunk only while all replays and shrinking have taken at most this share of the time.
+const TEST_SHRINK_SHARE: f64 = 0.2;
+
 /// A night needs this many runs of each regression scenario, whatever its budget: one with the recorded seed,
 /// and one with a new seed.
 const REQUIRED_REPLAYS: u32 = 2;
@@ -53,6 +58,7 @@ pub(crate) struct Triage<'a> {
     /// What this shard replays, the regression scenarios first.
     pub subjects: Vec<Subject>,
     allowance: Mutex<Allowance>,
+    began: Instant,
     /// The end of the budget.
     deadline: Instant,
     /// The time limit for shrinking one failure.
@@ -122,6 +128,7 @@ impl<'a> Triage<'a> {
             worker,
             subjects: Vec::new(),
             allowance: Mutex::new(Allowance { total, spent, users: 0, read_at: Instant::now() }),
+            began: Instant::now(),
             deadline: Instant::now() + left.unwrap_or(UNLIMITED),
             shrink_time,
             tried: Mutex::default(),
@@ -342,7 +349,8 @@ impl<'a> Triage<'a> {
     /// replays the new ones.
     pub(crate) fn shrink_open(&self) -> Result<()> {
         while let Some(occurrence) = self.next_to_shrink() {
-            let remark = self.spend(|| self.shrink(&occurrence))?;
+            let budget = self.time_for(&occurrence);
+            let remark = self.spend(|| self.shrink(&occurrence, budget))?;
             // After an error, a run may have a failure that the journal lacks.
             if remark.is_ok() {
                 self.remove_trials(&occurrence);
@@ -425,7 +433,7 @@ impl<'a> Triage<'a> {
     }
 
     fn next_to_shrink(&self) -> Option<Occurrence> {
-        if self.shrink_time.min(self.left()).is_zero() || is_interrupted() {
+        if is_interrupted() {
             return None;
         }
         let failures = self.worker.journal.observations().failures(&self.worker.journal.header.label);
@@ -438,23 +446,35 @@ impl<'a> Triage<'a> {
                 continue;
             }
 
-            // The scenario of a test is short already, and written to tell its story. A run of the search
-            // is shrunk even beside a test, because its acceptance needs to know the faults.
-            let shrinks_tests = self.worker.options.shrink_budget.is_some();
-            let can_shrink = |occurrence: &Occurrence| {
-                occurrence.run.is_some() && (shrinks_tests || occurrence.test().is_none())
-            };
+            let can_shrink =
+                |occurrence: &Occurrence| occurrence.run.is_some() && !self.time_for(occurrence).is_zero();
             // For a partly shrunk failure, this is its replay. So shrinking continues where an earlier night
-            // has stopped.
+            // has stopped. A run of the search comes before a test, because its acceptance needs the faults.
             let with_run = failure.new.into_iter().filter(can_shrink);
-            if let Some(smallest) =
-                with_run.min_by_key(|occurrence| (occurrence.fixed.len(), occurrence.lead().faults.len()))
-            {
+            if let Some(smallest) = with_run.min_by_key(|it| {
+                (
+                    it.source == RunPurpose::Calibration,
+                    it.test().is_some(),
+                    it.fixed.len(),
+                    it.lead().faults.len(),
+                )
+            }) {
                 tried.insert(smallest.id.clone());
                 return Some(smallest);
             }
         }
         None
+    }
+
+    /// The time limit for shrinking this occurrence now.
+    fn time_for(&self, occurrence: &Occurrence) -> Duration {
+        if occurrence.test().is_none() || self.worker.options.shrink_budget.is_some() {
+            return self.shrink_time.min(self.left());
+        }
+        let spent = self.allowance.lock().spent();
+        let is_within_share =
+            spent <= self.began.elapsed().mul_f64(TEST_SHRINK_SHARE).max(TEST_SHRINK_TIME / 2);
+        if is_within_share { TEST_SHRINK_TIME.min(self.left()) } else { Duration::ZERO }
     }
 
     fn directory_for(&self, shrunk: &Occurrence) -> PathBuf {
@@ -484,7 +504,7 @@ impl<'a> Triage<'a> {
 
     /// Shrinks the first violation of an occurrence, and journals the result. Returns a remark for the
     /// report, if there is one.
-    fn shrink(&self, open: &Occurrence) -> Result<Option<String>> {
+    fn shrink(&self, open: &Occurrence, budget: Duration) -> Result<Option<String>> {
         let Worker { cases, journal, options, .. } = self.worker;
         let (case, run) = self.origin(open)?;
         let symptom = &open.lead().symptom;
@@ -499,7 +519,7 @@ impl<'a> Triage<'a> {
             plan: &plan,
             directory: &self.directory_for(open),
             jobs: options.jobs.or(Some((fitting as u32).max(1))),
-            budget: self.shrink_time.min(self.left()),
+            budget,
             on_failure: &observe,
             on_smaller: &|_| Ok(()),
         };
@@ -523,7 +543,7 @@ impl<'a> Triage<'a> {
         // them.
         let plan = scenario::plan(&whole.reproduction, &plan)?;
         let Some(control) = real_time_control(symptom, &plan) else { return Ok(None) };
-        if self.left().is_zero() {
+        if self.left().is_zero() || open.test().is_some() {
             return Ok(None);
         }
         let ran = self.worker.runner().run_until(&plan.admit(control)?, &|| self.left().is_zero());

@@ -161,7 +161,7 @@ impl<'a> Worker<'a> {
     }
 
     /// Removes a run whose violations are due to outdated timers. The series then starts over with new ones.
-    fn discards_for_timers(&self, plan: &Plan, ran: &child::RunResult) -> bool {
+    pub(super) fn discards_for_timers(&self, plan: &Plan, ran: &child::RunResult) -> bool {
         let is_due_to_timers =
             cached_timers::explain(&ran.found.findings, plan, &self.options.results, &self.journal.directory);
         if is_due_to_timers {

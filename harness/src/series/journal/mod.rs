@@ -25,7 +25,7 @@ mod shard;
 pub(crate) mod tally;
 pub(crate) mod test_result;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File, TryLockError};
 use std::io::{BufRead, BufReader, Write};
 use std::os::unix::fs::OpenOptionsExt;
@@ -325,6 +325,21 @@ impl SeriesJournal {
     /// Notes that the killed runs of the replaced attempts have been checked, and their failures journaled.
     pub(crate) fn note_replaced_as_checked(&self) -> Result<()> {
         if self.replaced.is_empty() { Ok(()) } else { self.append(&JournalLine::Unchecked(Vec::new())) }
+    }
+
+    /// The names of the cases that have had a failure in the latest other series of this suite.
+    pub(crate) fn failed_before(&self) -> BTreeSet<String> {
+        let of_suite = self.directory.parent().map(Path::to_owned).into_iter().flat_map(locate::folders);
+        let others = of_suite.chain(locate::folders(self.directory.with_file_name(REPLACED)));
+        let written = |other: PathBuf| Some((fs::metadata(other.join(FILE)).ok()?.modified().ok()?, other));
+        let latest = others.filter(|other| *other != self.directory).filter_map(written).max();
+
+        let lines = latest.and_then(|(_, other)| read(&other).ok()).map(|(_, lines, _)| lines);
+        let case = |line| match line {
+            JournalLine::Failures(Observation::Occurred(occurrence)) => Some(occurrence.case),
+            _ => None,
+        };
+        lines.into_iter().flatten().filter_map(case).collect()
     }
 
     pub(crate) fn observations(&self) -> MutexGuard<'_, Observations> {

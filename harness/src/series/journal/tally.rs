@@ -33,6 +33,9 @@ pub(crate) struct Tally {
     pub runs: u64,
     pub invalid: u64,
     pub unknown: u64,
+    /// The number of these runs that another case counts too, because their tests have shared a cluster.
+    #[serde(default)]
+    pub shared: u64,
     /// The number of runs that could not have shown every violation. They cover nothing, but their violations
     /// count.
     pub inconclusive: u64,
@@ -235,6 +238,7 @@ impl Tally {
 
     pub(crate) fn add(&mut self, other: Self) {
         self.runs += other.runs;
+        self.shared += other.shared;
         self.invalid += other.invalid;
         self.unknown += other.unknown;
         self.inconclusive += other.inconclusive;

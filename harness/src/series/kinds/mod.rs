@@ -35,7 +35,7 @@ pub(crate) use comparison::{CounterRow, DECISIVE, PairCounts};
 pub(crate) use measurement::{MEDIANS, interval};
 pub(crate) use outcome::CaseOutcome;
 pub(crate) use skip::Skip;
-pub(crate) use test::{PromiseResult, PromiseState, RuleResult, promises};
+pub(crate) use test::{Part, PromiseResult, PromiseState, RuleResult, judge_parts, promises};
 
 impl Kind {
     pub(crate) fn questions(&self) -> &dyn Questions {
@@ -107,6 +107,8 @@ pub(crate) struct Conduct {
     /// Whether its first run usually decides it, so that the others are retries or controls. Each of those
     /// waits for the run before it, and stays in its shard.
     pub retries: bool,
+    /// Whether its first run may be a part of one with other such cases.
+    pub shares_cluster: bool,
     pub pairing: Pairing,
     /// Whether its counters matter. Each run then lasts until its time limit, and no run starts beside it
     /// without a reservation.

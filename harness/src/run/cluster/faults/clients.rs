@@ -19,6 +19,8 @@ pub(crate) struct WantedRequests {
     fault_is_near: Notify,
     /// Gets a notification when a script waits for a write.
     write_is_awaited: Notify,
+    /// The nodes for whose answers a script waits.
+    awaited_nodes: watch::Sender<BTreeSet<NodeId>>,
     /// The state of each read-back that the nemesis has asked for.
     read_backs: watch::Sender<Vec<ReadBack>>,
 }
@@ -30,6 +32,10 @@ impl WantedRequests {
 
     pub(crate) fn request_write(&self) {
         self.write_is_awaited.notify_one();
+    }
+
+    pub(crate) fn request_read(&self, node: NodeId) {
+        self.awaited_nodes.send_modify(|nodes| _ = nodes.insert(node));
     }
 
     pub(crate) fn request_read_back(&self) {
@@ -48,6 +54,13 @@ impl WantedRequests {
     /// Waits until a script wants the leader to get a write.
     pub(crate) async fn next_write(&self) {
         self.write_is_awaited.notified().await;
+    }
+
+    /// Waits until a script wants some nodes to get a read, and returns these.
+    pub(crate) async fn next_reads(&self) -> BTreeSet<NodeId> {
+        let mut awaited = self.awaited_nodes.subscribe();
+        awaited.wait_for(|nodes| !nodes.is_empty()).await.expect("`self` owns the sender");
+        self.awaited_nodes.send_replace(BTreeSet::new())
     }
 
     /// Waits until the nemesis has asked for the read-back with this number, counted from 0.

@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 
 use checkers::{COVERAGE, Finding};
 use evidence::history::script::FailureCause;
-use evidence::history::{Event, NodeId, RunStage};
+use evidence::history::{NodeId, RunStage};
+use evidence::script;
 use evidence::text::seconds;
 use evidence::timeline::leadership_intervals;
-use evidence::{Evidence, script};
 use nemesis::faults::POWER_LOSS;
 
 use super::retries;
@@ -28,8 +28,8 @@ impl Rule {
         findings: &[Finding],
         counters: &BTreeMap<String, f64>,
     ) -> (TestResult, Option<Obstacle>) {
-        let evidence = run.evidence;
-        let mut result = self.result(evidence, findings, counters);
+        let expected = &run.plan.expectations;
+        let mut result = self.result(run, findings, counters);
         let mut obstacle = None;
         if result.state == TestState::NotStaged {
             obstacle = Some((Remedy::AnotherSeed, None));
@@ -49,24 +49,25 @@ impl Rule {
         if result.state == TestState::Passed
             && let Some(node) = unread_damaged_node(run)
         {
-            let has_ending = evidence.expectations.ending.is_some();
+            let has_ending = expected.ending.is_some();
             result = TestState::NotStaged.because(format!(
                 "the test has damaged {node}, but the harness could not make it lead and read its keys; add `actions.digest` or `actions.transfer`"
             ));
             obstacle = Some((if has_ending { Remedy::AnotherSeed } else { Remedy::Nothing }, None));
         }
 
-        let has_power_loss = evidence.expectations.faults.iter().any(|fault| fault.name == POWER_LOSS.name);
+        let has_power_loss = expected.faults.iter().any(|fault| fault.name == POWER_LOSS.name);
         result.is_without_syncs = self.without_syncs.is_some() && !has_power_loss;
         (result, obstacle)
     }
 
     fn result(
         &self,
-        evidence: &Evidence,
+        run: &SteppedRun<'_>,
         findings: &[Finding],
         counters: &BTreeMap<String, f64>,
     ) -> TestResult {
+        let evidence = run.evidence;
         if let Some(violation) = findings.iter().flat_map(Finding::proven_violations).next() {
             return TestState::Failed.because(&violation.title);
         }
@@ -85,7 +86,7 @@ impl Rule {
             return TestState::NotStaged.because(&obstacles[0]);
         }
 
-        let mut seen = vec![format!("seed {}", evidence.history.header().seed)];
+        let mut seen = vec![format!("seed {}", run.plan.seed)];
         for name in self.needs.iter().filter(|name| name.parse::<Situation>().is_err()) {
             let examined = findings.iter().filter_map(|finding| finding.checked.get(name)).sum();
             match counters.get(name).map_or(examined, |&times| times as u64) {
@@ -141,12 +142,9 @@ fn unread_damaged_node(run: &SteppedRun<'_>) -> Option<NodeId> {
         return None;
     }
 
-    let read = script::read_in_ending(run.evidence);
-    let effects = run.evidence.history.incidents().iter().filter_map(|(_, event)| match event {
-        Event::Fault { effect, .. } => Some(effect),
-        _ => None,
-    });
-    let mut damaged = effects.flat_map(|effect| {
+    let read: Vec<_> =
+        script::read_backs(run.ending).filter_map(|(node, is_read)| is_read.then_some(node)).collect();
+    let mut damaged = run.faults().flat_map(|(_, effect, _)| {
         effect.down.iter().chain(effect.faulty_disk.iter().filter(|_| effect.sync_delay_ms.is_none()))
     });
     damaged.find(|node| expected.nodes.contains(node) && !read.contains(node)).copied()

@@ -6,9 +6,11 @@ mod judge;
 mod premises;
 mod promises;
 mod retries;
+mod shared;
 mod situations;
 mod verdict;
 
+use evidence::script;
 use evidence::timeline::Counter;
 use systems::Reads;
 
@@ -24,6 +26,7 @@ use crate::series::suite::{Case, Entry, Situation, Test};
 use crate::spec::RunSpec;
 use crate::spec::test_file::Rule;
 pub(crate) use promises::{PromiseResult, PromiseState, promises};
+pub(crate) use shared::{Part, judge_parts};
 use situations::SteppedRun;
 pub(crate) use verdict::RuleResult;
 
@@ -37,6 +40,7 @@ impl Questions for Test {
             measures_timers: true,
             allows_kills: self.allows_kills(),
             retries: true,
+            shares_cluster: self.can_share(),
             ..Conduct::default()
         }
     }
@@ -114,12 +118,11 @@ impl Questions for Test {
 
     fn judge_run(&self, judged: &JudgedRun<'_>, tally: &mut Tally) {
         let JudgedRun { plan, evidence, found, run, counters, timeout } = *judged;
-        let mut needs = self.rules.iter().flat_map(|rule| &rule.needs);
-        let needs_steps = needs.any(|name| name.parse::<Situation>().is_ok());
         // Without its steps, a run has shown none of their situations.
-        let steps = if needs_steps { steps::read(run).unwrap_or_default() } else { Vec::new() };
+        let steps = if self.needs_steps() { steps::read(run).unwrap_or_default() } else { Vec::new() };
 
-        let stepped = SteppedRun { plan, evidence, steps: &steps };
+        let (script, ending) = script::split_at_ending(evidence);
+        let stepped = SteppedRun { plan, evidence, steps: &steps, script, ending, injections: 0..usize::MAX };
         let mut obstacles = Vec::new();
         for rule in &self.rules {
             let (mut result, obstacle) = rule.judge(&stepped, &found.findings, counters);
@@ -156,6 +159,10 @@ impl Questions for Test {
 }
 
 impl Test {
+    fn needs_steps(&self) -> bool {
+        self.rules.iter().flat_map(|rule| &rule.needs).any(|name| name.parse::<Situation>().is_ok())
+    }
+
     /// Whether further runs would not change the results of a case.
     fn is_decided(&self, tally: &Tally, skipped: &TestResults) -> bool {
         let is_rule_decided = |Rule { statement, .. }: &Rule| {

@@ -97,10 +97,6 @@ impl PromiseResult {
         self.tests.get(self.obstacle?)
     }
 
-    pub(crate) fn count(&self, state: TestState) -> usize {
-        self.tests.iter().filter(|(_, row)| row.result.state == state).count()
-    }
-
     /// Whether kills have replaced the power losses of a test that has passed.
     pub(crate) fn is_without_syncs(&self) -> bool {
         self.tests.iter().any(|(_, row)| row.result.state == TestState::Passed && row.result.is_without_syncs)

@@ -4,10 +4,12 @@
 //! ended, or the power loss hits a disk that does not hold the log.
 
 use std::collections::BTreeSet;
+use std::ops::Range;
 
-use evidence::history::script::ScriptedWrite;
+use evidence::history::script::{ScriptEntry, ScriptedWrite};
 use evidence::history::{
-    Event, FaultAction, MILLISECOND, NodeId, Op, Operation, Reply, RunStage, Time, is_write,
+    Event, FaultAction, FaultEffect, MILLISECOND, NodeId, Op, Operation, Outcome, Reply, RunStage, Time,
+    is_write,
 };
 use evidence::timeline::leadership_intervals;
 use evidence::{Evidence, LEASE_RATE_PERCENT, script};
@@ -20,11 +22,18 @@ use crate::series::suite::Situation;
 /// A lease begins when its heartbeat is sent, which is up to this time before the heartbeat arrives.
 const LATENCY: Time = sandbox::net::LATENCY_MAX.as_nanos() as Time;
 
+/// The part of a run that belongs to one test. Unless that shares its cluster, it is the whole run.
 pub(super) struct SteppedRun<'a> {
+    /// The test's own plan.
     pub plan: &'a Plan,
     pub evidence: &'a Evidence,
     /// Empty if the run was not stepped.
     pub steps: &'a [StepRecord],
+    /// The events of its scripts, and those of its ending.
+    pub script: &'a [ScriptEntry],
+    pub ending: &'a [ScriptEntry],
+    /// The numbers of its faults within the run.
+    pub injections: Range<usize>,
 }
 
 /// A change of the leader.
@@ -45,6 +54,12 @@ impl Situation {
     /// Whether no other seed can bring it about.
     pub(super) fn is_lasting(self) -> bool {
         matches!(self, Self::StoredWrites | Self::StoredVotes)
+    }
+
+    /// Whether other tests in the same cluster cannot seem to have brought it about. Where a store keeps its
+    /// state does not depend on the test.
+    pub(super) fn survives_sharing(self) -> bool {
+        self.is_lasting() || matches!(self, Self::SurvivingWrites)
     }
 
     fn has_occurred(self, run: &SteppedRun<'_>) -> bool {
@@ -104,6 +119,18 @@ impl Situation {
 }
 
 impl SteppedRun<'_> {
+    /// The injections of the test's faults, with their effects and outcomes.
+    pub(super) fn faults(&self) -> impl Iterator<Item = (&str, &FaultEffect, Outcome)> {
+        self.evidence.history.incidents().iter().filter_map(|(_, event)| match event {
+            Event::Fault { injection, fault, action: FaultAction::Inject, effect, receipt, .. }
+                if injection.is_some_and(|number| self.injections.contains(&number)) =>
+            {
+                Some((&**fault, &**effect, receipt.outcome))
+            }
+            _ => None,
+        })
+    }
+
     fn time(&self, step: &StepRecord) -> Time {
         self.evidence.history.time_of(step.at_ns)
     }
@@ -237,7 +264,7 @@ impl SteppedRun<'_> {
     /// acknowledged it when its step ended.
     fn has_surviving_write(&self) -> bool {
         let history = &self.evidence.history;
-        let mut steps = script::steps(script::split_at_ending(self.evidence).0);
+        let mut steps = script::steps(self.script);
         let Some((entry, step)) =
             steps.rfind(|(_, step)| !step.is_optional && !step.effect.written.is_empty())
         else {

@@ -8,7 +8,7 @@ use evidence::text::{count, joined};
 use systems::shell::quoted;
 
 use super::Reader;
-use crate::failures::{Failure, Mismatch, RunPurpose, SeriesVerdict, State, SymptomKey};
+use crate::failures::{Failure, Mismatch, Occurrence, RunPurpose, SeriesVerdict, State, SymptomKey};
 use crate::report::series::{Item, Labelled};
 use crate::reproduce::listing::is_in_checkout;
 use crate::series::journal::{Shard, examples};
@@ -53,6 +53,15 @@ impl SeriesSummary {
             item.lines.extend(lead.hint.clone());
         }
         item.more.retain(|line| Some(line) != lead.hint.as_ref());
+
+        let mut earlier = self.failures.iter().take_while(|other| other.name != failure.name);
+        if let Some(twin) =
+            earlier.find(|other| other.state == failure.state && are_twins(&other.example, example))
+        {
+            item.lines.push(format!("it shrinks to the same faults and harm as {}", twin.name));
+            item.story.clear();
+            item.scenario = None;
+        }
 
         if example.test().is_some() {
             item.story_title = self.story_title(failure);
@@ -321,4 +330,10 @@ impl SeriesSummary {
         }
         lines
     }
+}
+
+/// Whether two shrunk failures would tell the same story.
+fn are_twins(one: &Occurrence, other: &Occurrence) -> bool {
+    let essence = |it: &Occurrence| (it.system.clone(), it.faults.clone(), it.lead().symptom.clone());
+    one.is_shrunk() && other.is_shrunk() && essence(one) == essence(other)
 }

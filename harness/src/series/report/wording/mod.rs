@@ -3,10 +3,10 @@
 //! The module [`series`](crate::series) defines the terms, and [`super::summary`] contrasts the kinds of
 //! results.
 //!
-//! Each fact is stated in one place. The headline names the system and the result, and counts the tests.
-//! Anything that makes the exit status nonzero is a failure or a notice. The facts below those must be true
-//! of the whole series; what only one case has tested or missed belongs in the details. Do not add clauses to
-//! the headline.
+//! Each fact is stated in one place. The headline names the system and the result, and counts the tests and
+//! the combinations of a search. Anything that makes the exit status nonzero is a failure or a notice. The
+//! facts below those must be true of the whole series; what only one case has tested or missed belongs in the
+//! details. Do not add clauses to the headline.
 
 mod details;
 mod failure;
@@ -63,7 +63,13 @@ impl SeriesSummary {
             suite: &header.suite,
             part: [night, shard, scenario].into_iter().flatten().collect::<Vec<_>>().join(" · "),
             verdict: self.verdict,
-            headline: format!("{}: {}{}", self.systems(), self.result(), self.test_counts()),
+            headline: format!(
+                "{}: {}{}{}",
+                self.systems(),
+                self.result(),
+                self.test_counts(),
+                self.covered()
+            ),
             // Closed failures come last, so the others keep their positions.
             failures: self
                 .failures
@@ -103,7 +109,7 @@ impl SeriesSummary {
     }
 
     fn runs(&self) -> String {
-        count(self.subjects().iter().map(|case| case.tally.runs as usize).sum(), "run")
+        count(self.subjects().iter().map(|case| (case.tally.runs - case.tally.shared) as usize).sum(), "run")
     }
 
     /// The systems with an open failure, or those on which a known violation was reproduced, or else all that

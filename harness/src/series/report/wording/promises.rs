@@ -2,10 +2,9 @@
 
 use evidence::text::count;
 
-use super::test_results::table_of;
+use super::test_results::{by_state, table_of};
 use crate::failures::SeriesVerdict;
 use crate::report::series::{Labelled, PromiseItem};
-use crate::series::journal::test_result::TestState;
 use crate::series::kinds::{PromiseResult, PromiseState};
 use crate::series::report::summary::SeriesSummary;
 
@@ -88,16 +87,14 @@ fn note(promise: &PromiseResult) -> String {
 }
 
 fn without_reason(promise: &PromiseResult) -> String {
-    let state = match (promise.state, promise.obstacle()) {
-        (PromiseState::NotTested, Some((case, test))) => return format!("{case} was {}", test.result.state),
-        (PromiseState::NotApplicable, _) => TestState::Skipped,
-        (PromiseState::Broken, _) => TestState::Failed,
-        _ => TestState::Passed,
-    };
-    let mut text = format!("{} of {} {state}", promise.count(state), count(promise.tests.len(), "test"));
-    if state == TestState::Passed {
-        text.extend(promise.control.map(|outcome| format!(", control {outcome}")));
-        text.extend(promise.is_without_syncs().then_some(", without syncs"));
+    if let (PromiseState::NotTested, Some((case, test))) = (promise.state, promise.obstacle()) {
+        return format!("{case} was {}", test.result.state);
+    }
+
+    let mut text = by_state(&promise.tests.iter().map(|(_, row)| row).collect::<Vec<_>>());
+    if promise.state == PromiseState::Held {
+        text.extend(promise.control.map(|outcome| format!(" · control {outcome}")));
+        text.extend(promise.is_without_syncs().then_some(" · without syncs"));
     }
     text
 }

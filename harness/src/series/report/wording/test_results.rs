@@ -20,24 +20,14 @@ const WITHOUT_SYNCS: &str = "restarts were tested, but syncs were not: without a
 impl SeriesSummary {
     /// The clause with the number of tests in each state; empty for a suite without tests.
     pub(super) fn test_counts(&self) -> String {
-        let mut parts = Vec::new();
-        for state in [
-            TestState::Failed,
-            TestState::Passed,
-            TestState::NotStaged,
-            TestState::NotRun,
-            TestState::Skipped,
-        ] {
-            match self.tests().filter(|(_, row)| row.result.state == state).count() {
-                0 => {}
-                number if parts.is_empty() => parts.push(format!("; {} {state}", count(number, "test"))),
-                number => parts.push(format!(", {number} {state}")),
-            }
+        let rows: Vec<_> = self.tests().map(|(_, row)| row).collect();
+        let lacks_syncs =
+            rows.iter().any(|row| row.result.state == TestState::Passed && row.result.is_without_syncs);
+        match by_state(&rows) {
+            counts if counts.is_empty() => counts,
+            counts if lacks_syncs => format!("; {counts}; syncs were not tested"),
+            counts => format!("; {counts}"),
         }
-        if self.tests().any(|(_, row)| row.result.state == TestState::Passed && row.result.is_without_syncs) {
-            parts.push("; syncs were not tested".to_owned());
-        }
-        parts.concat()
     }
 
     /// Names a failure by the tests in which it occurred, and by the other entries of a night.
@@ -70,6 +60,10 @@ impl SeriesSummary {
     /// tests, with other aims, have the same failure.
     pub(super) fn story_title(&self, failure: &Failure) -> String {
         let example = &failure.example;
+        if example.shrunk.is_some() {
+            return format!("a smaller scenario that fails like the test {}", example.case);
+        }
+
         let mut tests = failure.occurrences().filter_map(Occurrence::test);
         let is_only_test = tests.all(|test| Some(test) == example.test());
         let case = self.cases.iter().find(|case| case.name == example.case);
@@ -171,6 +165,20 @@ impl SeriesSummary {
     pub(super) fn test_table(&self) -> Option<Table> {
         table_of(self.tests().map(|(case, row)| (&*case.name, row)))
     }
+}
+
+/// The number of tests in each state, such as `5 tests passed, 2 skipped`.
+pub(super) fn by_state(rows: &[&RuleResult]) -> String {
+    use TestState::{Failed, NotRun, NotStaged, Passed, Skipped};
+    let mut parts = Vec::new();
+    for state in [Failed, Passed, NotStaged, NotRun, Skipped] {
+        match rows.iter().filter(|row| row.result.state == state).count() {
+            0 => {}
+            number if parts.is_empty() => parts.push(format!("{} {state}", count(number, "test"))),
+            number => parts.push(format!("{number} {state}")),
+        }
+    }
+    parts.join(", ")
 }
 
 /// Lists rules, each with the name of its case. A control has a row below that of its test.

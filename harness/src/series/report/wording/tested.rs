@@ -9,6 +9,7 @@ use evidence::text::count;
 use evidence::timeline::Counter;
 use systems::shell::quoted;
 
+use crate::failures::State;
 use crate::failures::{Failure, RunPurpose, SeriesVerdict};
 use crate::os::short_path;
 use crate::report::series::{Item, Labelled, SearchGrid};
@@ -134,10 +135,24 @@ impl SeriesSummary {
         lines
     }
 
+    /// The clause with the share of its combinations that a search has covered; empty beside a failure.
+    pub(super) fn covered(&self) -> String {
+        let counts = self
+            .subjects()
+            .into_iter()
+            .filter_map(|case| Some(case.grid.as_ref()?.0.count(&case.tally.search)));
+        match counts.fold((0, 0), |sum, own| (sum.0 + own.0, sum.1 + own.1)) {
+            (covered, all @ 1..) if self.with_state(State::Open).is_empty() => {
+                format!("; {covered} of {} covered", count(all as usize, "combination"))
+            }
+            _ => String::new(),
+        }
+    }
+
     /// How much the runs have done, without those of self-tests.
     fn amount(&self, sum: &Tally) -> String {
         let faults: Vec<_> = sum.covered.items(Dimension::Faults).filter(|(_, times)| *times > 0).collect();
-        let mut parts = vec![count(sum.runs as usize, "run")];
+        let mut parts = vec![count((sum.runs - sum.shared) as usize, "run")];
         if sum.inconclusive > 0 {
             parts[0].push_str(&format!(" ({} inconclusive)", sum.inconclusive));
         }
