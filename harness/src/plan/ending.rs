@@ -8,8 +8,9 @@
 //! The ending consists of ordinary lines, so the shrinker removes those that a failure does not need. They
 //! are optional, and the checker `coverage` names the nodes that were not read.
 //!
-//! Its limits: it deposes leaders itself, and does not read them afterwards. And without a leadership
-//! transfer, it cannot choose between two possible winners in a cluster of even size.
+//! Its limits: it deposes leaders itself, and does not read them afterwards. And partitions cannot
+//! choose between two possible winners in a cluster of even size, so there it needs a transfer or step
+//! commands.
 
 use evidence::Observable;
 use nemesis::script::{Condition, Instruction, Schedule, Script};
@@ -26,24 +27,30 @@ impl Plan {
 }
 
 impl ScheduleContext<'_> {
-    /// Appends the ending to a schedule that crashes a node or fails its disk, unless it has one. That node
+    /// Appends the ending to a schedule that crashes a node or fails its disk. That node
     /// may have lost its state, and nothing else would look at it.
     pub(super) fn make_damage_matter(&mut self, schedule: &mut Schedule) {
         let does_damage = schedule.injections().any(|injection| injection.fault.takes_down);
-        if does_damage
-            && self.plan.needs_reads_of_replicas()
-            && schedule.0.iter().all(|script| !script.is_ending)
-        {
-            schedule.0.extend(self.each_node_leads());
+        if does_damage && self.plan.needs_reads_of_replicas() {
+            let has_hold = schedule.0.iter().any(Script::has_hold);
+            schedule.0.retain(|script| !script.is_ending);
+            schedule.0.extend(self.ending(has_hold));
         }
     }
 
     /// Returns the ending; `None` if the harness cannot choose the leader.
     pub(crate) fn each_node_leads(&mut self) -> Option<Script> {
+        self.ending(false)
+    }
+
+    fn ending(&mut self, may_hold: bool) -> Option<Script> {
         if !self.shows_leader {
             return None;
         }
-        let mut script = self.by_transfers().or_else(|| self.by_partitions())?;
+        let mut script = self.by_transfers().or_else(|| {
+            let is_even = self.plan.topology().members().len().is_multiple_of(2);
+            if is_even && may_hold { self.by_elections() } else { self.by_partitions() }
+        })?;
         script.steps.retain(|step| self.why_wait_cannot_succeed(step.unmarked()).is_none());
         Some(Script { name: "each-node-leads".to_owned(), is_ending: true, ..script })
     }
@@ -65,6 +72,26 @@ impl ScheduleContext<'_> {
             script.steps.extend([
                 self.step(&format!("transfer-leadership leader->{successor}"))?,
                 self.until(Condition::Injected).optional(),
+                Instruction::Heal([].into()),
+                self.until(Condition::Served).optional(),
+                self.read_back(),
+            ]);
+        }
+        Some(script)
+    }
+
+    fn by_elections(&mut self) -> Option<Script> {
+        let mut script = Script::default();
+        let members = self.plan.topology().members();
+        for node in members.iter().chain(members.first()) {
+            let lines = [
+                "hold all",
+                "optional deliver all",
+                &format!("optional elect {node}"),
+                "optional deliver all",
+            ];
+            script.steps.extend(lines.into_iter().map(|line| self.step(line)).collect::<Option<Vec<_>>>()?);
+            script.steps.extend([
                 Instruction::Heal([].into()),
                 self.until(Condition::Served).optional(),
                 self.read_back(),

@@ -8,12 +8,14 @@
 //! A file with [alternatives](super::alternatives) stands for one test per combination, with a name such as
 //! `raft/in-flight/write+majority+deposed+snapshot`.
 
+use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
 
 use evidence::Observable;
 use nemesis::faults::{KILL, POWER_LOSS};
 use nemesis::script::{Line, Origin};
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use systems::error::{Error, Result};
 use systems::names;
@@ -154,7 +156,7 @@ pub struct TestFile {
 }
 
 /// Which combinations of a file to parse.
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, Debug)]
 pub enum Wanted<'a> {
     /// Every one.
     All,
@@ -234,7 +236,14 @@ impl TestFile {
     pub fn built_in(name: &str, wanted: Wanted<'_>) -> Option<Vec<Self>> {
         let text = built_in_text(name).filter(|_| built_in_names().any(|known| known == name))?;
         let source = SourceFile { file: name, text };
-        Some(Self::parse(name, &source, wanted).expect("a test parses the built-in files"))
+
+        // A series asks several times for each of its hundreds of cases.
+        static PARSED: Mutex<BTreeMap<String, Vec<TestFile>>> = Mutex::new(BTreeMap::new());
+        let key = format!("{name} {wanted:?}");
+        let known = PARSED.lock().get(&key).cloned();
+        let tests = known
+            .unwrap_or_else(|| Self::parse(name, &source, wanted).expect("a test parses the built-in files"));
+        Some(PARSED.lock().entry(key).or_insert(tests).clone())
     }
 
     /// Parses the `text` of a user's file.

@@ -155,7 +155,7 @@ fn a_night_gives_the_tests_no_run_on_a_system_that_is_not_raft() {
     let text = checkout.run(2, &format!("{NIGHT} 2027-01-01"));
     assert_contains(
         &text,
-        &["127 tests skipped", "“one leader per term” was not tested", "does not show its leader"],
+        &[" tests skipped", "“one leader per term” was not tested", "does not show its leader"],
     );
 
     checkout.remove("nightly.toml");

@@ -124,7 +124,7 @@ fn a_failed_step_says_what_it_saw() {
     };
     let outdated = failure("write 1 at n1; deliver n1<->n3 until commit; elect n2 by n3");
     assert_contains(&outdated, &["the step `elect n2 by n3` in line 9 failed", "n3 timed out, and won"]);
-    assert_contains(&failure("deliver n2->n3"), &["no message waited for n3"]);
+    assert_contains(&failure("deliver n2->n3"), &["n2 sent n3 nothing"]);
     let overtaken = failure("same-term all; elect n2 by n3; same-term n1");
     assert_contains(&overtaken, &["the step `same-term n1` in line 9 failed", "n2 led term"]);
 }

@@ -288,7 +288,7 @@ impl<'a> SeriesRunner<'a> {
 
         let mut state = self.state();
         state.is_triaged &= !(has_failed && has_run);
-        if has_failed && !state.has_told && self.select(&state).is_some() {
+        if has_failed && !state.has_told && (state.running.len() > 1 || self.select(&state).is_some()) {
             state.has_told = self.tell_failure(job.case);
         }
         Ok(())

@@ -208,7 +208,14 @@ impl StepDriver<'_> {
             return Ok(());
         }
         let silence = nodes.iter().find_map(|&node| self.why_unheard(&senders(nodes, links, node), node));
-        Err(silence.unwrap_or_else(|| {
+        // Even a refusal raises the term of a voter. Bytes without that effect were a handshake, or were
+        // ignored.
+        let terms: BTreeSet<_> = nodes.iter().map(|&node| self.steps.last_term(node)).collect();
+        let ignored = (terms.len() > 1).then(|| {
+            let what = "bytes arrived, but no log showed that a vote request of the newest term did";
+            self.miss_among(FailureCause::Unanswered, what, nodes)
+        });
+        Err(silence.or(ignored).unwrap_or_else(|| {
             self.miss_among(FailureCause::VotesRefused, "the messages arrived, but no node won", nodes)
         }))
     }

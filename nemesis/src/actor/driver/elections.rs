@@ -5,6 +5,7 @@ use std::time::Duration;
 use evidence::history::NodeId;
 use evidence::history::script::FailureCause;
 use evidence::history::trace::{Role, Term};
+use evidence::text::joined;
 use evidence::timeline::NodeState;
 use sandbox::net::Link;
 
@@ -64,7 +65,8 @@ impl StepDriver<'_> {
 
     /// Makes `candidate` begin the term after its own and those of its voters, and stops before its vote
     /// requests arrive. If another member is further ahead, the candidate goes on to that member's term. So
-    /// two campaigns with the same voters are in the same term, even if the voters log no terms.
+    /// two campaigns with the same voters are in the same term, even if the voters log no terms. A term that
+    /// has a leader is no use to it.
     pub(in crate::actor) fn campaign(
         &self,
         candidate: NodeId,
@@ -74,7 +76,8 @@ impl StepDriver<'_> {
         let nodes = [&[candidate], voters].concat();
         // The real term can be higher, because a log need not show that of a follower.
         let known = self.steps.last_term(candidate).max(self.highest_term(voters));
-        let term = (known + 1).max(self.highest_term(members));
+        let taken = self.leader_among(members).map_or(0, |leader| self.steps.state(leader).term);
+        let term = (known.max(taken) + 1).max(self.highest_term(members));
         let own = || self.steps.state(candidate);
         let has_begun = || {
             let NodeState { role, term: own_term } = own();
@@ -135,11 +138,10 @@ impl StepDriver<'_> {
         if nodes.iter().all(|&node| Some(self.steps.last_term(node)) == newest) {
             return Ok(());
         }
-        Err(self.miss_among(
-            FailureCause::OtherCampaign,
-            "a campaign had left these nodes in different terms",
-            members,
-        ))
+        let behind: Vec<_> =
+            nodes.iter().filter(|&&node| Some(self.steps.last_term(node)) != newest).collect();
+        let what = format!("{} had not reached the newest term", joined(&behind, " and "));
+        Err(self.miss_among(FailureCause::OtherCampaign, &what, members))
     }
 
     /// Lets the leaders among these nodes step down.

@@ -100,7 +100,10 @@ impl StepDriver<'_> {
 
     /// A miss that is best explained by the roles and the terms of these nodes.
     pub(super) fn miss_among(&self, cause: FailureCause, what: &str, nodes: &[NodeId]) -> Miss {
-        Miss::new(cause, format!("{what} ({})", self.states(nodes)))
+        // A node that has just started may not have logged its term again.
+        let known =
+            |&node: &NodeId| (node, NodeState { term: self.steps.last_term(node), ..self.steps.state(node) });
+        Miss::new(cause, format!("{what} ({})", States(nodes.iter().map(known).collect())))
     }
 }
 

@@ -15,7 +15,10 @@ const SAME_STEP_MAX: usize = 3;
 pub(super) fn remedy(cause: FailureCause) -> (Remedy, &'static str) {
     use Remedy::{AnotherSeed, LongerTimeout, Nothing, ShorterTimeout};
     match cause {
-        FailureCause::OtherCampaign => (AnotherSeed, "chance decides that, so try more seeds with --runs"),
+        FailureCause::OtherCampaign => (
+            AnotherSeed,
+            "a timeout by chance can do that, so try more seeds with --runs; if all fail alike, the store's timers rule this out",
+        ),
         FailureCause::NothingSent => (
             LongerTimeout,
             "if the node dials again only after a back-off, keep that far below the election timeout",
