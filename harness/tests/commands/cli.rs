@@ -153,11 +153,11 @@ fn list_and_doctor_agree_on_the_supported_faults() {
 fn test_suite_and_compare_print_the_same_specification() {
     let checkout = Checkout::new();
     checkout.write_suite("scenario = 'half-split'");
-    let spec = |command: &str| checkout.run(0, &format!("{command} --print-spec"));
+    let spec = |command: &str| checkout.run(0, &format!("{command} --mode real-time --print-spec"));
     let scenario = spec("test --scenario half-split");
     assert!(scenario.contains("nodes = 4\n"), "{scenario}");
     assert_eq!(spec("suite nightly.toml"), format!("# a\n{scenario}"));
-    let sides = spec("compare --scenario half-split --mode real-time --a nodes=4 --b nodes=5");
+    let sides = spec("compare --scenario half-split --a nodes=4 --b nodes=5");
     assert!(sides.starts_with(&format!("# compare, nodes=4\n{scenario}\n# compare, nodes=5\n")), "{sides}");
 }
 

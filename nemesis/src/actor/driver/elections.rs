@@ -65,18 +65,18 @@ impl StepDriver<'_> {
 
     /// Makes `candidate` begin the term after its own and those of its voters, and stops before its vote
     /// requests arrive. If another member is further ahead, the candidate goes on to that member's term. So
-    /// two campaigns with the same voters are in the same term, even if the voters log no terms. A term that
-    /// has a leader is no use to it.
+    /// two campaigns with the same voters are in the same term, even if the voters log no terms. The term is
+    /// later than `taken`.
     pub(in crate::actor) fn campaign(
         &self,
         candidate: NodeId,
         voters: &[NodeId],
         members: &[NodeId],
+        taken: Term,
     ) -> Result<(), Miss> {
         let nodes = [&[candidate], voters].concat();
         // The real term can be higher, because a log need not show that of a follower.
         let known = self.steps.last_term(candidate).max(self.highest_term(voters));
-        let taken = self.leader_among(members).map_or(0, |leader| self.steps.state(leader).term);
         let term = (known.max(taken) + 1).max(self.highest_term(members));
         let own = || self.steps.state(candidate);
         let has_begun = || {
