@@ -37,7 +37,7 @@ fn a_failure_is_repeated_alone_is_told_at_once_and_comes_first_next_time() {
     let suite = "suite raft one-vote shorter-log own-vote deposed-read --bug short-log-vote --jobs 1";
     let text = checkout.run(1, suite);
     assert_contains(&text, &["1 test failed, 3 passed", "in shorter-log; the other tests go on"]);
-    let plans = checkout.plans("results/latest/examples");
+    let plans = checkout.plans("results/latest/runs");
     assert!(plans.iter().all(|plan| plan.test.as_deref() == Some("raft/shorter-log")) && !plans.is_empty());
 
     let again = checkout.run(1, suite);
