@@ -8,7 +8,7 @@ use evidence::history::{
 use evidence::trace::Trace;
 
 const HEADER: &str =
-    r#"{"format":2,"kind":"history","origin_ns":5,"system":"raft-kv","workload":"register","seed":7}"#;
+    r#"{"format":3,"kind":"history","origin_ns":5,"system":"raft-kv","workload":"register","seed":7}"#;
 
 fn header() -> Header {
     Header { origin_ns: 5, system: "raft-kv".into(), workload: "register".into(), seed: 7 }
@@ -145,7 +145,7 @@ fn errors_in_a_history_have_line_and_field() {
         (r#"{"type":"stage","stage":"end"}"#.to_owned(), "line 2, field `time`: missing"),
         (
             r#"{"time":1,"type":"nap"}"#.to_owned(),
-            "line 2, field `type`: `nap` is not a type; expected invoke, ok, fail, info, fault, unexpected-exit, node-error, child-crash, spin, not-steppable, overload, shortage, stepped, stage, trace or verdict",
+            "line 2, field `type`: `nap` is not a type; expected invoke, ok, fail, info, fault, script, step, timers, failover, timeouts, unexpected-exit, node-error, child-crash, spin, not-steppable, overload, shortage, stepped, stage, trace or verdict",
         ),
         (
             r#"{"time":1,"type":"stage","stage":"lunch"}"#.to_owned(),
@@ -229,8 +229,8 @@ fn errors_in_a_header_have_line_and_field() {
     let error = |text: &str| History::parse(text, "history.jsonl").expect_err(text).to_string();
     assert_eq!(error(""), "history.jsonl line 1: the file has no header");
     assert_eq!(
-        error(&HEADER.replace(":2,", ":1,")),
-        "history.jsonl line 1, field `format`: an older version of harness wrote this file, in format 1; this version reads only format 2"
+        error(&HEADER.replace(":3,", ":1,")),
+        "history.jsonl line 1, field `format`: an older version of harness wrote this file, in format 1; this version writes format 3"
     );
     assert_eq!(
         error(&HEADER.replace("\"history\"", "\"trace\"")),
@@ -270,7 +270,7 @@ fn errors_in_a_trace_have_line_and_field() {
     let (trace, warnings) = parse(&format!("{good}\n{}", &good[..30])).expect("unknown fields are ignored");
     assert_eq!((trace.lines().len(), warnings.len()), (1, 1));
     let cases = [
-        (good.replacen(":2,", ":3,", 1), "line 1, field `format`: a newer version of harness wrote this file, in format 3; this version reads only format 2"),
+        (good.replacen(":2,", ":3,", 1), "line 1, field `format`: a newer version of harness wrote this file, in format 3; this version writes format 2"),
         (good.replace("\"n1\"", "\"n2\""), "line 1, field `node`: an event of n2 in the trace of n1"),
         (good.replace("vote", "veto"), "line 1, field `event`: `veto` is not an event of format 2"),
         (good.replace("term", "tern"), "line 1, field `term`: missing"),

@@ -43,6 +43,8 @@
 //! fault power-loss inject installed damages n1 data/log n1
 //! fault kill heal installed seen rejoined n1 n1   (an observation from this source, about this node)
 //! fault demote inject installed n3    (to a learner; `remove-stale` leaves a request at a former leader)
+//! script 0                            (a script begins, whose first injection has this number)
+//! read-back n1                        (a step has read every key from this node)
 //! panic n1 assertion failed           (or: error n1 …, a line of its log)
 //! unexpected-exit n1 crash signal 6 (SIGABRT)   (or: unexpected-exit n1 machine …)
 //! spin n1 2.5 20000                   (since this time in seconds, with these milliseconds of a CPU)
@@ -69,6 +71,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use checkers::Budget;
+use evidence::history::script::{ScriptEvent, ScriptStart, Step, StepKind};
 use evidence::history::trace::{
     Digest, LogIndex, Members, Progress, ReportedSettings, Role, SecondResponse, Term, TraceEvent, TraceLine,
 };
@@ -392,6 +395,16 @@ impl<'a> StoryLine<'a> {
                 }
                 let effect = Box::new(effect);
                 Event::Fault { time, began, injection, fault, action, nodes, receipt, effect }
+            }
+            "script" => {
+                let start =
+                    ScriptStart { name: "story".to_owned(), first_injection: Some(self.parse("a number")) };
+                Event::Script { time, began: time, event: ScriptEvent::Script(start) }
+            }
+            "read-back" => {
+                let mut step = Step::new(StepKind::Until, "until read-back".to_owned());
+                step.effect.read_back = Some((self.node(), true));
+                Event::Script { time, began: time, event: ScriptEvent::Step(Box::new(step)) }
             }
             "spin" => {
                 Event::Spin { time, node: self.node(), began: self.time(), cpu_ms: self.parse("a time") }

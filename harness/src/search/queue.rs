@@ -125,6 +125,8 @@ struct Entry {
     is_provable: bool,
     /// The number of its visits in earlier nightly series.
     earlier: u64,
+    /// Whether those have visited its row, in any shard.
+    has_known_row: bool,
     /// The round in which its first visit is due.
     start: f64,
     /// The rounds between two of its visits.
@@ -151,6 +153,8 @@ impl Queue {
         seed: u64,
     ) -> Self {
         let mut seeds = Pcg64Mcg::seed_from_u64(seed);
+        let visited = all.iter().filter(|combination| earlier.attempts(&combination.name) > 0);
+        let known_rows: BTreeSet<_> = visited.map(|combination| &combination.row).collect();
         let mut entries = Vec::new();
         // `share` returns the key (row, family), and the `turns` of that group.
         let families = possible.chunk_by(|one, other| one.0.share().0 == other.0.share().0);
@@ -167,6 +171,7 @@ impl Queue {
                     seed: seeds.random(),
                     is_provable: *is_provable,
                     earlier: earlier.attempts(&combination.name),
+                    has_known_row: known_rows.contains(&combination.row),
                     start: (place as f64 + combination.position) / turns,
                     stride: family.len() as f64 / turns,
                 });
@@ -233,16 +238,20 @@ impl Queue {
         }
         let rows = waiting.chunk_by(|one, other| one.1.combination.row == other.1.combination.row);
         let unvisited =
-            rows.filter(|row| row.iter().all(|(_, entry, _)| entry.earlier + self.begun(entry) == 0));
+            rows.filter(|row| row.iter().all(|(_, entry, visit)| self.awaits_first_visit(entry, visit)));
         let firsts = unvisited.filter_map(|row| row.iter().min_by(|one, other| one.0.total_cmp(&other.0)));
         // They are due before the first round, and in its order.
         firsts.map(|(due, entry, visit)| (-1.0 / (1.0 + due.max(0.0)), *entry, visit.clone())).collect()
     }
 
-    /// The number of an entry's visits in this series, whether finished or running.
-    fn begun(&self, entry: &Entry) -> u64 {
+    /// Whether neither an earlier night nor this one has visited an entry, and no other visit has shown that its
+    /// phase is out of reach.
+    fn awaits_first_visit(&self, entry: &Entry, visit: &Visit) -> bool {
+        let is_given_up =
+            entry.is_provable && entry.combination.load_counter().is_some() && visit.load_level.is_none();
         let name = &entry.combination.name;
-        self.coverage.attempts(name) + self.running.get(name).copied().unwrap_or(0)
+        let tonight = self.coverage.attempts(name) + self.running.get(name).copied().unwrap_or(0);
+        !entry.has_known_row && tonight == 0 && !is_given_up
     }
 
     /// Fills a run from the `waiting` visits.

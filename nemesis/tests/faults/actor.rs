@@ -224,7 +224,7 @@ fn a_node_that_dies_first_makes_the_fault_indeterminate_and_is_started_again() {
         ran.lines[..3],
         ["1000 inject kill n1 indeterminate", "1000 heal kill n1 installed", "5000 inject kill n2 installed"]
     );
-    assert_eq!(ran.records[0].receipt.evidence[2].seen, "n1 is not running");
+    assert_eq!(ran.records[0].receipt.evidence[1].seen, "n1 is not running");
 }
 
 #[test]

@@ -283,7 +283,7 @@ impl Line<'_> {
 /// A recorded file has a format that this version cannot read.
 #[derive(Debug, thiserror::Error)]
 #[error(
-    "{} version of harness wrote this file, in format {found}; this version reads only format {known}",
+    "{} version of harness wrote this file, in format {found}; this version writes format {known}",
     if found < known { "an older" } else { "a newer" }
 )]
 pub struct OtherFormat {
