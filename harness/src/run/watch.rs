@@ -41,6 +41,11 @@ pub(crate) enum Until {
         /// The kinds that a committed rule may accept, as in [`SymptomKey`].
         accepted: Vec<String>,
     },
+    /// One that shows the planted bug of a control.
+    Planted {
+        /// The kinds that its test looks for, as in [`Symptom::is_of_kind`].
+        kinds: Vec<String>,
+    },
 }
 
 impl Until {
@@ -52,6 +57,9 @@ impl Until {
     pub(crate) fn is_met_by(&self, symptom: &Symptom) -> bool {
         let (allowed, accepted) = match self {
             Self::Symptom(sought) => return symptom == sought,
+            Self::Planted { kinds } => {
+                return symptom.verdict() == Verdict::Invalid && symptom.is_of_kind(kinds);
+            }
             Self::Unexpected { allowed, accepted } => (allowed, accepted),
         };
         // The rest of the run may turn the symptom into a tolerated one, as a stale read into a lost write.
@@ -76,7 +84,9 @@ impl Until {
         match self {
             Self::Symptom(sought) => checker.name == sought.checker,
             // These two judge a run as a whole.
-            Self::Unexpected { .. } => ![BOUNDS.name, COVERAGE.name].contains(&checker.name),
+            Self::Unexpected { .. } | Self::Planted { .. } => {
+                ![BOUNDS.name, COVERAGE.name].contains(&checker.name)
+            }
         }
     }
 }

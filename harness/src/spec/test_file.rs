@@ -160,10 +160,37 @@ pub struct TestFile {
 pub enum Wanted<'a> {
     /// Every one.
     All,
-    /// Those that a suite runs by default.
-    Sample,
+    /// Those that a suite runs by default, and those that these [names](is_selected) with a slash select.
+    SampleAnd(&'a [String]),
     /// The one with this name.
     Named(&'a str),
+}
+
+impl Wanted<'_> {
+    /// Those that a suite runs by default.
+    pub const SAMPLE: Self = Self::SampleAnd(&[]);
+
+    /// Whether it includes a combination of the file with this name.
+    pub(crate) fn includes(self, file: &str, values: &str, is_in_sample: bool) -> bool {
+        match self {
+            Self::All => true,
+            Self::Named(name) => values == name,
+            Self::SampleAnd(names) => {
+                let entry = format!("{}/{values}", file.split_once('/').map_or(file, |(_, short)| short));
+                is_in_sample || names.iter().any(|name| name.contains('/') && is_selected(&entry, name))
+            }
+        }
+    }
+}
+
+/// Whether a `name` of the command line is that of an entry, or a part of it between slashes. It may end with
+/// `*`.
+pub(crate) fn is_selected(entry: &str, name: &str) -> bool {
+    // In a night, the name of a test begins with its folder, and may end with its combination.
+    match name.strip_suffix('*') {
+        Some(start) => entry.starts_with(start),
+        None => format!("/{entry}/").contains(&format!("/{name}/")),
+    }
 }
 
 /// The fields that belong neither to the rule nor to the scenario.
@@ -237,13 +264,21 @@ impl TestFile {
         let text = built_in_text(name).filter(|_| built_in_names().any(|known| known == name))?;
         let source = SourceFile { file: name, text };
 
-        // A series asks several times for each of its hundreds of cases.
+        // A series asks several times for each of its hundreds of cases, so each can be found by its name.
         static PARSED: Mutex<BTreeMap<String, Vec<TestFile>>> = Mutex::new(BTreeMap::new());
-        let key = format!("{name} {wanted:?}");
-        let known = PARSED.lock().get(&key).cloned();
-        let tests = known
-            .unwrap_or_else(|| Self::parse(name, &source, wanted).expect("a test parses the built-in files"));
-        Some(PARSED.lock().entry(key).or_insert(tests).clone())
+        let key = |wanted: Wanted<'_>| format!("{name} {wanted:?}");
+        if let Some(known) = PARSED.lock().get(&key(wanted)) {
+            return Some(known.clone());
+        }
+
+        let tests = Self::parse(name, &source, wanted).expect("a test parses the built-in files");
+        let mut parsed = PARSED.lock();
+        for test in &tests {
+            let own = test.combination.as_deref().map_or(Wanted::All, Wanted::Named);
+            parsed.insert(key(own), vec![test.clone()]);
+        }
+        parsed.insert(key(wanted), tests.clone());
+        Some(tests)
     }
 
     /// Parses the `text` of a user's file.
@@ -270,11 +305,8 @@ impl TestFile {
         let mut combinations = alternatives
             .combinations()
             .map_err(|message| Error::usage(format!("{}: {message}", source.file)).help(HELP))?;
-        combinations.retain(|combination| match wanted {
-            Wanted::All => true,
-            Wanted::Sample => combination.is_in_sample,
-            Wanted::Named(name) => combination.name() == name,
-        });
+        combinations
+            .retain(|combination| wanted.includes(name, &combination.name(), combination.is_in_sample));
 
         let parse = |combination: &Combination<'_>| {
             Self::parse_combination(name, source, table.clone(), combination).map_err(|error| {

@@ -38,7 +38,7 @@ use crate::run::calibrate::Calibrator;
 use crate::run::child::{RunResult, cancel_on_signals, is_interrupted};
 use crate::search::{Coverage, Queue};
 use crate::series::journal::missing_faults::MissingFaults;
-use crate::series::journal::{JournalLine, RunEntry, SeriesEnd, SeriesHeader, SeriesJournal};
+use crate::series::journal::{JournalLine, RunEntry, SeriesEnd, SeriesHeader, SeriesJournal, Shard};
 use crate::series::kinds::{Pairing, PromiseResult, Readiness, promises};
 use crate::series::suite::{Entry, Suite};
 use crate::spec::faults::machine;
@@ -113,7 +113,8 @@ impl<'a> Series<'a> {
     /// Finds the programs of each case. The first call probes the capabilities of the machine, which is only
     /// possible while the process has a single thread.
     pub(crate) fn prepare_cases(&self) -> Result<Vec<PreparedCase>> {
-        PreparedCase::all(self.suite, &self.entries, self.options)
+        let shard = if self.policy.replays_failures { Shard::WHOLE } else { self.options.shard };
+        PreparedCase::all(self.suite, &self.entries, self.options, shard)
     }
 
     /// Opens the journal for these cases, and resumes it if it has the same header.
@@ -243,7 +244,7 @@ impl Attempt<'_, '_> {
 /// Returns the options of each case as TOML, with all defaults. It starts no cluster, and so uses only stored
 /// calibrations.
 pub(crate) fn specifications(suite: &Suite, options: &SeriesOptions) -> Result<String> {
-    let mut cases = PreparedCase::all(suite, &suite.entries, options)?;
+    let mut cases = PreparedCase::all(suite, &suite.entries, options, Shard::WHOLE)?;
     let calibrator = Calibrator::new(&options.results, &|| true);
     calibrate(&mut cases, &suite.entries, &calibrator, options, false)?;
     let text =
@@ -258,7 +259,9 @@ pub(crate) fn possible_promises(
     calibration: &Calibration,
 ) -> Result<Vec<PromiseResult>> {
     let mut tests = Vec::new();
-    for PreparedCase { case, mut readiness, .. } in PreparedCase::all(suite, &suite.entries, options)? {
+    for PreparedCase { case, mut readiness, .. } in
+        PreparedCase::all(suite, &suite.entries, options, Shard::WHOLE)?
+    {
         if let Readiness::Ready(planner) = &mut readiness {
             planner.calibrate(calibration.clone())?;
             planner.prefer(&planner.stepping())?;

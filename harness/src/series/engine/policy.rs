@@ -33,6 +33,8 @@ pub(crate) struct Policy {
     pub shrink_time: Duration,
     /// Whether each new failure is replayed once, to see whether it repeats exactly.
     pub checks_exactness: bool,
+    /// Whether it replays earlier failures. A shard then needs the plans of all tests, and not only its own.
+    pub replays_failures: bool,
 }
 
 /// The policy of `harness suite`, `compare` and `test --runs`.
@@ -46,6 +48,7 @@ pub(crate) const SINGLE: Policy = Policy {
     triage_share: 0.5,
     shrink_time: Duration::ZERO,
     checks_exactness: false,
+    replays_failures: false,
 };
 
 fn record_as_found(

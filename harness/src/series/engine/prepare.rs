@@ -25,6 +25,7 @@ use crate::report::print_labelled;
 use crate::run::calibrate::{Calibrated, Calibrator, Demand};
 use crate::run::child::RunResult;
 use crate::search::{self, Search};
+use crate::series::journal::Shard;
 use crate::series::journal::test_result::TestResults;
 use crate::series::kinds::{Conduct, Readiness};
 use crate::series::suite::{Case, Entry, Suite, cases};
@@ -55,8 +56,13 @@ pub(crate) struct PreparedCase {
 
 impl PreparedCase {
     /// Prepares all cases, so that a mistake in the suite ends the series before its first run. `entries` are
-    /// those of the suite, with their seeds.
-    pub(crate) fn all(suite: &Suite, entries: &[Entry], options: &SeriesOptions) -> Result<Vec<Self>> {
+    /// those of the suite, with their seeds. Only the tests of this `shard` are planned.
+    pub(crate) fn all(
+        suite: &Suite,
+        entries: &[Entry],
+        options: &SeriesOptions,
+        shard: Shard,
+    ) -> Result<Vec<Self>> {
         let named = |case: &Case, error: Error| {
             if suite.is_built_in { error } else { error.within(format!("entry {}", case.name)) }
         };
@@ -73,7 +79,7 @@ impl PreparedCase {
         let mut option_error = None;
         for sides in cases.chunk_by(|one, other| one.entry == other.entry) {
             for (side, case) in sides.iter().enumerate() {
-                let mut prepared = Self::new(suite, sides, side, options, &mut mistakes);
+                let mut prepared = Self::new(suite, sides, side, options, shard, &mut mistakes);
                 if let Readiness::Refused(error) = &prepared.readiness {
                     option_error.get_or_insert_with(|| named(case, error.clone()));
                 }
@@ -94,7 +100,10 @@ impl PreparedCase {
         require_a_system(&all, suite)?;
         if all.iter().all(|prepared| prepared.config().is_none()) {
             option_error.map_or(Ok(()), Err)?;
-            if !all.iter().any(|prepared| prepared.conduct.reports_skips) {
+            let may_rest = |prepared: &Self| {
+                prepared.conduct.reports_skips || matches!(prepared.readiness, Readiness::Elsewhere)
+            };
+            if !all.iter().any(may_rest) {
                 all[0].planner().map_err(|error| named(&all[0].case, error))?;
             }
         }
@@ -107,6 +116,7 @@ impl PreparedCase {
         sides: &[Case],
         side: usize,
         options: &SeriesOptions,
+        shard: Shard,
         mistakes: &mut BTreeMap<String, Option<Error>>,
     ) -> Self {
         let case = &sides[side];
@@ -125,6 +135,7 @@ impl PreparedCase {
             match (known_mistake, entry.kind.questions().can_run(sides, side, suite.is_built_in)) {
                 (Some(mistake), _) => Readiness::Broken(mistake),
                 (None, Err(skip)) => Readiness::Skipped(skip),
+                (None, Ok(_)) if conduct.retries && !shard.has_whole(case.entry) => Readiness::Elsewhere,
                 (None, Ok(spec)) => {
                     new_planner(spec).map(Box::new).map_or_else(Readiness::Refused, Readiness::Ready)
                 }
@@ -302,6 +313,7 @@ impl PreparedCase {
             }
             Readiness::Refused(error) => Err(error.clone()),
             Readiness::Broken(_) => Err(Error::usage("the set-up of the system has an error")),
+            Readiness::Elsewhere => Err(Error::usage(format!("{} belongs to another shard", self.case.name))),
         }
     }
 

@@ -133,12 +133,11 @@ impl<'a> Worker<'a> {
         let prepared = &self.cases[job.case];
         let mut runner = child::Runner { name: prepared.case.name.clone(), ..self.runner() };
         let expect = &prepared.case.expect;
-        // Counters are comparable only if all runs are complete.
-        // A control goes on until the checker of its test has seen the harm, whichever checker is first.
-        if !prepared.conduct.is_measured
-            && !job.is_control
-            && let Ok(plan) = &plan
-        {
+        if let Some(test) = self.entry(job.case).test().filter(|_| job.is_control) {
+            // A control goes on until the checker of its test has seen the harm, whichever checker is first.
+            runner.until = Some(Until::Planted { kinds: test.rules[0].checks.clone() });
+        } else if let Some(plan) = plan.as_ref().ok().filter(|_| !prepared.conduct.is_measured) {
+            // Counters are comparable only if all runs are complete.
             runner.keep_going = !expect.allows_all();
             runner.until = runner.keep_going.then(|| self.unexpected(job.case, plan));
         }

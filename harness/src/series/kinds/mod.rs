@@ -149,6 +149,8 @@ pub(crate) enum Readiness {
     Refused(Error),
     /// No case of its system can run, because of this mistake in the set-up.
     Broken(Error),
+    /// All its runs belong to another shard, so it was not planned.
+    Elsewhere,
 }
 
 /// The cases of one entry, with the sums of their runs.

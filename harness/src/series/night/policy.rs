@@ -24,6 +24,7 @@ pub(crate) const NIGHT: Policy = Policy {
     triage_share: 0.25,
     shrink_time: Duration::from_mins(2),
     checks_exactness: true,
+    replays_failures: true,
 };
 
 /// Returns the policy under which a journal was written, for a report that has only the journal.

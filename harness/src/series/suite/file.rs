@@ -49,7 +49,7 @@ pub(super) fn parse(name: &str, text: &str, directory: &Path) -> Result<Suite> {
 
 /// Returns the tests that an item of `include` names, under their full names.
 fn included(item: &str, directory: &Path) -> Result<Vec<Entry>> {
-    let Some(suite) = folder::find(item, directory, test_file::Wanted::Sample)? else {
+    let Some(suite) = folder::find(item, directory, test_file::Wanted::SAMPLE)? else {
         if item.contains(['.', '/']) {
             let path = directory.join(item);
             return Err(Error::usage(format!("{} is neither a folder of tests nor a test", path.display()))

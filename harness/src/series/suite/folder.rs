@@ -88,7 +88,8 @@ fn read_test(path: &Path, wanted: Wanted<'_>) -> Result<Vec<Entry>> {
     for test in TestFile::from_file(path, &file::read(path)?, Wanted::All)? {
         let steps =
             if test.combination.is_none() { scenario::select(test.scenario()) } else { Ok(Vec::new()) };
-        let is_wanted = test.is_in_sample || matches!(wanted, Wanted::All);
+        let is_wanted =
+            wanted.includes(&test.name, test.combination.as_deref().unwrap_or_default(), test.is_in_sample);
         let entry = entry(test, false);
         steps.and(entry.check()).map_err(|error| error.within(path.display()))?;
         entries.extend(is_wanted.then_some(entry));

@@ -21,7 +21,7 @@ use systems::error::Result;
 use systems::names;
 
 use crate::spec::RunSpec;
-use crate::spec::test_file::{self, Wanted};
+use crate::spec::test_file::{self, Wanted, is_selected};
 pub(crate) use entry::{Case, Entry, cases};
 pub(crate) use expect::Expect;
 pub(crate) use kind::{Comparison, Expectation, Kind, Measurement, Test};
@@ -67,13 +67,17 @@ impl Suite {
 
     /// Returns the built-in suite with this name, or reads a folder of tests, one test, or a suite file.
     pub(crate) fn find(text: &str) -> Result<Self> {
+        Self::read(text, Wanted::SAMPLE)
+    }
+
+    fn read(text: &str, wanted: Wanted<'_>) -> Result<Self> {
         if text == NIGHTLY.0 {
             let suite = file::parse(text, NIGHTLY.1, Path::new(""))?;
             return Ok(Self { is_built_in: true, may_name_programs: false, ..suite });
         }
 
         let path = Path::new(text);
-        if let Some(suite) = folder::find(text, Path::new(""), Wanted::Sample)? {
+        if let Some(suite) = folder::find(text, Path::new(""), wanted)? {
             return Ok(suite);
         } else if !text.contains(['.', '/']) {
             return Err(names::unknown("suite", text, Self::names(), "harness list suites"));
@@ -88,18 +92,7 @@ impl Suite {
     /// Like [`find`](Self::find) and then [`select`](Self::select). A name with a slash, such as
     /// `in-flight/*`, also selects combinations that are not in the sample.
     pub(crate) fn find_entries(text: &str, names: &[String]) -> Result<Self> {
-        let mut suite = Self::find(text)?;
-        let of_combinations: Vec<_> = names.iter().filter(|name| name.contains('/')).collect();
-        // Only a folder or a test can be read twice; another suite may come from a pipe.
-        if !of_combinations.is_empty()
-            && let Some(mut whole) = folder::find(text, Path::new(""), Wanted::All)?
-        {
-            whole.entries.retain(|entry| {
-                of_combinations.iter().any(|name| is_named(entry, name))
-                    || suite.entries.iter().any(|sampled| sampled.name == entry.name)
-            });
-            suite = whole;
-        }
+        let mut suite = Self::read(text, Wanted::SampleAnd(names))?;
         suite.select(names)?;
         Ok(suite)
     }
@@ -132,15 +125,16 @@ impl Suite {
         self.nodes = given.cluster.nodes;
     }
 
-    /// Keeps the entries that have one of these names, or have it as a part between slashes. A name may end
-    /// with `*`.
+    /// Keeps the entries that one of these names selects.
     fn select(&mut self, wanted: &[String]) -> Result<()> {
-        if let Some(name) = wanted.iter().find(|name| !self.entries.iter().any(|entry| is_named(entry, name)))
+        if let Some(name) =
+            wanted.iter().find(|name| !self.entries.iter().any(|entry| is_selected(&entry.name, name)))
         {
             let known = self.entries.iter().map(|entry| &*entry.name);
             return Err(names::unknown("entry", name, known, "--list"));
         }
-        self.entries.retain(|entry| wanted.is_empty() || wanted.iter().any(|name| is_named(entry, name)));
+        self.entries
+            .retain(|entry| wanted.is_empty() || wanted.iter().any(|name| is_selected(&entry.name, name)));
         Ok(())
     }
 
@@ -149,13 +143,5 @@ impl Suite {
         if !variations.is_empty() {
             self.entries.iter_mut().for_each(|entry| entry.vary_by(variations));
         }
-    }
-}
-
-fn is_named(entry: &Entry, name: &str) -> bool {
-    // In a night, the name of a test begins with its folder, and may end with its combination.
-    match name.strip_suffix('*') {
-        Some(start) => entry.name.starts_with(start),
-        None => format!("/{}/", entry.name).contains(&format!("/{name}/")),
     }
 }

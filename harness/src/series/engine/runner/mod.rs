@@ -3,18 +3,17 @@
 //! The budget should go where it is useful, and the load of the machine must not favor one case. So cases
 //! take turns, and a suite entry ends as soon as its kind [needs](Need) no further run.
 //!
-//! One thread selects runs and spawns a thread for each, as soon as there is *room*: a free slot of `--jobs`,
-//! or else as much CPU and memory as the calibration says that the run needs. After a failure, that thread
-//! shrinks it before it starts further runs. The end of the budget stops the runs in progress. A search also
-//! has a [`Queue`], which chooses the scripts of each run.
-//!
-//! The first runs of tests [share](super::shared) clusters. Those that have failed last time come first.
-//!
-//! The replays of a night go through the same loop. What proves the most in the least time comes first: the
-//! required replays, the runs in the order of their [`Priority`], and the optional replays.
+//! One thread [selects](selection) runs and spawns a thread for each, as soon as there is [room]. After a
+//! failure, that thread shrinks it before it starts further runs. The end of the budget stops the runs in
+//! progress. A search also has a [`Queue`], which chooses the scripts of each run. The replays of a night go
+//! through the same loop.
 //!
 //! The invariant: a run is in the journal before it is counted here, so a resumed series can rebuild these
 //! counts.
+
+mod progress;
+mod room;
+mod selection;
 
 use std::collections::BTreeSet;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -25,29 +24,23 @@ use parking_lot::{Condvar, Mutex, MutexGuard};
 use systems::error::{Error, Result};
 
 use super::prepare::PreparedCase;
-use super::shared::{Share, TESTS_MAX};
+use super::shared::Share;
 use super::triage::Triage;
 use super::worker::{RunJob, Worker};
-use crate::os::pool::{cores, measure_idle_cores};
 use crate::plan::consent::Admitted;
-use crate::plan::{CoverageGoal, Plan, Timeout};
+use crate::plan::{CoverageGoal, Plan};
 use crate::report::{Task, print_labelled};
 use crate::run::child::is_interrupted;
 use crate::search::Queue;
 use crate::series::journal::tally::{Tally, first_pair};
 use crate::series::journal::{JournalLine, RunEntry, SeriesEnd};
-use crate::series::kinds::{EntryRuns, Need, NextRun, Priority, Progress};
+use crate::series::kinds::{EntryRuns, Need, NextRun, Progress};
 use crate::series::suite::Case;
 
 /// A case is abandoned after this many successive runs that ended with an error.
 const ERRORS_MAX: u32 = 3;
 /// The same for a case that has had a conclusive run, so that its errors are intermittent.
 const INTERMITTENT_ERRORS_MAX: u32 = 20;
-
-/// A run often uses less than it has reserved: one in real time reserves its peak, and a stepped one sleeps
-/// through a long outage. So a search also starts a run if this many CPUs have been idle for this time.
-const IDLE_CORES_MIN: f64 = 0.6;
-const IDLE_PERIOD: Duration = Duration::from_secs(1);
 
 pub(crate) struct SeriesRunner<'a> {
     worker: &'a Worker<'a>,
@@ -294,89 +287,6 @@ impl<'a> SeriesRunner<'a> {
         Ok(())
     }
 
-    /// Prints the story of a failed test, so that its user need not wait for the other tests. Returns whether
-    /// there is one. Nobody watches a night.
-    fn tell_failure(&self, case: usize) -> bool {
-        let PreparedCase { case, conduct, .. } = &self.cases[case];
-        let observed = self.worker.journal.observations();
-        let own = observed
-            .new
-            .values()
-            .find(|occurrence| occurrence.case == case.name && !occurrence.lead().is_doubt);
-        let Some(occurrence) =
-            own.filter(|_| conduct.test.is_some() && !self.worker.journal.header.is_night())
-        else {
-            return false;
-        };
-        print_labelled(
-            "so far",
-            &format!("{} in {}; the other tests go on", occurrence.headline(""), case.name),
-        );
-        occurrence.lead().story.iter().for_each(|line| print_labelled("", &line.to_string()));
-        true
-    }
-
-    fn is_usually_one_run(&self, case: usize) -> bool {
-        self.cases[case].conduct.retries && !self.worker.options.is_exhaustive
-    }
-
-    /// The runs that the display of the progress counts; `None` if only the budget limits them.
-    fn runs_left(&self) -> Option<u64> {
-        let state = self.state();
-        let left = |case: usize| match self.worker.entry(case).runs {
-            _ if self.next_seed(&state, case).is_none() => Some(0),
-            _ if self.is_usually_one_run(case) => Some(u64::from(state.tallies[case].runs == 0)),
-            Some(runs) if self.cases[case].conduct.retries => {
-                Some(runs.saturating_sub(state.tallies[case].runs))
-            }
-            runs => {
-                Some(runs?.div_ceil(self.worker.options.shard.of).saturating_sub(state.tallies[case].runs))
-            }
-        };
-        (0..self.cases.len()).map(left).sum()
-    }
-
-    /// Returns a job, followed by the first runs of other tests that can share its cluster.
-    fn with_companions(&self, state: &RunnerState, job: &RunJob) -> Vec<RunJob> {
-        let mut jobs = vec![job.clone()];
-        let setup = state.cases[job.case].setup;
-        if setup.is_some() && job.number == Some(0) {
-            let fits = |&case: &usize| {
-                case != job.case && state.cases[case].setup == setup && state.cases[case].next == 0
-            };
-            let others = (0..self.cases.len()).filter(fits).filter_map(|case| self.job_of(state, case));
-            jobs.extend(others.take(TESTS_MAX - 1));
-        }
-        jobs
-    }
-
-    /// Waits until a run ends, or until idle cores allow another one.
-    fn wait_for_room(&self, state: &mut MutexGuard<'_, RunnerState>, has_ended: &Condvar) {
-        state.has_idle_core = false;
-        let running = state.running.len();
-        while state.running.len() == running && !state.has_idle_core {
-            let idle_cores = measure_idle_cores();
-            let has_waited = has_ended.wait_for(state, IDLE_PERIOD).timed_out();
-            state.has_idle_core =
-                has_waited && self.may_fill_idle_cores(state) && idle_cores() >= IDLE_CORES_MIN;
-        }
-    }
-
-    /// Whether runs may start beyond their reservations. Only a search does that, and never beside a run
-    /// whose counters are measured.
-    fn may_fill_idle_cores(&self, state: &RunnerState) -> bool {
-        self.worker.options.jobs.is_none()
-            && state.queues.iter().any(Option::is_some)
-            && state.running.iter().all(|(job, _)| !self.cases[job.case].conduct.is_measured)
-    }
-
-    /// Whether a case with a high priority still has a run in progress, or needs another.
-    fn has_urgent_runs(&self, state: &RunnerState) -> bool {
-        let is_running = |case| state.running.iter().any(|(job, _)| job.case == case);
-        let mut urgent = (0..self.cases.len()).filter(|&case| self.priority(state, case) == Priority::High);
-        urgent.any(|case| is_running(case) || self.next_seed(state, case).is_some())
-    }
-
     /// Journals and counts a finished run. `planned` has the scripts that it took from the queue of its
     /// search.
     pub(crate) fn finish(&self, job: &RunJob, planned: &[CoverageGoal], mut record: RunEntry) -> Result<()> {
@@ -397,7 +307,7 @@ impl<'a> SeriesRunner<'a> {
             record.tally.left_out.take_if(|own| so_far.clone().common(own.clone()) == *so_far);
         }
 
-        let (label, remark) = result(&record.tally);
+        let (label, remark) = progress::result(&record.tally);
         let remark = remark.map(|text| format!(": {text}")).unwrap_or_default();
         print_labelled(label, &format!("{}, seed {}{remark}", case.name, record.seed));
         self.worker.journal.append(&JournalLine::Run(record.clone().into()))?;
@@ -454,22 +364,6 @@ impl<'a> SeriesRunner<'a> {
         end
     }
 
-    /// Returns the job slots or CPUs that a run will occupy; `None` if it must wait. On an idle machine, any
-    /// run may start.
-    fn room_for(&self, state: &RunnerState, job: &RunJob, plan: Option<&Plan>) -> Option<f64> {
-        let (needed, capacity) = match self.worker.options.jobs {
-            Some(jobs) => (1.0, f64::from(jobs)),
-            None => (plan.map_or(1.0, |plan| self.cases[job.case].processors(plan)), cores() as f64),
-        };
-        let occupied: f64 = state.running.iter().map(|(_, room)| room).sum();
-        let runs = state.running.iter().filter(|(_, room)| *room > 0.0).count();
-        let fills_idle_core = state.has_idle_core && !self.cases[job.case].conduct.is_measured;
-        let has_memory = self.worker.options.jobs.is_some()
-            || plan.is_none_or(|plan| runs < self.cases[job.case].runs_max(plan));
-        let has_cpu = fills_idle_core || occupied + needed <= capacity;
-        (state.running.is_empty() || (has_memory && has_cpu)).then_some(needed)
-    }
-
     /// Marks the number of a run as started, and reserves its `room`.
     fn start(&self, state: &mut RunnerState, job: &RunJob, room: f64) {
         if let Some(number) = job.number {
@@ -489,120 +383,6 @@ impl<'a> SeriesRunner<'a> {
     fn is_over(&self, case: usize) -> bool {
         let has_answer = self.state().cases[case].need.next_run == NextRun::Unneeded;
         (has_answer && !self.worker.options.is_exhaustive) || self.is_budget_used_up()
-    }
-
-    /// Returns the run or the replay that should start next.
-    fn next_job(&self, state: &RunnerState, triage: &Triage<'_>) -> Option<RunJob> {
-        let Some((replay, is_required)) = next_replay(state, triage) else { return self.select(state) };
-        if is_required {
-            return Some(replay);
-        }
-
-        // A search takes all the time that it gets, so it yields when only the share of the replays is left.
-        match self.select(state) {
-            Some(run) if self.priority(state, run.case) < Priority::Ordinary => Some(run),
-            Some(run) if !triage.needs_rest_of_budget() => Some(run),
-            _ => Some(replay),
-        }
-    }
-
-    fn priority(&self, state: &RunnerState, case: usize) -> Priority {
-        match self.cases[case].conduct.priority {
-            Priority::OneRunFirst if !state.cases[case].started.is_empty() => Priority::Ordinary,
-            priority => priority,
-        }
-    }
-
-    /// Returns the next run of the case that is furthest behind, among those that still need runs.
-    fn select(&self, state: &RunnerState) -> Option<RunJob> {
-        if self.is_budget_used_up() {
-            return None;
-        }
-
-        let order = |&case: &usize| {
-            let entry = self.worker.entry(case);
-            let started = state.cases[case].started.len();
-            // In each round, a case gets as many runs as its weight. Rounding up gives every case its first
-            // run before any gets a second.
-            let round = started.div_ceil(entry.weight.unwrap_or(1) as usize);
-            // The cases of an entry alternate in going first (AB, BA, AB), so that the order cannot bias a
-            // comparison.
-            let turn = if started.is_multiple_of(2) { case } else { usize::MAX - case };
-            let is_later = !state.cases[case].has_failed_before;
-            (self.priority(state, case), round, is_later, self.cases[case].case.entry, started, turn)
-        };
-
-        // `order` is compared field by field, and the least case runs next.
-        let open = (0..self.cases.len())
-            .filter(|&case| self.next_seed(state, case).is_some() && !self.awaits_run(state, case));
-        self.job_of(state, open.min_by_key(order)?)
-    }
-
-    /// Returns the next run of a case, if it needs one.
-    fn job_of(&self, state: &RunnerState, case: usize) -> Option<RunJob> {
-        let need = state.cases[case].need;
-        Some(RunJob {
-            case,
-            number: Some(state.cases[case].next),
-            seed: need.control_seed.or(self.next_seed(state, case))?,
-            timeout: need.timeout,
-            is_control: need.control_seed.is_some(),
-            replay: None,
-        })
-    }
-
-    /// Whether a case that retries has a run in progress, whose result decides on the next. With `--runs`,
-    /// only the first is awaited, because to plan another can cost a calibration.
-    fn awaits_run(&self, state: &RunnerState, case: usize) -> bool {
-        let is_awaited = |job: &RunJob| {
-            job.number == Some(0)
-                || job.is_control
-                || (job.number.is_some() && !self.worker.options.is_exhaustive)
-        };
-        self.cases[case].conduct.retries
-            && state.running.iter().any(|(job, _)| job.case == case && is_awaited(job))
-    }
-
-    /// The seed of the next run of a case, if it needs one.
-    fn next_seed(&self, state: &RunnerState, case: usize) -> Option<u64> {
-        let entry = self.worker.entry(case);
-        let CaseProgress { next, need, .. } = state.cases[case];
-        let is_broken = self.cases[case].config().is_none() || state.is_abandoned(case);
-        if is_broken || self.belongs_to_another_shard(case) {
-            return None;
-        }
-
-        let is_needed = match need.next_run {
-            _ if self.worker.options.is_exhaustive => true,
-            NextRun::Needed => true,
-            NextRun::EndsRound => {
-                let mut sides = self.worker.cases_of(self.cases[case].case.entry);
-                sides.any(|other| state.cases[other].started.last() >= Some(&next))
-            }
-            NextRun::Unneeded => false,
-        };
-        // Unless a case stays in one shard, this one performs only every nth number, so each extra run
-        // extends the range by n.
-        let stride = if self.cases[case].conduct.retries { 1 } else { self.worker.options.shard.of };
-        let end = entry.runs.map_or(u64::MAX, |runs| runs + need.extra_runs * stride);
-        (is_needed && next < end).then_some(entry.seed? + next)
-    }
-
-    fn belongs_to_another_shard(&self, case: usize) -> bool {
-        let PreparedCase { case, conduct, .. } = &self.cases[case];
-        conduct.retries && !self.worker.options.shard.has_whole(case.entry)
-    }
-
-    /// Moves `next` past the numbers that have been started or belong to other shards.
-    fn advance(&self, state: &mut RunnerState, case: usize) {
-        let shard = self.worker.options.shard;
-        let entry = self.cases[case].case.entry;
-        let is_own = |number| self.cases[case].conduct.retries || shard.has(entry, number);
-
-        let progress = &mut state.cases[case];
-        while progress.started.contains(&progress.next) || !is_own(progress.next) {
-            progress.next += 1;
-        }
     }
 
     /// Counts a journaled run, and reports its coverage to the queue of its search.
@@ -635,56 +415,4 @@ impl<'a> SeriesRunner<'a> {
             known.need = Need { next_run: need.next_run.max(known.need.next_run), ..need };
         }
     }
-}
-
-/// Returns the next replay, and whether it is required. Those come first, and then that of the subject that
-/// has had the fewest. Each depends on the result of the one before, so a subject has one at a time.
-fn next_replay(state: &RunnerState, triage: &Triage<'_>) -> Option<(RunJob, bool)> {
-    let mut due = Vec::new();
-    for (index, subject) in triage.subjects.iter().enumerate() {
-        if !state.running.iter().any(|(job, _)| job.replay.is_some_and(|(other, _)| other == index)) {
-            due.extend(triage.next_replay(subject).map(|nth| (!subject.requires(nth), nth, index)));
-        }
-    }
-
-    let (is_optional, nth, index) = due.into_iter().min()?;
-    let subject = &triage.subjects[index];
-    let job = RunJob {
-        case: subject.case,
-        number: None,
-        seed: subject.plan.seed,
-        timeout: Timeout::Usual,
-        is_control: false,
-        replay: Some((index, nth)),
-    };
-    Some((job, !is_optional))
-}
-
-/// Returns the result of one run as a word, and what it has shown.
-fn result(tally: &Tally) -> (&'static str, Option<String>) {
-    if let Some(error) = tally.errors.first() {
-        return ("error", error.lines().next().map(str::to_owned));
-    }
-    if tally.cut_short > 0 {
-        return ("stopped", Some("no failure until then".to_owned()));
-    }
-    if !tally.control.is_empty() {
-        let outcome = tally.control.outcome.map_or("not caught".to_owned(), |outcome| outcome.to_string());
-        return ("control", Some(format!("the planted bug was {outcome}")));
-    }
-    let groups = if tally.failures.is_empty() { &tally.allowed } else { &tally.failures };
-    // Show the worst verdict, and among equal ones the kind that is declared first.
-    let Some(worst) =
-        groups.iter().max_by_key(|group| (group.verdict, std::cmp::Reverse(group.id.symptom.kind)))
-    else {
-        return ("valid", None);
-    };
-    let label = match (worst.is_violation(), tally.failures.is_empty()) {
-        (false, _) => "unknown",
-        (true, false) => "invalid",
-        (true, true) if tally.hits > 0 => "expected",
-        (true, true) => "allowed",
-    };
-    let more = if groups.len() > 1 { format!(", and {} more", groups.len() - 1) } else { String::new() };
-    (label, Some(worst.id.symptom.phrase() + &more))
 }
