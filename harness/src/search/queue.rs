@@ -244,8 +244,8 @@ impl Queue {
         firsts.map(|(due, entry, visit)| (-1.0 / (1.0 + due.max(0.0)), *entry, visit.clone())).collect()
     }
 
-    /// Whether neither an earlier night nor this one has visited an entry, and no other visit has shown that its
-    /// phase is out of reach.
+    /// Whether neither an earlier night nor this one has visited an entry, and no other visit has shown that
+    /// its phase is out of reach.
     fn awaits_first_visit(&self, entry: &Entry, visit: &Visit) -> bool {
         let is_given_up =
             entry.is_provable && entry.combination.load_counter().is_some() && visit.load_level.is_none();

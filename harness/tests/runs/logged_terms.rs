@@ -46,7 +46,7 @@ fn the_patterns_of_the_readme_ignore_requests_and_still_find_bugs() {
     assert_contains(&checkout.run(1, &format!("suite raft one-vote {OPTIONS}")), &["two leaders"]);
     let text = with_logged_requests("skips-pre-vote", line).run(1, &isolated);
     assert_contains(&text, &["broken   an isolated node keeps its term"]);
-    assert_eq!(text.matches("  broken ").count(), 1, "{text}");
+    assert_eq!(text.matches("  broken ").count(), 2, "that rule, and its promise: {text}");
 }
 
 #[apply(case)]

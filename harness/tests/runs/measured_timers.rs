@@ -74,7 +74,10 @@ command = ["sh", "-c", "echo {id} > {data}/id; exec \"$@\"", "sh", "#;
     checkout.edit("kv.toml", "command = [", command);
 
     let text = checkout.run(2, &format!("suite raft durable-entries durable-term {OPTIONS}"));
-    assert_contains(&text, &["in 2 runs", "2 tests not staged", "no majority wrote", "no candidate wrote"]);
+    assert_contains(
+        &text,
+        &["in 2 runs", "2 tests not staged", "could not have failed", "no candidate wrote"],
+    );
 }
 
 #[apply(case)]
@@ -92,11 +95,11 @@ fn a_failed_step_names_the_earlier_one_that_left_a_node_behind() {
     let opening = "hold all; deliver all; elect n1; deliver all; cut = partition n1<->n2; until injected";
     checkout.write_steps(3, &format!("{opening}; write 1 at n1; deliver all; elect n2 by n3"));
     let text = checkout.run(2, "test --scenario ./steps.toml --rate 1 --seed 1");
-    assert_contains(&text, &["n2 did not win", "step 8, `deliver all`, left n2 behind"]);
+    assert_contains(&text, &["n3 timed out, and won instead", "line 10, `deliver all`, left n2 behind"]);
 
     checkout.write_steps(3, &format!("{opening}; write 1 at n1; deliver all; until split_vote within 0.1"));
     let text = checkout.run(2, "test --scenario ./steps.toml --rate 1 --seed 1");
-    assert_contains(&text, &["timed out", "step 8, `deliver all`, left n2 behind"]);
+    assert_contains(&text, &["timed out", "line 10, `deliver all`, left n2 behind"]);
 }
 
 #[apply(case)]

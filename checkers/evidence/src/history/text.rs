@@ -350,7 +350,9 @@ fn read_event(line: &Line<'_>, kind: &str, time: Time) -> Result<Event, Malforme
             time,
             node: line.field("node")?,
             status: line.field("status")?,
-            crash: line.field("crash")?, cause: line.optional("cause")?.unwrap_or_default(), intent: line.optional("intent")?.flatten(),
+            crash: line.field("crash")?,
+            cause: line.optional("cause")?.unwrap_or_default(),
+            intent: line.optional("intent")?.flatten(),
             log: line.field("log")?,
         }),
         "node-error" => Ok(Event::NodeError {

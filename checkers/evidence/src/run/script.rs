@@ -29,7 +29,10 @@ pub fn by_script(history: &History) -> impl Iterator<Item = &[ScriptEntry]> {
 pub fn split_at_ending(evidence: &Evidence) -> (&[ScriptEntry], &[ScriptEntry]) {
     let entries = evidence.history.script();
     let ending = evidence.expectations.ending;
-    let is_in_ending = |entry: &ScriptEntry| matches!(&entry.event, ScriptEvent::Script(start) if ending.is_some() && start.first_injection >= ending);
+    let is_in_ending = |entry: &ScriptEntry| match &entry.event {
+        ScriptEvent::Script(start) => ending.is_some() && start.first_injection >= ending,
+        _ => false,
+    };
     entries.split_at(entries.iter().position(is_in_ending).unwrap_or(entries.len()))
 }
 

@@ -248,8 +248,9 @@ fn phrases_of_effect(
 /// Describes the heal of a removal whose outcome was open. Only that heal finds out what has become of it.
 fn fate_of_removal(evidence: &Evidence, removal: &Disturbance) -> &'static str {
     let has_found = |source| {
-        evidence.history.incidents().iter().any(|(_, event)| {
-            matches!(event, Event::Fault { injection, receipt, .. } if *injection == removal.injection && receipt.has(source))
+        evidence.history.incidents().iter().any(|(_, event)| match event {
+            Event::Fault { injection, receipt, .. } => *injection == removal.injection && receipt.has(source),
+            _ => false,
         })
     };
     if has_found(Source::FoundRemoved) {

@@ -35,7 +35,9 @@ impl SeriesReport<'_> {
                 @if let Some(table) = &self.medians { div { (table.to_html()) } }
                 dl #facts { @for (label, text) in self.notices.iter().chain(&self.facts) { dt { (label) } dd { (prose(text)) } } }
             }
-            @if let Some(table) = self.test_table.as_ref().filter(|_| self.promises.is_empty()) { section #tests { h2 { "Tests" } (table.to_html()) } }
+            @if let Some(table) = self.test_table.as_ref().filter(|_| self.promises.is_empty()) {
+                section #tests { h2 { "Tests" } (table.to_html()) }
+            }
             @if !charts.is_empty() { (frame::timeline(&charts)) }
             @for grid in &self.grids { (grid.to_html()) }
             section.folded { h2 { "Details" } @for section in &self.details {
