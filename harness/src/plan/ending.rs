@@ -34,22 +34,27 @@ impl ScheduleContext<'_> {
         if does_damage && self.plan.needs_reads_of_replicas() {
             let has_hold = schedule.0.iter().any(Script::has_hold);
             schedule.0.retain(|script| !script.is_ending);
-            schedule.0.extend(self.ending(has_hold));
+            // A test assumes Raft, even if the description shows too little to tell.
+            schedule.0.extend(self.ending(true, has_hold));
         }
     }
 
     /// Returns the ending; `None` if the harness cannot choose the leader.
     pub(crate) fn each_node_leads(&mut self) -> Option<Script> {
-        self.ending(false)
+        self.ending(self.plan.expectations.shown.contains(Observable::DurableTerm), false)
     }
 
-    fn ending(&mut self, may_hold: bool) -> Option<Script> {
+    fn ending(&mut self, is_raft: bool, may_hold: bool) -> Option<Script> {
         if !self.shows_leader {
             return None;
         }
         let mut script = self.by_transfers().or_else(|| {
             let is_even = self.plan.topology().members().len().is_multiple_of(2);
-            if is_even && may_hold { self.by_elections() } else { self.by_partitions() }
+            match (is_even && may_hold, is_raft) {
+                (true, _) => self.by_elections(),
+                (false, true) => self.by_partitions(),
+                (false, false) => None,
+            }
         })?;
         script.steps.retain(|step| self.why_wait_cannot_succeed(step.unmarked()).is_none());
         Some(Script { name: "each-node-leads".to_owned(), is_ending: true, ..script })
@@ -106,8 +111,7 @@ impl ScheduleContext<'_> {
     fn by_partitions(&mut self) -> Option<Script> {
         let members = self.plan.topology().members().len();
         let minority = (members - 1) / 2;
-        let is_raft = self.plan.expectations.shown.contains(Observable::DurableTerm);
-        if minority == 0 || !is_raft || !self.serves_with_any_majority() {
+        if minority == 0 || !self.serves_with_any_majority() {
             return None;
         }
 

@@ -36,7 +36,7 @@ fn a_failed_test_is_closed_from_its_history_in_another_checkout_and_returns_with
     let ci = with_night("correct");
     ci.edit("kv.py", COMPARES_LOGS, IGNORES_LOGS);
     let text = ci.run(1, &format!("{NIGHT} 2027-01-01 shorter-log"));
-    assert_contains(&text, &["1 test failed", "the test raft/shorter-log, which aims at", "harness accept"]);
+    assert_contains(&text, &["1 test failed", "fails like the test raft/shorter-log", "harness accept"]);
     assert_contains(&ci.read("results/latest/junit.xml"), &[r#"name="raft/shorter-log""#, "<failure"]);
     let summary = ci.read_json("results/latest/summary.json");
     let name = failure(&summary)["name"].as_str().expect("a name");

@@ -66,7 +66,7 @@ fn a_status_shows_outcomes_and_a_test_about_messages_is_skipped() {
     let checkout = with_leader_table(STATUS);
     let suite = format!("suite pre-vote isolated-node former-leader {ON_MINE} --vary election-timeout=300ms");
     let output = checkout.output(&suite).split_whitespace().collect::<Vec<_>>().join(" ");
-    assert_contains(&output, &["VALID", "3 tests passed, 1 skipped", "skipped former-leader"]);
+    assert_contains(&output, &["1 promise not tested", "3 tests passed, 1 skipped", "skipped former-leader"]);
 }
 
 #[apply(case)]
