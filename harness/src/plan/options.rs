@@ -153,7 +153,7 @@ pub(super) fn resolve(
 }
 
 /// The default of `--recovery-limit`. One that the description states is meant for its own election timeout.
-fn recovery_limit_ms(plan: &Plan) -> u64 {
+pub(super) fn recovery_limit_ms(plan: &Plan) -> u64 {
     let system = plan.system();
     let Some(stated_s) = system.defaults.recovery_limit_s else {
         return plan.service_limit_ms(RECOVERY_LIMIT_S * 1000);

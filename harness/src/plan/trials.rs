@@ -8,7 +8,7 @@ use nemesis::script::Schedule;
 use systems::error::{Error, Result};
 
 use super::consent::Admitted;
-use super::options::{FaultSource, RATE_PER_ELECTION, resolve};
+use super::options::{FaultSource, RATE_PER_ELECTION, recovery_limit_ms, resolve};
 use super::{Calibration, Plan, Planner, Trial};
 use crate::spec::scenario::{self, Scenario};
 use crate::spec::{Mode, RunSpec, Span};
@@ -22,6 +22,19 @@ static MEASUREMENT: LazyLock<Vec<Arc<Scenario>>> = LazyLock::new(|| {
     scenario::read("calibration.toml", include_str!("../../suites/scenarios/calibration.toml"))
         .expect("each test of a suite parses it")
 });
+
+impl Plan {
+    /// Turns a stepped trial into a short run in real time. Its long limits cost nothing only if they are
+    /// stepped.
+    pub(crate) fn boot_in_real_time(&self) -> Self {
+        let given = self.spec.as_ref().and_then(|spec| spec.recovery_limit);
+        let mut plan = Self { stepped: false, schedule: Schedule::default(), ..self.clone() };
+        plan.time_limit_ms = TRIAL_MS;
+        plan.recovery_limit_ms = given.map_or_else(|| recovery_limit_ms(self), |time| time.0);
+        plan.expectations.recovery_limit_ms = plan.recovery_limit_ms;
+        plan
+    }
+}
 
 impl Planner {
     /// Returns the plan of a calibration run, or why it is not possible. A size is tried in the `mode`.

@@ -24,7 +24,7 @@ use checkers::{UnknownReason, Verdict};
 use evidence::history::RunStage;
 use evidence::overload;
 use nemesis::faults::Needs;
-use nemesis::script::{Instruction, Schedule, StepCommand};
+use nemesis::script::{Instruction, StepCommand};
 use sandbox::os::resources::used_by_descendants;
 use serde::{Deserialize, Serialize};
 use systems::DescriptionFile;
@@ -240,7 +240,7 @@ impl<'a> Calibrator<'a> {
 
     /// Real time comes first, because most failed boots are mistakes in the description.
     fn boots_only_in_real_time(&self, stepped: &Admitted<Plan>) -> Result<bool> {
-        let plain = Plan { stepped: false, schedule: Schedule::default(), ..Plan::clone(stepped) };
+        let plain = stepped.boot_in_real_time();
         let mut failures = Vec::new();
         let (result, _) = self.perform(Trial::RealTime, &stepped.admit(plain)?, &mut failures);
         if !failures.is_empty() || result.obstacle.is_some() {

@@ -19,7 +19,8 @@ use crate::support::{Checkout, assert_contains, repository, run_command};
 const JOURNAL_5: &str = "76f5c101";
 const JOURNAL_6: &str = "45f5f576";
 const JOURNAL_7: &str = "97dedfba";
-const CORPORA: [&str; 3] = [JOURNAL_5, JOURNAL_6, JOURNAL_7];
+const JOURNAL_8: &str = "b39ccc11";
+const CORPORA: [&str; 4] = [JOURNAL_5, JOURNAL_6, JOURNAL_7, JOURNAL_8];
 const SHARDS: &str = "results/nightly/2027-01-02-1of2 results/nightly/2027-01-02-2of2";
 /// A night in which nothing fails.
 const QUIET: &str =
@@ -117,7 +118,8 @@ fn runs_and_histories_keep_their_verdicts_and_names(revision: &str) {
     let name = match revision {
         JOURNAL_5 => "lost-write-c93409",
         JOURNAL_6 => "lost-write-62c448",
-        _ => "lost-write-ec6911",
+        JOURNAL_7 => "lost-write-ec6911",
+        _ => "lost-write-08a3c8",
     };
     assert_contains(&checkout.run(0, "close bug.jsonl fixed"), &[&format!("closed-{name}.toml")]);
 }

@@ -48,12 +48,23 @@ impl Shrinker<'_> {
         Ok(self.run(Question::Rate, vec![trial])?.remove(0))
     }
 
-    /// Returns the scenarios that may be the result, the easiest to read first: the smallest candidate, its
-    /// repetitions, and some of the candidates before it.
+    /// Returns the scenarios that may be the result, the easiest to read first: the smallest candidate, the one
+    /// before a lucky edit, the repetitions of the smallest, and some other candidates before it.
     fn fallbacks(&self) -> Vec<Edit> {
         let edit = |about: String, candidate| Edit { about, removes: None, candidate };
         let smallest = &self.smallest().edit.candidate;
         let mut edits = vec![edit("the smallest scenario".to_owned(), smallest.clone())];
+
+        // A fault without which some runs have passed is worth more than many repetitions.
+        let accepted = &self.state.accepted;
+        let undoing = |position: usize| {
+            let about = format!("before the edit \"{}\"", accepted[position].edit.about);
+            edit(about, accepted[position - 1].edit.candidate.clone())
+        };
+        let is_lucky =
+            |trial: &TestedCandidate| trial.edit.removes.is_some() && trial.rate.hits < trial.rate.runs;
+        let lucky = (1..accepted.len()).rfind(|&position| is_lucky(&accepted[position]));
+        edits.extend(lucky.map(undoing));
 
         // An `assert` counts over the whole run, and a node can be late for the founding only once.
         let scripts = &smallest.schedule.0;
@@ -67,14 +78,13 @@ impl Shrinker<'_> {
                 }
             }
         }
+
         // Undo 1, 2, 4, … edits, and at last all of them.
-        let accepted = &self.state.accepted;
         let mut undone = 0;
         let all = accepted.len() - 1;
         while undone < all {
             undone = (2 * undone).clamp(1, all);
-            let about = format!("before the edit \"{}\"", accepted[all - undone + 1].edit.about);
-            edits.push(edit(about, accepted[all - undone].edit.candidate.clone()));
+            edits.extend(Some(all - undone + 1).filter(|&position| Some(position) != lucky).map(undoing));
         }
         edits
     }
@@ -84,7 +94,9 @@ impl Shrinker<'_> {
     pub(super) fn test_causes_again(&mut self, result: &TestedCandidate) -> Result<()> {
         self.state.refused.retain(|trial| trial.edit.removes.is_none());
         for edit in result.edit.candidate.edits(self.task.plan.system()) {
-            let is_tested = self.state.refused.iter().any(|trial| trial.edit.removes == edit.removes);
+            // A run that has failed without a fault has shown that it is not needed.
+            let mut decided = self.state.refused.iter().chain(&self.state.accepted);
+            let is_tested = decided.any(|trial| trial.edit.removes == edit.removes);
             if edit.removes.is_some() && !is_tested && self.task.plan_of(&edit.candidate).is_ok() {
                 let goal = Goal { hits: 1, tries: self.runs_for_cause(), ..RELIABLE };
                 let trials = self.run(Question::First, vec![TestedCandidate::new(edit, goal)])?;
