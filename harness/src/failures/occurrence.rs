@@ -51,6 +51,9 @@ pub(crate) struct Occurrence {
     /// example.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_cut_short: bool,
+    /// Whether several tests have shared its run. The test of its case then does not fail alone.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_shared: bool,
     /// Whether its night had kept enough runs of its failure, and has deleted this one.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_surplus: bool,

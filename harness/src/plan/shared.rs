@@ -10,6 +10,16 @@ use nemesis::script::{Condition, Instruction, Script};
 use super::{FaultSource, Plan, Planner};
 use crate::spec::left_out::LeftOut;
 
+/// The name of the script between two tests.
+const BETWEEN_TESTS: &str = "between-tests";
+
+impl Plan {
+    /// Whether it [joins](Planner::join) several tests.
+    pub(crate) fn is_shared(&self) -> bool {
+        self.schedule.0.iter().any(|script| script.name == BETWEEN_TESTS)
+    }
+}
+
 impl Planner {
     /// What its runs must have in common with those of another planner to share a cluster: all options, and
     /// whether the disks are faulty. `None` if its scenarios are about a whole run.
@@ -44,7 +54,7 @@ impl Planner {
                 if plan.schedule.late_founder().is_some() {
                     return None;
                 }
-                let name = "between-tests".to_owned();
+                let name = BETWEEN_TESTS.to_owned();
                 joint.schedule.0.push(Script { name, steps: steps.clone(), ..Script::default() });
             }
             // The counters of a run stop at an ending.

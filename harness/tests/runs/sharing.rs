@@ -56,8 +56,14 @@ fn a_violation_that_needs_two_tests_is_reported_with_their_shared_run() {
     for name in ["a", "b"] {
         checkout.write_test(name, RULE, "opening; restart n2; heal; until served");
     }
-    checkout.write("nightly.toml", "include = ['./mine']\ndefaults.run.system = './kv.toml'");
 
+    // Neither the advice nor the next series lets the failed test pass alone.
+    for seed in 1..=2 {
+        let text = checkout.run(1, &format!("suite ./mine --system kv.toml --jobs 1 --seed {seed}"));
+        assert!(text.contains("  rerun ") && !text.contains("  retest "), "{text}");
+    }
+
+    checkout.write("nightly.toml", "include = ['./mine']\ndefaults.run.system = './kv.toml'");
     let night = "nightly --jobs 1 --allow-programs --shrink-budget 0 --night 2027-01-01";
     let summary = checkout.json(1, night);
     assert_eq!(states(&summary), ["passed", "failed"]);

@@ -48,7 +48,11 @@ impl Worker<'_> {
         let found = RunOccurrence::all(judged.run, &judged.found.findings, &counts)?;
         let mut occurrences = Vec::new();
         for failure in found {
-            occurrences.push(Occurrence { is_cut_short: judged.is_cut_short, ..failure.occurrence });
+            occurrences.push(Occurrence {
+                is_cut_short: judged.is_cut_short,
+                is_shared: judged.plan.is_shared(),
+                ..failure.occurrence
+            });
         }
         self.write(case, occurrences, Some(judged.run), source, sought)
     }

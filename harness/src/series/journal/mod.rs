@@ -327,7 +327,7 @@ impl SeriesJournal {
         if self.replaced.is_empty() { Ok(()) } else { self.append(&JournalLine::Unchecked(Vec::new())) }
     }
 
-    /// The names of the cases that have had a failure in the latest other series of this suite.
+    /// The names of the cases that have failed alone in the latest other series of this suite.
     pub(crate) fn failed_before(&self) -> BTreeSet<String> {
         let of_suite = self.directory.parent().map(Path::to_owned).into_iter().flat_map(locate::folders);
         let others = of_suite.chain(locate::folders(self.directory.with_file_name(REPLACED)));
@@ -336,7 +336,9 @@ impl SeriesJournal {
 
         let lines = latest.and_then(|(_, other)| read(&other).ok()).map(|(_, lines, _)| lines);
         let case = |line| match line {
-            JournalLine::Failures(Observation::Occurred(occurrence)) => Some(occurrence.case),
+            JournalLine::Failures(Observation::Occurred(occurrence)) if !occurrence.is_shared => {
+                Some(occurrence.case)
+            }
             _ => None,
         };
         lines.into_iter().flatten().filter_map(case).collect()

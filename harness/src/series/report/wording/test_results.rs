@@ -151,7 +151,9 @@ impl SeriesSummary {
         if let Some(Failure { example, name, .. }) = self.failures.first() {
             let exact = example.run.as_deref().and_then(rerun).or_else(|| rerun(&examples::path(name)));
             let failed = self.cases.iter().filter(|case| !case.failures.is_empty()).collect();
-            return exact.into_iter().chain([retest(failed)]).collect();
+            // Alone, a test that needs its neighbours to fail would pass without a fix.
+            let needs_others = self.failures.iter().any(|failure| failure.example.is_shared);
+            return exact.into_iter().chain((!needs_others).then(|| retest(failed))).collect();
         }
         let unstaged = self
             .tests()
