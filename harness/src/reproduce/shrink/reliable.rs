@@ -48,8 +48,8 @@ impl Shrinker<'_> {
         Ok(self.run(Question::Rate, vec![trial])?.remove(0))
     }
 
-    /// Returns the scenarios that may be the result, the easiest to read first: the smallest candidate, the one
-    /// before a lucky edit, the repetitions of the smallest, and some other candidates before it.
+    /// Returns the scenarios that may be the result, the easiest to read first: the smallest candidate, the
+    /// one before a lucky edit, the repetitions of the smallest, and some other candidates before it.
     fn fallbacks(&self) -> Vec<Edit> {
         let edit = |about: String, candidate| Edit { about, removes: None, candidate };
         let smallest = &self.smallest().edit.candidate;

@@ -11,10 +11,9 @@ impl SeriesRunner<'_> {
     pub(super) fn tell_failure(&self, case: usize) -> bool {
         let PreparedCase { case, conduct, .. } = &self.cases[case];
         let observed = self.worker.journal.observations();
-        let own = observed
-            .new
-            .values()
-            .find(|occurrence| occurrence.case == case.name && !occurrence.lead().is_doubt);
+        let own = observed.new.values().find(|occurrence| {
+            occurrence.case == case.name && occurrence.violations.iter().any(|it| !it.is_doubt)
+        });
         let Some(occurrence) =
             own.filter(|_| conduct.test.is_some() && !self.worker.journal.header.is_night())
         else {
