@@ -11,7 +11,7 @@ use crate::series::suite::Test;
 use crate::spec::test_file::Control;
 
 /// A test has no power on a store if its control has run in vain with this number of seeds.
-const SEEDS: u64 = 3;
+pub(super) const SEEDS: u64 = 3;
 /// The limit on all its runs, including those whose script a timeout has spoiled by chance.
 const RUNS_MAX: u64 = 12;
 

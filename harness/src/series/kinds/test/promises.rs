@@ -2,7 +2,8 @@
 //!
 //! The invariant: a promise has held only if a test has passed that could have shown it broken. So it needs a
 //! pass, a pass of each test that any correct store stages, and if some of its tests have controls, a pass of
-//! one of those. Only a feature that the store lacks takes a test out of that.
+//! one of those. Only a feature that the store lacks takes a test out of that. No control may have run in vain,
+//! because then the faults miss a part of the state, whatever the other controls have shown.
 
 use serde::Serialize;
 
@@ -123,7 +124,7 @@ fn decide(rows: &[&RuleResult]) -> (PromiseState, Option<usize>) {
 
     let controlled: Vec<_> =
         applicable.iter().copied().filter(|&position| rows[position].has_control).collect();
-    let essential = applicable.iter().filter(|&&position| rows[position].rule.must_stage);
+    let essential = applicable.iter().filter(|&&it| rows[it].rule.must_stage || rows[it].is_powerless);
     let mut groups = essential.map(std::slice::from_ref).chain([&controlled[..], &applicable]);
     let without_pass =
         groups.find(|group| !group.is_empty() && group.iter().all(|&it| state(it) != TestState::Passed));
@@ -178,7 +179,8 @@ mod tests {
             ("no-lease unseen", (NotTested, Some(1))),
             ("passed passed-", (NotTested, Some(1))),
             ("passed unstaged-", (NotTested, Some(1))),
-            ("passed- passed+", (Held, None)),
+            ("passed- passed+", (NotTested, Some(0))),
+            ("unstaged- passed+", (Held, None)),
             ("passed no-lease-", (Held, None)),
         ] {
             let rows: Vec<_> = words.split(' ').map(row).collect();

@@ -30,13 +30,15 @@ pub(crate) struct Part<'a> {
 
 impl Test {
     /// Whether a part of a run can show all that it needs. A control must repeat the conditions of its test,
-    /// and runs alone.
+    /// and runs alone. So does a test that a promise cannot do without, because only a new cluster has low
+    /// terms, short logs and nodes that have never restarted.
     pub(super) fn can_share(&self) -> bool {
         let is_of_a_part = |name: &String| match name.parse::<Situation>() {
             Ok(situation) => situation.survives_sharing(),
             Err(_) => name == COMPARED_REPLICAS || Counter::find(name).is_some(),
         };
-        self.control.is_none() && self.rules.iter().flat_map(|rule| &rule.needs).all(is_of_a_part)
+        self.control.is_none()
+            && self.rules.iter().all(|rule| !rule.must_stage && rule.needs.iter().all(is_of_a_part))
     }
 }
 

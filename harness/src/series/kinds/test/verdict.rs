@@ -5,7 +5,7 @@
 
 use serde::Serialize;
 
-use super::control::is_exhausted;
+use super::control::{SEEDS, is_exhausted};
 use crate::series::journal::tally::Tally;
 use crate::series::journal::test_result::{ControlOutcome, TestResult, TestResults, TestState};
 use crate::series::kinds::CaseOutcome;
@@ -26,6 +26,9 @@ pub(crate) struct RuleResult {
     pub has_control: bool,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub control: Option<ControlOutcome>,
+    /// Whether it has passed, but so has its control with every seed.
+    #[serde(skip)]
+    pub is_powerless: bool,
     /// The name of its test, such as `raft/in-flight`, and whether it is one of several combinations of that.
     #[serde(skip)]
     pub test: String,
@@ -40,8 +43,8 @@ impl RuleResult {
     pub(super) fn new(test: &Test, rule: &Rule, tally: &Tally) -> Self {
         let result = tally.test_results.get(&rule.statement).cloned();
         let mut result = result.unwrap_or_else(|| TestState::NotRun.because("no run of it has ended"));
-        if let Some(reason) = test.why_powerless(&tally.control).filter(|_| result.state == TestState::Passed)
-        {
+        let why_powerless = test.why_powerless(&tally.control).filter(|_| result.state == TestState::Passed);
+        if let Some(reason) = why_powerless {
             let state = if is_exhausted(&tally.control) { TestState::NotStaged } else { TestState::NotRun };
             result = state.because(reason);
         }
@@ -63,6 +66,7 @@ impl RuleResult {
             is_rule_broken,
             has_control: test.control.is_some(),
             control: tally.control.outcome,
+            is_powerless: why_powerless.is_some() && tally.control.in_vain >= SEEDS,
             test: test.test.clone(),
             is_combination: test.combination.is_some(),
             misses: tally.attempts.len() as u64 + tally.control.in_vain,
